@@ -1,10 +1,10 @@
-//! The one table of APIs; ApiVersions is derived from it.
+//! The table of all Kafka APIs that this broker serves. ApiVersions is derived from it.
 //!
-//! Owns: which APIs this broker serves. Never: what they do. Invariant: every file of `api/` that
-//! holds a handler stands in [`TABLE`], each key once, in the order of keys.
+//! The behaviour of each API is in its handler.
+//! Invariant: every handler in `api/` is listed in [`TABLE`] exactly once, sorted by API key.
 //!
 //! ```text
-//!   connections ─> dispatch ─> TABLE ─> entry ─> <name>.rs ─> services ─> the floors below
+//!   connections ─> dispatch ─> TABLE ─> entry ─> <name>.rs ─> services ─> the lower layers
 //!                      └──> forwarding ─> the active controller
 //! ```
 
@@ -45,15 +45,16 @@ mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
-mod described;
 pub(crate) mod dispatch;
 mod elect_leaders;
 mod end_txn;
 mod entry;
 mod expire_delegation_token;
+mod fault_injection;
 mod fetch;
 mod find_coordinator;
 pub(crate) mod forwarding;
+mod group_describe;
 pub(crate) mod handler;
 mod heartbeat;
 mod incremental_alter_configs;
@@ -67,12 +68,12 @@ mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
 mod metadata;
-mod meter;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
+mod quota_accounting;
 mod read_share_group_state;
 mod read_share_group_state_summary;
 mod remove_raft_voter;
@@ -85,19 +86,18 @@ mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
 mod share_group_offsets;
+mod share_member;
 mod share_state;
-mod sharing;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod streams_group_topology_description_update;
 mod streams_topics;
 mod sync_group;
-mod throttled;
+mod throttle_time;
 mod txn_offset_commit;
 mod unregister_broker;
 mod unregister_controller;
 mod update_features;
-mod watched;
 mod wire;
 mod write_share_group_state;
 mod write_txn_markers;
@@ -106,98 +106,99 @@ use entry::ApiEntry;
 use streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdate;
 
 use crate::platform::error;
-use crate::services::ServedApi;
+use crate::services::SupportedApi;
 
 /// Every API that is served.
 pub(crate) static TABLE: &[ApiEntry] = &[
-    ApiEntry::of::<produce::Produce>(),
-    ApiEntry::of::<fetch::Fetch>(),
-    ApiEntry::of::<list_offsets::ListOffsets>(),
-    ApiEntry::of::<metadata::Metadata>(),
-    ApiEntry::of::<offset_commit::OffsetCommit>(),
-    ApiEntry::of::<offset_fetch::OffsetFetch>(),
-    ApiEntry::of::<find_coordinator::FindCoordinator>(),
-    ApiEntry::of::<join_group::JoinGroup>(),
-    ApiEntry::of::<heartbeat::Heartbeat>(),
-    ApiEntry::of::<leave_group::LeaveGroup>(),
-    ApiEntry::of::<sync_group::SyncGroup>(),
-    ApiEntry::of::<describe_groups::DescribeGroups>(),
-    ApiEntry::of::<list_groups::ListGroups>(),
-    ApiEntry::of::<sasl_handshake::SaslHandshake>(),
-    ApiEntry::of::<api_versions::ApiVersions>(),
-    ApiEntry::of::<create_topics::CreateTopics>(),
-    ApiEntry::of::<delete_topics::DeleteTopics>(),
-    ApiEntry::of::<delete_records::DeleteRecords>(),
-    ApiEntry::of::<init_producer_id::InitProducerId>(),
-    ApiEntry::of::<offset_for_leader_epoch::OffsetForLeaderEpoch>(),
-    ApiEntry::of::<add_partitions_to_txn::AddPartitionsToTxn>(),
-    ApiEntry::of::<add_offsets_to_txn::AddOffsetsToTxn>(),
-    ApiEntry::of::<end_txn::EndTxn>(),
-    ApiEntry::of::<write_txn_markers::WriteTxnMarkers>(),
-    ApiEntry::of::<txn_offset_commit::TxnOffsetCommit>(),
-    ApiEntry::of::<describe_acls::DescribeAcls>(),
-    ApiEntry::of::<create_acls::CreateAcls>(),
-    ApiEntry::of::<delete_acls::DeleteAcls>(),
-    ApiEntry::of::<describe_configs::DescribeConfigs>(),
-    ApiEntry::of::<alter_configs::AlterConfigs>(),
-    ApiEntry::of::<alter_replica_log_dirs::AlterReplicaLogDirs>(),
-    ApiEntry::of::<describe_log_dirs::DescribeLogDirs>(),
-    ApiEntry::of::<sasl_authenticate::SaslAuthenticate>(),
-    ApiEntry::of::<create_partitions::CreatePartitions>(),
-    ApiEntry::of::<create_delegation_token::CreateDelegationToken>(),
-    ApiEntry::of::<renew_delegation_token::RenewDelegationToken>(),
-    ApiEntry::of::<expire_delegation_token::ExpireDelegationToken>(),
-    ApiEntry::of::<describe_delegation_token::DescribeDelegationToken>(),
-    ApiEntry::of::<delete_groups::DeleteGroups>(),
-    ApiEntry::of::<elect_leaders::ElectLeaders>(),
-    ApiEntry::of::<incremental_alter_configs::IncrementalAlterConfigs>(),
-    ApiEntry::of::<alter_partition_reassignments::AlterPartitionReassignments>(),
-    ApiEntry::of::<list_partition_reassignments::ListPartitionReassignments>(),
-    ApiEntry::of::<offset_delete::OffsetDelete>(),
-    ApiEntry::of::<describe_client_quotas::DescribeClientQuotas>(),
-    ApiEntry::of::<alter_client_quotas::AlterClientQuotas>(),
-    ApiEntry::of::<describe_user_scram_credentials::DescribeUserScramCredentials>(),
-    ApiEntry::of::<alter_user_scram_credentials::AlterUserScramCredentials>(),
-    ApiEntry::of::<describe_quorum::DescribeQuorum>(),
-    ApiEntry::of::<update_features::UpdateFeatures>(),
-    ApiEntry::of::<describe_cluster::DescribeCluster>(),
-    ApiEntry::of::<describe_producers::DescribeProducers>(),
-    ApiEntry::of::<unregister_broker::UnregisterBroker>(),
-    ApiEntry::of::<describe_transactions::DescribeTransactions>(),
-    ApiEntry::of::<list_transactions::ListTransactions>(),
-    ApiEntry::of::<consumer_group_heartbeat::ConsumerGroupHeartbeat>(),
-    ApiEntry::of::<consumer_group_describe::ConsumerGroupDescribe>(),
-    ApiEntry::of::<list_config_resources::ListConfigResources>(),
-    ApiEntry::of::<describe_topic_partitions::DescribeTopicPartitions>(),
-    ApiEntry::of::<share_group_heartbeat::ShareGroupHeartbeat>(),
-    ApiEntry::of::<share_group_describe::ShareGroupDescribe>(),
-    ApiEntry::of::<share_fetch::ShareFetch>(),
-    ApiEntry::of::<share_acknowledge::ShareAcknowledge>(),
-    ApiEntry::of::<add_raft_voter::AddRaftVoter>(),
-    ApiEntry::of::<remove_raft_voter::RemoveRaftVoter>(),
-    ApiEntry::of::<initialize_share_group_state::InitializeShareGroupState>(),
-    ApiEntry::of::<read_share_group_state::ReadShareGroupState>(),
-    ApiEntry::of::<write_share_group_state::WriteShareGroupState>(),
-    ApiEntry::of::<delete_share_group_state::DeleteShareGroupState>(),
-    ApiEntry::of::<read_share_group_state_summary::ReadShareGroupStateSummary>(),
-    ApiEntry::of::<streams_group_heartbeat::StreamsGroupHeartbeat>(),
-    ApiEntry::of::<streams_group_describe::StreamsGroupDescribe>(),
-    ApiEntry::of::<describe_share_group_offsets::DescribeShareGroupOffsets>(),
-    ApiEntry::of::<alter_share_group_offsets::AlterShareGroupOffsets>(),
-    ApiEntry::of::<delete_share_group_offsets::DeleteShareGroupOffsets>(),
-    ApiEntry::of::<StreamsGroupTopologyDescriptionUpdate>(),
-    ApiEntry::of::<unregister_controller::UnregisterController>(),
+    ApiEntry::new::<produce::Produce>(),
+    ApiEntry::new::<fetch::Fetch>(),
+    ApiEntry::new::<list_offsets::ListOffsets>(),
+    ApiEntry::new::<metadata::Metadata>(),
+    ApiEntry::new::<offset_commit::OffsetCommit>(),
+    ApiEntry::new::<offset_fetch::OffsetFetch>(),
+    ApiEntry::new::<find_coordinator::FindCoordinator>(),
+    ApiEntry::new::<join_group::JoinGroup>(),
+    ApiEntry::new::<heartbeat::Heartbeat>(),
+    ApiEntry::new::<leave_group::LeaveGroup>(),
+    ApiEntry::new::<sync_group::SyncGroup>(),
+    ApiEntry::new::<describe_groups::DescribeGroups>(),
+    ApiEntry::new::<list_groups::ListGroups>(),
+    ApiEntry::new::<sasl_handshake::SaslHandshake>(),
+    ApiEntry::new::<api_versions::ApiVersions>(),
+    ApiEntry::new::<create_topics::CreateTopics>(),
+    ApiEntry::new::<delete_topics::DeleteTopics>(),
+    ApiEntry::new::<delete_records::DeleteRecords>(),
+    ApiEntry::new::<init_producer_id::InitProducerId>(),
+    ApiEntry::new::<offset_for_leader_epoch::OffsetForLeaderEpoch>(),
+    ApiEntry::new::<add_partitions_to_txn::AddPartitionsToTxn>(),
+    ApiEntry::new::<add_offsets_to_txn::AddOffsetsToTxn>(),
+    ApiEntry::new::<end_txn::EndTxn>(),
+    ApiEntry::new::<write_txn_markers::WriteTxnMarkers>(),
+    ApiEntry::new::<txn_offset_commit::TxnOffsetCommit>(),
+    ApiEntry::new::<describe_acls::DescribeAcls>(),
+    ApiEntry::new::<create_acls::CreateAcls>(),
+    ApiEntry::new::<delete_acls::DeleteAcls>(),
+    ApiEntry::new::<describe_configs::DescribeConfigs>(),
+    ApiEntry::new::<alter_configs::AlterConfigs>(),
+    ApiEntry::new::<alter_replica_log_dirs::AlterReplicaLogDirs>(),
+    ApiEntry::new::<describe_log_dirs::DescribeLogDirs>(),
+    ApiEntry::new::<sasl_authenticate::SaslAuthenticate>(),
+    ApiEntry::new::<create_partitions::CreatePartitions>(),
+    ApiEntry::new::<create_delegation_token::CreateDelegationToken>(),
+    ApiEntry::new::<renew_delegation_token::RenewDelegationToken>(),
+    ApiEntry::new::<expire_delegation_token::ExpireDelegationToken>(),
+    ApiEntry::new::<describe_delegation_token::DescribeDelegationToken>(),
+    ApiEntry::new::<delete_groups::DeleteGroups>(),
+    ApiEntry::new::<elect_leaders::ElectLeaders>(),
+    ApiEntry::new::<incremental_alter_configs::IncrementalAlterConfigs>(),
+    ApiEntry::new::<alter_partition_reassignments::AlterPartitionReassignments>(),
+    ApiEntry::new::<list_partition_reassignments::ListPartitionReassignments>(),
+    ApiEntry::new::<offset_delete::OffsetDelete>(),
+    ApiEntry::new::<describe_client_quotas::DescribeClientQuotas>(),
+    ApiEntry::new::<alter_client_quotas::AlterClientQuotas>(),
+    ApiEntry::new::<describe_user_scram_credentials::DescribeUserScramCredentials>(),
+    ApiEntry::new::<alter_user_scram_credentials::AlterUserScramCredentials>(),
+    ApiEntry::new::<describe_quorum::DescribeQuorum>(),
+    ApiEntry::new::<update_features::UpdateFeatures>(),
+    ApiEntry::new::<describe_cluster::DescribeCluster>(),
+    ApiEntry::new::<describe_producers::DescribeProducers>(),
+    ApiEntry::new::<unregister_broker::UnregisterBroker>(),
+    ApiEntry::new::<describe_transactions::DescribeTransactions>(),
+    ApiEntry::new::<list_transactions::ListTransactions>(),
+    ApiEntry::new::<consumer_group_heartbeat::ConsumerGroupHeartbeat>(),
+    ApiEntry::new::<consumer_group_describe::ConsumerGroupDescribe>(),
+    ApiEntry::new::<list_config_resources::ListConfigResources>(),
+    ApiEntry::new::<describe_topic_partitions::DescribeTopicPartitions>(),
+    ApiEntry::new::<share_group_heartbeat::ShareGroupHeartbeat>(),
+    ApiEntry::new::<share_group_describe::ShareGroupDescribe>(),
+    ApiEntry::new::<share_fetch::ShareFetch>(),
+    ApiEntry::new::<share_acknowledge::ShareAcknowledge>(),
+    ApiEntry::new::<add_raft_voter::AddRaftVoter>(),
+    ApiEntry::new::<remove_raft_voter::RemoveRaftVoter>(),
+    ApiEntry::new::<initialize_share_group_state::InitializeShareGroupState>(),
+    ApiEntry::new::<read_share_group_state::ReadShareGroupState>(),
+    ApiEntry::new::<write_share_group_state::WriteShareGroupState>(),
+    ApiEntry::new::<delete_share_group_state::DeleteShareGroupState>(),
+    ApiEntry::new::<read_share_group_state_summary::ReadShareGroupStateSummary>(),
+    ApiEntry::new::<streams_group_heartbeat::StreamsGroupHeartbeat>(),
+    ApiEntry::new::<streams_group_describe::StreamsGroupDescribe>(),
+    ApiEntry::new::<describe_share_group_offsets::DescribeShareGroupOffsets>(),
+    ApiEntry::new::<alter_share_group_offsets::AlterShareGroupOffsets>(),
+    ApiEntry::new::<delete_share_group_offsets::DeleteShareGroupOffsets>(),
+    ApiEntry::new::<StreamsGroupTopologyDescriptionUpdate>(),
+    ApiEntry::new::<unregister_controller::UnregisterController>(),
 ];
 
-/// Where an API stands in the table.
-pub(crate) fn row_of(key: i16) -> Option<usize> {
+/// The index of an API key in the table.
+pub(crate) fn index_of(key: i16) -> Option<usize> {
     TABLE.binary_search_by_key(&key, |entry| entry.key).ok()
 }
 
-/// What clients are told of the table.
-pub(crate) fn served() -> Vec<ServedApi> {
-    let told = |entry: &ApiEntry| ServedApi { key: entry.key, versions: entry.versions.clone() };
-    TABLE.iter().map(told).collect()
+/// The keys and version ranges that ApiVersions reports.
+pub(crate) fn supported_apis() -> Vec<SupportedApi> {
+    let describe =
+        |entry: &ApiEntry| SupportedApi { key: entry.key, versions: entry.versions.clone() };
+    TABLE.iter().map(describe).collect()
 }
 
 /// The names of all APIs, in the table's order.
@@ -212,20 +213,20 @@ mod tests {
     #[test]
     fn keys_are_sorted_and_unique() {
         assert!(TABLE.windows(2).all(|pair| pair[0].key < pair[1].key));
-        assert_eq!(row_of(18).map(|row| TABLE[row].name), Some("ApiVersions"));
-        assert_eq!(row_of(999), None);
+        assert_eq!(index_of(18).map(|row| TABLE[row].name), Some("ApiVersions"));
+        assert_eq!(index_of(999), None);
     }
 
     #[test]
-    fn every_api_can_be_answered_with_an_error() {
-        assert!(ottla_faults::known().eq(TABLE.iter().map(|entry| entry.key)));
+    fn every_api_supports_injected_errors() {
+        assert!(ottla_faults::supported_api_keys().eq(TABLE.iter().map(|entry| entry.key)));
     }
 
-    /// What Kafka's brokers pass on to the controller of a KRaft cluster (`KafkaApis`), as far as it
-    /// is served; of leaders, which Kafka's controller elects, the groups decide here.
+    /// These are the supported APIs that Kafka's brokers forward to a KRaft controller (`KafkaApis`).
+    /// ElectLeaders is not among them, because Raft groups elect their own leaders here.
     #[test]
-    fn the_controller_answers_what_only_it_knows() {
-        let passed_on: Vec<&str> = TABLE
+    fn controller_apis_are_forwarded() {
+        let forwarded: Vec<&str> = TABLE
             .iter()
             .filter(|entry| entry.route == handler::Route::Controller)
             .map(|entry| entry.name)
@@ -252,6 +253,6 @@ mod tests {
             "RemoveRaftVoter",
             "UnregisterController",
         ];
-        assert_eq!(passed_on, expected);
+        assert_eq!(forwarded, expected);
     }
 }

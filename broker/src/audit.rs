@@ -1,12 +1,13 @@
-//! Who did what, from where, and whether they were allowed.
+//! The audit log: which principal did what, from which host, and whether it was allowed.
 //!
 //! ```text
-//!   decisions, logins ──Trail::note──> a queue with an end ──Writer──> stderr, a file or a topic
+//!   decisions, logins ──AuditLog──> a bounded queue ──AuditWriter──> stderr, a file or a topic
 //! ```
 //!
-//! Owns: what is noted, in the log under the target `audit` (denials always, the rest at level debug) and in
-//! the audit log of `ottla.audit.log`. Never: decides. Invariants: nobody waits for a line to be written; one
-//! that finds no room is counted, and the next one says so.
+//! Events go to the broker's log under the target `audit` (denials always, the rest at debug level), and to
+//! the destination in `ottla.audit.log`. This module makes no authorization decisions.
+//! Invariants: no request waits for a line to be written. A line that finds the queue full is counted, and a
+//! later line reports the loss.
 
 mod line;
 mod writer;
@@ -17,22 +18,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_config::audit::AuditConfig;
 use ottla_protocol::model::NodeId;
-use ottla_rights::{Asked, Audit};
+use ottla_rights::{Audit, AuditEvent};
 use ottla_security::Principal;
-use ottla_security::acl::Question;
+use ottla_security::acl::AccessRequest;
 use tokio::sync::mpsc;
 
-use self::line::Written;
-use self::writer::Place;
-pub(crate) use self::writer::{AuditError, Means, Writer, check};
+use self::line::LineBuilder;
+use self::writer::OpenSink;
+pub(crate) use self::writer::{AuditError, AuditWriter, WriterParts, check};
 use crate::platform::clock::Clock;
 
-/// Lines that wait to be written: some megabytes at most.
-const WAITING_MAX: usize = 8_192;
+/// The maximum number of queued lines, a few megabytes in all.
+const QUEUE_CAPACITY: usize = 8_192;
 
-/// The audit log as those see it who have something to note.
+/// The handle through which events are added to the audit log.
 #[derive(Debug)]
-pub(crate) struct Trail {
+pub(crate) struct AuditLog {
     node: NodeId,
     clock: Clock,
     only_denied: bool,
@@ -40,8 +41,8 @@ pub(crate) struct Trail {
     lost: Arc<AtomicU64>,
 }
 
-impl Trail {
-    /// With what writes its lines, once there is somebody to carry it out.
+impl AuditLog {
+    /// Opens the audit log and returns it with its writer, which the caller must run.
     ///
     /// # Errors
     /// The file cannot be opened.
@@ -49,17 +50,17 @@ impl Trail {
         config: &AuditConfig,
         node: NodeId,
         clock: &Clock,
-    ) -> Result<(Self, Writer), AuditError> {
-        let place = Place::open(&config.place)?;
-        let (lines, waiting) = mpsc::channel(WAITING_MAX);
+    ) -> Result<(Self, AuditWriter), AuditError> {
+        let sink = OpenSink::open(&config.destination)?;
+        let (lines, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let lost = Arc::new(AtomicU64::default());
-        let writer = Writer::new(place, waiting, Arc::clone(&lost), (node, clock));
+        let writer = AuditWriter::new(sink, receiver, Arc::clone(&lost), (node, clock));
         let (clock, only_denied) = (Arc::clone(clock), config.only_denied);
         Ok((Self { node, clock, only_denied, lines, lost }, writer))
     }
 
-    /// Whether it wants to hear of what was allowed.
-    pub(crate) const fn has_all(&self) -> bool {
+    /// Whether allowed operations are logged too.
+    pub(crate) const fn logs_allowed(&self) -> bool {
         !self.only_denied
     }
 
@@ -68,16 +69,23 @@ impl Trail {
         self.lost.load(Ordering::Relaxed)
     }
 
-    /// Somebody came by a listener that asks who they are.
-    pub(crate) fn login(&self, host: IpAddr, listener: &str, who: Result<&Principal, String>) {
-        if who.is_err() || self.has_all() {
+    /// Records an authentication attempt on a listener.
+    pub(crate) fn record_login(
+        &self,
+        host: IpAddr,
+        listener: &str,
+        result: Result<&Principal, String>,
+    ) {
+        if result.is_err() || self.logs_allowed() {
             let host = host.to_canonical().to_string();
-            self.note(self.written().login((host, listener), who.map(Principal::to_string)));
+            self.note(
+                self.line_builder().login((host, listener), result.map(Principal::to_string)),
+            );
         }
     }
 
-    fn written(&self) -> Written {
-        Written { node: self.node.0, at: self.clock.now().wall }
+    fn line_builder(&self) -> LineBuilder {
+        LineBuilder { node: self.node.0, at: self.clock.now().wall }
     }
 
     fn note(&self, line: String) {
@@ -87,26 +95,32 @@ impl Trail {
     }
 }
 
-/// Hears of decisions.
+/// Logs authorization decisions.
 #[derive(Debug, Default)]
-pub(crate) struct Decisions(pub(crate) Option<Arc<Trail>>);
+pub(crate) struct DecisionLogger(pub(crate) Option<Arc<AuditLog>>);
 
-impl Audit for Decisions {
-    fn note(&self, asked: &Asked<'_>) {
-        let Question { principal, host, operation, resource, name } = asked.question;
-        let name = line::cut(name);
-        let allowed = asked.verdict.allowed;
+impl Audit for DecisionLogger {
+    fn record(&self, decision: &AuditEvent<'_>) {
+        let AccessRequest { principal, host, operation, resource, name } = decision.query;
+        let name = line::truncate_name(name);
+        let allowed = decision.verdict.allowed;
         if allowed {
             tracing::debug!(target: "audit", %principal, host, ?operation, ?resource, name, "allowed");
         } else {
             tracing::info!(target: "audit", %principal, host, ?operation, ?resource, name, "denied");
         }
-        if let Some(trail) = self.0.as_ref().filter(|trail| !allowed || trail.has_all()) {
-            trail.note(trail.written().access(&asked.question, allowed, asked.verdict.rule));
+        if let Some(audit_log) =
+            self.0.as_ref().filter(|audit_log| !allowed || audit_log.logs_allowed())
+        {
+            audit_log.note(audit_log.line_builder().access(
+                &decision.query,
+                allowed,
+                decision.verdict.rule,
+            ));
         }
     }
 
-    fn is_thorough(&self) -> bool {
-        self.0.as_ref().is_some_and(|trail| trail.has_all())
+    fn includes_super_users(&self) -> bool {
+        self.0.as_ref().is_some_and(|audit_log| audit_log.logs_allowed())
     }
 }

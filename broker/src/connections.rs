@@ -1,8 +1,8 @@
-//! Clients at the door and inside.
+//! Client connections: accepting, authenticating and serving them.
 //!
-//! Owns: whom a listener accepts, the way of a connection in, and its one task: requests in, responses out in
-//! their order. Never: what a request means (`api`), or a byte of a frame (`net`).
+//! Each connection is one task that reads requests and writes responses in order. `api` interprets the
+//! requests, and `net` handles the frames.
 
+mod authentication;
 pub(crate) mod connection;
 pub(crate) mod listener;
-mod login;

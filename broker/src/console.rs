@@ -1,7 +1,8 @@
-//! The console's viewers, as clients of this broker.
+//! Connects the web console to the broker, treating console users as Kafka clients.
 //!
-//! Owns: who somebody is that looks at the page, and the way of a viewer's Kafka requests: here as a client's
-//! from a connection, to other brokers in an envelope that names the user. Never: what is shown, or a right.
+//! Authenticates users and routes their Kafka requests: locally like those of a connection, and to other
+//! brokers in an envelope that names the user. It does not decide what the console shows or what a user may
+//! do.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -11,94 +12,98 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use ottla_config::ConsoleMode;
 use ottla_config::security::{ClientAuth, ListenerSecurity, SaslConfig};
-use ottla_console::{Caller, Console, Entry, Facts, Host, Question, Sight, Terms};
-use ottla_gate::{Refused, Session};
+use ottla_console::{
+    Caller, Console, ConsoleRequest, ConsoleSettings, Host, HostInfo, LoginMode, Visibility,
+};
+use ottla_gate::{AuthError, AuthSession};
 use ottla_protocol::frame;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
 use ottla_security::acl::{Authorizer, Operation};
 use ottla_security::address::Network;
 
-use crate::access::Passwords;
-use crate::api::dispatch::{self, ClientIds};
+use crate::access_control::UserCredentials;
+use crate::api::dispatch::{self, ClientIdCache};
 use crate::api::forwarding;
 use crate::api::handler::{Outcome, RequestContext};
-use crate::cluster::ASK;
+use crate::client_session::{ClientSession, ConnectionInfo};
+use crate::cluster::BROKER_REQUEST;
+use crate::platform::background::BackgroundThread;
 use crate::platform::clock::Clock;
-use crate::platform::lane::Lane;
 use crate::platform::metrics::ConsoleMetrics;
 use crate::services::Services;
-use crate::visitor::{ConnectionInfo, Visitor};
 
-/// By which quotas and logs know these requests.
+/// The client id of console requests in quotas and logs.
 const CLIENT_ID: &str = "ottla-console";
-/// For an answer over a link between brokers.
-const WITHIN: Duration = Duration::from_secs(30);
+/// The timeout of a request over a peer link.
+const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Makes the console of a broker that serves, where there is to be one.
+/// Creates the console of a running broker, unless it is disabled.
 pub(crate) fn open(services: &Arc<Services>, bootstrap: String) -> Option<Console> {
     let config = &services.configuration().broker;
     if config.console.mode == ConsoleMode::Off {
         return None;
     }
-    Some(Console::new(Arc::new(Broker { services: Arc::clone(services), bootstrap })))
+    Some(Console::new(Arc::new(LocalBroker { services: Arc::clone(services), bootstrap })))
 }
 
 #[derive(Debug)]
-struct Broker {
+struct LocalBroker {
     services: Arc<Services>,
     bootstrap: String,
 }
 
-/// Somebody who looks.
+/// Sends requests as a console user.
 #[derive(Debug)]
-struct Viewer {
+struct UserCaller {
     services: Arc<Services>,
     connection: Arc<ConnectionInfo>,
-    proof: Option<Proof>,
+    login: Option<LoginSnapshot>,
 }
 
-/// What has to stay as it was for a session to go on.
+/// The credentials and SASL config at login. The session ends if they change.
 #[derive(Debug)]
-struct Proof {
-    session: Arc<Session>,
-    passwords: Passwords,
+struct LoginSnapshot {
+    session: Arc<AuthSession>,
+    credentials: UserCredentials,
     accounts: Option<SaslConfig>,
 }
 
-impl Broker {
-    /// The listeners of clients, with what each asks for.
-    fn doors(&self) -> Vec<(String, ListenerSecurity)> {
+impl LocalBroker {
+    /// The client listeners, with their security configs.
+    fn client_listeners(&self) -> Vec<(String, ListenerSecurity)> {
         let config = &self.services.configuration().broker;
-        let listeners = config.listeners.of_brokers();
-        let doors = listeners
-            .filter_map(|of| Some((of.name.clone(), config.security.listener(&of.name)?.clone())));
-        doors.collect()
+        let listeners = config.listeners.broker_listeners();
+        let secured = listeners.filter_map(|listener| {
+            Some((listener.name.clone(), config.security.listener(&listener.name)?.clone()))
+        });
+        secured.collect()
     }
 
-    /// The listener that viewers are treated as clients of: where users are, or else the first open one.
-    fn door(&self) -> Option<(String, ListenerSecurity)> {
-        let doors = self.doors();
-        let users = doors.iter().position(|(_, asked)| asked.sasl.is_some());
+    /// The listener that console users count as clients of: the first with SASL, or else the first that
+    /// requires no client certificate.
+    fn console_listener(&self) -> Option<(String, ListenerSecurity)> {
+        let secured = self.client_listeners();
+        let users = secured.iter().position(|(_, security)| security.sasl.is_some());
         let open = || {
-            doors.iter().position(|(_, asked)| {
-                asked.tls.as_ref().is_none_or(|tls| tls.client_auth != ClientAuth::Required)
+            secured.iter().position(|(_, security)| {
+                security.tls.as_ref().is_none_or(|tls| tls.client_auth != ClientAuth::Required)
             })
         };
         let chosen = users.or_else(open)?;
-        doors.into_iter().nth(chosen)
+        secured.into_iter().nth(chosen)
     }
 
-    fn connection(&self, peer: SocketAddr, visitor: Visitor) -> Arc<ConnectionInfo> {
-        let listener = self.door().map(|(name, _)| name).unwrap_or_default();
-        // Answers name this broker by the address that a client would have reached.
+    fn connection(&self, peer: SocketAddr, client: ClientSession) -> Arc<ConnectionInfo> {
+        let listener = self.console_listener().map(|(name, _)| name).unwrap_or_default();
+        // Responses name this broker by the address that a client would have reached.
         let local = self.bootstrap.parse().unwrap_or(peer);
         let listener = Arc::from(listener);
-        Arc::new(ConnectionInfo { id: 0, peer, local, listener, visitor })
+        Arc::new(ConnectionInfo { id: 0, peer, local, listener, client })
     }
 }
 
-impl Host for Broker {
+impl Host for LocalBroker {
     fn clock(&self) -> &Clock {
         &self.services.clock
     }
@@ -107,8 +112,8 @@ impl Host for Broker {
         self.services.metrics.console.clone()
     }
 
-    fn facts(&self) -> Facts {
-        Facts {
+    fn info(&self) -> HostInfo {
+        HostInfo {
             bootstrap: self.bootstrap.clone(),
             node_id: self.services.node_id,
             version: env!("CARGO_PKG_VERSION"),
@@ -116,22 +121,22 @@ impl Host for Broker {
         }
     }
 
-    fn terms(&self) -> Terms {
+    fn settings(&self) -> ConsoleSettings {
         let console = &self.services.configuration().broker.console;
-        // They were checked when the settings were read.
+        // The proxies were validated when the config was loaded.
         let proxies = console.proxies.iter().filter_map(|text| Network::parse(text).ok());
-        Terms {
+        ConsoleSettings {
             may_change: console.mode == ConsoleMode::On,
             url: console.url.clone(),
-            proxies: proxies.collect(),
+            trusted_proxies: proxies.collect(),
         }
     }
 
-    fn entry(&self) -> Entry {
-        match self.door() {
-            Some((_, asked)) if asked.sasl.is_some() => Entry::Users,
-            Some(_) => Entry::Open,
-            None => Entry::Closed,
+    fn login_mode(&self) -> LoginMode {
+        match self.console_listener() {
+            Some((_, security)) if security.sasl.is_some() => LoginMode::Users,
+            Some(_) => LoginMode::Open,
+            None => LoginMode::Closed,
         }
     }
 
@@ -139,113 +144,119 @@ impl Host for Broker {
         self.services.access.authorizer().map(Arc::clone)
     }
 
-    fn guest(&self, peer: SocketAddr) -> Arc<dyn Caller> {
-        let connection = self.connection(peer, Visitor::default());
-        Arc::new(Viewer { services: Arc::clone(&self.services), connection, proof: None })
+    fn anonymous_caller(&self, peer: SocketAddr) -> Arc<dyn Caller> {
+        let connection = self.connection(peer, ClientSession::default());
+        Arc::new(UserCaller { services: Arc::clone(&self.services), connection, login: None })
     }
 
-    fn itself(&self) -> Arc<dyn Caller> {
-        let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
-        let connection = self.connection(nowhere, Visitor::default());
-        Arc::new(Itself { services: Arc::clone(&self.services), connection })
+    fn internal_caller(&self) -> Arc<dyn Caller> {
+        let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
+        let connection = self.connection(unspecified, ClientSession::default());
+        Arc::new(BrokerCaller { services: Arc::clone(&self.services), connection })
     }
 
-    fn sign_in(
+    fn authenticate(
         &self,
         peer: SocketAddr,
         name: String,
         secret: String,
     ) -> BoxFuture<'static, Result<Arc<dyn Caller>, String>> {
         let services = Arc::clone(&self.services);
-        let (door, local) = (self.door(), self.bootstrap.parse().unwrap_or(peer));
+        let (chosen, local) = (self.console_listener(), self.bootstrap.parse().unwrap_or(peer));
         Box::pin(async move {
-            let Some((listener, asked)) = door else { return Err("nobody may come in".to_owned()) };
-            let entrance = services.access.entrance(&listener);
-            let Some(entrance) = entrance else { return Err("nobody may come in".to_owned()) };
+            let Some((listener, security)) = chosen else {
+                return Err("nobody may come in".to_owned());
+            };
+            let authenticator = services.access.authenticator(&listener);
+            let Some(authenticator) = authenticator else {
+                return Err("nobody may come in".to_owned());
+            };
             let delay = services.configuration().broker.security.failure_delay;
-            let proven = entrance.sign_in(&asked, delay, (name, secret)).await;
-            if let Some(trail) = services.access.trail() {
-                let who = proven.as_ref().map(|session| &**session.principal());
-                trail.login(peer.ip(), &listener, who.map_err(ToString::to_string));
+            let result = authenticator.authenticate_user(&security, delay, (name, secret)).await;
+            if let Some(audit_log) = services.access.audit_log() {
+                let outcome = result.as_ref().map(|session| &**session.principal());
+                audit_log.record_login(peer.ip(), &listener, outcome.map_err(ToString::to_string));
             }
-            let session = proven.map_err(|error| match error {
-                Refused::Sasl(words) => words,
+            let session = result.map_err(|error| match error {
+                AuthError::Sasl(message) => message,
                 error => error.to_string(),
             })?;
             let principal = session.principal();
             let names = (principal.kind.clone(), principal.name.clone());
-            let passwords = services.access.passwords(&names.1);
-            let visitor = Visitor::spoken_for(names, session.may_delegate());
+            let credentials = services.access.user_credentials(&names.1);
+            let client = ClientSession::forwarded(names, session.may_delegate());
             let listener = Arc::from(listener);
-            let connection = ConnectionInfo { id: 0, peer, local, listener, visitor };
-            let proof = Some(Proof { session, passwords, accounts: asked.sasl });
+            let connection = ConnectionInfo { id: 0, peer, local, listener, client };
+            let login = Some(LoginSnapshot { session, credentials, accounts: security.sasl });
             let viewer: Arc<dyn Caller> =
-                Arc::new(Viewer { services, connection: Arc::new(connection), proof });
+                Arc::new(UserCaller { services, connection: Arc::new(connection), login });
             Ok(viewer)
         })
     }
 }
 
-impl Caller for Viewer {
+impl Caller for UserCaller {
     fn principal(&self) -> Principal {
-        (**self.connection.visitor.session().principal()).clone()
+        (**self.connection.client.session().principal()).clone()
     }
 
     fn address(&self) -> IpAddr {
         self.connection.peer.ip()
     }
 
-    fn is_known(&self) -> bool {
-        let Some(Proof { session, passwords, accounts }) = &self.proof else { return true };
+    fn is_authenticated(&self) -> bool {
+        let Some(LoginSnapshot { session, credentials, accounts }) = &self.login else {
+            return true;
+        };
         let config = &self.services.configuration().broker;
-        let asked = config.security.listener(&self.connection.listener);
+        let security = config.security.listener(&self.connection.listener);
         !session.is_expired(self.services.clock.now().mono)
-            && asked.is_some_and(|asked| asked.sasl == *accounts)
-            && self.services.access.passwords(&session.principal().name) == *passwords
+            && security.is_some_and(|security| security.sasl == *accounts)
+            && self.services.access.user_credentials(&session.principal().name) == *credentials
     }
 
-    fn sight(&self) -> Option<Sight> {
+    fn visibility(&self) -> Option<Visibility> {
         let image = self.services.metadata.image();
         let (acls, host) = (image.security().acls(), self.connection.peer.ip());
-        let rights = self.services.access.rights(&self.connection.visitor, acls, host)?;
-        if rights.are_unasked() {
+        let permissions = self.services.access.permissions(&self.connection.client, acls, host)?;
+        if permissions.skips_checks() {
             return None;
         }
-        Some(Box::new(move |resource, name| rights.may(Operation::Describe, resource, name)))
+        Some(Box::new(move |resource, name| permissions.may(Operation::Describe, resource, name)))
     }
 
-    fn call(&self, question: Question) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn call(&self, request: ConsoleRequest) -> BoxFuture<'static, Result<Bytes, String>> {
         let (services, connection) = (Arc::clone(&self.services), Arc::clone(&self.connection));
         Box::pin(async move {
-            // Whoever used more than its quota waits here, as a client's connection does.
-            if let Some(end) = connection.visitor.paused_until() {
+            // A user over quota is throttled here, as on a client connection.
+            if let Some(end) = connection.client.throttled_until() {
                 services.clock.sleep_until(end).await;
             }
-            if let Some(node) = question.node.filter(|node| *node != services.node_id) {
+            if let Some(node) = request.node.filter(|node| *node != services.node_id) {
                 return forwarding::console::to_broker(
                     &services,
                     &connection,
                     (node, CLIENT_ID),
-                    question,
+                    request,
                 )
                 .await;
             }
-            let (mut ids, now) = (ClientIds::default(), services.clock.now());
-            let frame = framed(&question);
-            let asked = dispatch::request(&services, &connection, &mut ids, frame, now);
-            answer(&services, asked.outcome().await, question.lane).await
+            let (mut ids, now) = (ClientIdCache::default(), services.clock.now());
+            let frame = encode_frame(&request);
+            let dispatched = dispatch::client_request(&services, &connection, &mut ids, frame, now);
+            response_bytes(&services, dispatched.outcome().await, request.thread).await
         })
     }
 }
 
-/// The broker, on its own behalf.
+/// Sends requests on the broker's own behalf.
 #[derive(Debug)]
-struct Itself {
+struct BrokerCaller {
     services: Arc<Services>,
     connection: Arc<ConnectionInfo>,
 }
 
-impl Caller for Itself {
+impl Caller for BrokerCaller {
     fn principal(&self) -> Principal {
         Principal::anonymous()
     }
@@ -254,30 +265,31 @@ impl Caller for Itself {
         self.connection.peer.ip()
     }
 
-    fn is_known(&self) -> bool {
+    fn is_authenticated(&self) -> bool {
         true
     }
 
-    fn sight(&self) -> Option<Sight> {
+    fn visibility(&self) -> Option<Visibility> {
         None
     }
 
-    fn call(&self, question: Question) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn call(&self, request: ConsoleRequest) -> BoxFuture<'static, Result<Bytes, String>> {
         let (services, connection) = (Arc::clone(&self.services), Arc::clone(&self.connection));
         Box::pin(async move {
-            let Question { node, api_key, api_version, body, lane, .. } = question;
+            let ConsoleRequest { node, api_key, api_version, body, thread, .. } = request;
             if let Some(node) = node.filter(|node| *node != services.node_id) {
                 let cluster = services.cluster().ok_or("there is no other broker")?;
                 let mut packed = BytesMut::with_capacity(4 + body.len());
                 packed.put_i16(api_key);
                 packed.put_i16(api_version);
                 packed.put_slice(&body);
-                let called = cluster.peers.call(node, ASK, packed.freeze(), WITHIN).await;
+                let called =
+                    cluster.peers.call(node, BROKER_REQUEST, packed.freeze(), PEER_TIMEOUT).await;
                 return called.map_err(|error| error.to_string());
             }
             let ctx = context(&services, connection, api_version, body.len());
-            let dispatched = dispatch::between_brokers(&ctx, api_key, body)?;
-            answer(&services, dispatched.outcome().await, lane).await
+            let dispatched = dispatch::broker_request(&ctx, api_key, body)?;
+            response_bytes(&services, dispatched.outcome().await, thread).await
         })
     }
 }
@@ -297,15 +309,15 @@ fn context(
         client_id: None,
         frame_bytes,
         now: services.clock.now(),
-        through: me,
-        refused: None,
-        broker: Some(me),
+        origin_node: me,
+        controller_error: None,
+        from_broker: Some(me),
     }
 }
 
-/// A request as it would come from a socket.
-fn framed(question: &Question) -> Bytes {
-    let Question { api_key, api_version, body, .. } = question;
+/// Encodes a request as it would arrive from a socket.
+fn encode_frame(request: &ConsoleRequest) -> Bytes {
+    let ConsoleRequest { api_key, api_version, body, .. } = request;
     let mut frame = BytesMut::with_capacity(11 + CLIENT_ID.len() + body.len());
     frame.put_i16(*api_key);
     frame.put_i16(*api_version);
@@ -319,20 +331,21 @@ fn framed(question: &Question) -> Bytes {
     frame.freeze()
 }
 
-async fn answer(
+async fn response_bytes(
     services: &Services,
     outcome: Outcome,
-    lane: Option<Lane>,
+    thread: Option<BackgroundThread>,
 ) -> Result<Bytes, String> {
     let frame = match outcome {
         Outcome::Write(frame) => frame,
-        Outcome::Silent => return Ok(Bytes::new()),
+        Outcome::NoResponse => return Ok(Bytes::new()),
         Outcome::Disconnect(reason) => return Err(reason),
     };
-    match lane.filter(|_| frame.is_long()) {
-        Some(lane) => {
-            lane.work(move || frame.to_bytes()).await.ok_or_else(|| "reading failed".to_owned())
-        }
+    match thread.filter(|_| frame.is_large()) {
+        Some(thread) => thread
+            .execute(move || frame.to_bytes())
+            .await
+            .ok_or_else(|| "reading failed".to_owned()),
         None => frame.into_bytes(&services.host).await.map_err(|error| error.to_string()),
     }
 }

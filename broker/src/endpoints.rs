@@ -1,7 +1,7 @@
-//! The addresses that clients are told.
+//! The broker addresses advertised to clients.
 //!
-//! Owns: `advertised.listeners` once ports are known, and the `auto` mode that answers per connection.
-//! Never: binds or dials.
+//! Resolves `advertised.listeners` once the ports are known, including the `auto` mode, which picks an
+//! address per connection. It opens no sockets.
 
 pub(crate) mod gateway;
 
@@ -12,20 +12,19 @@ use std::sync::Arc;
 use ottla_coordinator::metadata::{BrokerImage, MetadataImage};
 use ottla_protocol::model::NodeId;
 
-use crate::visitor::ConnectionInfo;
+use crate::client_session::ConnectionInfo;
 
-/// What one listener tells its clients.
+/// The address that one listener advertises.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Advertised {
     Address {
         host: String,
         port: u16,
     },
-    /// The address at which this very connection arrived: right for every client that is not
-    /// behind address translation.
-    AsReached,
-    /// The same, but for a client behind the gateway of the container that this is: on the host, which
-    /// dialled a published port. It is told `localhost` and that port, where it differs from the
+    /// The connection's local address. It is correct for every client that is not behind address translation.
+    LocalAddress,
+    /// The local address, except for a client that comes through this container's gateway. That client is on
+    /// the host and used a published port, so it gets `localhost`, and that port if it differs from the
     /// listener's.
     Auto {
         published_port: Option<u16>,
@@ -47,7 +46,7 @@ pub struct Endpoints {
     node_id: NodeId,
     rack: Option<String>,
     by_listener: BTreeMap<Arc<str>, Advertised>,
-    /// Of the container that this is; see [`gateway::of_container`].
+    /// This container's gateways; see [`gateway::detect`].
     gateways: BTreeSet<IpAddr>,
 }
 
@@ -64,7 +63,7 @@ impl Endpoints {
 
     /// This broker as the peer of `connection` reaches it.
     #[must_use]
-    pub fn own_for(&self, connection: &ConnectionInfo) -> BrokerAddress {
+    pub fn local_for(&self, connection: &ConnectionInfo) -> BrokerAddress {
         let reached = connection.local;
         let (host, port) = match self.by_listener.get(&connection.listener) {
             Some(Advertised::Address { host, port }) => (host.clone(), *port),
@@ -73,7 +72,7 @@ impl Endpoints {
             {
                 ("localhost".to_owned(), published_port.unwrap_or(reached.port()))
             }
-            Some(Advertised::Auto { .. } | Advertised::AsReached) | None => {
+            Some(Advertised::Auto { .. } | Advertised::LocalAddress) | None => {
                 (reached.ip().to_canonical().to_string(), reached.port())
             }
         };
@@ -87,17 +86,17 @@ impl Endpoints {
         connection: &ConnectionInfo,
         image: &MetadataImage,
     ) -> Vec<BrokerAddress> {
-        self.brokers_that(connection, image, |broker| !broker.fenced)
+        self.brokers_matching(connection, image, |broker| !broker.fenced)
     }
 
     /// This broker, and those others that have the listener of `connection` and are `listed`.
-    pub(crate) fn brokers_that(
+    pub(crate) fn brokers_matching(
         &self,
         connection: &ConnectionInfo,
         image: &MetadataImage,
         listed: impl Fn(&BrokerImage) -> bool,
     ) -> Vec<BrokerAddress> {
-        let mut all = vec![self.own_for(connection)];
+        let mut all = vec![self.local_for(connection)];
         for broker in image.brokers() {
             let registration = &broker.registration;
             let id = registration.id;
@@ -105,8 +104,10 @@ impl Endpoints {
                 continue;
             }
             let listener = &*connection.listener;
-            if let Some(end) = registration.endpoints.iter().find(|end| end.listener == listener) {
-                let (host, port) = (end.host.clone(), end.port);
+            if let Some(endpoint) =
+                registration.endpoints.iter().find(|endpoint| endpoint.listener == listener)
+            {
+                let (host, port) = (endpoint.host.clone(), endpoint.port);
                 all.push(BrokerAddress { id, host, port, rack: registration.rack.clone() });
             }
         }
@@ -124,7 +125,7 @@ impl Endpoints {
         others
             .filter(|broker| broker.id != self.node_id)
             .filter(|broker| {
-                broker.endpoints.iter().all(|end| *end.listener != *connection.listener)
+                broker.endpoints.iter().all(|endpoint| *endpoint.listener != *connection.listener)
             })
             .map(|broker| broker.id)
             .collect()
@@ -135,36 +136,36 @@ impl Endpoints {
 mod tests {
     use super::*;
 
-    fn told(advertised: Advertised, peer: &str, local: &str) -> (String, u16) {
+    fn advertised_to(advertised: Advertised, peer: &str, local: &str) -> (String, u16) {
         let listener: Arc<str> = Arc::from("PLAINTEXT");
         let by_listener = BTreeMap::from([(Arc::clone(&listener), advertised)]);
         let gateways = BTreeSet::from(["172.17.0.1", "fd00::1"].map(|ip| ip.parse().unwrap()));
         let endpoints = Endpoints::new(NodeId(1), None, by_listener, gateways);
         let (peer, local) = (peer.parse().unwrap(), local.parse().unwrap());
-        let told = endpoints.own_for(&ConnectionInfo {
+        let address = endpoints.local_for(&ConnectionInfo {
             id: 1,
             peer,
             local,
             listener,
-            visitor: crate::visitor::Visitor::default(),
+            client: crate::client_session::ClientSession::default(),
         });
-        (told.host, told.port)
+        (address.host, address.port)
     }
 
     #[test]
-    fn a_client_on_the_host_of_a_container_is_told_the_published_port() {
+    fn a_client_on_the_container_host_gets_the_published_port() {
         let auto = Advertised::Auto { published_port: Some(19_092) };
         for peer in ["172.17.0.1:4000", "[::ffff:172.17.0.1]:4000", "[fd00::1]:4000"] {
-            let told = told(auto.clone(), peer, "172.17.0.2:9092");
-            assert_eq!(told, ("localhost".to_owned(), 19_092), "{peer}");
+            let address = advertised_to(auto.clone(), peer, "172.17.0.2:9092");
+            assert_eq!(address, ("localhost".to_owned(), 19_092), "{peer}");
         }
         let same = Advertised::Auto { published_port: None };
-        let told = told(same, "172.17.0.1:4000", "172.17.0.2:9092");
-        assert_eq!(told, ("localhost".to_owned(), 9092));
+        let address = advertised_to(same, "172.17.0.1:4000", "172.17.0.2:9092");
+        assert_eq!(address, ("localhost".to_owned(), 9092));
     }
 
     #[test]
-    fn other_clients_are_told_the_address_that_they_used() {
+    fn other_clients_get_the_address_that_they_used() {
         let auto = Advertised::Auto { published_port: Some(19_092) };
         for (peer, local, host) in [
             ("172.17.0.3:4000", "172.17.0.2:9092", "172.17.0.2"),
@@ -172,16 +173,17 @@ mod tests {
             ("[::1]:4000", "[::1]:9092", "::1"),
             ("[::ffff:10.0.0.9]:4000", "[::ffff:10.0.0.2]:9092", "10.0.0.2"),
         ] {
-            assert_eq!(told(auto.clone(), peer, local), (host.to_owned(), 9092), "{peer}");
+            assert_eq!(advertised_to(auto.clone(), peer, local), (host.to_owned(), 9092), "{peer}");
         }
     }
 
     #[test]
-    fn only_auto_looks_at_the_gateway() {
-        let told_as_reached = told(Advertised::AsReached, "172.17.0.1:4000", "172.17.0.2:9092");
-        assert_eq!(told_as_reached, ("172.17.0.2".to_owned(), 9092));
+    fn only_auto_checks_the_gateway() {
+        let local_address =
+            advertised_to(Advertised::LocalAddress, "172.17.0.1:4000", "172.17.0.2:9092");
+        assert_eq!(local_address, ("172.17.0.2".to_owned(), 9092));
         let fixed = Advertised::Address { host: "broker.example".to_owned(), port: 1 };
-        let told_fixed = told(fixed, "172.17.0.1:4000", "172.17.0.2:9092");
+        let told_fixed = advertised_to(fixed, "172.17.0.1:4000", "172.17.0.2:9092");
         assert_eq!(told_fixed, ("broker.example".to_owned(), 1));
     }
 }

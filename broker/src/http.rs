@@ -1,10 +1,10 @@
-//! The HTTP port: health, metrics, and the way to the console.
+//! The HTTP server for health checks, metrics and the console.
 //!
-//! Owns: `/livez`, `/readyz`, `/metrics` and their answers, from the moment that the port is bound, its TLS,
-//! and who gets one of its few connections. Never: changes anything in the broker: the console asks as its
-//! users do. Invariant: however slow or many its other clients are, a health check is answered.
+//! Serves `/livez`, `/readyz` and `/metrics` as soon as the port is bound, with optional TLS and a small
+//! connection limit. It changes no broker state itself: the console sends Kafka requests as its users.
+//! Invariant: health checks get a response however many or slow the other clients are.
 
-mod patient;
+mod write_timeout;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -28,72 +28,73 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use ottla_config::BrokerConfig;
 use ottla_config::security::{HTTP, ListenerSecurity};
-use ottla_console::{Body, Console, Reached};
-use ottla_gate::{Entrance, Stream, Versions};
-use patient::Patient;
+use ottla_console::{Body, Console, HttpPeer};
+use ottla_gate::{ApiVersionsFn, Authenticator, Stream};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
+use write_timeout::WriteTimeout;
 
-use crate::access::Access;
+use crate::access_control::AccessControl;
 use crate::metrics::{Format, GroupLag, Scraper, quality};
 use crate::platform::clock::Clock;
-use crate::platform::stop::Stopping;
+use crate::platform::stop::StopSignal;
 use crate::services::Services;
-use crate::startup::Startup;
+use crate::startup::StartupProgress;
 
-/// How long a client may take for its request's head.
+/// How long a client may take to send its request headers.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Concurrent HTTP connections; for a further one the oldest ends that has asked for nothing yet.
+/// The maximum number of connections. One more evicts the oldest that has sent no request yet.
 const CONNECTIONS_MAX: usize = 64;
-/// Of these, so many may ask for anything but health.
-const VISITS_MAX: usize = 48;
-/// And so many of those may stay for another question.
-const STAYING_MAX: usize = 32;
-/// What probes ask for.
-const HEALTH: [&str; 4] = ["/livez", "/healthz", "/readyz", "/v1/status/ready"];
+/// How many connections may request anything other than health checks.
+const ACTIVE_MAX: usize = 48;
+/// How many of those are kept alive for another request.
+const KEEP_ALIVE_MAX: usize = 32;
+/// The paths of health probes.
+const HEALTH_PATHS: [&str; 4] = ["/livez", "/healthz", "/readyz", "/v1/status/ready"];
 
-/// After a failed accept, which is usually for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The delay after a failed accept, which usually means a lack of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// What answers are made of.
+/// State shared by all HTTP connections.
 #[derive(Debug)]
-struct Port {
-    startup: Arc<Startup>,
-    /// One scrape at a time: of many partitions there is much text.
+struct HttpServer {
+    startup: Arc<StartupProgress>,
+    /// One scrape at a time, because the output is large with many partitions.
     scraper: Arc<Mutex<Scraper>>,
-    door: Option<Door>,
-    /// Connections that have asked for anything but health.
-    visits: AtomicUsize,
-    /// Those that have asked for nothing yet, by their age, with what ends them.
-    silent: parking_lot::Mutex<BTreeMap<u64, oneshot::Sender<()>>>,
+    tls: Option<HttpTls>,
+    /// The number of connections that have requested anything other than health checks.
+    active: AtomicUsize,
+    /// Connections that have sent no request yet, oldest first, each with a sender that closes it.
+    idle: parking_lot::Mutex<BTreeMap<u64, oneshot::Sender<()>>>,
 }
 
-/// TLS, where the port has it.
+/// The TLS setup of the HTTP port, if it has one.
 #[derive(Debug)]
-pub(crate) struct Door {
-    entrance: Arc<Entrance>,
-    asked: ListenerSecurity,
+pub(crate) struct HttpTls {
+    authenticator: Arc<Authenticator>,
+    security: ListenerSecurity,
 }
 
-impl Door {
-    pub(crate) fn of(access: &Access, config: &BrokerConfig) -> Option<Self> {
-        let (entrance, asked) = (access.entrance(HTTP)?, config.security.listener(HTTP)?.clone());
-        Some(Self { entrance, asked })
+impl HttpTls {
+    pub(crate) fn from_config(access: &AccessControl, config: &BrokerConfig) -> Option<Self> {
+        let (authenticator, security) =
+            (access.authenticator(HTTP)?, config.security.listener(HTTP)?.clone());
+        Some(Self { authenticator, security })
     }
 }
 
 /// Serves until `stop` turns true.
 pub(crate) async fn serve(
     socket: TcpListener,
-    (startup, door): (Arc<Startup>, Option<Door>),
+    (startup, tls): (Arc<StartupProgress>, Option<HttpTls>),
     clock: Clock,
-    mut stop: Stopping,
+    mut stop: StopSignal,
 ) {
     let scraper = Arc::new(Mutex::new(Scraper::new(clock.now().mono)));
-    let (visits, silent) = Default::default();
-    let port = Arc::new(Port { startup, scraper, door, visits, silent });
-    let (mut tasks, mut number) = (JoinSet::new(), 0);
+    let (active, idle) = Default::default();
+    let server = Arc::new(HttpServer { startup, scraper, tls, active, idle });
+    let (mut tasks, mut id) = (JoinSet::new(), 0);
     let mut paused = stop.clone();
     loop {
         tokio::select! {
@@ -103,13 +104,13 @@ pub(crate) async fn serve(
             accepted = socket.accept(), if tasks.len() <= CONNECTIONS_MAX => match accepted {
                 Ok((stream, peer)) => {
                     if tasks.len() >= CONNECTIONS_MAX {
-                        port.end_a_silent_one();
+                        server.evict_oldest_idle();
                     }
-                    number += 1;
+                    id += 1;
                     let (end, ended) = oneshot::channel();
-                    port.silent.lock().insert(number, end);
-                    let visit = Visit::new(&port, number);
-                    let served = connection(Stream::Tcp(stream), peer, visit, Arc::clone(&clock));
+                    server.idle.lock().insert(id, end);
+                    let session = HttpSession::new(&server, id);
+                    let served = connection(Stream::Tcp(stream), peer, session, Arc::clone(&clock));
                     tasks.spawn(async move {
                         tokio::select! {
                             () = served => {}
@@ -119,7 +120,7 @@ pub(crate) async fn serve(
                 }
                 Err(error) => {
                     tracing::warn!(%error, "accept failed on the HTTP port");
-                    if paused.pause(&clock, ACCEPT_PAUSE).await.is_break() {
+                    if paused.pause(&clock, ACCEPT_BACKOFF).await.is_break() {
                         break;
                     }
                 }
@@ -129,14 +130,14 @@ pub(crate) async fn serve(
     tasks.shutdown().await;
 }
 
-async fn connection(stream: Stream, peer: SocketAddr, visit: Visit, clock: Clock) {
-    let stream = match &visit.port.door {
+async fn connection(stream: Stream, peer: SocketAddr, session: HttpSession, clock: Clock) {
+    let stream = match &session.server.tls {
         None => stream,
-        Some(Door { entrance, asked }) => {
+        Some(HttpTls { authenticator, security }) => {
             let versions = |_: Bytes| Err("this port speaks HTTP".to_owned());
-            let means = (&clock, &versions as Versions<'_>);
-            match entrance.admit(asked, Duration::ZERO, stream, means).await {
-                Ok(guest) => guest.stream,
+            let context = (&clock, &versions as ApiVersionsFn<'_>);
+            match authenticator.authenticate(security, Duration::ZERO, stream, context).await {
+                Ok(client) => client.stream,
                 Err(error) => {
                     tracing::debug!(%peer, %error, "HTTP connection refused");
                     return;
@@ -144,98 +145,98 @@ async fn connection(stream: Stream, peer: SocketAddr, visit: Visit, clock: Clock
             }
         }
     };
-    let reached = Reached { peer, is_secure: visit.port.door.is_some() };
-    let visit = Arc::new(visit);
+    let origin = HttpPeer { peer, is_tls: session.server.tls.is_some() };
+    let session = Arc::new(session);
     let service = service_fn(move |request| {
-        let visit = Arc::clone(&visit);
-        async move { Ok::<_, Infallible>(visit.answer(request, reached).await) }
+        let session = Arc::clone(&session);
+        async move { Ok::<_, Infallible>(session.respond(request, origin).await) }
     });
     let served = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
-        .serve_connection(TokioIo::new(Patient::new(stream, clock)), service)
+        .serve_connection(TokioIo::new(WriteTimeout::new(stream, clock)), service)
         .await;
     if let Err(error) = served {
         tracing::debug!(%peer, %error, "HTTP connection ended");
     }
 }
 
-/// One connection, and what it has asked for so far.
+/// One connection, and whether it counts as active.
 #[derive(Debug)]
-struct Visit {
-    port: Arc<Port>,
-    number: u64,
+struct HttpSession {
+    server: Arc<HttpServer>,
+    id: u64,
     is_counted: AtomicBool,
 }
 
-impl Visit {
-    fn new(port: &Arc<Port>, number: u64) -> Self {
-        Self { port: Arc::clone(port), number, is_counted: AtomicBool::new(false) }
+impl HttpSession {
+    fn new(server: &Arc<HttpServer>, id: u64) -> Self {
+        Self { server: Arc::clone(server), id, is_counted: AtomicBool::new(false) }
     }
 
-    async fn answer(&self, request: Request<Incoming>, reached: Reached) -> Response<Body> {
-        self.port.silent.lock().remove(&self.number);
-        if HEALTH.contains(&request.uri().path()) {
-            let mut answer = whole(self.port.answer(&request).await);
-            // Probes that stay would be enough to keep the next one out.
-            answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-            return answer;
+    async fn respond(&self, request: Request<Incoming>, origin: HttpPeer) -> Response<Body> {
+        self.server.idle.lock().remove(&self.id);
+        if HEALTH_PATHS.contains(&request.uri().path()) {
+            let mut response = boxed(self.server.respond(&request).await);
+            // Probe connections that stay open could use up all slots and block the next probe.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            return response;
         }
-        // Before anything is done for it: what it asks for may take long, and so may its client.
-        let visits = self.count();
-        let mut answer = match self.port.startup.console() {
-            _ if visits > VISITS_MAX => busy(),
+        // Count the connection before doing any work, because both the request and the client may be slow.
+        let active = self.count();
+        let mut response = match self.server.startup.console() {
+            _ if active > ACTIVE_MAX => busy(),
             Some(console) if Console::serves(request.uri().path()) => {
-                console.answer(request, reached).await
+                console.handle(request, origin).await
             }
-            _ => whole(self.port.answer(&request).await),
+            _ => boxed(self.server.respond(&request).await),
         };
-        if visits > STAYING_MAX {
-            answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        if active > KEEP_ALIVE_MAX {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        answer
+        response
     }
 
-    /// Counts this connection once; gives how many there are.
+    /// Counts this connection as active, once, and returns the number of active connections.
     fn count(&self) -> usize {
         if self.is_counted.swap(true, Ordering::Relaxed) {
-            // Whoever was let in stays in, however many come later.
-            return self.port.visits.load(Ordering::Relaxed).min(VISITS_MAX);
+            // An admitted connection stays admitted, however many arrive later.
+            return self.server.active.load(Ordering::Relaxed).min(ACTIVE_MAX);
         }
-        self.port.visits.fetch_add(1, Ordering::Relaxed) + 1
+        self.server.active.fetch_add(1, Ordering::Relaxed) + 1
     }
 }
 
-impl Drop for Visit {
+impl Drop for HttpSession {
     fn drop(&mut self) {
-        self.port.silent.lock().remove(&self.number);
+        self.server.idle.lock().remove(&self.id);
         if *self.is_counted.get_mut() {
-            self.port.visits.fetch_sub(1, Ordering::Relaxed);
+            self.server.active.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }
 
-impl Port {
-    /// Makes room: whoever connects and says nothing is not worth more than the next one.
-    fn end_a_silent_one(&self) {
-        let oldest = self.silent.lock().pop_first();
+impl HttpServer {
+    /// Frees a slot by closing the oldest connection that has sent no request.
+    fn evict_oldest_idle(&self) {
+        let oldest = self.idle.lock().pop_first();
         if let Some((_, end)) = oldest {
-            // It may just have ended by itself.
+            // The connection may just have closed.
             let _gone = end.send(());
         }
     }
 
-    async fn answer(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+    async fn respond(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         if request.method() != Method::GET && request.method() != Method::HEAD {
-            let said = "only GET and HEAD are served here\n";
-            return text(StatusCode::METHOD_NOT_ALLOWED, said.into());
+            let message = "only GET and HEAD are served here\n";
+            return text(StatusCode::METHOD_NOT_ALLOWED, message.into());
         }
         match request.uri().path() {
             "/livez" | "/healthz" => text(StatusCode::OK, "live\n".into()),
             "/readyz" | "/v1/status/ready" => self.readiness(request.uri().query()),
             "/metrics" => match self.startup.services() {
                 Ok(services) => self.metrics(services, request.headers()).await,
-                Err(awaited) => waits(&awaited),
+                Err(awaited) => not_ready(&awaited),
             },
             path => text(
                 StatusCode::NOT_FOUND,
@@ -247,7 +248,7 @@ impl Port {
     fn readiness(&self, query: Option<&str>) -> Response<Full<Bytes>> {
         let checks = match self.startup.services() {
             Ok(services) => services.readiness(),
-            Err(awaited) => return waits(&awaited),
+            Err(awaited) => return not_ready(&awaited),
         };
         let ready = checks.iter().all(|(_, passed)| *passed);
         let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -260,22 +261,22 @@ impl Port {
         text(status, if ready { "ready\n".into() } else { "not ready\n".into() })
     }
 
-    /// Made on a thread for long work: those of the runtime serve clients.
+    /// Renders the metrics on a blocking thread, because the runtime's workers serve clients.
     async fn metrics(
         &self,
         services: &Arc<Services>,
         headers: &HeaderMap,
     ) -> Response<Full<Bytes>> {
-        let format = Format::preferred(&all(headers, &ACCEPT));
-        let gzip = quality(&all(headers, &ACCEPT_ENCODING), "gzip") > 0.0;
+        let format = Format::preferred(&joined_header(headers, &ACCEPT));
+        let gzip = quality(&joined_header(headers, &ACCEPT_ENCODING), "gzip") > 0.0;
         let (mut scraper, services) =
             (Arc::clone(&self.scraper).lock_owned().await, Arc::clone(services));
         let lag = GroupLag::collect(&services).await;
-        let made = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             let text = scraper.scrape(&services, &lag.map_err(io::Error::other)?, format);
-            if gzip { compressed(&text) } else { Ok(text.into_bytes()) }
+            if gzip { gzip_encode(&text) } else { Ok(text.into_bytes()) }
         });
-        let body = match made.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
+        let body = match task.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
             Ok(body) => body,
             Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         };
@@ -289,30 +290,30 @@ impl Port {
     }
 }
 
-/// A header that may stand there several times.
-fn all(headers: &HeaderMap, name: &HeaderName) -> String {
+/// Joins all values of a header that may be repeated.
+fn joined_header(headers: &HeaderMap, name: &HeaderName) -> String {
     let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
     values.collect::<Vec<_>>().join(",")
 }
 
-fn compressed(text: &str) -> io::Result<Vec<u8>> {
+fn gzip_encode(text: &str) -> io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(text.as_bytes())?;
     encoder.finish()
 }
 
-fn whole(answer: Response<Full<Bytes>>) -> Response<Body> {
-    answer.map(BodyExt::boxed_unsync)
+fn boxed(response: Response<Full<Bytes>>) -> Response<Body> {
+    response.map(BodyExt::boxed_unsync)
 }
 
 fn busy() -> Response<Body> {
-    let said = "too many ask at once: try it again in a moment\n";
-    let mut response = whole(text(StatusCode::SERVICE_UNAVAILABLE, said.into()));
+    let message = "too many ask at once: try it again in a moment\n";
+    let mut response = boxed(text(StatusCode::SERVICE_UNAVAILABLE, message.into()));
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
     response
 }
 
-fn waits(awaited: &str) -> Response<Full<Bytes>> {
+fn not_ready(awaited: &str) -> Response<Full<Bytes>> {
     text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: the start waits for {awaited}\n"))
 }
 

@@ -1,4 +1,5 @@
-//! The broker process: its edge (listeners, connections, one file per API, the HTTP port) and the wiring.
+//! The broker process: listeners, connections, one handler per Kafka API, the HTTP port, startup and
+//! shutdown.
 //!
 //! ```text
 //!  socket ─> connections ─> api::dispatch ─> api/<one file> ─> topics, groups, metadata
@@ -6,33 +7,33 @@
 //!     └── rope <───┴───────── replies in order <───────┘           replication::Partition
 //! ```
 //!
-//! Owns: sockets of clients, what they are told, and the order of start and stop. Never: a rule that a
-//! simulator would need too (those live in `storage`, `coordinator`, `replication`), a global of any kind:
-//! any number of brokers runs in one process.
+//! This crate owns client sockets, responses, and the order of startup and shutdown. Logic that a simulator
+//! needs too belongs in `storage`, `coordinator` or `replication`. There is no global state, so any number of
+//! brokers can run in one process.
 //!
-//! The floors below are crates of their own, in folders beside `src`, and named here as if they were
-//! modules: `platform`, `metadata`, `cluster`, `coordinators`, `maintenance`. None of them knows this one.
+//! The lower layers are separate crates, imported here under module-like names: `platform`, `metadata`,
+//! `cluster`, `coordinators`, `maintenance`. None of them depends on this crate.
 
-mod access;
+mod access_control;
 mod api;
 mod audit;
-mod between_brokers;
+mod client_session;
 mod connections;
 mod console;
 pub mod endpoints;
 mod http;
+mod inter_broker;
 mod loggers;
 mod metrics;
 mod quotas;
-mod second_tier;
 mod services;
 mod startup;
-mod visitor;
+mod tiered_storage;
 mod wiring;
 
 pub use api::describe_log_dirs::SPACE_LEVEL_TAG;
 pub use loggers::LogFilter;
-pub use ottla_backup::{list_all as list_objects, report as backup, status as backup_status};
+pub use ottla_backup::{list_all as list_objects, messages as backup, status as backup_status};
 use ottla_broker_cluster as cluster;
 pub use ottla_broker_cluster::recovery;
 use ottla_broker_coordinators as coordinators;

@@ -1,7 +1,7 @@
 //! Log levels of a running broker, under Kafka's logger names (KIP-412).
 //!
-//! Owns: which log targets each logger name stands for, and the names of the levels. Never: the log filter
-//! itself. The process owns that and passes a [`LogFilter`] in, so the broker has no global state.
+//! Maps logger names to log targets, and names the levels. The process owns the log filter and passes a
+//! [`LogFilter`] in, so the broker has no global state.
 
 use std::fmt::Debug;
 

@@ -1,9 +1,9 @@
-//! What `/metrics` answers.
+//! Renders the Prometheus metrics for `/metrics`.
 //!
-//! Owns: joining what was counted as it happened ([`crate::platform::metrics`]) with what the broker's
-//! state says at the moment of the scrape, and what is measured between scrapes. Invariant: a partition is
-//! reported by its leader, a group by its coordinator and the cluster by the active controller, so that sums
-//! over all brokers are right. Only [`lag`] sends requests to other brokers.
+//! Combines event counters ([`crate::platform::metrics`]), the broker's state at the time of the scrape, and
+//! rates measured between scrapes. Only [`lag`] sends requests to other brokers.
+//! Invariant: a partition is reported by its leader, a group by its coordinator and the cluster by the active
+//! controller, so that sums over all brokers are correct.
 
 mod backup;
 mod coordinators;
@@ -12,28 +12,28 @@ mod lag;
 mod partitions;
 mod process;
 mod quorum;
-mod tiers;
-mod window;
+mod rate_window;
+mod tiered_storage;
 
 use std::time::Duration;
 
 use ottla_protocol::model::MonoTime;
-use ottla_storage::activity::Condition;
+use ottla_storage::activity::DiskCondition;
 use ottla_storage::fs::DiskSpace;
 use tokio::runtime::RuntimeMetrics;
 
-use self::exposition::{Exposition, Kind, Labels};
+use self::exposition::{Exposition, Labels, MetricType};
 pub(crate) use self::exposition::{Format, quality};
 pub(crate) use self::lag::GroupLag;
-use self::window::Window;
+use self::rate_window::RateWindow;
 use crate::services::Services;
 
-/// Answers scrapes.
+/// Renders scrapes, and keeps the samples for rates between them.
 #[derive(Debug)]
 pub(crate) struct Scraper {
     runtime: RuntimeMetrics,
-    /// Seconds in which workers did something.
-    busy: Window,
+    /// The workers' total busy time, in seconds.
+    busy: RateWindow,
     quorum: quorum::Rates,
 }
 
@@ -41,11 +41,12 @@ impl Scraper {
     /// To be called within the runtime that serves clients.
     pub(crate) fn new(now: MonoTime) -> Self {
         let runtime = tokio::runtime::Handle::current().metrics();
-        let busy = Window::new(now, busy(&runtime).as_secs_f64());
+        let busy = RateWindow::new(now, busy(&runtime).as_secs_f64());
         Self { runtime, busy, quorum: quorum::Rates::default() }
     }
 
-    /// Everything. Takes long where there are many partitions: not for a thread that serves clients.
+    /// Renders all metrics. This is slow with many partitions, so do not call it on a thread that serves
+    /// clients.
     pub(crate) fn scrape(&mut self, services: &Services, lag: &GroupLag, format: Format) -> String {
         let mut counted = String::new();
         // Writing to a string does not fail.
@@ -55,7 +56,7 @@ impl Scraper {
         process::encode(&mut out);
         encode_broker(&mut out, services);
         partitions::encode(&mut out, services);
-        tiers::encode(&mut out, services);
+        tiered_storage::encode(&mut out, services);
         backup::encode(&mut out, services);
         self.quorum.encode(&mut out, services);
         lag.encode(&mut out);
@@ -63,8 +64,8 @@ impl Scraper {
         out.finish(format)
     }
 
-    /// The same threads read from sockets and carry out requests; Kafka has two pools, and dashboards a panel
-    /// for each.
+    /// Reports one idle ratio under two names. The same threads read sockets and handle requests here, but
+    /// Kafka has two pools and dashboards have a panel for each.
     fn encode_threads(&mut self, out: &mut Exposition, services: &Services) {
         let now = services.clock.now().mono;
         let busy = self.busy.rate(now, busy(&self.runtime).as_secs_f64());
@@ -83,7 +84,7 @@ fn busy(runtime: &RuntimeMetrics) -> Duration {
     (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum()
 }
 
-/// What concerns neither partitions nor groups.
+/// Encodes the metrics that concern neither partitions nor groups.
 fn encode_broker(out: &mut Exposition, services: &Services) {
     let now = services.clock.now();
     let started = now.wall.0 as f64 / 1_000.0 - now.mono.since(MonoTime::default()).as_secs_f64();
@@ -94,24 +95,24 @@ fn encode_broker(out: &mut Exposition, services: &Services) {
     );
     let image = services.metadata.image();
     if let Some(broker) = image.broker(services.node_id) {
-        let told = broker.registration.endpoints.first();
-        let address = told.map(|end| format!("{}:{}", end.host, end.port)).unwrap_or_default();
-        let labels = Labels::of(&[("id", &services.node_id), ("address", &address)]);
+        let endpoint = broker.registration.endpoints.first();
+        let address = endpoint.map(|end| format!("{}:{}", end.host, end.port)).unwrap_or_default();
+        let labels = Labels::new(&[("id", &services.node_id), ("address", &address)]);
         let help = "This broker, by its id and the address that clients are told";
-        out.family("kafka_broker_info", Kind::Gauge, help).series(&labels, 1);
+        out.family("kafka_broker_info", MetricType::Gauge, help).series(&labels, 1);
     }
     let connections = services.connections.open();
     let name = "kafka_server_socket_server_metrics_connection_count";
-    let labels = Labels::of(&[("listener", &"all")]);
-    out.family(name, Kind::Gauge, "Open client connections").series(&labels, connections);
+    let labels = Labels::new(&[("listener", &"all")]);
+    out.family(name, MetricType::Gauge, "Open client connections").series(&labels, connections);
     let help = "When a listener's certificate ends, in seconds since 1970";
-    let mut ends = out.family("ottla_certificate_end_seconds", Kind::Gauge, help);
-    for (listener, seconds) in services.access.certificates() {
-        ends.series(&Labels::of(&[("listener", &listener)]), seconds);
+    let mut expiries = out.family("ottla_certificate_end_seconds", MetricType::Gauge, help);
+    for (listener, seconds) in services.access.certificate_expiries() {
+        expiries.series(&Labels::new(&[("listener", &listener)]), seconds);
     }
-    if let Some(trail) = services.access.trail() {
+    if let Some(audit_log) = services.access.audit_log() {
         let help = "Lines of the audit log that were never written";
-        out.counter("ottla_audit_lines_lost", help, trail.lost());
+        out.counter("ottla_audit_lines_lost", help, audit_log.lost());
     }
     out.gauge(
         "kafka_log_logmanager_offlinelogdirectorycount",
@@ -135,18 +136,23 @@ fn encode_broker(out: &mut Exposition, services: &Services) {
 fn encode_disks(out: &mut Exposition, services: &Services) {
     let help =
         "0 with enough free space, 1 when the disk is nearly full, 2 when producers are refused";
-    let mut levels = out.family("ottla_log_directory_space_level", Kind::Gauge, help);
+    let mut levels = out.family("ottla_log_directory_space_level", MetricType::Gauge, help);
     for (path, level) in services.replicas.space_levels() {
-        levels.series(&Labels::of(&[("directory", &path.display())]), level as u8);
+        levels.series(&Labels::new(&[("directory", &path.display())]), level as u8);
     }
     let directories = services.replicas.directories();
     for (name, help, condition) in [
-        ("slow", "1 while a log directory is very slow or hangs", Condition::Slow),
-        ("hanging", "1 while an operation on a log directory does not return", Condition::Hanging),
+        ("slow", "1 while a log directory is very slow or hangs", DiskCondition::Slow),
+        (
+            "hanging",
+            "1 while an operation on a log directory does not return",
+            DiskCondition::Hanging,
+        ),
     ] {
-        let mut family = out.family(&format!("ottla_log_directory_{name}"), Kind::Gauge, help);
+        let mut family =
+            out.family(&format!("ottla_log_directory_{name}"), MetricType::Gauge, help);
         for directory in &directories {
-            let labels = Labels::of(&[("directory", &directory.path.display())]);
+            let labels = Labels::new(&[("directory", &directory.path.display())]);
             family.series(&labels, u8::from(directory.condition >= condition));
         }
     }
@@ -154,16 +160,17 @@ fn encode_disks(out: &mut Exposition, services: &Services) {
         ("total", "Size of a log directory's disk", (|space| space.total) as fn(&DiskSpace) -> u64),
         ("usable", "What is free of it for logs", |space| space.available),
     ] {
-        let mut family = out.family(&format!("ottla_log_directory_{of}_bytes"), Kind::Gauge, help);
+        let mut family =
+            out.family(&format!("ottla_log_directory_{of}_bytes"), MetricType::Gauge, help);
         for (path, space) in
             directories.iter().filter_map(|of| Some((&of.path, of.space.as_ref()?)))
         {
-            family.series(&Labels::of(&[("directory", &path.display())]), value(space));
+            family.series(&Labels::new(&[("directory", &path.display())]), value(space));
         }
     }
 }
 
-/// Whether this broker tells what is to be told once for the whole cluster.
+/// Whether this broker reports the cluster-wide metrics.
 fn is_active_controller(services: &Services) -> bool {
-    services.cluster().is_none_or(|cluster| cluster.controller().here)
+    services.cluster().is_none_or(|cluster| cluster.controller().is_local)
 }

@@ -1,52 +1,53 @@
-//! What the edge asks: one struct of handles, made by the wiring.
+//! The service handles that connections and API handlers use, created at startup.
 //!
-//! Owns: nothing but the handles and readiness. Never: behaviour of its parts, or the type of anything that
-//! stands above it (a handler, the table of APIs, a connection's task). Invariant: only the edge knows it;
-//! whatever sits below gets the handles that it needs.
+//! Apart from the readiness checks, this module has no logic. It names no type of a higher layer (a handler,
+//! the API table, a connection task).
+//! Invariant: only the request-serving layers use this struct; lower layers get just the handles that they
+//! need.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use ottla_backup::{Keeper, Restorer};
+use ottla_backup::{BackupWriter, Restorer};
 use ottla_faults::Faults;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_replication::replicas::Replicas;
 
-use crate::access::Access;
+use crate::access_control::AccessControl;
 use crate::cluster::Cluster;
+use crate::cluster::controller_client::ControllerClient;
 use crate::cluster::leaders::Leaders;
-use crate::cluster::orders::Orders;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::readiness::CatchUp;
 use crate::cluster::voters::Voters;
 use crate::coordinators::groups::GroupService;
-use crate::coordinators::shares::ShareStateService;
-use crate::coordinators::sharing::Sharing;
+use crate::coordinators::share_partitions::SharePartitionManager;
+use crate::coordinators::share_state::ShareStateService;
 use crate::coordinators::transactions::TransactionService;
-use crate::coordinators::transactions::verification::PartitionVerification;
+use crate::coordinators::transactions::verification::PartitionVerifier;
 use crate::endpoints::Endpoints;
 use crate::loggers::LogFilter;
 use crate::metadata::service::MetadataService;
 use crate::metadata::topics::Topics;
-use crate::net::EdgeLimits;
+use crate::net::RequestLimits;
+use crate::net::client_state::auto_creations::AutoCreations;
+use crate::net::client_state::batch_order::BatchOrder;
+use crate::net::client_state::fetch_sessions::FetchSessions;
+use crate::net::client_state::rejected_batches::RejectedBatches;
 use crate::net::limits::ConnectionTable;
-use crate::net::remembered::creations::Creations;
-use crate::net::remembered::fetch_sessions::FetchSessions;
-use crate::net::remembered::refused_batches::RefusedBatches;
-use crate::net::remembered::turns::Turns;
+use crate::platform::background::BackgroundThread;
 use crate::platform::clock::Clock;
 use crate::platform::host::Host;
-use crate::platform::lane::Lane;
 use crate::platform::live_config::{Configuration, LiveConfig};
 use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
-use crate::platform::stop::Stopping;
+use crate::platform::stop::StopSignal;
 use crate::quotas::ClientQuotas;
-use crate::second_tier::SecondTier;
+use crate::tiered_storage::TieredStorage;
 
-/// An API as ApiVersions tells of it.
+/// An API as ApiVersions reports it.
 #[derive(Clone, Debug)]
-pub(crate) struct ServedApi {
+pub(crate) struct SupportedApi {
     pub key: i16,
     pub versions: RangeInclusive<i16>,
 }
@@ -57,59 +58,59 @@ pub(crate) struct Services {
     pub config: Arc<LiveConfig>,
     pub node_id: NodeId,
     pub clock: Clock,
-    /// For what waits for a disk.
+    /// Runs blocking disk operations.
     pub(crate) host: Host,
-    /// Every row of the table of APIs, in its order.
-    pub served: Vec<ServedApi>,
-    pub edge: EdgeLimits,
+    /// Every entry of the API table, in order.
+    pub supported_apis: Vec<SupportedApi>,
+    pub limits: RequestLimits,
     pub endpoints: Endpoints,
-    pub(crate) access: Access,
+    pub(crate) access: AccessControl,
     pub(crate) quotas: ClientQuotas,
     pub connections: Arc<ConnectionTable>,
     pub metrics: Arc<Metrics>,
     pub topics: Arc<Topics>,
     pub replicas: Arc<Replicas>,
     pub metadata: Arc<MetadataService>,
-    /// Set where there are other brokers.
+    /// `None` on a standalone broker.
     pub cluster: Option<Arc<Cluster>>,
     pub leaders: Arc<Leaders>,
     pub(crate) catch_up: CatchUp,
-    pub orders: Arc<Orders>,
+    pub commands: Arc<ControllerClient>,
     pub voters: Voters,
     pub groups: Arc<GroupService>,
     pub transactions: Arc<TransactionService>,
-    pub shares: Arc<ShareStateService>,
-    pub sharing: Arc<Sharing>,
-    pub verification: PartitionVerification,
+    pub share_state: Arc<ShareStateService>,
+    pub share_partitions: Arc<SharePartitionManager>,
+    pub verification: PartitionVerifier,
     pub producer_ids: ProducerIds,
-    pub(crate) second_tier: Arc<SecondTier>,
+    pub(crate) tiered_storage: Arc<TieredStorage>,
     pub(crate) fetch_sessions: FetchSessions,
-    /// Long polls end with it: they would hold up the drain.
-    pub(crate) stopping: Stopping,
+    /// Ends long polls at shutdown, so that they do not delay the drain.
+    pub(crate) stopping: StopSignal,
     pub(crate) random: Arc<RandomSource>,
-    pub(crate) turns: Turns,
-    pub(crate) creations: Creations,
-    pub(crate) refused: RefusedBatches,
-    /// For those that the consoles of other brokers pass on.
-    pub(crate) searches: Lane,
-    /// Set where there is an object store.
+    pub(crate) batch_order: BatchOrder,
+    pub(crate) creations: AutoCreations,
+    pub(crate) rejected_batches: RejectedBatches,
+    /// Runs the console searches that other brokers forward.
+    pub(crate) search_thread: BackgroundThread,
+    /// Set if an object store is configured.
     pub(crate) restorer: Option<Arc<Restorer>>,
-    /// The same, on a broker.
-    pub(crate) backup: Option<Arc<Keeper>>,
-    /// Set where a test has the broker to itself.
+    /// Set if an object store is configured and this node is a broker.
+    pub(crate) backup: Option<Arc<BackupWriter>>,
+    /// Set if a test can inject faults into this broker.
     pub(crate) faults: Option<Arc<Faults>>,
     /// Set where the process lets the broker change log levels.
     pub(crate) log_filter: Option<Arc<dyn LogFilter>>,
 }
 
 impl Services {
-    /// The configuration as it is now.
+    /// The current configuration.
     #[must_use]
     pub(crate) fn configuration(&self) -> Arc<Configuration> {
         self.config.get()
     }
 
-    /// The other brokers, where there are any.
+    /// The cluster; `None` on a standalone broker.
     #[must_use]
     pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.cluster.as_ref()
@@ -117,10 +118,10 @@ impl Services {
 
     #[must_use]
     pub(crate) fn is_draining(&self) -> bool {
-        self.stopping.has_begun()
+        self.stopping.is_triggered()
     }
 
-    /// The node that decides on metadata; -1 while nobody does.
+    /// The id of the active controller, or -1 if there is none.
     #[must_use]
     pub(crate) fn controller_id(&self) -> NodeId {
         match &self.cluster {
@@ -143,7 +144,7 @@ impl Services {
     }
 }
 
-impl ottla_rights::Topics for Services {
+impl ottla_rights::TopicLookup for Services {
     fn name_of(&self, id: Uuid) -> Option<String> {
         self.topics.by_id(id).map(|topic| topic.name.to_string())
     }
@@ -152,7 +153,7 @@ impl ottla_rights::Topics for Services {
         self.topics.by_name(name).is_some()
     }
 
-    fn is_missing(&self, name: &str) -> bool {
+    fn would_auto_create(&self, name: &str) -> bool {
         self.configuration().broker.topics.auto_create && self.topics.by_name(name).is_none()
     }
 }

@@ -1,6 +1,7 @@
-//! How far a start is, for those who ask the HTTP port.
+//! Tracks startup progress for the HTTP server.
 //!
-//! Owns: what is waited for, and the broker and its console once it serves. Never: waits.
+//! Holds a description of what startup is waiting for, and later the broker's services and console. It never
+//! waits itself.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,46 +10,46 @@ use parking_lot::Mutex;
 
 use crate::services::Services;
 
-/// A broker that is on its way.
+/// The progress of a starting broker.
 #[derive(Debug)]
-pub(crate) struct Startup {
-    awaited: Mutex<String>,
+pub(crate) struct StartupProgress {
+    waiting_for: Mutex<String>,
     services: OnceLock<Arc<Services>>,
     console: OnceLock<Arc<Console>>,
 }
 
-impl Startup {
-    pub(crate) fn new(awaited: &str) -> Arc<Self> {
-        let awaited = Mutex::new(awaited.to_owned());
-        Arc::new(Self { awaited, services: OnceLock::new(), console: OnceLock::new() })
+impl StartupProgress {
+    pub(crate) fn new(waiting_for: &str) -> Arc<Self> {
+        let waiting_for = Mutex::new(waiting_for.to_owned());
+        Arc::new(Self { waiting_for, services: OnceLock::new(), console: OnceLock::new() })
     }
 
-    /// The start goes on, and waits for something else.
-    pub(crate) fn awaits(&self, what: impl Into<String>) {
-        *self.awaited.lock() = what.into();
+    /// Records what startup is waiting for now.
+    pub(crate) fn set_waiting_for(&self, what: impl Into<String>) {
+        *self.waiting_for.lock() = what.into();
     }
 
-    /// The broker serves clients.
-    pub(crate) fn ended(&self, services: &Arc<Services>) {
+    /// Records that the broker now serves clients.
+    pub(crate) fn finish(&self, services: &Arc<Services>) {
         // A broker starts once.
         let _first = self.services.set(Arc::clone(services));
     }
 
-    /// People may look.
-    pub(crate) fn opened(&self, console: Console) -> Arc<Console> {
+    /// Makes the console available.
+    pub(crate) fn set_console(&self, console: Console) -> Arc<Console> {
         Arc::clone(self.console.get_or_init(|| Arc::new(console)))
     }
 
-    /// The console, where there is one.
+    /// The console, if it is available.
     pub(crate) fn console(&self) -> Option<&Console> {
         self.console.get().map(Arc::as_ref)
     }
 
-    /// The broker.
+    /// The broker's services.
     ///
     /// # Errors
-    /// What is waited for, while there is none.
+    /// During startup, a description of what it is waiting for.
     pub(crate) fn services(&self) -> Result<&Arc<Services>, String> {
-        self.services.get().ok_or_else(|| self.awaited.lock().clone())
+        self.services.get().ok_or_else(|| self.waiting_for.lock().clone())
     }
 }

@@ -1,19 +1,19 @@
-//! Start and stop of a broker: the one place where its parts are made and joined.
+//! Broker startup and shutdown: the one place that creates and connects all components.
 //!
-//! Owns: the order of start (sockets, disk, metadata, logs, groups, clients) and the shutdown. Never:
-//! behaviour of the parts.
+//! Startup goes in the order sockets, disk, metadata, logs, groups, clients. The components' behaviour is
+//! defined elsewhere.
 //!
 //! ```text
-//!   listeners ──> entering ──> floors ──> Services ──> the edge
+//!   listeners ──> bootstrap ──> layers ──> Services ──> connections and handlers
 //! ```
 
-mod awaited;
-mod entering;
-mod floors;
+mod bootstrap;
+mod layers;
+mod lazy_store;
 mod listeners;
-mod peers;
+mod peer_auth;
 mod preflight;
-mod tiers;
+mod remote_store;
 
 use std::io;
 use std::net::SocketAddr;
@@ -37,73 +37,73 @@ use ottla_storage::fs::os::OsFileSystem;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use self::entering::{enter, registration, stored};
-use self::floors::{Floors, Ground};
+use self::bootstrap::{join, open_logs, registration};
+use self::layers::{BaseLayer, Layers};
 use self::listeners::{
-    advertised, bind_all, bind_http, endpoints, gateways, is_for_peers, own_address,
+    advertised, bind_all, bind_http, endpoints, gateways, is_for_peers, local_peer_address,
 };
 use self::preflight::Preflight;
 pub use self::preflight::check;
-use crate::access::{Access, AccessError};
-use crate::cluster::directory_failures::Early;
+use crate::access_control::{AccessControl, AccessError};
+use crate::cluster::directory_failures::StartupFailures;
 use crate::cluster::groups;
 use crate::cluster::identity::IdentityFile;
 use crate::cluster::leader_log;
-use crate::cluster::membership::{Membership, MembershipError};
+use crate::cluster::lifecycle::{BrokerLifecycle, RegistrationError};
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::readiness::CatchUp;
-use crate::cluster::start::{EnterError, Entry};
+use crate::cluster::start::{JoinClusterError, JoinParts};
 use crate::connections::listener;
 use crate::endpoints::Endpoints;
 use crate::loggers::LogFilter;
-use crate::maintenance::{self, Upkeep};
+use crate::maintenance::{self, Maintenance};
 use crate::metadata::service::MetadataError;
-use crate::net::EdgeLimits;
+use crate::net::RequestLimits;
 use crate::net::budget::ByteBudget;
-use crate::net::frames::FramePool;
+use crate::net::client_state::auto_creations::AutoCreations;
+use crate::net::client_state::batch_order::BatchOrder;
+use crate::net::client_state::fetch_sessions::FetchSessions;
+use crate::net::client_state::rejected_batches::RejectedBatches;
+use crate::net::frame_pool::FramePool;
 use crate::net::limits::ConnectionTable;
-use crate::net::remembered::creations::Creations;
-use crate::net::remembered::fetch_sessions::FetchSessions;
-use crate::net::remembered::refused_batches::RefusedBatches;
-use crate::net::remembered::turns::Turns;
+use crate::platform::background::{BackgroundThread, ThreadPriority};
 use crate::platform::clock::{Clock, SystemClock};
 use crate::platform::host::Host;
-use crate::platform::lane::{Lane, Rank};
 use crate::platform::live_config::{Configuration, LiveConfig};
-use crate::platform::memory::MemoryShares;
+use crate::platform::memory::MemoryBudgets;
 use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
 use crate::platform::sockets::BoundListener;
-use crate::platform::stop::Stop;
+use crate::platform::stop::StopTrigger;
 use crate::quotas::{self, ClientQuotas};
 use crate::services::Services;
-use crate::startup::Startup;
+use crate::startup::StartupProgress;
 use crate::{api, console, http};
 
-/// How long connections may take to finish what they accepted once the broker stops.
+/// How long connections may take to finish their accepted requests at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a stopping broker of several waits for a majority to commit what is under way.
+/// How long a stopping cluster member waits for a majority to commit in-flight writes.
 const COMMIT_GRACE: Duration = Duration::from_secs(3);
 
-/// Where logs live.
+/// Where logs are stored.
 #[derive(Clone, Debug)]
 pub enum Storage {
     /// In `log.dirs`.
     Disk,
-    /// Nowhere but in memory: gone with the broker.
+    /// In memory only. The data is lost when the broker stops.
     Memory,
-    /// A file system of the caller's, for tests.
+    /// A file system supplied by the caller, for tests.
     Custom(Arc<dyn FileSystem>),
 }
 
-/// What a broker is started with.
+/// The options for starting a broker.
 #[derive(Clone, Debug)]
 pub struct BrokerOptions {
     pub config: ConfigLayers,
     pub storage: Storage,
-    /// Decides ids and jitter; from the operating system where it is `None`.
+    /// Seeds ids and jitter. `None` uses a seed from the operating system.
     pub seed: Option<u64>,
-    /// The machine's clocks where it is `None`.
+    /// `None` uses the system clocks.
     pub clock: Option<Clock>,
     pub host: Host,
     /// Lets administrators change log levels through the `BROKER_LOGGER` config resource.
@@ -117,18 +117,18 @@ pub enum StartError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Access(#[from] AccessError),
-    #[error("cannot listen on {listener} {address}: {error}. {cure}")]
-    Bind { listener: String, address: String, error: io::Error, cure: &'static str },
+    #[error("cannot listen on {listener} {address}: {error}. {hint}")]
+    Bind { listener: String, address: String, error: io::Error, hint: &'static str },
     #[error(
         "brokers and clients share listener {0}, which asks for a proof: add a listener for brokers, and \
          name it in controller.listener.names"
     )]
-    SharedByPeers(String),
+    SharedPeerListener(String),
     #[error(
         "listener {0} lets in whoever speaks TLS, and other brokers come by it: set \
          listener.name.{name}.ssl.client.auth=required, or map it to SASL_SSL", name = .0.to_lowercase()
     )]
-    UnprovenPeers(String),
+    UnauthenticatedPeers(String),
     /// A new cluster with an authorizer would let anyone join as a broker.
     #[error("{0}")]
     OpenCluster(String),
@@ -141,21 +141,21 @@ pub enum StartError {
     #[error(transparent)]
     Metadata(#[from] MetadataError),
     #[error(transparent)]
-    Enter(#[from] Box<EnterError>),
+    Join(#[from] Box<JoinClusterError>),
     #[error(transparent)]
-    Membership(#[from] MembershipError),
+    Membership(#[from] RegistrationError),
     #[error(
         "You have to delete all topics with the property remote.storage.enable=true before disabling tiered \
          storage cluster-wide; {0} is one: until then start with remote.log.storage.system.enable=true"
     )]
-    UnservedTier(String),
+    TieredStorageDisabled(String),
     #[error("ottla.remote.store: {0}")]
-    Tier(#[from] StoreError),
+    RemoteStore(#[from] StoreError),
     #[error(
         "the folder {} for what is read of the second tier cannot be made: {error}; set ottla.remote.cache.dir", .folder.display()
     )]
-    TierCache { folder: PathBuf, error: io::Error },
-    /// A log directory failed that the broker cannot do without.
+    RemoteCache { folder: PathBuf, error: io::Error },
+    /// A log directory that the broker requires has failed.
     #[error("{0}")]
     Directory(String),
 }
@@ -166,41 +166,41 @@ pub struct Broker {
     services: Arc<Services>,
     addresses: Vec<(Arc<str>, SocketAddr)>,
     http: Option<SocketAddr>,
-    /// Set where there is a console.
+    /// Set if the console is enabled.
     console: Option<Arc<ottla_console::Console>>,
-    stop: Stop,
+    stop: StopTrigger,
     tasks: JoinSet<()>,
     halted: watch::Receiver<Option<String>>,
-    /// Its place among others.
-    membership: Option<Arc<Membership>>,
+    /// The broker's cluster membership, if it has one.
+    membership: Option<Arc<BrokerLifecycle>>,
 }
 
 impl Broker {
-    /// Starts a broker on the current tokio runtime. When this returns it serves: topics are loaded,
-    /// coordinators are ready, sockets accept.
+    /// Starts a broker on the current tokio runtime. On return, topics are loaded, coordinators are ready and
+    /// sockets accept connections.
     ///
     /// # Errors
-    /// With the cause and, where there is one, the cure.
+    /// The error states the cause and, if there is one, the fix.
     pub async fn start(options: BrokerOptions) -> Result<Self, StartError> {
-        Self::start_under_test(options, None).await
+        Self::start_with_faults(options, None).await
     }
 
-    /// The same for a test that has requests go wrong.
+    /// Starts a broker with fault injection, for tests.
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn start_under_test(
+    pub async fn start_with_faults(
         options: BrokerOptions,
         faults: Option<Arc<Faults>>,
     ) -> Result<Self, StartError> {
         Self::start_boxed(options, faults, None).await
     }
 
-    /// The same over an object store of the caller's, where the settings ask for one.
+    /// Starts a broker that uses the caller's object store, if the config enables one.
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn start_over(
+    pub async fn start_with_store(
         options: BrokerOptions,
         store: Arc<dyn ObjectStore>,
     ) -> Result<Self, StartError> {
@@ -215,17 +215,18 @@ impl Broker {
         faults: Option<Arc<Faults>>,
         store: Option<Arc<dyn ObjectStore>>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::start_with(options, faults, store))
+        Box::pin(Self::start_retrying(options, faults, store))
     }
 
-    /// A node that learns of a recovery while it starts begins again, with new links and no old metadata.
-    async fn start_with(
+    /// Repeats the startup, with new peer links and no old metadata, if the node learns of a cluster recovery
+    /// during it.
+    async fn start_retrying(
         options: BrokerOptions,
         faults: Option<Arc<Faults>>,
         store: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Self, StartError> {
         loop {
-            let configuration = Configuration::of(options.config.clone())?;
+            let configuration = Configuration::from_layers(options.config.clone())?;
             let (fs, dirs) = storage(&options.storage, &configuration.broker);
             let file = IdentityFile::new(Arc::clone(&fs), dirs.clone());
             let known = file.recoveries().unwrap_or(u32::MAX);
@@ -250,7 +251,7 @@ impl Broker {
         store: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Self, StartError> {
         let clock = options.clock.unwrap_or_else(SystemClock::shared);
-        let random = Arc::new(RandomSource::seeded(options.seed.unwrap_or_else(entropy)));
+        let random = Arc::new(RandomSource::seeded(options.seed.unwrap_or_else(random_seed)));
         let node_id = NodeId(configuration.broker.node.node_id);
         let host = options.host;
         let machine = Machine { clock: Arc::clone(&clock), host: host.clone() };
@@ -259,47 +260,49 @@ impl Broker {
         let listeners = bind_all(&host, &configuration.broker).await?;
         let socket = bind_http(&host, &configuration.broker)?;
         let gateways = gateways(&host, &configuration.broker, &listeners);
-        let ((stop, stopping), mut tasks) = (Stop::new(), JoinSet::new());
-        let startup = Startup::new("its log directories");
+        let ((stop, stopping), mut tasks) = (StopTrigger::new(), JoinSet::new());
+        let startup = StartupProgress::new("its log directories");
         let http = socket.as_ref().and_then(|socket| socket.local_addr().ok());
         if let Some(socket) = socket {
-            let door = (Arc::clone(&startup), http::Door::of(&access, &configuration.broker));
-            tasks.spawn(movable(http::serve(socket, door, Arc::clone(&clock), stopping.clone())));
+            let parts =
+                (Arc::clone(&startup), http::HttpTls::from_config(&access, &configuration.broker));
+            tasks.spawn(movable(http::serve(socket, parts, Arc::clone(&clock), stopping.clone())));
         }
-        let addresses = listeners.iter().map(BoundListener::named).collect();
+        let addresses = listeners.iter().map(BoundListener::name_and_address).collect();
         let endpoints = endpoints(&configuration.broker, &listeners, gateways);
         let advertised = advertised(&configuration.broker, &listeners);
         let (ports, listeners): (Vec<_>, Vec<_>) = listeners
             .into_iter()
             .partition(|bound| is_for_peers(&configuration.broker, &bound.name));
         let incarnation = random.next_uuid();
-        let entry = Entry {
-            own_address: own_address(&configuration.broker, &ports, &listeners),
+        let entry = JoinParts {
+            own_address: local_peer_address(&configuration.broker, &ports, &listeners),
             config: &configuration.broker,
             fs,
             dirs: &dirs,
             clock: Arc::clone(&clock),
             random: &random,
             dial: Arc::new(host.clone()),
-            door: None,
-            refusal_to_form: None,
-            list: Vec::new(),
+            auth: None,
+            join_only_reason: None,
+            controllers: Vec::new(),
             first: None,
-            ports,
+            listeners: ports,
         };
         let begun = (&mut tasks, &stopping, &*startup);
-        let (storage, mut ports) = stored(entry, (&configuration, &access, &host), begun).await?;
-        startup.awaits("its partitions, and a controller that registers it");
-        let (replicas, metadata, several) = storage.parts();
+        let (storage, mut ports) =
+            open_logs(entry, (&configuration, &access, &host), begun).await?;
+        startup.set_waiting_for("its partitions, and a controller that registers it");
+        let (replicas, metadata, member) = storage.into_parts();
         let broker = registration(&configuration.broker, advertised, incarnation, &replicas, &host);
         let metrics = Arc::new(Metrics::new(&api::names()));
         let config = Arc::new(LiveConfig::new(configuration));
         let tier = tier.map(|tier| tier.open(&config, &machine, &replicas)).transpose()?;
-        let ground = Ground { me: node_id, config, host, clock, random, metrics, stopping };
-        let cluster = several.as_ref().map(|several| Arc::clone(&several.cluster));
-        let floors = Floors::join(ground, (replicas, metadata), cluster, tier);
-        let services = services(&floors, (endpoints, access), faults, options.log_filter);
-        let (entered, early) = enter(&floors, &services, several, broker, &mut tasks).await;
+        let base = BaseLayer { node_id, config, host, clock, random, metrics, stopping };
+        let cluster = member.as_ref().map(|member| Arc::clone(&member.cluster));
+        let layers = Layers::new(base, (replicas, metadata), cluster, tier);
+        let services = services(&layers, (endpoints, access), faults, options.log_filter);
+        let (joined, early) = join(&layers, &services, member, broker, &mut tasks).await;
         let broker = Self {
             services,
             addresses,
@@ -311,31 +314,31 @@ impl Broker {
             membership: None,
         };
         ports.extend(listeners);
-        Ok(broker.serve_once_entered(entered, early, floors, ports).await?.with_console(&startup))
+        Ok(broker.serve_if_joined(joined, early, layers, ports).await?.with_console(&startup))
     }
 
-    /// The start has ended; opens the console, where there is one.
-    fn with_console(self, startup: &Startup) -> Self {
-        startup.ended(&self.services);
+    /// Marks startup as finished, and opens the console if it is enabled.
+    fn with_console(self, startup: &StartupProgress) -> Self {
+        startup.finish(&self.services);
         match console::open(&self.services, self.bootstrap()) {
-            Some(console) => Self { console: Some(startup.opened(console)), ..self },
+            Some(console) => Self { console: Some(startup.set_console(console)), ..self },
             None => self,
         }
     }
 
-    /// Serves, unless there is nothing to serve: then everything is let go again, so that the start may be
-    /// tried once more.
-    async fn serve_once_entered(
+    /// Starts serving if the node has joined. Otherwise releases all resources, so that startup can be
+    /// retried.
+    async fn serve_if_joined(
         mut self,
-        entered: Result<Option<Arc<Membership>>, StartError>,
-        early: Early,
-        floors: Floors,
+        joined: Result<Option<Arc<BrokerLifecycle>>, StartError>,
+        early: StartupFailures,
+        layers: Layers,
         ports: Vec<BoundListener>,
     ) -> Result<Self, StartError> {
-        match entered {
+        match joined {
             Ok(membership) => {
                 self.membership = membership;
-                Ok(self.serve(&floors, ports, early).await)
+                Ok(self.serve(&layers, ports, early).await)
             }
             Err(error) => {
                 self.shutdown().await;
@@ -344,24 +347,29 @@ impl Broker {
         }
     }
 
-    /// Lets clients in, and begins what runs now and then.
-    async fn serve(mut self, floors: &Floors, ports: Vec<BoundListener>, early: Early) -> Self {
+    /// Starts accepting clients and spawns the background tasks.
+    async fn serve(
+        mut self,
+        layers: &Layers,
+        ports: Vec<BoundListener>,
+        early: StartupFailures,
+    ) -> Self {
         let (services, tasks) = (&self.services, &mut self.tasks);
-        let stopped = &floors.ground.stopping;
+        let stopped = &layers.base.stopping;
         services.metadata.log_changes();
-        let (leaders, metadata) = (Arc::clone(&floors.leaders), Arc::clone(&floors.metadata));
+        let (leaders, metadata) = (Arc::clone(&layers.leaders), Arc::clone(&layers.metadata));
         tasks.spawn(leader_log::run(
             leaders,
             metadata,
             Arc::clone(&services.clock),
             stopped.clone(),
         ));
-        floors.replicas.resume_moves();
-        services.access.look_through(services.metadata.image().security().acls());
+        layers.replicas.resume_moves();
+        services.access.warn_of_invalid_acls(services.metadata.image().security().acls());
         warn_of_ignored_topic_configs(&services.metadata.image());
         services.groups.runtime().start().await;
         services.transactions.runtime().start().await;
-        services.shares.runtime().start().await;
+        services.share_state.runtime().start().await;
         for bound in ports {
             tasks.spawn(movable(listener::serve(bound, Arc::clone(services), stopped.clone())));
         }
@@ -369,27 +377,28 @@ impl Broker {
         tasks.spawn(movable(
             Arc::clone(services.transactions.runtime()).run_timers(stopped.clone()),
         ));
-        tasks.spawn(movable(Arc::clone(services.shares.runtime()).run_timers(stopped.clone())));
-        tasks.spawn(Arc::clone(&services.shares).prune(stopped.clone()));
-        tasks.spawn(movable(Arc::clone(&services.sharing).run(stopped.clone())));
-        tasks.spawn(movable(floors.markers().run(stopped.clone())));
-        tasks.spawn(floors.ended_tokens().run(stopped.clone()));
-        if let (Some(served), Some(backup)) = (&services.second_tier.served, &services.backup) {
-            served.tiering.set_gone_topics(Arc::new(floors.gone_tiers(backup)));
-            served.tiering.rest();
-            tasks.spawn(Arc::clone(&served.tiering).run(stopped.clone()));
+        tasks
+            .spawn(movable(Arc::clone(services.share_state.runtime()).run_timers(stopped.clone())));
+        tasks.spawn(Arc::clone(&services.share_state).prune(stopped.clone()));
+        tasks.spawn(movable(Arc::clone(&services.share_partitions).run(stopped.clone())));
+        tasks.spawn(movable(layers.markers().run(stopped.clone())));
+        tasks.spawn(layers.token_expiry().run(stopped.clone()));
+        if let (Some(tiered), Some(backup)) = (&services.tiered_storage.handles, &services.backup) {
+            tiered.tiering.set_purge_queue(Arc::new(layers.deleted_topics(backup)));
+            tiered.tiering.suspend();
+            tasks.spawn(Arc::clone(&tiered.tiering).run(stopped.clone()));
             tasks.spawn(Arc::clone(backup).run(stopped.clone()));
         }
-        if let Some(writer) = services.access.take_writer() {
-            let means = floors.of_audit(&services.connections);
-            tasks.spawn(writer.run(means, stopped.clone()));
+        if let Some(writer) = services.access.take_audit_writer() {
+            let parts = layers.audit_parts(&services.connections);
+            tasks.spawn(writer.run(parts, stopped.clone()));
         }
-        maintenance::spawn(tasks, floors.upkeep());
+        maintenance::spawn(tasks, layers.maintenance());
         let (halt, halted) = watch::channel(None);
-        let directories = Arc::new(floors.replica_directories());
-        tasks.spawn(floors.log_dir_moves(&directories).run(stopped.clone()));
+        let directories = Arc::new(layers.replica_directories());
+        tasks.spawn(layers.log_dir_moves(&directories).run(stopped.clone()));
         tasks.spawn(directories.run(stopped.clone()));
-        tasks.spawn(movable(floors.directory_failures().run(halt, early)));
+        tasks.spawn(movable(layers.directory_failures().run(halt, early)));
         self.halted = halted;
         self.log_start();
         self
@@ -408,11 +417,11 @@ impl Broker {
         );
     }
 
-    /// What to give a client as its bootstrap address.
+    /// The bootstrap address for clients.
     #[must_use]
     pub fn bootstrap(&self) -> String {
         let config = &self.services.configuration().broker;
-        let clients = |name: &str| config.listeners.of_brokers().any(|of| of.name == *name);
+        let clients = |name: &str| config.listeners.broker_listeners().any(|of| of.name == *name);
         let first = self.addresses.iter().find(|(name, _)| clients(name));
         first.map_or_else(String::new, |(_, address)| reachable(*address))
     }
@@ -423,7 +432,7 @@ impl Broker {
         &self.addresses
     }
 
-    /// Where `/metrics` and the health checks are.
+    /// The address of `/metrics` and the health checks.
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http
@@ -443,7 +452,7 @@ impl Broker {
     pub fn console_link(&self) -> Option<String> {
         let (address, console) = (self.http?, self.console.as_ref()?);
         let config = &self.services.configuration().broker;
-        let key = console.key().map_or_else(String::new, |key| format!("#/?key={key}"));
+        let key = console.login_key().map_or_else(String::new, |key| format!("#/?key={key}"));
         if let Some(url) = &config.console.url {
             return Some(format!("{}/console/{key}", url.trim_end_matches('/')));
         }
@@ -467,11 +476,11 @@ impl Broker {
         self.services.node_id
     }
 
-    /// Does for one topic now what retention and compaction do after `by`, as a test wants it; false where
-    /// there is none of that name. No clock moves.
-    pub async fn later(&self, topic: &str, by: Duration) -> bool {
+    /// For tests: runs retention and compaction on one topic as if `by` had passed, without moving any clock.
+    /// Returns false if the topic does not exist.
+    pub async fn run_maintenance_ahead(&self, topic: &str, by: Duration) -> bool {
         let services = &self.services;
-        let upkeep = Upkeep {
+        let upkeep = Maintenance {
             replicas: Arc::clone(&services.replicas),
             topics: Arc::clone(&services.topics),
             config: Arc::clone(&services.config),
@@ -481,29 +490,30 @@ impl Broker {
             stopping: services.stopping.clone(),
         };
         let topic = topic.to_owned();
-        let done = tokio::task::spawn_blocking(move || maintenance::later(&upkeep, &topic, by));
+        let done =
+            tokio::task::spawn_blocking(move || maintenance::fast_forward(&upkeep, &topic, by));
         done.await.unwrap_or(false)
     }
 
-    /// The parts, for tests of one of them.
+    /// The broker's services, for unit tests.
     #[cfg(test)]
     pub(crate) fn services(&self) -> &Arc<Services> {
         &self.services
     }
 
-    /// Completes when the broker cannot go on, because the disks that it needs have failed, with the
-    /// cause and the cure. It is then to be dropped: nothing can be flushed any more.
+    /// Completes with the cause and the fix when a required disk has failed and the broker cannot continue.
+    /// The caller must then drop the broker, because nothing can be flushed.
     pub async fn halted(&self) -> String {
         let mut halted = self.halted.clone();
-        let said = halted.wait_for(Option::is_some).await.map(|reason| reason.clone());
-        match said {
+        let result = halted.wait_for(Option::is_some).await.map(|reason| reason.clone());
+        match result {
             Ok(Some(reason)) => reason,
-            // The task ended with the broker, which is no halt.
+            // The task ended in a normal shutdown, which is not a halt.
             _ => std::future::pending().await,
         }
     }
 
-    /// Stops accepting, answers what was accepted, flushes, and marks the logs as cleanly closed.
+    /// Stops accepting, completes the accepted requests, flushes, and marks the logs as cleanly closed.
     #[inline(never)]
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         // Boxed for the same reason as the start.
@@ -512,16 +522,16 @@ impl Broker {
 
     async fn drain_and_close(mut self) {
         if let Some(backup) = &self.services.backup {
-            backup.hand_over().await;
+            backup.save_before_transfer().await;
         }
         if self.services.configuration().broker.node.controlled_shutdown {
             if let Some(membership) = &self.membership {
-                membership.announce().await;
+                membership.announce_shutdown().await;
             }
-            // Others lead before this one stops to answer.
+            // Transfer leadership before this broker stops responding.
             if let Some(cluster) = self.services.cluster() {
                 let (metadata, clock) = (&self.services.metadata, &self.services.clock);
-                groups::leave_all(cluster, metadata, clock).await;
+                groups::transfer_all(cluster, metadata, clock).await;
             }
         }
         if let Some(membership) = &self.membership {
@@ -529,12 +539,12 @@ impl Broker {
         }
         let began = self.services.clock.now().mono;
         let took = || self.services.clock.now().mono.since(began);
-        self.stop.now();
+        self.stop.trigger();
         if self.services.cluster().is_some() {
             let drained = async { while self.tasks.join_next().await.is_some() {} };
             if tokio::time::timeout(COMMIT_GRACE, drained).await.is_err() {
-                // Where no majority is left nothing is committed any more: whoever waits is told.
-                self.end_groups().await;
+                // Without a majority nothing can commit. Stopping the Raft groups fails the waiting requests.
+                self.stop_raft_groups().await;
             }
         }
         let drain = async { while self.tasks.join_next().await.is_some() {} };
@@ -543,7 +553,7 @@ impl Broker {
             self.tasks.shutdown().await;
         }
         tracing::debug!(took = ?took(), "connections are drained");
-        self.end_groups().await;
+        self.stop_raft_groups().await;
         if let Some(cluster) = self.services.cluster() {
             cluster.peers.stop().await;
         }
@@ -553,9 +563,9 @@ impl Broker {
         tracing::info!(broker = self.node_id().0, "broker stopped");
     }
 
-    async fn end_groups(&self) {
+    async fn stop_raft_groups(&self) {
         if let Some(cluster) = self.services.cluster() {
-            cluster.groups.end_all().await;
+            cluster.groups.remove_all().await;
             cluster.metadata.stop().await;
         }
     }
@@ -566,7 +576,7 @@ fn warn_of_ignored_topic_configs(image: &MetadataImage) {
     for key in ignored::topic_keys() {
         let mut affected = image.topics().filter_map(|topic| {
             let text = image.topic_configs(&topic.name)?.get(key.name)?;
-            Some((&topic.name, ignored::of_key(key, text)?))
+            Some((&topic.name, ignored::warning_for_key(key, text)?))
         });
         if let Some((topic, warning)) = affected.next() {
             tracing::warn!(%topic, other_topics = affected.count(), "{warning}");
@@ -582,68 +592,68 @@ fn storage(storage: &Storage, config: &BrokerConfig) -> (Arc<dyn FileSystem>, Ve
     }
 }
 
-/// What the edge asks, with what it keeps itself.
+/// Builds the services for connections and handlers, including the state that only they use.
 fn services(
-    floors: &Floors,
-    (endpoints, access): (Endpoints, Access),
+    layers: &Layers,
+    (endpoints, access): (Endpoints, AccessControl),
     faults: Option<Arc<Faults>>,
     log_filter: Option<Arc<dyn LogFilter>>,
 ) -> Arc<Services> {
-    access.know(&floors.metadata, floors.replicas.defaults());
-    let ground = &floors.ground;
-    let of_broker = &ground.config.get().broker;
+    access.set_metadata(&layers.metadata, layers.replicas.defaults());
+    let base = &layers.base;
+    let config = &base.config.get().broker;
     let services = Arc::new(Services {
-        config: Arc::clone(&ground.config),
-        node_id: ground.me,
-        clock: Arc::clone(&ground.clock),
-        host: ground.host.clone(),
-        served: api::served(),
-        searches: Lane::new(Rank::Idle),
-        edge: edge_limits(of_broker),
+        config: Arc::clone(&base.config),
+        node_id: base.node_id,
+        clock: Arc::clone(&base.clock),
+        host: base.host.clone(),
+        supported_apis: api::supported_apis(),
+        search_thread: BackgroundThread::new(ThreadPriority::Idle),
+        limits: request_limits(config),
         endpoints,
         access,
-        quotas: ClientQuotas::new(of_broker),
-        connections: Arc::new(ConnectionTable::new(quotas::windows(of_broker))),
-        metrics: Arc::clone(&ground.metrics),
-        topics: Arc::clone(&floors.topics),
-        replicas: Arc::clone(&floors.replicas),
-        metadata: Arc::clone(&floors.metadata),
-        cluster: floors.cluster.clone(),
-        leaders: Arc::clone(&floors.leaders),
-        orders: Arc::clone(&floors.orders),
-        voters: floors.voters(),
-        groups: Arc::clone(&floors.groups),
-        transactions: Arc::clone(&floors.transactions),
-        shares: Arc::clone(&floors.shares),
-        sharing: Arc::clone(&floors.sharing),
-        verification: floors.verification(),
+        quotas: ClientQuotas::new(config),
+        connections: Arc::new(ConnectionTable::new(quotas::windows(config))),
+        metrics: Arc::clone(&base.metrics),
+        topics: Arc::clone(&layers.topics),
+        replicas: Arc::clone(&layers.replicas),
+        metadata: Arc::clone(&layers.metadata),
+        cluster: layers.cluster.clone(),
+        leaders: Arc::clone(&layers.leaders),
+        commands: Arc::clone(&layers.commands),
+        voters: layers.voters(),
+        groups: Arc::clone(&layers.groups),
+        transactions: Arc::clone(&layers.transactions),
+        share_state: Arc::clone(&layers.share_state),
+        share_partitions: Arc::clone(&layers.share_partitions),
+        verification: layers.verification(),
         catch_up: CatchUp::default(),
         producer_ids: ProducerIds::default(),
-        second_tier: Arc::clone(&floors.second_tier),
-        fetch_sessions: fetch_sessions(of_broker),
-        stopping: ground.stopping.clone(),
-        random: Arc::clone(&ground.random),
-        turns: Turns::default(),
-        creations: Creations::default(),
-        refused: RefusedBatches::default(),
-        restorer: floors.restorer(),
-        backup: floors.backup(),
+        tiered_storage: Arc::clone(&layers.tiered_storage),
+        fetch_sessions: fetch_sessions(config),
+        stopping: base.stopping.clone(),
+        random: Arc::clone(&base.random),
+        batch_order: BatchOrder::default(),
+        creations: AutoCreations::default(),
+        rejected_batches: RejectedBatches::default(),
+        restorer: layers.restorer(),
+        backup: layers.backup(),
         faults,
         log_filter,
     });
     let edge: Weak<Services> = Arc::downgrade(&services);
-    floors.requests.answered_by(edge);
+    layers.requests.set_handler(edge);
     services
 }
 
-fn edge_limits(config: &BrokerConfig) -> EdgeLimits {
+fn request_limits(config: &BrokerConfig) -> RequestLimits {
     let connections = &config.connections;
     let queued = connections.queued_bytes_max.map(ByteSize::to_usize);
-    EdgeLimits {
+    RequestLimits {
         frame_bytes_max: connections.request_bytes_max.to_usize(),
         fetch_bytes_max: u32::try_from(config.fetch.bytes_max.to_usize()).unwrap_or(u32::MAX),
         idle_max: connections.idle_max.unwrap_or(Duration::MAX),
-        budget: ByteBudget::new(queued.unwrap_or_else(|| MemoryShares::here().requests)),
+        budget: ByteBudget::new(queued.unwrap_or_else(|| MemoryBudgets::detect().requests)),
         frames: FramePool::default(),
     }
 }
@@ -663,7 +673,7 @@ fn reachable(address: SocketAddr) -> String {
 }
 
 /// A seed from the hasher keys of the standard library, which the operating system gave.
-fn entropy() -> u64 {
+fn random_seed() -> u64 {
     use std::hash::{BuildHasher, Hasher};
     std::collections::hash_map::RandomState::new().build_hasher().finish()
 }

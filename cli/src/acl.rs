@@ -1,7 +1,7 @@
-//! `ottla acl`: who may do what.
+//! `ottla acl`: lists, grants, revokes and checks ACLs.
 //!
-//! Owns: `acl list`, `acl grant`, `acl revoke` and `acl check`, and how a resource is written. Never: the
-//! rules (`ottla_security::acl` has them, for the broker as well).
+//! Also defines the command-line syntax of resources. The authorization rules are in `ottla_security::acl`,
+//! which the broker uses too.
 
 use clap::{Args, Subcommand};
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -12,8 +12,8 @@ use ottla_client::{Client, text};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::Principal;
 use ottla_security::acl::{
-    ANY, Acl, AclSet, Authorizer, CLUSTER_NAME, Operation, PatternKind, Permission, Question,
-    ResourceKind, Rule,
+    AccessRequest, Acl, AclSet, Authorizer, CLUSTER_NAME, Operation, PatternKind, Permission,
+    ResourceKind, Rule, WILDCARD,
 };
 use serde_json::{Value, json};
 
@@ -22,24 +22,24 @@ use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::suggest;
 
-/// Kafka's number for "all" in a filter.
-const EVERY: i8 = 1;
+/// Kafka's code for ANY in an ACL filter.
+const FILTER_ANY: i8 = 1;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum AclCommand {
-    /// List the rules
+    /// List ACLs
     List(ListArgs),
-    /// Allow a user something: `acl grant ann --produce orders`, `acl grant ann read group:app`
+    /// Add ACLs for a user: `acl grant ann --produce orders`, `acl grant ann read group:app`
     Grant(RuleArgs),
-    /// Take away what `grant` gave with the same words
+    /// Remove the ACLs that `grant` adds with the same arguments
     Revoke(RuleArgs),
-    /// Say whether a user may do something, and which rule decides: `acl check ann read orders`
+    /// Check whether a user is authorized, and show the deciding ACL: `acl check ann read orders`
     Check(CheckArgs),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Only rules of this user
+    /// Only ACLs of this user
     user: Option<String>,
 }
 
@@ -47,27 +47,27 @@ pub(crate) struct ListArgs {
 pub(crate) struct RuleArgs {
     /// A user's name, a principal such as `User:ann`, or `*`
     user: String,
-    /// Such as read, write, describe, create, delete, alter or all
+    /// The operation, such as read, write, describe, create, delete, alter or all
     #[arg(requires = "resource")]
     operation: Option<String>,
-    /// TOPIC, group:NAME, txn:NAME, user:NAME, token:ID or cluster; `orders-*` is every name that begins so
+    /// TOPIC, group:NAME, txn:NAME, user:NAME, token:ID or cluster; `orders-*` matches a prefix
     resource: Option<String>,
-    /// Everything that a producer needs for a topic
+    /// The permissions to produce to this topic: write, describe and create
     #[arg(long, value_name = "TOPIC")]
     produce: Vec<String>,
-    /// Everything that a consumer needs for a topic, beside its group
+    /// The permissions to consume this topic: read and describe; see also --group
     #[arg(long, value_name = "TOPIC")]
     consume: Vec<String>,
-    /// A consumer's group
+    /// The permission to join this consumer group: read
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
-    /// A producer's transactions
+    /// The permissions to use this transactional id: write and describe
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
-    /// Only from this address
-    #[arg(long, default_value = ANY)]
+    /// Only for clients that connect from this address
+    #[arg(long, default_value = WILDCARD)]
     host: String,
-    /// Forbid it: this wins over whatever allows it
+    /// Deny instead of allow; a deny ACL overrides every allow ACL
     #[arg(long)]
     deny: bool,
     #[command(flatten)]
@@ -80,7 +80,7 @@ pub(crate) struct CheckArgs {
     operation: String,
     /// TOPIC, group:NAME, txn:NAME, user:NAME, token:ID or cluster
     resource: String,
-    /// As from this address
+    /// The client address to check
     #[arg(long, default_value = "127.0.0.1")]
     host: String,
 }
@@ -93,7 +93,7 @@ const COLUMNS: &[Column] = &[
     Column::text("HOST", "host"),
 ];
 
-const ANSWER: &[Column] = &[
+const CHECK_COLUMNS: &[Column] = &[
     Column::text("USER", "user"),
     Column::text("OPERATION", "operation"),
     Column::text("RESOURCE", "resource"),
@@ -113,7 +113,7 @@ impl AclCommand {
 
     pub(crate) const fn columns(&self) -> &'static [Column] {
         match self {
-            Self::Check(_) => ANSWER,
+            Self::Check(_) => CHECK_COLUMNS,
             _ => COLUMNS,
         }
     }
@@ -123,7 +123,7 @@ impl AclCommand {
             Self::List(args) => {
                 let client = context.client().await?;
                 let wanted = args.user.as_deref().map(principal);
-                let all = all(&client).await?;
+                let all = describe_acls(&client).await?;
                 let of =
                     all.iter().filter(|acl| wanted.as_ref().is_none_or(|of| *of == acl.principal));
                 Ok(Report::table(self.name(), COLUMNS, of.map(row).collect()))
@@ -139,22 +139,22 @@ fn principal(user: &str) -> String {
     if user.contains(':') { user.to_owned() } else { format!("User:{user}") }
 }
 
-fn operation(name: &str) -> Result<Operation, Failure> {
+fn parse_operation(name: &str) -> Result<Operation, Failure> {
     let wanted = name.to_uppercase().replace('-', "_");
     let found = Operation::ALL.iter().copied().find(|operation| operation.name() == wanted);
     found.ok_or_else(|| {
         let names = Operation::ALL.iter().map(|operation| operation.name());
         let failure = Failure::usage(format!("there is no operation {name}"));
-        match suggest::sentence(&wanted, names.clone()) {
+        match suggest::did_you_mean(&wanted, names.clone()) {
             Some(hint) => failure.fix(hint.to_lowercase()),
             None => failure.fix(names.collect::<Vec<_>>().join(", ").to_lowercase()),
         }
     })
 }
 
-/// What `TOPIC`, `cluster` and `KIND:NAME` mean, as [`written`] writes them.
-fn resource(text: &str) -> Result<(ResourceKind, String), Failure> {
-    // No topic's name has a colon.
+/// Parses `TOPIC`, `cluster` or `KIND:NAME`; the inverse of [`resource_text`].
+fn parse_resource(text: &str) -> Result<(ResourceKind, String), Failure> {
+    // Topic names cannot contain a colon.
     let (kind, name) = match text.split_once(':') {
         None if text == "cluster" => (ResourceKind::Cluster, CLUSTER_NAME),
         None => (ResourceKind::Topic, text),
@@ -162,8 +162,10 @@ fn resource(text: &str) -> Result<(ResourceKind, String), Failure> {
         Some(("group", name)) => (ResourceKind::Group, name),
         Some(("txn", name)) => (ResourceKind::TransactionalId, name),
         Some(("token", name)) => (ResourceKind::DelegationToken, name),
-        // Of a user the rules have the principal.
-        Some(("user", name)) if name != ANY => return Ok((ResourceKind::User, principal(name))),
+        // ACLs identify a user resource by its principal.
+        Some(("user", name)) if name != WILDCARD => {
+            return Ok((ResourceKind::User, principal(name)));
+        }
         Some(("user", name)) => (ResourceKind::User, name),
         Some((other, _)) => {
             let failure = Failure::usage(format!("{text}: there is no kind of resource {other}"));
@@ -175,7 +177,7 @@ fn resource(text: &str) -> Result<(ResourceKind, String), Failure> {
     Ok((kind, name.to_owned()))
 }
 
-fn written(acl: &Acl) -> String {
+fn resource_text(acl: &Acl) -> String {
     let kind = match acl.resource {
         ResourceKind::Topic => "topic",
         ResourceKind::Group => "group",
@@ -184,9 +186,9 @@ fn written(acl: &Acl) -> String {
         ResourceKind::DelegationToken => "token",
         ResourceKind::User => "user",
     };
-    let rest = if acl.pattern == PatternKind::Prefixed { "*" } else { "" };
-    let own = acl.name.strip_prefix("User:").filter(|_| acl.resource == ResourceKind::User);
-    format!("{kind}:{}{rest}", own.unwrap_or(&acl.name))
+    let suffix = if acl.pattern == PatternKind::Prefixed { "*" } else { "" };
+    let user_name = acl.name.strip_prefix("User:").filter(|_| acl.resource == ResourceKind::User);
+    format!("{kind}:{}{suffix}", user_name.unwrap_or(&acl.name))
 }
 
 fn row(acl: &Acl) -> Value {
@@ -194,13 +196,13 @@ fn row(acl: &Acl) -> Value {
         "user": acl.principal.strip_prefix("User:").unwrap_or(&acl.principal),
         "permission": acl.permission.name().to_lowercase(),
         "operation": acl.operation.name().to_lowercase(),
-        "resource": written(acl),
+        "resource": resource_text(acl),
         "host": acl.host,
     })
 }
 
 impl RuleArgs {
-    /// The rules that these words stand for.
+    /// The ACLs that these arguments describe.
     fn acls(&self) -> Result<Vec<Acl>, Failure> {
         use Operation::{Create, Describe, Read, Write};
         let mut all: Vec<(ResourceKind, String, Operation)> = Vec::new();
@@ -215,8 +217,8 @@ impl RuleArgs {
             }
         }
         if let (Some(of), Some(at)) = (&self.operation, &self.resource) {
-            let (kind, name) = resource(at)?;
-            all.push((kind, name, operation(of)?));
+            let (kind, name) = parse_resource(at)?;
+            all.push((kind, name, parse_operation(of)?));
         }
         if all.is_empty() {
             return Err(Failure::usage("nothing is named that the user may do")
@@ -259,28 +261,28 @@ async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
             .with_permission_type(acl.permission.id())
     });
     let request = CreateAclsRequest::default().with_creations(creations.collect());
-    let answer = context.client().await?.any(|_| request.clone()).await?;
-    require_authorizer(answer.results.iter().map(|of| of.error_code))?;
-    let granted = acls.iter().zip(&answer.results).filter(|(_, of)| of.error_code == 0);
+    let response = context.client().await?.send_any(|_| request.clone()).await?;
+    require_authorizer(response.results.iter().map(|result| result.error_code))?;
+    let granted = acls.iter().zip(&response.results).filter(|(_, result)| result.error_code == 0);
     let report = Report::table("acl grant", COLUMNS, granted.map(|(acl, _)| row(acl)).collect());
-    let failed = acls.iter().zip(&answer.results).filter(|(_, of)| of.error_code != 0);
-    let errors = failed.map(|(acl, of)| {
-        Failure::refused(
-            written(acl),
-            ErrorCode::from_code(of.error_code),
-            of.error_message.as_deref(),
+    let failed = acls.iter().zip(&response.results).filter(|(_, result)| result.error_code != 0);
+    let errors = failed.map(|(acl, result)| {
+        Failure::rejected(
+            resource_text(acl),
+            ErrorCode::from_code(result.error_code),
+            result.error_message.as_deref(),
         )
     });
     Ok(report.with_errors(errors.collect()))
 }
 
-/// One error instead of one for each rule where the cluster has no authorizer.
+/// Fails with a single error, instead of one per ACL, if the cluster has no authorizer.
 fn require_authorizer(mut codes: impl Iterator<Item = i16>) -> Result<(), Failure> {
     let code = ErrorCode::SecurityDisabled;
     if !codes.any(|found| found == code.code()) {
         return Ok(());
     }
-    Err(Failure::refused("", code, Some("the cluster has no authorizer, so it has no ACLs")).fix(
+    Err(Failure::rejected("", code, Some("the cluster has no authorizer, so it has no ACLs")).fix(
         "set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer on every node",
     ))
 }
@@ -302,51 +304,56 @@ async fn revoke(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
             .with_permission_type(acl.permission.id())
     });
     let request = DeleteAclsRequest::default().with_filters(filters.collect());
-    let answer = context.client().await?.any(|_| request.clone()).await?;
-    require_authorizer(answer.filter_results.iter().map(|of| of.error_code))?;
-    let (mut gone, mut errors) = (Vec::new(), Vec::new());
-    for (acl, of) in acls.iter().zip(&answer.filter_results) {
-        if of.error_code != 0 {
-            let code = ErrorCode::from_code(of.error_code);
-            errors.push(Failure::refused(written(acl), code, of.error_message.as_deref()));
-        } else if of.matching_acls.is_empty() {
-            let sentence =
+    let response = context.client().await?.send_any(|_| request.clone()).await?;
+    require_authorizer(response.filter_results.iter().map(|result| result.error_code))?;
+    let (mut deleted, mut errors) = (Vec::new(), Vec::new());
+    for (acl, result) in acls.iter().zip(&response.filter_results) {
+        if result.error_code != 0 {
+            let code = ErrorCode::from_code(result.error_code);
+            errors.push(Failure::rejected(
+                resource_text(acl),
+                code,
+                result.error_message.as_deref(),
+            ));
+        } else if result.matching_acls.is_empty() {
+            let message =
                 format!("there was no such rule for {}", acl.operation.name().to_lowercase());
-            errors.push(Failure::item(written(acl), "RESOURCE_NOT_FOUND", sentence));
+            errors.push(Failure::item(resource_text(acl), "RESOURCE_NOT_FOUND", message));
         } else {
-            gone.push(row(acl));
+            deleted.push(row(acl));
         }
     }
-    Ok(Report::table("acl revoke", COLUMNS, gone).with_errors(errors))
+    Ok(Report::table("acl revoke", COLUMNS, deleted).with_errors(errors))
 }
 
-async fn all(client: &Client) -> Result<AclSet, Failure> {
+async fn describe_acls(client: &Client) -> Result<AclSet, Failure> {
     let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(EVERY)
+        .with_resource_type_filter(FILTER_ANY)
         .with_resource_name_filter(None)
-        .with_pattern_type_filter(EVERY)
+        .with_pattern_type_filter(FILTER_ANY)
         .with_principal_filter(None)
         .with_host_filter(None)
-        .with_operation(EVERY)
-        .with_permission_type(EVERY);
-    let answer = client.any(|_| request.clone()).await?;
-    if answer.error_code != 0 {
-        let code = ErrorCode::from_code(answer.error_code);
-        return Err(Failure::refused("acls", code, answer.error_message.as_deref()));
+        .with_operation(FILTER_ANY)
+        .with_permission_type(FILTER_ANY);
+    let response = client.send_any(|_| request.clone()).await?;
+    if response.error_code != 0 {
+        let code = ErrorCode::from_code(response.error_code);
+        return Err(Failure::rejected("acls", code, response.error_message.as_deref()));
     }
-    let mut all = AclSet::default();
-    for of in &answer.resources {
-        for acl in &of.acls {
-            // Kinds that are newer than this program decide nothing that it is asked.
-            let known = ResourceKind::from_id(of.resource_type)
-                .zip(PatternKind::from_id(of.pattern_type))
+    let mut acls = AclSet::default();
+    for described in &response.resources {
+        for acl in &described.acls {
+            // Skip ACL types that are newer than this program: they cannot affect a check that it can
+            // express.
+            let known = ResourceKind::from_id(described.resource_type)
+                .zip(PatternKind::from_id(described.pattern_type))
                 .zip(
                     Operation::from_id(acl.operation).zip(Permission::from_id(acl.permission_type)),
                 );
             let Some(((resource, pattern), (operation, permission))) = known else { continue };
-            all.insert(Acl {
+            acls.insert(Acl {
                 resource,
-                name: of.resource_name.to_string(),
+                name: described.resource_name.to_string(),
                 pattern,
                 principal: acl.principal.to_string(),
                 host: acl.host.to_string(),
@@ -355,26 +362,27 @@ async fn all(client: &Client) -> Result<AclSet, Failure> {
             });
         }
     }
-    Ok(all)
+    Ok(acls)
 }
 
 async fn check(context: &Context, args: &CheckArgs) -> Result<Report, Failure> {
-    let operation = operation(&args.operation)?;
-    let (resource, name) = resource(&args.resource)?;
+    let operation = parse_operation(&args.operation)?;
+    let (resource, name) = parse_resource(&args.resource)?;
     let client = context.client().await?;
-    let acls = all(&client).await?;
-    let authorizer = authorizer(&client).await?;
+    let acls = describe_acls(&client).await?;
+    let authorizer = fetch_authorizer(&client).await?;
     let user = principal(&args.user);
     let (kind, user_name) = user.split_once(':').unwrap_or(("User", &args.user));
-    let who = Principal { kind: kind.to_owned(), name: user_name.to_owned() };
-    let question = Question { principal: &who, host: &args.host, operation, resource, name: &name };
-    let verdict = authorizer.decide(&acls, question);
-    let because = match verdict.rule {
+    let requester = Principal { kind: kind.to_owned(), name: user_name.to_owned() };
+    let query =
+        AccessRequest { principal: &requester, host: &args.host, operation, resource, name: &name };
+    let decision = authorizer.authorize(&acls, query);
+    let reason = match decision.rule {
         Rule::SuperUser => "super.users has it".to_owned(),
         Rule::Acl(acl) => {
             let verb = acl.permission.name().to_lowercase();
             let operation = acl.operation.name().to_lowercase();
-            format!("{verb} {} {operation} {} from {}", acl.principal, written(acl), acl.host)
+            format!("{verb} {} {operation} {} from {}", acl.principal, resource_text(acl), acl.host)
         }
         Rule::NoMatch => "no rule of this resource is for it".to_owned(),
         Rule::NoAcl => "the resource has no rule".to_owned(),
@@ -383,15 +391,16 @@ async fn check(context: &Context, args: &CheckArgs) -> Result<Report, Failure> {
         "user": args.user,
         "operation": operation.name().to_lowercase(),
         "resource": args.resource,
-        "allowed": if verdict.allowed { "yes" } else { "no" },
-        "because": because,
+        "allowed": if decision.allowed { "yes" } else { "no" },
+        "because": reason,
     });
-    let report = Report::table("acl check", ANSWER, vec![row]);
-    Ok(Report { condition_failed: !verdict.allowed, ..report })
+    let report = Report::table("acl check", CHECK_COLUMNS, vec![row]);
+    Ok(Report { condition_failed: !decision.allowed, ..report })
 }
 
-/// What the settings of a broker say beside the rules.
-async fn authorizer(client: &Client) -> Result<Authorizer, Failure> {
+/// Builds the authorizer from a broker's configs: the super users, and the default for resources without
+/// ACLs.
+async fn fetch_authorizer(client: &Client) -> Result<Authorizer, Failure> {
     let view = client.metadata(Some(&[])).await?;
     let broker = view.brokers.first().map(|broker| broker.id);
     let entries = configs::describe(client, &Resource::Broker(broker)).await?;
@@ -428,20 +437,20 @@ mod tests {
             ("user:*", ResourceKind::User, "*"),
             ("token:x", ResourceKind::DelegationToken, "x"),
         ] {
-            assert_eq!(resource(text).unwrap(), (kind, name.to_owned()));
+            assert_eq!(parse_resource(text).unwrap(), (kind, name.to_owned()));
             let acl = Acl {
                 resource: kind,
                 name: name.to_owned(),
                 pattern: PatternKind::Literal,
                 principal: "User:ann".to_owned(),
-                host: ANY.to_owned(),
+                host: WILDCARD.to_owned(),
                 operation: Operation::All,
                 permission: Permission::Allow,
             };
-            assert!(written(&acl).ends_with(text), "read as it is written: {text}");
+            assert!(resource_text(&acl).ends_with(text), "read as it is written: {text}");
         }
-        assert!(resource("users:ann").unwrap_err().message.contains("users"));
-        assert_eq!(operation("describe-configs").unwrap(), Operation::DescribeConfigs);
-        assert!(operation("reed").unwrap_err().fix.is_some());
+        assert!(parse_resource("users:ann").unwrap_err().message.contains("users"));
+        assert_eq!(parse_operation("describe-configs").unwrap(), Operation::DescribeConfigs);
+        assert!(parse_operation("reed").unwrap_err().fix.is_some());
     }
 }

@@ -1,7 +1,8 @@
-//! The command line: global options and the tree of commands.
+//! The command-line definition: global options, the command tree, aliases, help texts and dispatch.
 //!
-//! Owns: names, aliases, help texts and dispatch. Never: does work. Invariant: nouns are singular,
-//! plurals work, too; `ls`, `rm` and `desc` stand for list, delete and describe.
+//! The commands are implemented elsewhere.
+//! Invariant: command nouns are singular and have plural aliases; `ls`, `rm` and `desc` are aliases of list,
+//! delete and describe.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -43,15 +44,15 @@ use crate::{bench, consume, doctor, produce, units};
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
-    pub(crate) global: Global,
+    pub(crate) global: GlobalArgs,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Common options")]
-pub(crate) struct Global {
-    /// Brokers to ask first, HOST:PORT,... [default: localhost:9092]
+pub(crate) struct GlobalArgs {
+    /// Bootstrap brokers, HOST:PORT,... [default: localhost:9092]
     #[arg(
         short,
         long,
@@ -67,22 +68,22 @@ pub(crate) struct Global {
     /// Client settings in a Java .properties file
     #[arg(long, global = true, value_name = "FILE", env = "OTTLA_COMMAND_CONFIG")]
     pub(crate) command_config: Option<PathBuf>,
-    /// How long an operation may take, such as 30s
-    #[arg(long, global = true, value_name = "SPAN", value_parser = span)]
+    /// Timeout of an operation, such as 30s
+    #[arg(long, global = true, value_name = "SPAN", value_parser = parse_duration)]
     pub(crate) timeout: Option<Duration>,
-    /// How to write the result
+    /// Output format
     #[arg(long, global = true, value_enum, env = "OTTLA_FORMAT")]
     pub(crate) format: Option<Format>,
-    /// Plain numbers instead of units
+    /// Print plain numbers instead of units
     #[arg(long, global = true)]
     pub(crate) raw: bool,
     #[arg(long, global = true, value_enum, default_value_t, hide_possible_values = true)]
-    /// auto, always or never
+    /// When to use color: auto, always or never
     pub(crate) color: Color,
-    /// Print the columns of tsv, in order, without connecting
+    /// Print the TSV column names, in order, without connecting
     #[arg(long, global = true)]
     pub(crate) columns: bool,
-    /// Repeat a reading command
+    /// Repeat a read-only command at this interval, 2s by default
     #[arg(
         long,
         global = true,
@@ -90,10 +91,10 @@ pub(crate) struct Global {
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "2s",
-        value_parser = span
+        value_parser = parse_duration
     )]
     pub(crate) watch: Option<Duration>,
-    /// Say where each setting came from
+    /// Print each client setting and its source
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub(crate) verbose: u8,
 }
@@ -106,23 +107,23 @@ pub(crate) enum Color {
     Never,
 }
 
-/// [`Cli`] with nothing but the commands that start a broker: the tree of all commands is half a
-/// megabyte of code and as much heap, which a broker would carry as long as it lives.
+/// [`Cli`] with only the commands that start a broker. The full command tree takes half a megabyte of code
+/// and as much heap, which would stay in the broker's memory.
 #[derive(Parser, Debug)]
 #[command(name = "ottla", version, disable_help_subcommand = true, max_term_width = 100)]
 struct ServerCli {
     #[command(flatten)]
-    global: Global,
+    global: GlobalArgs,
     #[command(subcommand)]
     command: ServerCommand,
 }
 
 impl Cli {
-    /// The command line that this process was started with.
+    /// Parses the arguments of this process.
     ///
     /// # Errors
-    /// What clap says of words that are not understood; help that was asked for is one of them.
-    pub(crate) fn of_process() -> Result<Self, clap::Error> {
+    /// Clap's error for invalid arguments. Clap also returns a request for help as an error.
+    pub(crate) fn from_process_args() -> Result<Self, clap::Error> {
         let first = std::env::args_os().nth(1);
         match first.as_ref().and_then(|word| word.to_str()) {
             Some("dev" | "serve" | "start") => {
@@ -138,9 +139,9 @@ impl Cli {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ServerCommand {
-    /// Run a broker for development: nothing to set up, in memory unless --data
+    /// Run a development broker: no setup, in memory unless --data is given
     ///
-    /// `--brokers 3` runs a cluster of three, in this one process.
+    /// `--brokers 3` runs a cluster of three brokers in this process.
     Dev(DevArgs),
     /// Run a production broker
     #[command(alias = "start")]
@@ -154,11 +155,11 @@ pub(crate) enum Command {
     /// Topics: list, describe, create, delete, set, unset, grow, trim, offsets
     #[command(subcommand, alias = "topics")]
     Topic(TopicCommand),
-    /// Write lines of stdin to a topic
+    /// Write the lines of stdin to a topic: `seq 3 | ottla produce orders`
     Produce(ProduceArgs),
-    /// Read records of topics
+    /// Print the records of topics: `ottla consume orders -o start`
     Consume(ConsumeArgs),
-    /// Put a load on a cluster and measure it: produce, consume, e2e, transactions
+    /// Benchmark a cluster: produce, consume, e2e, transactions
     #[command(subcommand)]
     Bench(BenchCommand),
     /// Consumer groups: list, describe, lag, seek, delete, delete-offsets
@@ -170,7 +171,7 @@ pub(crate) enum Command {
     /// Settings of topics, brokers and groups: get, set, unset, list, explain, show, check
     #[command(subcommand, alias = "configs")]
     Config(ConfigCommand),
-    /// The cluster: info, health, quorum, restore, secret
+    /// The cluster: info, health, quorum, recover, restore, secret
     #[command(subcommand, alias = "clusters")]
     Cluster(ClusterCommand),
     /// Partitions: list, move, rebalance, elect, moves, cancel
@@ -182,23 +183,23 @@ pub(crate) enum Command {
     /// Logs on disk, without a broker: dump, stat, verify, find, export
     #[command(subcommand, alias = "logs")]
     Log(LogCommand),
-    /// Users with passwords that the cluster keeps: list, set, delete
+    /// SCRAM users: list, set, delete
     #[command(subcommand, alias = "users")]
     User(UserCommand),
-    /// Rights: list, grant, revoke, check
+    /// ACLs: list, grant, revoke, check
     #[command(subcommand, alias = "acls")]
     Acl(AclCommand),
-    /// Limits for clients: list, set, unset, resolve
+    /// Client quotas: list, set, unset, resolve
     #[command(subcommand, alias = "quotas")]
     Quota(QuotaCommand),
-    /// Certificates for a broker on this machine and its clients: dev
+    /// TLS certificates for a local broker and its clients: dev
     #[command(subcommand, alias = "certs")]
     Cert(CertCommand),
-    /// Follow a client's path to the cluster and say where it breaks
+    /// Diagnose connection problems: DNS, TCP, TLS, SASL and advertised addresses
     Doctor(DoctorArgs),
     /// Generate shell completions, which include the names of topics and groups
     Completion(CompletionArgs),
-    /// Help on a command; --json dumps the whole tree
+    /// Show help for a command; --json prints the whole command tree
     Help(HelpArgs),
 }
 
@@ -260,8 +261,8 @@ impl Command {
         }
     }
 
-    /// Whether the command only looks, so that it can be repeated.
-    pub(crate) fn reads(&self) -> bool {
+    /// Whether the command is read-only, so that `--watch` can repeat it.
+    pub(crate) fn is_read_only(&self) -> bool {
         let verb = self.name().rsplit(' ').next().unwrap_or_default();
         [
             "list",
@@ -299,21 +300,21 @@ impl Command {
             Self::Quota(command) => command.run(context).await,
             Self::Cert(command) => command.run(),
             Self::Doctor(args) => doctor::run(context, args).await,
-            // Not commands of a client: `main` runs them.
+            // These are not client commands: `main` runs them.
             Self::Completion(_) | Self::Help(_) | Self::Server(_) => Ok(Report::default()),
         }
     }
 }
 
-/// Which records count, as an option has it.
-pub(crate) fn isolation() -> impl TypedValueParser<Value = Isolation> {
+/// The value parser of `--isolation`.
+pub(crate) fn isolation_parser() -> impl TypedValueParser<Value = Isolation> {
     PossibleValuesParser::new(["read-uncommitted", "read-committed"]).map(|name| {
         if name == "read-committed" { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
     })
 }
 
-/// A span of time in an option.
-pub(crate) fn span(text: &str) -> Result<Duration, String> {
+/// The value parser of options that take a duration.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     units::parse_duration(text).ok_or_else(|| "write a span such as 500ms, 30s or 2m".to_owned())
 }
 
@@ -328,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_understood_as_in_the_whole_tree() {
+    fn server_cli_matches_the_full_command_tree() {
         ServerCli::command().debug_assert();
         let mut whole = Cli::command();
         for mut small in ServerCli::command().get_subcommands().cloned() {

@@ -1,26 +1,26 @@
-//! `ottla bench`: the same load on any cluster that speaks Kafka's protocol, and what it measures.
+//! `ottla bench`: measures throughput and latency of any Kafka-compatible cluster.
 //!
-//! Owns: the options, the bench's own topic, rounds over one or two clusters, the report. Never:
-//! sends a request of the load itself (one file per load).
+//! This file has the options, the temporary topic, the rounds over one or two clusters, and the report. Each
+//! workload sends its requests from its own submodule.
 //!
-//! What is counted lies between the end of the warm-up and the end of the load. At a fixed rate a
-//! latency counts from when its request was due, so that a stall is charged to all that waited
-//! behind it; flat out it counts from when the request was written.
+//! Only the time between the end of the warm-up and the end of the load is measured. At a fixed rate, latency
+//! counts from the request's scheduled time, so a stall is charged to every request queued behind it. Without
+//! a rate limit, latency counts from when the request was written.
 
+mod connection;
 mod e2e;
 mod fetch;
-mod link;
-mod noise;
-mod pace;
+mod payload;
 mod produce;
-mod tally;
+mod rate_limit;
+mod stats;
 mod transactions;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use ottla_client::admin::{self, Effect, NewTopic};
+use ottla_client::admin::{self, ApplyMode, NewTopic};
 use ottla_client::metadata::TopicView;
 use ottla_client::offsets::{self, Isolation};
 use ottla_client::{Client, ClientOptions};
@@ -29,26 +29,26 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::config::topic_setting;
+use crate::config::parse_topic_setting;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::interruption::interruption;
 use crate::output::{Column, Report};
+use crate::signals::shutdown_signal;
 use crate::{rows, units};
 
-use pace::Window;
-use tally::{Figures, Tally};
+use rate_limit::Window;
+use stats::{RoundResult, Stats};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum BenchCommand {
-    /// Write batches, flat out or at a rate: rate and time to the acknowledgement
+    /// Measure produce throughput and acknowledgement latency, at full speed or a fixed rate
     Produce(produce::ProduceArgs),
-    /// Read a topic again and again: rate and time of a fetch
+    /// Measure fetch throughput and latency by reading a topic repeatedly
     Consume(fetch::ConsumeArgs),
-    /// Write at a rate and read at the same time: time from due to arrival
+    /// Measure end-to-end latency at a fixed rate, from a record's scheduled time to its arrival
     #[command(visible_alias = "latency")]
     E2e(e2e::E2eArgs),
-    /// Write and commit transactions: how many a second, and the time of a commit
+    /// Measure transactions per second and commit latency
     #[command(visible_alias = "txn")]
     Transactions(transactions::TransactionsArgs),
 }
@@ -67,50 +67,50 @@ pub(crate) const COLUMNS: &[Column] = &[
     Column::number("LOST", "lost"),
 ];
 
-/// What every load has.
+/// The options that all workloads share.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Common {
-    /// A topic that exists; the default is one of the bench's own, deleted at the end
+pub(crate) struct BenchArgs {
+    /// Use this existing topic instead of a temporary one that is deleted at the end
     #[arg(long)]
     topic: Option<String>,
-    /// Partitions of the bench's own topic
+    /// Number of partitions of the temporary topic
     #[arg(long, short, default_value_t = 1)]
     partitions: i32,
-    /// Replicas of each partition of the bench's own topic; the default is the cluster's
+    /// Replication factor of the temporary topic; the default is the cluster's
     #[arg(long, short)]
     replicas: Option<i16>,
-    /// A setting of the bench's own topic, KEY=VALUE; may be repeated
+    /// A setting of the temporary topic; may be repeated
     #[arg(long = "config", short, value_name = "KEY=VALUE")]
     configs: Vec<String>,
-    /// How long is measured
-    #[arg(long, value_name = "SPAN", default_value = "10s", value_parser = crate::args::span)]
+    /// How long to measure
+    #[arg(long, value_name = "SPAN", default_value = "10s", value_parser = crate::args::parse_duration)]
     duration: Duration,
-    /// How long the load runs before that
-    #[arg(long, value_name = "SPAN", default_value = "2s", value_parser = crate::args::span)]
+    /// How long to run the load before measuring
+    #[arg(long, value_name = "SPAN", default_value = "2s", value_parser = crate::args::parse_duration)]
     warm_up: Duration,
-    /// How often
+    /// Number of rounds
     #[arg(long, default_value_t = 1)]
     rounds: u32,
-    /// Another cluster to put the same load on, in turns, with the ratio of the medians
+    /// Alternate the rounds with this second cluster, and show the ratio of the medians
     #[arg(long, value_name = "HOST:PORT")]
     compare: Option<String>,
-    /// Bytes of a record's value
+    /// Size of a record's value, in bytes
     #[arg(long, default_value_t = 1024)]
     size: usize,
 }
 
-/// A load to put on one topic of one cluster.
+/// A workload to run against one topic of one cluster.
 #[derive(Clone, Copy, Debug)]
-enum Load<'a> {
+enum Workload<'a> {
     Produce(&'a produce::ProduceArgs),
     Consume(&'a fetch::ConsumeArgs),
     E2e(&'a e2e::E2eArgs),
     Transactions(&'a transactions::TransactionsArgs),
 }
 
-/// Where a round takes place.
+/// The cluster and topic that a round runs against.
 #[derive(Clone, Debug)]
-struct Site {
+struct BenchTarget {
     client: Arc<Client>,
     topic: TopicView,
 }
@@ -122,7 +122,7 @@ struct Item {
     cluster: String,
     round: Option<u32>,
     #[serde(flatten)]
-    figures: Figures,
+    figures: RoundResult,
 }
 
 impl BenchCommand {
@@ -137,37 +137,37 @@ impl BenchCommand {
 
     pub(crate) async fn run(&self, context: &Context) -> Result<Report, Failure> {
         let (load, common) = match self {
-            Self::Produce(args) => (Load::Produce(args), &args.common),
-            Self::Consume(args) => (Load::Consume(args), &args.common),
-            Self::E2e(args) => (Load::E2e(args), &args.common),
-            Self::Transactions(args) => (Load::Transactions(args), &args.common),
+            Self::Produce(args) => (Workload::Produce(args), &args.common),
+            Self::Consume(args) => (Workload::Consume(args), &args.common),
+            Self::E2e(args) => (Workload::E2e(args), &args.common),
+            Self::Transactions(args) => (Workload::Transactions(args), &args.common),
         };
-        common.check()?;
+        common.validate()?;
         let options = context.settings.client_options()?;
         let mut clusters = vec![(options.bootstrap.join(","), options.clone())];
         if let Some(other) = &common.compare {
             let bootstrap = other.split(',').map(str::to_owned).collect();
             clusters.push((other.clone(), ClientOptions { bootstrap, ..options }));
         }
-        let mut rounds: Vec<Vec<Figures>> = vec![Vec::new(); clusters.len()];
+        let mut rounds: Vec<Vec<RoundResult>> = vec![Vec::new(); clusters.len()];
         let mut items: Vec<Value> = Vec::new();
         for round in 1..=common.rounds {
             for (index, (name, options)) in clusters.iter().enumerate() {
-                let figures = run_once(options, common, load).await?;
+                let figures = run_round(options, common, load).await?;
                 let (load, cluster) = (load.name(), name.clone());
                 rounds[index].push(figures.clone());
-                items.push(rows::one(&Item { load, cluster, round: Some(round), figures }));
+                items.push(rows::from_item(&Item { load, cluster, round: Some(round), figures }));
             }
         }
         if let [first, second] = &rounds[..] {
-            let figures = Figures::ratio(second, first);
+            let figures = RoundResult::ratio(second, first);
             let (load, cluster) = (load.name(), "ratio".to_owned());
-            items.push(rows::one(&Item { load, cluster, round: None, figures }));
+            items.push(rows::from_item(&Item { load, cluster, round: None, figures }));
         }
         let counted = units::duration(common.duration);
         let from = match load {
-            Load::Transactions(_) => "the call of a commit, and a request is a transaction",
-            load if load.is_paced() => "when they were due",
+            Workload::Transactions(_) => "the call of a commit, and a request is a transaction",
+            load if load.is_rate_limited() => "when they were due",
             _ => "the writing of a request",
         };
         let note = format!(
@@ -178,21 +178,24 @@ impl BenchCommand {
     }
 }
 
-impl Common {
-    fn check(&self) -> Result<(), Failure> {
+impl BenchArgs {
+    fn validate(&self) -> Result<(), Failure> {
         if self.duration.is_zero() || self.rounds == 0 || self.partitions < 1 {
-            let what = "--duration, --rounds and --partitions must be above 0";
-            return Err(Failure::usage(what));
+            let message = "--duration, --rounds and --partitions must be above 0";
+            return Err(Failure::usage(message));
         }
-        // The time at which a record was due stands in its value.
-        if self.size < e2e::STAMP_BYTES {
-            return Err(Failure::usage(format!("--size must be at least {}", e2e::STAMP_BYTES)));
+        // The value must be large enough for the record's scheduled time.
+        if self.size < e2e::TIMESTAMP_BYTES {
+            return Err(Failure::usage(format!(
+                "--size must be at least {}",
+                e2e::TIMESTAMP_BYTES
+            )));
         }
         Ok(())
     }
 }
 
-impl Load<'_> {
+impl Workload<'_> {
     const fn name(&self) -> &'static str {
         match self {
             Self::Produce(_) => "produce",
@@ -202,43 +205,43 @@ impl Load<'_> {
         }
     }
 
-    fn is_paced(&self) -> bool {
+    fn is_rate_limited(&self) -> bool {
         match self {
-            Self::Produce(args) => args.is_paced(),
+            Self::Produce(args) => args.is_rate_limited(),
             Self::Consume(_) | Self::Transactions(_) => false,
             Self::E2e(_) => true,
         }
     }
 }
 
-/// One round on one cluster, in a topic of its own unless one was named.
-async fn run_once(
+/// Runs one round on one cluster, in a temporary topic unless `--topic` is given.
+async fn run_round(
     options: &ClientOptions,
-    common: &Common,
-    load: Load<'_>,
-) -> Result<Figures, Failure> {
+    common: &BenchArgs,
+    load: Workload<'_>,
+) -> Result<RoundResult, Failure> {
     let client = Client::connect(options.clone()).await?;
-    // Before there is a topic that would be left behind.
-    let interrupted = interruption();
-    let own = match &common.topic {
+    // Register the signal handlers first, so that a signal cannot leave the topic behind.
+    let interrupted = shutdown_signal();
+    let temporary = match &common.topic {
         Some(_) => None,
-        None => Some(create(&client, common).await?),
+        None => Some(create_topic(&client, common).await?),
     };
-    let name = own.as_deref().or(common.topic.as_deref()).unwrap_or_default();
+    let name = temporary.as_deref().or(common.topic.as_deref()).unwrap_or_default();
     let measured = tokio::select! {
-        measured = measure(&client, name, own.is_some(), common, load) => measured,
+        measured = measure(&client, name, temporary.is_some(), common, load) => measured,
         () = interrupted => Err(Failure::interrupted()),
     };
-    if let Some(own) = &own {
+    if let Some(temporary) = &temporary {
         tokio::select! {
-            deleted = admin::delete_topics(&client, std::slice::from_ref(own)) => {
+            deleted = admin::delete_topics(&client, std::slice::from_ref(temporary)) => {
                 deleted?;
             }
-            () = interruption() => return Err(Failure::interrupted()),
+            () = shutdown_signal() => return Err(Failure::interrupted()),
         }
     }
-    let tally = measured?;
-    tally.figures(common.duration).ok_or_else(|| {
+    let stats = measured?;
+    stats.summarize(common.duration).ok_or_else(|| {
         Failure::item(name, "NOTHING_MEASURED", "no request was answered while it was measured")
             .fix("give it more time with --duration")
     })
@@ -247,34 +250,34 @@ async fn run_once(
 async fn measure(
     client: &Arc<Client>,
     name: &str,
-    is_own: bool,
-    common: &Common,
-    load: Load<'_>,
-) -> Result<Tally, Failure> {
+    is_temporary: bool,
+    common: &BenchArgs,
+    load: Workload<'_>,
+) -> Result<Stats, Failure> {
     let view = client.metadata(Some(&[name])).await?;
     let topic = view.topic(name).cloned().unwrap_or_default();
     if !topic.error.is_none() {
-        return Err(Failure::refused(name, topic.error, None));
+        return Err(Failure::rejected(name, topic.error, None));
     }
-    let site = Site { client: Arc::clone(client), topic };
+    let target = BenchTarget { client: Arc::clone(client), topic };
     match load {
-        Load::Produce(args) => produce::run(&site, args, Window::now(common)).await,
-        Load::Consume(args) => {
-            if is_own {
-                produce::fill(&site, common.size, args.records).await?;
+        Workload::Produce(args) => produce::run(&target, args, Window::start(common)).await,
+        Workload::Consume(args) => {
+            if is_temporary {
+                produce::fill_topic(&target, common.size, args.records).await?;
             }
-            fetch::run(&site, args, common).await
+            fetch::run(&target, args, common).await
         }
-        Load::E2e(args) => e2e::run(&site, args, common).await,
-        Load::Transactions(args) => transactions::run(&site, args, common).await,
+        Workload::E2e(args) => e2e::run(&target, args, common).await,
+        Workload::Transactions(args) => transactions::run(&target, args, common).await,
     }
 }
 
-/// Creates the bench's own topic.
-async fn create(client: &Arc<Client>, common: &Common) -> Result<String, Failure> {
+/// Creates the temporary topic and returns its name.
+async fn create_topic(client: &Arc<Client>, common: &BenchArgs) -> Result<String, Failure> {
     let name = format!("ottla-bench-{}-{}", std::process::id(), Context::clock().now_ms);
     let configs: Result<Vec<(String, String)>, Failure> =
-        common.configs.iter().map(|setting| topic_setting(setting)).collect();
+        common.configs.iter().map(|setting| parse_topic_setting(setting)).collect();
     let topic = NewTopic {
         name: name.clone(),
         partitions: common.partitions,
@@ -282,26 +285,27 @@ async fn create(client: &Arc<Client>, common: &Common) -> Result<String, Failure
         assignment: Vec::new(),
         configs: configs?,
     };
-    let response = admin::create_topics(client, &[topic], Effect::Apply).await?;
-    for answer in &response.topics {
-        let code = ErrorCode::from_code(answer.error_code);
+    let response = admin::create_topics(client, &[topic], ApplyMode::Apply).await?;
+    for result in &response.topics {
+        let code = ErrorCode::from_code(result.error_code);
         if !code.is_none() {
-            return Err(Failure::refused(&*name, code, answer.error_message.as_deref()));
+            return Err(Failure::rejected(&*name, code, result.error_message.as_deref()));
         }
     }
     client.await_topics(&[&name]).await?;
-    // Kafka names leaders that do not know of it yet: they are asked until they do.
-    let questions = (0..common.partitions).map(|index| ((name.clone(), index), offsets::LATEST));
-    offsets::list(client, &questions.collect(), Isolation::ReadUncommitted).await?;
+    // Kafka's metadata can list leaders that do not know the partition yet. ListOffsets retries until they
+    // do.
+    let queries = (0..common.partitions).map(|index| ((name.clone(), index), offsets::LATEST));
+    offsets::list(client, &queries.collect(), Isolation::ReadUncommitted).await?;
     Ok(name)
 }
 
-/// Waits for every thread of a load and adds up what they saw; the first failure ends the load.
-async fn collect(mut running: JoinSet<Result<Tally, Failure>>) -> Result<Tally, Failure> {
-    let mut sum = Tally::default();
-    while let Some(ended) = running.join_next().await {
-        let ended = ended.map_err(|error| Failure::item("", "INTERNAL", error.to_string()))?;
-        sum.merge(ended?);
+/// Waits for all worker threads and merges their statistics. Returns at the first failure.
+async fn join_workers(mut workers: JoinSet<Result<Stats, Failure>>) -> Result<Stats, Failure> {
+    let mut total = Stats::default();
+    while let Some(result) = workers.join_next().await {
+        let result = result.map_err(|error| Failure::item("", "INTERNAL", error.to_string()))?;
+        total.merge(result?);
     }
-    Ok(sum)
+    Ok(total)
 }

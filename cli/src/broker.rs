@@ -1,7 +1,6 @@
-//! `ottla broker`: what single brokers offer, and taking one out of work or out of the cluster.
+//! `ottla broker`: lists a broker's API versions, drains its leaderships, or removes it from the cluster.
 //!
-//! Owns: `broker apis`, `broker drain` and `broker remove`. Never: a plan of moves (that is
-//! `partition::plan`), or a change without consent where it cannot be undone.
+//! Reassignments are planned in `partition::plan`. An irreversible change requires confirmation.
 
 use clap::{Args, Subcommand};
 use ottla_client::configs::{self, Change, Resource};
@@ -13,11 +12,11 @@ use ottla_client::{Client, admin, replicas};
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
-use crate::context::{Consent, Context, Danger, DryRun, Wait};
+use crate::context::{ConfirmArgs, Confirmation, Context, DryRun, Wait};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::partition::plan::{self, Step};
+use crate::partition::plan::{self, Reassignment};
 use crate::select::item_failure;
 use crate::{partition, rows, units};
 
@@ -27,7 +26,7 @@ pub(crate) enum BrokerCommand {
     Apis(ApisArgs),
     /// Move leadership away from a broker, so that it can be stopped without a pause
     Drain(DrainArgs),
-    /// Move all replicas off a broker; once it is stopped, take it out of the cluster
+    /// Move all replicas off a broker; once it is stopped, unregister it from the cluster
     Remove(RemoveArgs),
 }
 
@@ -39,14 +38,14 @@ const COLUMNS: &[Column] = &[
     Column::number("MAX", "max"),
 ];
 
-const STEPS: &[Column] = &[
+const MOVE_COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
     Column::number("PARTITION", "partition"),
     Column::text("FROM", "from"),
     Column::text("TO", "to"),
 ];
 
-const FEATURES: &[Column] = &[
+const FEATURE_COLUMNS: &[Column] = &[
     Column::number("BROKER", "broker"),
     Column::text("FEATURE", "feature"),
     Column::number("LEVEL", "level"),
@@ -64,7 +63,7 @@ pub(crate) struct ApisArgs {
 #[derive(Args, Debug)]
 pub(crate) struct DrainArgs {
     id: i32,
-    /// Wait until it leads nothing any more
+    /// Wait until the leaderships have moved
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
@@ -74,11 +73,11 @@ pub(crate) struct DrainArgs {
 #[derive(Args, Debug)]
 pub(crate) struct RemoveArgs {
     id: i32,
-    /// Wait until the replicas have arrived elsewhere
+    /// Wait until the replicas have moved
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
-    danger: Danger,
+    danger: ConfirmArgs,
 }
 
 #[derive(Serialize, Debug)]
@@ -94,7 +93,7 @@ struct Item {
 struct Feature {
     broker: i32,
     feature: String,
-    /// `None`: not finalized.
+    /// `None` if the feature is not finalized.
     level: Option<i16>,
     min: i16,
     max: i16,
@@ -112,7 +111,7 @@ impl BrokerCommand {
     pub(crate) const fn columns(&self) -> &'static [Column] {
         match self {
             Self::Apis(_) => COLUMNS,
-            Self::Drain(_) | Self::Remove(_) => STEPS,
+            Self::Drain(_) | Self::Remove(_) => MOVE_COLUMNS,
         }
     }
 
@@ -125,14 +124,14 @@ impl BrokerCommand {
     }
 }
 
-fn steps(command: &'static str, steps: &[Step]) -> Report {
+fn moves_report(command: &'static str, steps: &[Reassignment]) -> Report {
     let ids = |nodes: &[i32]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let rows = steps.iter().map(|step| {
         let (topic, partition) = &step.partition;
         let (from, to) = (ids(&step.from), ids(&step.to));
         serde_json::json!({ "topic": topic, "partition": partition, "from": from, "to": to })
     });
-    Report::table(command, STEPS, rows.collect())
+    Report::table(command, MOVE_COLUMNS, rows.collect())
 }
 
 fn no_such_broker(id: i32) -> Failure {
@@ -147,8 +146,8 @@ fn led_by(view: &ClusterView, id: i32) -> Vec<Partition> {
     led.map(|(topic, partition)| (topic, partition.index)).collect()
 }
 
-/// Another replica becomes the preferred leader of what this broker should lead, and then leads it.
-/// Partitions with one replica stay: nobody else has them.
+/// Makes another replica the preferred leader of this broker's partitions, then runs a preferred election.
+/// Partitions with one replica keep their leader, because no other broker has them.
 async fn drain(context: &Context, args: &DrainArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let view = client.metadata(None).await?;
@@ -157,27 +156,27 @@ async fn drain(context: &Context, args: &DrainArgs) -> Result<Report, Failure> {
     }
     let plan = plan::demote(&view, args.id);
     let led = led_by(&view, args.id);
-    let mut report = steps("broker drain", &plan);
+    let mut report = moves_report("broker drain", &plan);
     if args.dry_run.dry_run {
         report.dry_run = true;
         return Ok(report);
     }
-    let mut failures = partition::carry_out(&client, &plan, Wait::Not).await?;
+    let mut failures = partition::execute_plan(&client, &plan, Wait::No).await?;
     if !led.is_empty() && failures.is_empty() {
-        let answers = replicas::elect(&client, replicas::Election::Preferred, &led).await?;
-        let needless = |answer: &replicas::Answer| {
-            answer.code.is_none() || answer.code == ErrorCode::ElectionNotNeeded
+        let results = replicas::elect(&client, replicas::ElectionType::Preferred, &led).await?;
+        let succeeded = |result: &replicas::PartitionOutcome| {
+            result.code.is_none() || result.code == ErrorCode::ElectionNotNeeded
         };
-        failures.extend(answers.into_iter().filter(|answer| !needless(answer)).map(|answer| {
-            let target = format!("{}-{}", answer.partition.0, answer.partition.1);
-            Failure::refused(target, answer.code, answer.words.as_deref())
+        failures.extend(results.into_iter().filter(|result| !succeeded(result)).map(|result| {
+            let target = format!("{}-{}", result.partition.0, result.partition.1);
+            Failure::rejected(target, result.code, result.message.as_deref())
         }));
     }
     let drained = async || Ok(led_by(&client.metadata(None).await?, args.id).is_empty());
     if failures.is_empty() && !context.wait(args.wait).until(drained).await? {
         let text = format!("broker {} still leads partitions", args.id);
-        let late = Failure::new("TIMED_OUT", text, Exit::ConditionNotMet);
-        failures.push(late.fix("`ottla partition list --broker` shows them"));
+        let timed_out = Failure::new("TIMED_OUT", text, Exit::ConditionNotMet);
+        failures.push(timed_out.fix("`ottla partition list --broker` shows them"));
     }
     let note = format!(
         "broker {} hands over the leadership of {}; later `ottla partition rebalance --apply` and `ottla partition elect` give \
@@ -190,12 +189,13 @@ async fn drain(context: &Context, args: &DrainArgs) -> Result<Report, Failure> {
     Ok(if done { report.note(note) } else { report })
 }
 
-/// Partitions of which no copy is left without the broker.
-fn only_there(view: &ClusterView, id: i32, plan: &[Step]) -> Option<Failure> {
-    let lives = |id: &i32| view.brokers.iter().any(|broker| broker.id == *id);
-    let lost = plan.iter().filter(|step| !step.from.iter().any(lives));
-    let lost: Vec<String> =
-        lost.map(|Step { partition: (topic, index), .. }| format!("{topic}-{index}")).collect();
+/// A failure that names the partitions without a replica on any live broker, if there are any.
+fn check_live_replicas(view: &ClusterView, id: i32, plan: &[Reassignment]) -> Option<Failure> {
+    let is_alive = |id: &i32| view.brokers.iter().any(|broker| broker.id == *id);
+    let lost = plan.iter().filter(|step| !step.from.iter().any(is_alive));
+    let lost: Vec<String> = lost
+        .map(|Reassignment { partition: (topic, index), .. }| format!("{topic}-{index}"))
+        .collect();
     let message =
         format!("broker {id} is away, and nobody else who is there has {}", lost.join(", "));
     let failure = Failure::new("NO_COPY", message, Exit::ItemFailed);
@@ -203,11 +203,14 @@ fn only_there(view: &ClusterView, id: i32, plan: &[Step]) -> Option<Failure> {
     (!lost.is_empty()).then(|| failure.fix(fix))
 }
 
-/// Keeps new partitions off a broker (KIP-1066); returns a note. Older clusters cannot, which stops nothing.
+/// Keeps new partitions off a broker (KIP-1066) and returns a note. On older clusters without cordoning, the
+/// note is a warning and the removal continues.
 async fn cordon(client: &Client, id: i32) -> String {
     let change = [("cordoned.log.dirs".to_owned(), Change::Set("*".to_owned()))];
-    match configs::alter(client, &Resource::Broker(Some(id)), &change, admin::Effect::Apply).await {
-        Ok(verdict) if verdict.code.is_none() => {
+    match configs::alter(client, &Resource::Broker(Some(id)), &change, admin::ApplyMode::Apply)
+        .await
+    {
+        Ok(result) if result.code.is_none() => {
             format!("broker {id} gets no new partitions while it has cordoned.log.dirs=*")
         }
         _ => format!("warning: broker {id} could not be cordoned and may get new partitions"),
@@ -217,39 +220,39 @@ async fn cordon(client: &Client, id: i32) -> String {
 async fn remove(context: &Context, args: &RemoveArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let view = client.metadata(None).await?;
-    let holds = |id: i32| {
+    let replica_count = |id: i32| {
         let partitions = view.topics.iter().flat_map(|topic| &topic.partitions);
         partitions.filter(|partition| partition.replicas.contains(&id)).count()
     };
     let alive = view.brokers.iter().any(|broker| broker.id == args.id);
-    let sizes = admin::replica_sizes(&client, &view).await.of_partitions(&view);
-    let plan: Vec<Step> = plan::rebalance(&view, &sizes, &[args.id], usize::MAX)
+    let sizes = admin::replica_sizes(&client, &view).await.partition_sizes(&view);
+    let plan: Vec<Reassignment> = plan::rebalance(&view, &sizes, &[args.id], usize::MAX)
         .into_iter()
         .filter(|step| step.from.contains(&args.id) && !step.to.contains(&args.id))
         .collect();
-    let report = steps("broker remove", &plan);
-    if holds(args.id) > plan.len() {
+    let report = moves_report("broker remove", &plan);
+    if replica_count(args.id) > plan.len() {
         let message = format!(
             "broker {} holds {} partitions, and only {} of them fit on the others",
             args.id,
-            holds(args.id),
+            replica_count(args.id),
             plan.len()
         );
         let failure = Failure::new("NO_ROOM", message, Exit::ItemFailed)
             .fix("add a broker, or lower the replication factor of those topics first");
         return Ok(report.with_errors(vec![failure]));
     }
-    if let Some(failure) = only_there(&view, args.id, &plan) {
+    if let Some(failure) = check_live_replicas(&view, args.id, &plan) {
         return Ok(report.with_errors(vec![failure]));
     }
-    let question = format!("Take broker {} out of the cluster", args.id);
-    let report = match context.consent(report, args.danger, &question) {
-        Consent::Withheld(answer) => return Ok(*answer),
-        Consent::Given => steps("broker remove", &plan),
+    let prompt = format!("Take broker {} out of the cluster", args.id);
+    let report = match context.confirm(report, args.danger, &prompt) {
+        Confirmation::Stop(result) => return Ok(*result),
+        Confirmation::Proceed => moves_report("broker remove", &plan),
     };
     let report = if alive { report.note(cordon(&client, args.id).await) } else { report };
     if !plan.is_empty() {
-        let failures = partition::carry_out(&client, &plan, context.wait(args.wait)).await?;
+        let failures = partition::execute_plan(&client, &plan, context.wait(args.wait)).await?;
         if !failures.is_empty() {
             return Ok(report.with_errors(failures));
         }
@@ -262,20 +265,21 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<Report, Failure>
     if alive {
         return Ok(report.note("it holds nothing any more; stop it and repeat this"));
     }
-    let (code, words) = replicas::unregister(&client, args.id).await?;
+    let (code, error_message) = replicas::unregister(&client, args.id).await?;
     if code.is_none() {
         let report = report.note(format!("broker {} is no part of the cluster any more", args.id));
-        // A vote is not a broker's: without a word it would count as one that is missing.
+        // Unregistering a broker does not remove its vote. Without this note it would remain as a missing
+        // voter.
         let quorum = quorum::describe(&client).await;
-        let votes = |of: Quorum| of.voter(args.id).is_some();
-        let left = format!(
+        let is_voter = |of: Quorum| of.voter(args.id).is_some();
+        let voter_note = format!(
             "it still votes on the metadata; `ottla cluster quorum remove {}` ends that",
             args.id
         );
-        return Ok(if quorum.is_ok_and(votes) { report.note(left) } else { report });
+        return Ok(if quorum.is_ok_and(is_voter) { report.note(voter_note) } else { report });
     }
     let target = format!("broker {}", args.id);
-    Ok(report.with_errors(vec![Failure::refused(target, code, words.as_deref())]))
+    Ok(report.with_errors(vec![Failure::rejected(target, code, error_message.as_deref())]))
 }
 
 async fn apis(context: &Context, args: &ApisArgs) -> Result<Report, Failure> {
@@ -287,20 +291,29 @@ async fn apis(context: &Context, args: &ApisArgs) -> Result<Report, Failure> {
     for broker in wanted {
         any = true;
         match client.open(&broker.address()).await {
-            Ok(connection) => read(broker.id, &connection, &mut items, &mut features),
+            Ok(connection) => {
+                collect_api_versions(broker.id, &connection, &mut items, &mut features)
+            }
             Err(error) => failures.push(item_failure(&format!("broker {}", broker.id), error)),
         }
     }
     if let (Some(id), false) = (args.broker, any) {
         failures.push(no_such_broker(id));
     }
-    let report = Report::table("broker apis", COLUMNS, rows::all(&items));
-    Ok(report.with_view("Features", FEATURES, rows::all(&features)).with_errors(failures))
+    let report = Report::table("broker apis", COLUMNS, rows::from_items(&items));
+    Ok(report
+        .with_view("Features", FEATURE_COLUMNS, rows::from_items(&features))
+        .with_errors(failures))
 }
 
-fn read(id: i32, connection: &Connection, items: &mut Vec<Item>, features: &mut Vec<Feature>) {
-    let answer = connection.api_versions();
-    let mut apis: Vec<Item> = answer
+fn collect_api_versions(
+    id: i32,
+    connection: &Connection,
+    items: &mut Vec<Item>,
+    features: &mut Vec<Feature>,
+) {
+    let response = connection.api_versions();
+    let mut apis: Vec<Item> = response
         .api_keys
         .iter()
         .map(|api| Item {
@@ -313,13 +326,13 @@ fn read(id: i32, connection: &Connection, items: &mut Vec<Item>, features: &mut 
         .collect();
     apis.sort_by_key(|item| item.key);
     items.append(&mut apis);
-    let mut supported: Vec<Feature> = answer
+    let mut supported: Vec<Feature> = response
         .supported_features
         .iter()
         .map(|feature| Feature {
             broker: id,
             feature: feature.name.to_string(),
-            level: answer
+            level: response
                 .finalized_features
                 .iter()
                 .find(|finalized| finalized.name == feature.name)
@@ -328,6 +341,6 @@ fn read(id: i32, connection: &Connection, items: &mut Vec<Item>, features: &mut 
             max: feature.max_version,
         })
         .collect();
-    supported.sort_by(|left, right| left.feature.cmp(&right.feature));
+    supported.sort_by(|voter_note, right| voter_note.feature.cmp(&right.feature));
     features.append(&mut supported);
 }

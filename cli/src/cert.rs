@@ -1,8 +1,9 @@
-//! `ottla cert`: certificates and settings for a broker on this machine and its clients.
+//! `ottla cert dev`: creates TLS certificates and config files for a local broker and its clients.
 //!
-//! Owns: which files `cert dev` makes, and what becomes of each when it runs again. Never: signs (`issue`
-//! does) or deletes. Invariants: a key is readable by its owner alone, from its first byte on; settings that
-//! somebody may have changed are not written again.
+//! This file decides which files are created, renewed or kept; `issue` does the signing. No file is ever
+//! deleted.
+//! Invariants: a key file is readable only by its owner from the moment it is created; config files are never
+//! overwritten, because the user may have edited them.
 
 mod files;
 mod issue;
@@ -11,41 +12,41 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use ottla_broker::host::machine_name;
+use ottla_broker::host::read_hostname;
 use ottla_security::certificate::Certificate;
 use serde::Serialize;
 
-use self::files::{Identity, Settings};
-use self::issue::Authority;
+use self::files::{ConfigFiles, Identity};
+use self::issue::CertificateAuthority;
 use crate::context::DryRun;
 use crate::failure::Failure;
-use crate::file::{self, Readers};
-use crate::output::{Column, Kind, Report};
+use crate::file::{self, FileAccess};
+use crate::output::{CellKind, Column, Report};
 use crate::rows;
 
-/// What ends sooner is renewed as well, or a set-up that was just looked after would end tomorrow.
-const RENEWED_BEFORE_SECS: i64 = 7 * 86_400;
-/// By these a broker on this machine can be reached always.
-const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+/// A certificate that expires within this time is renewed too. Otherwise it could expire the day after a run.
+const RENEW_BEFORE_SECS: i64 = 7 * 86_400;
+/// Host names and addresses that always reach a broker on this machine.
+const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum CertCommand {
-    /// Make an authority, certificates and settings for a broker on this machine and a client
+    /// Create a CA, certificates and config files for a local broker and a client
     ///
-    /// Run again it renews what has ended and keeps the rest.
+    /// Running it again renews expiring certificates and keeps everything else.
     Dev(DevArgs),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct DevArgs {
-    /// The folder for all of it
+    /// Output directory
     #[arg(long, value_name = "DIR", default_value = "certs")]
     dir: PathBuf,
-    /// One more name or address by which clients reach the broker; may be repeated
-    #[arg(long = "host", value_name = "HOST", value_parser = host)]
+    /// An additional host name or address for the broker's certificate; may be repeated
+    #[arg(long = "host", value_name = "HOST", value_parser = parse_host)]
     hosts: Vec<String>,
-    /// Who the client is: the user that ACLs name
-    #[arg(long, value_name = "USER", default_value = "client", value_parser = user)]
+    /// The user name in the client's certificate, which ACLs refer to
+    #[arg(long, value_name = "USER", default_value = "client", value_parser = parse_user)]
     client: String,
     #[command(flatten)]
     dry_run: DryRun,
@@ -54,35 +55,35 @@ pub(crate) struct DevArgs {
 const COLUMNS: &[Column] = &[
     Column::text("FILE", "file"),
     Column::text("STATE", "state"),
-    Column::of("ENDS", "ends", Kind::Time),
+    Column::new("ENDS", "ends", CellKind::Time),
     Column::text("FOR", "for"),
 ];
 
-/// What becomes of a file.
+/// What this run does with a file.
 #[derive(Serialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "lowercase")]
-enum State {
+enum FileState {
     New,
     Renewed,
     Kept,
 }
 
-/// A file as it is to be.
+/// A file with its intended contents.
 #[derive(Debug)]
-struct Planned {
+struct PlannedFile {
     path: PathBuf,
     text: String,
-    readers: Readers,
-    state: State,
-    /// Where it is a certificate: whose, and until when.
+    access: FileAccess,
+    state: FileState,
+    /// The certificate in the file, if any, for reporting its subject and expiry.
     certificate: Option<Certificate>,
 }
 
 #[derive(Serialize, Debug)]
 struct Item {
     file: String,
-    state: State,
-    /// Milliseconds since 1970.
+    state: FileState,
+    /// The expiry time in epoch milliseconds.
     ends: Option<i64>,
     #[serde(rename = "for")]
     subjects: Vec<String>,
@@ -106,10 +107,10 @@ impl CertCommand {
     }
 }
 
-/// Part of the names of files, and a whole common name.
-fn user(text: &str) -> Result<String, String> {
-    let known = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    if text.is_empty() || text.starts_with('.') || !text.chars().all(known) {
+/// Validates a user name, which becomes part of file names and the certificate's common name.
+fn parse_user(text: &str) -> Result<String, String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    if text.is_empty() || text.starts_with('.') || !text.chars().all(is_allowed) {
         return Err("a user is of letters, digits, `.`, `_` and `-`".to_owned());
     }
     if ["broker", "ca", "ca-key"].contains(&text) {
@@ -118,13 +119,13 @@ fn user(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// As certificates have it.
-fn host(text: &str) -> Result<String, String> {
+/// Validates a host name or address, and normalizes it to the form used in certificates.
+fn parse_host(text: &str) -> Result<String, String> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Ok(address.to_string());
     }
-    let known = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    if text.is_empty() || !text.chars().all(known) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    if text.is_empty() || !text.chars().all(is_allowed) {
         return Err("write the name or the address of a host, without a port".to_owned());
     }
     Ok(text.to_ascii_lowercase())
@@ -133,117 +134,121 @@ fn host(text: &str) -> Result<String, String> {
 fn dev(args: &DevArgs, machine: &[String], now: i64) -> Result<Report, Failure> {
     let planned = plan(args, machine, now)?;
     if !args.dry_run.dry_run {
-        file::make_folder(&args.dir)?;
-        for of in planned.iter().filter(|of| of.state != State::Kept) {
-            file::write(&of.path, &of.text, of.readers)?;
+        file::create_dir(&args.dir)?;
+        for of in planned.iter().filter(|of| of.state != FileState::Kept) {
+            file::write(&of.path, &of.text, of.access)?;
         }
     }
-    let items: Vec<Item> = planned.iter().map(Planned::item).collect();
+    let items: Vec<Item> = planned.iter().map(PlannedFile::item).collect();
     let of = |name: &str| args.dir.join(name).display().to_string();
     let (broker, client) = (of("broker.properties"), of(&format!("{}.properties", args.client)));
     let report = Report {
         dry_run: args.dry_run.dry_run,
-        ..Report::table("cert dev", COLUMNS, rows::all(&items))
+        ..Report::table("cert dev", COLUMNS, rows::from_items(&items))
     };
     Ok(report
         .note(format!("\n  ottla dev --config {broker}"))
         .note(format!("  ottla topic create hello --command-config {client}")))
 }
 
-impl Planned {
+impl PlannedFile {
     fn item(&self) -> Item {
-        let subjects = self.certificate.as_ref().map(|of| match of.hosts.as_slice() {
-            [] => vec![of.subject.trim_start_matches("CN=").to_owned()],
-            hosts => hosts.to_vec(),
-        });
+        let subjects =
+            self.certificate.as_ref().map(|certificate| match certificate.hosts.as_slice() {
+                [] => vec![certificate.subject.trim_start_matches("CN=").to_owned()],
+                hosts => hosts.to_vec(),
+            });
         Item {
             file: self.path.display().to_string(),
             state: self.state,
-            ends: self.certificate.as_ref().map(|of| of.not_after * 1_000),
+            ends: self.certificate.as_ref().map(|certificate| certificate.not_after * 1_000),
             subjects: subjects.unwrap_or_default(),
         }
     }
 }
 
-/// Every file, in the order in which one rests on the other.
-fn plan(args: &DevArgs, machine: &[String], now: i64) -> Result<Vec<Planned>, Failure> {
+/// Plans all files, in dependency order.
+fn plan(args: &DevArgs, machine: &[String], now: i64) -> Result<Vec<PlannedFile>, Failure> {
     let in_dir = |name: &str| args.dir.join(name);
     let path = in_dir("ca-key.pem");
-    let held = Identity::read(&path)?;
-    // Its key stays for good, so that what it has signed does, too.
-    let authority = Authority::of(held.as_ref().map(|held| held.key.as_slice()))?;
-    let ca = renewed(held, (authority.name(), &[]), now, |_| authority.itself(now))?;
-    let trusted = of_text(in_dir("ca.pem"), files::certificate_text(&ca.0.der), &ca.0)?;
-    let mut all = vec![secret(path, ca), trusted];
+    let existing = Identity::read(&path)?;
+    // The CA key is never replaced, so the certificates that it signed stay valid.
+    let authority =
+        CertificateAuthority::new(existing.as_ref().map(|existing| existing.key.as_slice()))?;
+    let ca = keep_or_renew(existing, (authority.name(), &[]), now, |_| authority.self_signed(now))?;
+    let trusted = public_file(in_dir("ca.pem"), files::certificate_pem(&ca.0.der), &ca.0)?;
+    let mut all = vec![private_file(path, ca), trusted];
 
-    let hosts = LOCAL.map(str::to_owned).into_iter().chain(machine.iter().cloned());
-    let mut of_broker: Vec<String> = Vec::new();
+    let hosts = LOCAL_HOSTS.map(str::to_owned).into_iter().chain(machine.iter().cloned());
+    let mut broker_hosts: Vec<String> = Vec::new();
     for host in hosts.chain(args.hosts.iter().cloned()) {
-        if !of_broker.contains(&host) {
-            of_broker.push(host);
+        if !broker_hosts.contains(&host) {
+            broker_hosts.push(host);
         }
     }
     let none: &[String] = &[];
-    for (name, hosts) in [("broker", of_broker.as_slice()), (args.client.as_str(), none)] {
+    for (name, hosts) in [("broker", broker_hosts.as_slice()), (args.client.as_str(), none)] {
         let path = in_dir(&format!("{name}.pem"));
         let issue = |hosts: Vec<String>| authority.sign(name, hosts, now);
-        let signed = renewed(Identity::read(&path)?, (authority.name(), hosts), now, issue)?;
-        all.push(secret(path, signed));
+        let signed = keep_or_renew(Identity::read(&path)?, (authority.name(), hosts), now, issue)?;
+        all.push(private_file(path, signed));
     }
 
-    let folder = std::path::absolute(&args.dir)
-        .map_err(|error| Failure::usage(error.to_string()).about(args.dir.display().to_string()))?;
-    for (name, text) in (Settings { folder: &folder, client: &args.client }).all()? {
+    let directory = std::path::absolute(&args.dir).map_err(|error| {
+        Failure::usage(error.to_string()).with_target(args.dir.display().to_string())
+    })?;
+    for (name, text) in (ConfigFiles { directory: &directory, client: &args.client }).render()? {
         let path = in_dir(&name);
-        let state = if path.exists() { State::Kept } else { State::New };
-        all.push(Planned { path, text, readers: Readers::All, state, certificate: None });
+        let state = if path.exists() { FileState::Kept } else { FileState::New };
+        all.push(PlannedFile { path, text, access: FileAccess::All, state, certificate: None });
     }
     Ok(all)
 }
 
-/// What is there where it still does what it is for, otherwise what `issue` makes for these hosts.
-fn renewed(
-    held: Option<Identity>,
+/// Keeps the existing certificate if it is still valid for this issuer and these hosts. Otherwise calls
+/// `issue`.
+fn keep_or_renew(
+    existing: Option<Identity>,
     (issuer, hosts): (&str, &[String]),
     now: i64,
     issue: impl FnOnce(Vec<String>) -> Result<Identity, Failure>,
-) -> Result<(Identity, State), Failure> {
-    let Some(held) = held else { return Ok((issue(hosts.to_vec())?, State::New)) };
-    let of = &held.certificate;
-    let holds = of.not_before <= now
-        && now + RENEWED_BEFORE_SECS < of.not_after
-        && of.issuer == issuer
-        && hosts.iter().all(|host| of.hosts.contains(host));
-    if holds {
-        return Ok((held, State::Kept));
+) -> Result<(Identity, FileState), Failure> {
+    let Some(existing) = existing else { return Ok((issue(hosts.to_vec())?, FileState::New)) };
+    let current = &existing.certificate;
+    let is_valid = current.not_before <= now
+        && now + RENEW_BEFORE_SECS < current.not_after
+        && current.issuer == issuer
+        && hosts.iter().all(|host| current.hosts.contains(host));
+    if is_valid {
+        return Ok((existing, FileState::Kept));
     }
-    // A host that was asked for once stays.
-    let before = of.hosts.iter().filter(|host| !hosts.contains(host));
+    // Keep the hosts that earlier runs added.
+    let before = current.hosts.iter().filter(|host| !hosts.contains(host));
     let hosts = hosts.iter().chain(before).cloned().collect();
-    Ok((issue(hosts)?, State::Renewed))
+    Ok((issue(hosts)?, FileState::Renewed))
 }
 
-fn secret(path: PathBuf, (identity, state): (Identity, State)) -> Planned {
-    let (text, readers) = (identity.text(), Readers::Owner);
-    Planned { path, text, readers, state, certificate: Some(identity.certificate) }
+fn private_file(path: PathBuf, (identity, state): (Identity, FileState)) -> PlannedFile {
+    let (text, access) = (identity.to_pem(), FileAccess::Owner);
+    PlannedFile { path, text, access, state, certificate: Some(identity.certificate) }
 }
 
-/// A file that everybody may read, and that has to have this text.
-fn of_text(path: PathBuf, text: String, of: &Identity) -> Result<Planned, Failure> {
+/// Plans a world-readable file that must have exactly this text.
+fn public_file(path: PathBuf, text: String, identity: &Identity) -> Result<PlannedFile, Failure> {
     let state = match file::read(&path)? {
-        None => State::New,
-        Some(found) if found == text => State::Kept,
-        Some(_) => State::Renewed,
+        None => FileState::New,
+        Some(found) if found == text => FileState::Kept,
+        Some(_) => FileState::Renewed,
     };
-    let certificate = Some(of.certificate.clone());
-    Ok(Planned { path, text, readers: Readers::All, state, certificate })
+    let certificate = Some(identity.certificate.clone());
+    Ok(PlannedFile { path, text, access: FileAccess::All, state, certificate })
 }
 
-/// What others in its network call this machine.
+/// This machine's short and full host names, by which other machines reach it.
 fn machine_names() -> Vec<String> {
-    let name = machine_name().unwrap_or_default().to_ascii_lowercase();
-    let known = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    if name.is_empty() || name == LOCAL[0] || !name.chars().all(known) {
+    let name = read_hostname().unwrap_or_default().to_ascii_lowercase();
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    if name.is_empty() || name == LOCAL_HOSTS[0] || !name.chars().all(is_allowed) {
         return Vec::new();
     }
     let short = name.split('.').next().filter(|short| *short != name).map(str::to_owned);

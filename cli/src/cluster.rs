@@ -1,8 +1,8 @@
-//! `ottla cluster`: the whole in one view, and whether it is well.
+//! `ottla cluster`: dispatches the subcommands, and implements `cluster info` and `cluster health`.
 //!
-//! Owns: `cluster info` and the verdict of `cluster health`. Never: changes anything (`cluster quorum`,
-//! `cluster recover` and `cluster restore` may, and `cluster secret` makes a file).
-//! Invariant: the verdict follows from what brokers answered, and is decided by pure functions.
+//! Both are read-only. `cluster quorum`, `cluster recover` and `cluster restore` can change the cluster, and
+//! `cluster secret` writes a file.
+//! Invariant: pure functions compute the health status from the brokers' responses.
 
 mod quorum;
 mod recover;
@@ -10,7 +10,7 @@ mod replication;
 mod resilience;
 mod restore;
 mod secret;
-mod stalls;
+mod stalled_disks;
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_client::error::ClientError;
 use ottla_client::metadata::ClusterView;
 use ottla_client::outage::Outage;
-use ottla_client::quorum::{Quorum, Standing};
+use ottla_client::quorum::{Quorum, ReplicaStatus};
 use ottla_client::{Client, quorum as voters};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -37,19 +37,19 @@ use crate::{rows, store_status};
 pub(crate) enum ClusterCommand {
     /// Show the cluster's id, brokers and sizes
     Info,
-    /// Say whether the cluster is well, and if not, why; exit code 3 when it is not
+    /// Check the cluster's health and list the problems; exit code 3 when it is unhealthy
     Health,
-    /// Show who keeps the cluster's metadata and how far each is; exit code 3 without a majority in step
+    /// Show the metadata quorum and each node's lag; exit code 3 unless a majority is caught up
     Quorum(QuorumArgs),
     /// On a stopped node: continue from its data after most controllers are lost for good
     Recover(RecoverArgs),
-    /// Give an empty cluster what a lost one had, from the object store of its second tier
+    /// Restore a lost cluster from its tiered storage into an empty cluster
     Restore(RestoreArgs),
-    /// Make the secret by which the brokers of a cluster know each other
+    /// Generate the shared secret with which brokers authenticate each other
     Secret(SecretArgs),
 }
 
-const BROKERS: &[Column] = &[
+const BROKER_COLUMNS: &[Column] = &[
     Column::number("BROKER", "id"),
     Column::text("ADDRESS", "address"),
     Column::text("RACK", "rack"),
@@ -58,14 +58,14 @@ const BROKERS: &[Column] = &[
     Column::number("REPLICAS", "replicas"),
 ];
 
-const CLUSTER: &[Column] = &[
+const CLUSTER_COLUMNS: &[Column] = &[
     Column::text("CLUSTER", "cluster_id"),
     Column::number("BROKERS", "broker_count"),
     Column::number("TOPICS", "topics"),
     Column::number("PARTITIONS", "partitions"),
 ];
 
-const FINDINGS: &[Column] = &[
+const FINDING_COLUMNS: &[Column] = &[
     Column::text("SEVERITY", "severity"),
     Column::text("SUBJECT", "subject"),
     Column::text("FINDING", "finding"),
@@ -95,8 +95,8 @@ impl ClusterCommand {
 
     pub(crate) const fn columns(&self) -> &'static [Column] {
         match self {
-            Self::Info => CLUSTER,
-            Self::Health => FINDINGS,
+            Self::Info => CLUSTER_COLUMNS,
+            Self::Health => FINDING_COLUMNS,
             Self::Quorum(_) => quorum::COLUMNS,
             Self::Recover(_) => recover::COLUMNS,
             Self::Restore(_) => restore::COLUMNS,
@@ -129,8 +129,8 @@ async fn info(context: &Context) -> Result<Report, Failure> {
         "partitions": view.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(),
         "brokers": brokers,
     });
-    let report = Report::table("cluster info", CLUSTER, vec![item]);
-    Ok(report.with_view("Brokers", BROKERS, rows::all(&brokers)))
+    let report = Report::table("cluster info", CLUSTER_COLUMNS, vec![item]);
+    Ok(report.with_view("Brokers", BROKER_COLUMNS, rows::from_items(&brokers)))
 }
 
 fn broker_items(view: &ClusterView, controller: i32) -> Vec<BrokerItem> {
@@ -146,11 +146,11 @@ fn broker_items(view: &ClusterView, controller: i32) -> Vec<BrokerItem> {
     view.brokers.iter().map(item).collect()
 }
 
-/// The controller by DescribeCluster; Metadata names a random broker since KRaft.
+/// Gets the controller id from DescribeCluster, because under KRaft, Metadata returns a random broker.
 async fn controller(client: &Client, view: &ClusterView) -> Result<i32, ClientError> {
-    let answer: Result<DescribeClusterResponse, ClientError> =
-        client.any::<DescribeClusterRequest>(|_| DescribeClusterRequest::default()).await;
-    match answer {
+    let result: Result<DescribeClusterResponse, ClientError> =
+        client.send_any::<DescribeClusterRequest>(|_| DescribeClusterRequest::default()).await;
+    match result {
         Ok(response) => Ok(response.controller_id.0),
         Err(ClientError::Unsupported { .. }) => Ok(view.controller),
         Err(error) => Err(error),
@@ -174,17 +174,17 @@ async fn health(context: &Context) -> Result<Report, Failure> {
     let client = context.client().await?;
     let view = client.metadata(None).await?;
     let controller = controller(&client, &view).await?;
-    let mut found = findings(&view, controller);
+    let mut found = metadata_findings(&view, controller);
     found.extend(replication_findings(&view));
-    found.extend(resilience::of_racks(&view));
-    found.extend(resilience::of_free_space(&client, &view).await);
+    found.extend(resilience::check_racks(&view));
+    found.extend(resilience::check_free_space(&client, &view).await);
     match voters::describe(&client).await {
         Ok(quorum) => {
             found.extend(voter_findings(&quorum));
             let voters = quorum.partition.current_voters.iter().map(|state| state.replica_id.0);
-            found.extend(resilience::of_voters(&view, &voters.collect::<Vec<_>>()));
+            found.extend(resilience::check_voters(&view, &voters.collect::<Vec<_>>()));
         }
-        // Metadata in ZooKeeper.
+        // A ZooKeeper-based cluster has no metadata quorum.
         Err(ClientError::Unsupported { .. }) => {}
         Err(error) => found.push(Finding::error("controller", error.to_string())),
     }
@@ -194,24 +194,24 @@ async fn health(context: &Context) -> Result<Report, Failure> {
             found.push(Finding::error(subject, format!("cannot be reached: {error}")));
         }
     }
-    found.extend(stalls::findings(&client, &view).await);
-    for (broker, status) in store_status::of_brokers(&client, &view).await {
+    found.extend(stalled_disks::findings(&client, &view).await);
+    for (broker, status) in store_status::fetch_all(&client, &view).await {
         found.extend(status.problem().map(|problem| Finding {
             severity: if problem.is_error { "error" } else { "warning" },
             subject: format!("broker {broker}"),
-            finding: format!("{}; {}", problem.cause, problem.cure),
+            finding: format!("{}; {}", problem.cause, problem.hint),
         }));
     }
-    Ok(verdict(&found))
+    Ok(health_report(&found))
 }
 
-fn verdict(found: &[Finding]) -> Report {
+fn health_report(found: &[Finding]) -> Report {
     let unhealthy = found.iter().any(|finding| finding.severity == "error");
     let item = json!({ "healthy": !unhealthy, "findings": found });
-    let mut report = Report::table("cluster health", FINDINGS, rows::all(found));
+    let mut report = Report::table("cluster health", FINDING_COLUMNS, rows::from_items(found));
     report.items = vec![item];
     report.condition_failed = unhealthy;
-    // Warnings do not change the verdict, which scripts look for.
+    // With warnings the result is still "healthy", which scripts look for.
     if !unhealthy {
         let warnings =
             (!found.is_empty()).then(|| report.render(Format::Table, TableStyle::default()));
@@ -224,30 +224,31 @@ fn verdict(found: &[Finding]) -> Report {
     report
 }
 
-/// What is wrong with those who vote on the metadata: one less than there should be is one more that may not
-/// fail, whether or not it holds a partition.
+/// Findings about the metadata voters. A silent or lagging voter reduces fault tolerance, even if it holds no
+/// partition.
 fn voter_findings(quorum: &Quorum) -> Vec<Finding> {
-    let lost = quorum.lost().map(|lost| Finding::error("controller", lost.to_string()));
+    let lost =
+        quorum.no_majority_error().map(|lost| Finding::error("controller", lost.to_string()));
     let voters = quorum.partition.current_voters.iter();
     let each = voters.filter_map(|state| {
-        let finding = match quorum.standing(state) {
-            Standing::InStep => return None,
-            Standing::Behind => "votes on the metadata, and is behind",
-            Standing::Silent => "votes on the metadata, and is silent",
+        let finding = match quorum.status(state) {
+            ReplicaStatus::InSync => return None,
+            ReplicaStatus::Lagging => "votes on the metadata, and is behind",
+            ReplicaStatus::Unresponsive => "votes on the metadata, and is silent",
         };
         Some(Finding::error(format!("node {}", state.replica_id.0), finding))
     });
     lost.into_iter().chain(each).collect()
 }
 
-/// Warnings of topics that do not survive the loss of a broker.
+/// Warnings for topics that do not survive the loss of a broker.
 fn replication_findings(view: &ClusterView) -> Vec<Finding> {
     let finding = |risk: replication::Risk<'_>| {
         let name = &risk.topic.name;
         let selector = if risk.partitions.len() == risk.topic.partitions.len() {
             name.clone()
         } else {
-            format!("{name}:{}", ranges(&risk.partitions))
+            format!("{name}:{}", format_ranges(&risk.partitions))
         };
         Finding {
             severity: "warning",
@@ -258,8 +259,8 @@ fn replication_findings(view: &ClusterView) -> Vec<Finding> {
     replication::risks(view).into_iter().map(finding).collect()
 }
 
-/// What the metadata alone says is wrong.
-fn findings(view: &ClusterView, controller: i32) -> Vec<Finding> {
+/// The problems that are visible in the metadata alone.
+fn metadata_findings(view: &ClusterView, controller: i32) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut add = |subject: String, finding: String| found.push(Finding::error(subject, finding));
     if controller < 0 {
@@ -276,7 +277,7 @@ fn findings(view: &ClusterView, controller: i32) -> Vec<Finding> {
             let offline = topic.partitions.iter().filter_map(|of| Outage::offline(view, of));
             let causes: BTreeSet<String> = offline.map(|outage| outage.cause()).collect();
             let causes: String = causes.iter().map(|cause| format!("; {cause}")).collect();
-            let text = format!("no leader for partitions {}{causes}", ranges(&leaderless));
+            let text = format!("no leader for partitions {}{causes}", format_ranges(&leaderless));
             add(format!("topic {}", topic.name), text);
         }
         let stuck = listed(|partition| partition.leader >= 0 && partition.lacks_majority());
@@ -284,20 +285,20 @@ fn findings(view: &ClusterView, controller: i32) -> Vec<Finding> {
             let text = format!(
                 "no majority of replicas for partitions {}: nothing is acknowledged until one is back, or \
                  `ottla partition elect --unclean` lets those that are left go on alone",
-                ranges(&stuck)
+                format_ranges(&stuck)
             );
             add(format!("topic {}", topic.name), text);
         }
         if !behind.is_empty() {
-            let text = format!("replicas behind in partitions {}", ranges(&behind));
+            let text = format!("replicas behind in partitions {}", format_ranges(&behind));
             add(format!("topic {}", topic.name), text);
         }
     }
     found
 }
 
-/// `0-3,7`: the inverse of a partition list.
-fn ranges(sorted: &[i32]) -> String {
+/// Formats sorted partition numbers as a partition list, such as `0-3,7`.
+fn format_ranges(sorted: &[i32]) -> String {
     let mut parts: Vec<(i32, i32)> = Vec::new();
     for index in sorted {
         match parts.last_mut() {
@@ -341,15 +342,15 @@ mod tests {
             ..TopicView::default()
         };
         let view = ClusterView { topics: vec![topic], ..ClusterView::default() };
-        let found = findings(&view, 1);
+        let found = metadata_findings(&view, 1);
         let texts: Vec<&str> = found.iter().map(|finding| finding.finding.as_str()).collect();
         let [leaderless, stuck, behind] = texts[..] else { panic!("{texts:?}") };
         assert_eq!(leaderless, "no leader for partitions 0-1; brokers 1, 2, 3 are down");
         assert!(stuck.starts_with("no majority of replicas for partitions 4: "), "{stuck}");
         assert_eq!(behind, "replicas behind in partitions 2");
-        assert!(verdict(&found).condition_failed);
-        assert!(!verdict(&[]).condition_failed);
-        assert_eq!(findings(&ClusterView::default(), -1).len(), 1);
-        assert_eq!(ranges(&[0, 1, 2, 5, 7, 8]), "0-2,5,7-8");
+        assert!(health_report(&found).condition_failed);
+        assert!(!health_report(&[]).condition_failed);
+        assert_eq!(metadata_findings(&ClusterView::default(), -1).len(), 1);
+        assert_eq!(format_ranges(&[0, 1, 2, 5, 7, 8]), "0-2,5,7-8");
     }
 }

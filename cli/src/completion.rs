@@ -1,10 +1,9 @@
-//! `ottla completion`: words for shells that complete a command line.
+//! `ottla completion`: shell completion scripts and candidates, including names fetched from the cluster.
 //!
-//! Owns: the scripts, what may stand at a place of the command line, and the names that a cluster adds.
-//! Never: prints an error where somebody only pressed a key, or waits for long. Invariant: everything but
-//! names comes out of the tree of commands, so that nothing has to be kept up to date.
+//! Completion runs on a key press, so it never prints an error or waits long.
+//! Invariant: all candidates except names come from the command tree, so there is no list to maintain.
 
-mod place;
+mod candidates;
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,18 +16,18 @@ use ottla_config::key::Scope;
 use crate::args::Cli;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::settings::{Given, Settings};
-use place::{Candidate, Names, Place};
+use crate::settings::{SettingSources, Settings};
+use candidates::{Candidate, Completion, NameKind};
 
-/// For everything that a cluster is asked: whoever presses a key waits for it.
-const PATIENCE: Duration = Duration::from_millis(300);
+/// The total timeout for fetching names from the cluster. The user waits this long after a key press.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[derive(Args, Debug)]
 pub(crate) struct CompletionArgs {
-    /// Print the script for this shell; each script says where it belongs
+    /// Print the script for this shell; each script explains where to install it
     #[arg(value_enum)]
     shell: Shell,
-    /// What stands on the command line, the word to complete last
+    /// The words of the command line, ending with the word to complete
     #[arg(last = true, hide = true)]
     words: Vec<String>,
 }
@@ -49,12 +48,12 @@ impl Shell {
         }
     }
 
-    /// A candidate as the script reads it: bash shows no descriptions, zsh wants a colon before one.
-    /// The others quote by themselves, but take lines only.
-    fn line(self, candidate: &Candidate) -> String {
+    /// Formats a candidate for the shell's script. Bash shows no descriptions, and zsh needs a colon before
+    /// one. Zsh and fish do their own quoting, but read one candidate per line.
+    fn format_candidate(self, candidate: &Candidate) -> String {
         let Candidate { word, about } = candidate;
         match self {
-            Self::Bash => format!("{}\n", quoted(word)),
+            Self::Bash => format!("{}\n", bash_quote(word)),
             _ if word.contains(char::is_control) => String::new(),
             Self::Zsh => format!("{}:{about}\n", word.replace(':', "\\:")),
             Self::Fish => format!("{word}\t{about}\n"),
@@ -62,8 +61,8 @@ impl Shell {
     }
 }
 
-/// A word as bash has to get it to mean the same: names are what clients chose.
-fn quoted(word: &str) -> String {
+/// Quotes a word for bash. Names are chosen by clients and can contain any character.
+fn bash_quote(word: &str) -> String {
     if word.contains(char::is_control) {
         let each = word.chars().map(|c| match c {
             '\'' | '\\' => format!("\\{c}"),
@@ -77,51 +76,53 @@ fn quoted(word: &str) -> String {
     each.collect()
 }
 
-/// What goes to stdout, and the exit code: 3 leaves the word to the shell, which knows files.
+/// Returns the text for stdout and the exit code. Exit code 3 makes the shell fall back to file completion.
 pub(crate) fn run(args: &CompletionArgs) -> (String, Exit) {
     let Some((current, before)) = args.words.split_last() else {
         return (args.shell.script().to_owned(), Exit::Ok);
     };
     let mut root = Cli::command();
     root.build();
-    let place = place::of(&root, before, current);
-    let candidates = match place {
-        Place::File => return (String::new(), Exit::ConditionNotMet),
-        Place::Words(words) => words,
-        Place::Names { names, prefix } => {
-            let known = names_of(names, before).unwrap_or_default();
+    let completion = candidates::complete(&root, before, current);
+    let candidates = match completion {
+        Completion::File => return (String::new(), Exit::ConditionNotMet),
+        Completion::Words(words) => words,
+        Completion::Names { kind, prefix } => {
+            let known = lookup_names(kind, before).unwrap_or_default();
             let word =
                 |name: String| Candidate { word: format!("{prefix}{name}"), about: String::new() };
             known.into_iter().map(word).collect()
         }
     };
-    // Bash gives the word as it was typed, quotes and all.
-    let fits = |word: &str| word.starts_with(current.as_str()) || quoted(word).starts_with(current);
-    let fitting = candidates.iter().filter(|candidate| fits(&candidate.word));
-    (fitting.map(|candidate| args.shell.line(candidate)).collect(), Exit::Ok)
+    // Bash passes the word as it was typed, including quotes.
+    let is_match =
+        |word: &str| word.starts_with(current.as_str()) || bash_quote(word).starts_with(current);
+    let matching = candidates.iter().filter(|candidate| is_match(&candidate.word));
+    (matching.map(|candidate| args.shell.format_candidate(candidate)).collect(), Exit::Ok)
 }
 
-/// Every name of this kind; `None` when it cannot be told in time.
-fn names_of(names: Names, words: &[String]) -> Option<Vec<String>> {
+/// All names of this kind; `None` if the lookup fails or times out.
+fn lookup_names(kind: NameKind, words: &[String]) -> Option<Vec<String>> {
     let keys = |end: &str| {
         let keys = catalog::keys(Scope::Topic).map(|key| format!("{}{end}", key.name));
         Some(keys.collect::<Vec<String>>())
     };
-    match names {
-        Names::Keys => return keys(""),
-        Names::Settings => return keys("="),
+    match kind {
+        NameKind::Keys => return keys(""),
+        NameKind::Settings => return keys("="),
         _ => {}
     }
-    let settings = settings(words).ok()?;
+    let settings = client_settings(words).ok()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    let asked = runtime
-        .block_on(async { tokio::time::timeout(PATIENCE, ask(names, &settings)).await.ok()?.ok() });
+    let fetched = runtime.block_on(async {
+        tokio::time::timeout(LOOKUP_TIMEOUT, fetch_names(kind, &settings)).await.ok()?.ok()
+    });
     runtime.shutdown_background();
-    asked
+    fetched
 }
 
-/// The settings as far as the command line has them already.
-fn settings(words: &[String]) -> Result<Settings, Failure> {
+/// The client settings from the part of the command line that is already typed.
+fn client_settings(words: &[String]) -> Result<Settings, Failure> {
     let value = |long: &[&str], short: &str| {
         words.iter().enumerate().rev().find_map(|(index, word)| {
             if long.contains(&word.as_str()) || word == short {
@@ -134,27 +135,29 @@ fn settings(words: &[String]) -> Result<Settings, Failure> {
     let bootstrap = value(&["--bootstrap-server", "--brokers", "--bootstrap-servers"], "-b");
     let file = value(&["--command-config"], "--command-config");
     let file = file.or_else(|| std::env::var("OTTLA_COMMAND_CONFIG").ok());
-    let given = Given {
+    let sources = SettingSources {
         bootstrap: bootstrap.as_deref(),
         file: file.as_deref().map(Path::new),
-        timeout: Some(PATIENCE),
-        ..Given::default()
+        timeout: Some(LOOKUP_TIMEOUT),
+        ..SettingSources::default()
     };
-    Settings::resolve(&given, std::env::vars())
+    Settings::resolve(&sources, std::env::vars())
 }
 
-async fn ask(names: Names, settings: &Settings) -> Result<Vec<String>, Failure> {
+async fn fetch_names(kind: NameKind, settings: &Settings) -> Result<Vec<String>, Failure> {
     let client = Client::connect(settings.client_options()?).await?;
-    Ok(match names {
-        Names::Topics => {
+    Ok(match kind {
+        NameKind::Topics => {
             let topics = client.metadata(None).await?.topics.into_iter();
             topics.filter(|topic| !topic.internal).map(|topic| topic.name).collect()
         }
-        Names::Groups => groups::list(&client).await?.into_iter().map(|group| group.id).collect(),
-        Names::Transactions => {
+        NameKind::Groups => {
+            groups::list(&client).await?.into_iter().map(|group| group.id).collect()
+        }
+        NameKind::Transactions => {
             transactions::list(&client, &[]).await?.into_iter().map(|of| of.id).collect()
         }
-        Names::Keys | Names::Settings => Vec::new(),
+        NameKind::Keys | NameKind::Settings => Vec::new(),
     })
 }
 
@@ -163,14 +166,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_shell_gets_its_form() {
+    fn candidates_are_formatted_for_each_shell() {
         let candidate = Candidate { word: "a:b".to_owned(), about: "what it is".to_owned() };
-        assert_eq!(Shell::Bash.line(&candidate), "a:b\n");
-        assert_eq!(Shell::Zsh.line(&candidate), "a\\:b:what it is\n");
-        assert_eq!(Shell::Fish.line(&candidate), "a:b\twhat it is\n");
+        assert_eq!(Shell::Bash.format_candidate(&candidate), "a:b\n");
+        assert_eq!(Shell::Zsh.format_candidate(&candidate), "a\\:b:what it is\n");
+        assert_eq!(Shell::Fish.format_candidate(&candidate), "a:b\twhat it is\n");
         let line = |word: &str| {
             let candidate = Candidate { word: word.to_owned(), about: String::new() };
-            [Shell::Bash, Shell::Zsh].map(|shell| shell.line(&candidate))
+            [Shell::Bash, Shell::Zsh].map(|shell| shell.format_candidate(&candidate))
         };
         assert_eq!(line("x;date $(id) *"), ["x\\;date\\ \\$\\(id\\)\\ \\*\n", "x;date $(id) *:\n"]);
         assert_eq!(line("it's\n\x1b"), ["$'it\\'s\\x0a\\x1b'\n", ""]);
@@ -180,7 +183,7 @@ mod tests {
     fn the_address_is_taken_from_the_line() {
         let bootstrap = |line: &str| {
             let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            settings(&words).unwrap().client_options().unwrap().bootstrap.join(",")
+            client_settings(&words).unwrap().client_options().unwrap().bootstrap.join(",")
         };
         assert_eq!(bootstrap("ottla -b h:1 topic describe"), "h:1");
         assert_eq!(bootstrap("ottla topic describe --brokers=h:2"), "h:2");

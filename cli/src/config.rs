@@ -1,8 +1,9 @@
-//! `ottla config`: settings of topics, brokers and groups.
+//! `ottla config`: reads and changes the configs of topics, brokers and groups.
 //!
-//! Owns: the sub-command's arguments, and the one way to change settings that `topic set` uses,
-//! too. Never: keeps a list of keys of its own (the cluster tells them). Invariant: before a change
-//! the current values are read, so that the report says what was and what is.
+//! This file has the arguments, and the code that alters configs, which `topic set` uses too. The cluster
+//! reports which keys exist; there is no list of them here.
+//! Invariant: the current values are read before a change, so that the report shows the old and the new
+//! value.
 
 mod explain;
 mod list;
@@ -11,7 +12,7 @@ mod set;
 
 use clap::{Args, Subcommand};
 use ottla_client::Client;
-use ottla_client::admin::Effect;
+use ottla_client::admin::ApplyMode;
 use ottla_client::configs::{self, Change, ConfigEntry, Resource};
 use ottla_config::key::Scope;
 use ottla_config::secret::{is_sensitive, key_part, redacted};
@@ -24,8 +25,8 @@ use crate::output::{Column, Report};
 use crate::select::item_failure;
 use crate::{rows, suggest};
 
-/// What stands in the place of a value that nobody is shown.
-const SECRET: &str = "(secret)";
+/// The placeholder for a sensitive value.
+const REDACTED: &str = "(secret)";
 
 pub(crate) const CHANGE_COLUMNS: &[Column] = &[
     Column::text("RESOURCE", "resource"),
@@ -41,16 +42,16 @@ pub(crate) enum ConfigCommand {
     Get(list::GetArgs),
     /// Change settings
     Set(set::SetArgs),
-    /// Return settings to their defaults
+    /// Reset settings to their defaults
     Unset(set::UnsetArgs),
-    /// Show all settings; without a topic, broker or group every key there is, without asking a broker
+    /// Show all settings of a topic, broker or group; without one, list all known keys offline
     #[command(visible_alias = "ls")]
     List(list::ListArgs),
-    /// Say what a setting means, what it is, and why
+    /// Show a setting's documentation, its value, and where the value comes from
     Explain(explain::ExplainArgs),
-    /// Show what a server would run with, and where each value comes from
+    /// Show a server's effective configuration, and where each value comes from
     Show(server::ShowArgs),
-    /// Check a server's configuration file; exit code 3 when it is refused
+    /// Validate a server's configuration file; exit code 3 when it is invalid
     Check(server::CheckArgs),
 }
 
@@ -73,7 +74,7 @@ impl ConfigCommand {
             Self::Set(_) | Self::Unset(_) => CHANGE_COLUMNS,
             Self::Explain(_) => explain::COLUMNS,
             Self::Show(_) => server::COLUMNS,
-            Self::Check(_) => server::NOTES,
+            Self::Check(_) => server::NOTE_COLUMNS,
         }
     }
 
@@ -90,14 +91,14 @@ impl ConfigCommand {
     }
 }
 
-/// Whose settings are meant.
+/// The resource whose configs a command reads or changes.
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 pub(crate) struct Target {
     /// A topic's settings
     #[arg(long)]
     topic: Option<String>,
-    /// A broker's settings, by id; `default` is what all brokers share
+    /// A broker's settings, by id; `default` selects the cluster-wide defaults
     #[arg(long)]
     broker: Option<String>,
     /// A consumer group's settings
@@ -124,15 +125,15 @@ impl Target {
         match self.broker.as_deref() {
             None | Some("default") => Ok(Resource::Broker(None)),
             Some(id) => {
-                let wrong = || Failure::usage(format!("--broker {id}: write an id, or default"));
-                Ok(Resource::Broker(Some(id.parse().map_err(|_| wrong())?)))
+                let invalid = || Failure::usage(format!("--broker {id}: write an id, or default"));
+                Ok(Resource::Broker(Some(id.parse().map_err(|_| invalid())?)))
             }
         }
     }
 }
 
-/// Reads `KEY=VALUE`.
-pub(crate) fn assignment(text: &str) -> Result<(String, String), Failure> {
+/// Parses `KEY=VALUE`.
+pub(crate) fn parse_assignment(text: &str) -> Result<(String, String), Failure> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {
             Ok((key.trim().to_owned(), value.to_owned()))
@@ -141,25 +142,26 @@ pub(crate) fn assignment(text: &str) -> Result<(String, String), Failure> {
     }
 }
 
-/// Reads `KEY=VALUE` of a topic, with a unit if one stands there.
-pub(crate) fn topic_setting(text: &str) -> Result<(String, String), Failure> {
-    let (key, value) = assignment(text)?;
-    let value = without_unit(Scope::Topic, &key, value)?;
+/// Parses a topic's `KEY=VALUE`, whose value may have a unit.
+pub(crate) fn parse_topic_setting(text: &str) -> Result<(String, String), Failure> {
+    let (key, value) = parse_assignment(text)?;
+    let value = expand_unit(Scope::Topic, &key, value)?;
     Ok((key, value))
 }
 
-/// The number that a cluster wants for `7d` or `1GiB`. Keys that are not known here go as they are.
-fn without_unit(scope: Scope, key: &str, value: String) -> Result<String, Failure> {
+/// Converts a value such as `7d` or `1GiB` to the plain number that the cluster expects. Values of unknown
+/// keys are unchanged.
+fn expand_unit(scope: Scope, key: &str, value: String) -> Result<String, Failure> {
     let Some(known) = catalog::lookup(scope, key) else { return Ok(value) };
-    // Text that is no number at all is the cluster's to refuse, in its own words.
+    // Pass non-numeric text on, so that the cluster rejects it with its own message.
     if !value.trim().starts_with(|first: char| first.is_ascii_digit()) {
         return Ok(value);
     }
-    units::without_unit(known, &value)
-        .map_err(|words| Failure::usage(format!("{key}={value}: {words}")))
+    units::to_plain_number(known, &value)
+        .map_err(|message| Failure::usage(format!("{key}={value}: {message}")))
 }
 
-/// Reads `KEY=VALUE`, `KEY+=VALUE` and `KEY-=VALUE`.
+/// Parses `KEY=VALUE`, `KEY+=VALUE` and `KEY-=VALUE`.
 pub(crate) fn parse_changes(
     scope: Scope,
     texts: &[String],
@@ -167,13 +169,13 @@ pub(crate) fn parse_changes(
     texts
         .iter()
         .map(|text| {
-            let (key, value) = assignment(text)?;
+            let (key, value) = parse_assignment(text)?;
             Ok(if let Some(key) = key.strip_suffix('+') {
                 (key.to_owned(), Change::Append(value))
             } else if let Some(key) = key.strip_suffix('-') {
                 (key.to_owned(), Change::Subtract(value))
             } else {
-                let value = without_unit(scope, &key, value)?;
+                let value = expand_unit(scope, &key, value)?;
                 (key, Change::Set(value))
             })
         })
@@ -186,22 +188,22 @@ struct ChangeItem {
     name: String,
     key: String,
     before: Option<String>,
-    /// `None`: whatever the default is.
+    /// `None` means the default value.
     after: Option<String>,
 }
 
 /// Changes settings of resources and reports each key's value before and after.
-pub(crate) async fn change(
+pub(crate) async fn apply_changes(
     client: &Client,
     command: &'static str,
     resources: &[Resource],
     changes: &[(String, Change)],
     dry_run: DryRun,
 ) -> Result<Report, Failure> {
-    let effect = if dry_run.dry_run { Effect::ValidateOnly } else { Effect::Apply };
+    let effect = if dry_run.dry_run { ApplyMode::ValidateOnly } else { ApplyMode::Apply };
     let (mut items, mut failures, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     for resource in resources {
-        let title = target(resource);
+        let title = failure_target(resource);
         let before = match configs::describe(client, resource).await {
             Ok(entries) => entries,
             Err(error) => {
@@ -209,32 +211,32 @@ pub(crate) async fn change(
                 continue;
             }
         };
-        if let Some(failure) = unset_unknown(resource, changes, &before) {
+        if let Some(failure) = check_unset_keys(resource, changes, &before) {
             failures.push(failure);
             continue;
         }
-        let verdict = match configs::alter(client, resource, changes, effect).await {
-            Ok(verdict) => verdict,
+        let result = match configs::alter(client, resource, changes, effect).await {
+            Ok(result) => result,
             Err(error) => {
                 failures.push(item_failure(&title, error));
                 continue;
             }
         };
-        if verdict.code.is_none() {
-            notes.extend(ignored_changes(resource, changes, &before));
+        if result.code.is_none() {
+            notes.extend(no_effect_warnings(resource, changes, &before));
             items.extend(changes.iter().map(|(key, change)| {
                 let current = before.iter().find(|entry| entry.name == *key);
                 item(resource, key, change, current)
             }));
         } else {
-            let failure = Failure::refused(title, verdict.code, verdict.words.as_deref());
-            failures.push(match unknown_key(changes, &before) {
+            let failure = Failure::rejected(title, result.code, result.message.as_deref());
+            failures.push(match suggest_key(changes, &before) {
                 Some(hint) => failure.fix(hint),
                 None => failure,
             });
         }
     }
-    let mut report = Report::table(command, CHANGE_COLUMNS, rows::all(&items));
+    let mut report = Report::table(command, CHANGE_COLUMNS, rows::from_items(&items));
     report.dry_run = dry_run.dry_run;
     report.notes = notes;
     Ok(report.with_errors(failures))
@@ -242,7 +244,7 @@ pub(crate) async fn change(
 
 /// Warnings for new values that affect security or data and have no effect. Apache Kafka gets none: its
 /// documentation of keys does not mention Ottla.
-fn ignored_changes(
+fn no_effect_warnings(
     resource: &Resource,
     changes: &[(String, Change)],
     entries: &[ConfigEntry],
@@ -258,22 +260,22 @@ fn ignored_changes(
             Resource::Broker(_) => catalog::broker_key(name),
             Resource::BrokerLogger(_) => None,
         };
-        ignored::of_key(key?, value)
+        ignored::warning_for_key(key?, value)
     });
     warnings.map(|warning| format!("warning: {}: {warning}", resource.title())).collect()
 }
 
-/// What an error is about: the number of a broker says nothing by itself.
-fn target(resource: &Resource) -> String {
+/// The resource's name in an error. A bare broker id would be unclear, so brokers get their full title.
+fn failure_target(resource: &Resource) -> String {
     match resource {
         Resource::Broker(_) | Resource::BrokerLogger(_) => resource.title(),
         Resource::Topic(name) | Resource::Group(name) => name.clone(),
     }
 }
 
-/// A broker takes the removal of a key that does not exist for done; here it is a mistake. Of what all
-/// brokers share only the keys that are set are known.
-fn unset_unknown(
+/// A failure if a change unsets an unknown key, which a broker would report as success. The cluster-wide
+/// broker defaults cannot be checked, because they list only the keys that are set.
+fn check_unset_keys(
     resource: &Resource,
     changes: &[(String, Change)],
     entries: &[ConfigEntry],
@@ -285,19 +287,19 @@ fn unset_unknown(
     let (key, _) =
         changes.iter().find(|(key, change)| matches!(change, Change::Delete) && !is_known(key))?;
     let message = format!("there is no setting {key}");
-    let failure = Failure::item(target(resource), "UNKNOWN_CONFIG", message);
+    let failure = Failure::item(failure_target(resource), "UNKNOWN_CONFIG", message);
     let names = entries.iter().map(|entry| entry.name.as_str());
-    Some(match suggest::sentence(key, names) {
+    Some(match suggest::did_you_mean(key, names) {
         Some(hint) => failure.fix(hint),
         None => failure,
     })
 }
 
 /// A suggestion for the first changed key that the resource does not have.
-fn unknown_key(changes: &[(String, Change)], entries: &[ConfigEntry]) -> Option<String> {
+fn suggest_key(changes: &[(String, Change)], entries: &[ConfigEntry]) -> Option<String> {
     let names = || entries.iter().map(|entry| entry.name.as_str());
     let unknown = changes.iter().find(|(key, _)| names().all(|name| name != key))?;
-    suggest::sentence(&unknown.0, names())
+    suggest::did_you_mean(&unknown.0, names())
 }
 
 fn item(
@@ -313,7 +315,7 @@ fn item(
     };
     let after = match change {
         Change::Delete => current.and_then(|entry| default_value(entry, resource)),
-        _ if is_secret(resource, key, current) => Some(SECRET.to_owned()),
+        _ if is_secret(resource, key, current) => Some(REDACTED.to_owned()),
         Change::Set(value) => Some(redacted(key, value)),
         Change::Append(value) => {
             let mut parts = list(&before);
@@ -325,9 +327,9 @@ fn item(
             Some(parts.join(","))
         }
         Change::Subtract(value) => {
-            let gone: Vec<&str> = value.split(',').collect();
+            let removed: Vec<&str> = value.split(',').collect();
             let mut parts = list(&before);
-            parts.retain(|part| !gone.contains(&part.as_str()));
+            parts.retain(|part| !removed.contains(&part.as_str()));
             Some(parts.join(","))
         }
     };
@@ -340,23 +342,23 @@ fn item(
     }
 }
 
-/// Whether a value stands in no report: as the cluster says of a setting that it has, and otherwise by the
-/// name, of which a broker's may be a listener's or a plugin's.
+/// Whether a value must be redacted. If the cluster describes the config, its sensitive flag decides.
+/// Otherwise the name decides, because a broker key may belong to a listener or a plugin.
 fn is_secret(resource: &Resource, key: &str, current: Option<&ConfigEntry>) -> bool {
-    let is_of_broker = matches!(resource, Resource::Broker(_));
-    current.map_or_else(|| is_of_broker && is_sensitive(key), |entry| entry.sensitive)
+    let is_broker = matches!(resource, Resource::Broker(_));
+    current.map_or_else(|| is_broker && is_sensitive(key), |entry| entry.sensitive)
 }
 
-/// What remains when the resource's own value is taken away: the next synonym.
+/// The value that applies once the resource's override is removed: the next synonym.
 fn default_value(entry: &ConfigEntry, resource: &Resource) -> Option<String> {
-    let own = match resource {
+    let own_source = match resource {
         Resource::Topic(_) => "DYNAMIC_TOPIC_CONFIG",
         Resource::Group(_) => "DYNAMIC_GROUP_CONFIG",
         Resource::Broker(Some(_)) => "DYNAMIC_BROKER_CONFIG",
         Resource::Broker(None) => "DYNAMIC_DEFAULT_BROKER_CONFIG",
         Resource::BrokerLogger(_) => "DYNAMIC_BROKER_LOGGER_CONFIG",
     };
-    let rest = entry.synonyms.iter().find(|synonym| synonym.source != own);
+    let rest = entry.synonyms.iter().find(|synonym| synonym.source != own_source);
     rest.and_then(|synonym| synonym.value.clone())
 }
 
@@ -402,8 +404,8 @@ mod tests {
         assert!(shown(&broker, "num.io.threads", None) && shown(&topic, "b", Some(&entry)));
         let secret = ConfigEntry { sensitive: true, ..entry.clone() };
         assert!(!shown(&topic, "b", Some(&secret)));
-        let wrong = [("bb".to_owned(), Change::Delete)];
-        assert_eq!(unknown_key(&wrong, &[entry]).as_deref(), Some("did you mean \"b\"?"));
+        let invalid = [("bb".to_owned(), Change::Delete)];
+        assert_eq!(suggest_key(&invalid, &[entry]).as_deref(), Some("did you mean \"b\"?"));
         assert!(parse_changes(Scope::Topic, &["nothing".to_owned()]).is_err());
     }
 }

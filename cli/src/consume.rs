@@ -1,10 +1,10 @@
-//! `ottla consume TOPIC...`: records to stdout.
+//! `ottla consume TOPIC...`: prints records to stdout.
 //!
-//! Owns: the arguments, where each partition is read from and to, and the loop without a group.
-//! Never: formats records (`sink`) or keeps membership (`member_loop`). Invariant: a record is
-//! written once, and committed only after it was written.
+//! This file has the arguments, the offset range of each partition, and the consume loop without a group.
+//! `consume/sink.rs` formats the records, and `consume/group_consumer.rs` handles group membership.
+//! Invariant: a record is written once, and its offset is committed only after it was written.
 
-mod member_loop;
+mod group_consumer;
 mod sink;
 mod spans;
 
@@ -13,21 +13,21 @@ use std::sync::Arc;
 
 use clap::Args;
 use ottla_client::Client;
-use ottla_client::fetcher::{FetchSettings, Fetcher, OutOfRange, Place, Span};
+use ottla_client::fetcher::{FetchPosition, FetchRange, FetchSettings, Fetcher, OutOfRange};
 use ottla_client::offsets::{Isolation, Partition};
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::glob::Glob;
-use crate::interruption::interruption;
 use crate::output::{Column, Report};
 use crate::position::{self, Bounds, Position};
 use crate::record::filter::RecordFilter;
 use crate::record::format;
-use crate::select::{self, TopicPartitions};
+use crate::select::{self, PartitionSelector};
 use crate::settings::Settings;
+use crate::signals::shutdown_signal;
 use sink::{Flow, Sink, Writer};
-use spans::Unavailable;
+use spans::UnavailablePartitions;
 
 pub(crate) const COLUMNS: &[Column] = sink::COLUMNS;
 
@@ -37,23 +37,23 @@ pub(crate) struct ConsumeArgs {
     /// TOPIC or TOPIC:PARTITIONS
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<String>,
-    /// Where to begin and end: A, A..B or A:B of start, end, N, +N, -N, @TIME (read by your time zone
-    /// unless it has an offset)
+    /// The range to read: A, A..B or A:B, where each is start, end, N, +N, -N or @TIME (local time unless it
+    /// has a UTC offset)
     #[arg(long, short, value_name = "SPAN", allow_hyphen_values = true)]
     offset: Option<String>,
-    /// How to write a record, such as '%p/%o %k %v\n'
+    /// The output format of a record, such as '%p/%o %k %v\n'
     #[arg(long = "record-format", short = 'f', value_name = "FORMAT", allow_hyphen_values = true)]
     record_format: Option<String>,
     /// Stop after this many records
     #[arg(long, short, value_name = "COUNT")]
     num: Option<u64>,
-    /// Stop at the end that each partition has now; begins at the start unless -o says otherwise
+    /// Stop at each partition's current end offset; reads from the start unless -o is given
     #[arg(long, short = 'e')]
     exit_at_end: bool,
-    /// The last COUNT records of all partitions together, in order of time
+    /// Print the last COUNT records across all partitions, ordered by timestamp
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["offset", "num", "group"])]
     last: Option<u64>,
-    /// Join this consumer group and commit to it
+    /// Join this consumer group and commit offsets
     #[arg(long, short)]
     group: Option<String>,
     /// Only records whose key matches
@@ -65,14 +65,14 @@ pub(crate) struct ConsumeArgs {
     /// Only records with a header that matches; may be repeated
     #[arg(long, value_name = "NAME=GLOB")]
     header: Vec<String>,
-    #[arg(long, value_parser = crate::args::isolation())]
+    #[arg(long, value_parser = crate::args::isolation_parser())]
     isolation: Option<Isolation>,
 }
 
 impl ConsumeArgs {
     fn filter(&self) -> Result<RecordFilter, Failure> {
         let headers: Result<Vec<_>, String> =
-            self.header.iter().map(|text| RecordFilter::header(text)).collect();
+            self.header.iter().map(|text| RecordFilter::parse_header(text)).collect();
         Ok(RecordFilter {
             key: self.key.as_deref().map(Glob::new),
             value: self.value.as_deref().map(Glob::new),
@@ -81,10 +81,10 @@ impl ConsumeArgs {
     }
 }
 
-/// What is to be read, independent of a group.
+/// The range to read and the fetch settings, with or without a group.
 #[derive(Clone, Debug)]
-struct Plan {
-    span: position::Span,
+struct ConsumePlan {
+    span: position::PositionRange,
     exit_at_end: bool,
     fetch: FetchSettings,
 }
@@ -92,7 +92,7 @@ struct Plan {
 pub(crate) async fn run(context: &Context, args: &ConsumeArgs) -> Result<Report, Failure> {
     let plan = plan(context, args)?;
     let mut writer = Writer::open(context, args)?;
-    let wanted = TopicPartitions::parse_all(&args.topics)?;
+    let wanted = PartitionSelector::parse_all(&args.topics)?;
     let client = context.client().await?;
     let names: Vec<String> = wanted.iter().map(|wanted| wanted.topic.clone()).collect();
     let selection = select::topics(&client, &names).await?;
@@ -100,55 +100,56 @@ pub(crate) async fn run(context: &Context, args: &ConsumeArgs) -> Result<Report,
         return Err(failure);
     }
     let group = args.group.as_deref().or_else(|| context.settings.get("group.id"));
-    let mut skipped = Unavailable::default();
-    let (sink, ended) = if let Some(group) = group {
+    let mut skipped = UnavailablePartitions::default();
+    let (sink, outcome) = if let Some(group) = group {
         if wanted.iter().any(|wanted| !wanted.partitions.is_empty()) {
             return Err(Failure::usage("a group divides the partitions itself: drop :PARTITIONS"));
         }
         let topics: Vec<String> = selection.topics.iter().map(|topic| topic.name.clone()).collect();
-        let settings = member_loop::settings(&context.settings, group, topics)?;
-        let mut sink = Sink::start(writer.in_atomic_pieces());
-        let ended = member_loop::run(&client, settings, &plan, &mut sink, &mut skipped).await?;
-        (sink, ended)
+        let settings = group_consumer::settings(&context.settings, group, topics)?;
+        let mut sink = Sink::start(writer.with_atomic_writes());
+        let outcome =
+            group_consumer::run(&client, settings, &plan, &mut sink, &mut skipped).await?;
+        (sink, outcome)
     } else {
         let partitions = select::partitions(&selection.topics, &wanted)?;
         let (spans, unavailable) = spans::resolve(&client, &plan, &partitions).await?;
         skipped = unavailable;
         if args.last.is_none() {
-            writer.expect(&spans);
+            writer.enable_progress(&spans);
         }
         let mut sink = Sink::start(writer);
-        let ended = match args.last {
+        let outcome = match args.last {
             Some(last) => read_last(&client, &plan, spans, last, &mut sink).await?,
             None if plan.is_bounded() => read(&client, &plan, spans, &mut sink).await?,
             None => tokio::select! {
                 flow = follow(&client, &plan, spans, &mut skipped, &mut sink) => flow?,
-                () = interruption() => Flow::Interrupted,
+                () = shutdown_signal() => Flow::Interrupted,
             },
         };
-        (sink, ended)
+        (sink, outcome)
     };
-    sink.finish(ended).await?;
+    sink.finish(outcome).await?;
     let mut report = Report { command: "consume", text: Some(String::new()), ..Report::default() };
     if plan.is_bounded() {
         report.errors.extend(skipped.failures());
     }
-    if ended == Flow::Interrupted {
+    if outcome == Flow::Interrupted {
         report.errors.push(Failure::interrupted());
     }
     Ok(report)
 }
 
-fn plan(context: &Context, args: &ConsumeArgs) -> Result<Plan, Failure> {
+fn plan(context: &Context, args: &ConsumeArgs) -> Result<ConsumePlan, Failure> {
     let clock = Context::clock();
     let settings = &context.settings;
-    let on_out_of_range = out_of_range(settings)?;
+    let on_out_of_range = reset_policy(settings)?;
     let mut span = match &args.offset {
-        Some(text) => position::Span::parse(text, &clock).map_err(Failure::usage)?,
-        None => position::Span { from: None, to: None },
+        Some(text) => position::PositionRange::parse(text, &clock).map_err(Failure::usage)?,
+        None => position::PositionRange { from: None, to: None },
     };
     if on_out_of_range == OutOfRange::ToStart && settings.get("auto.offset.reset").is_some() {
-        // In every client it also says where reading begins.
+        // As in other clients, `auto.offset.reset` also sets the start position.
         span.from = span.from.or(Some(Position::Start));
     }
     let isolation = match (args.isolation, settings.get("isolation.level")) {
@@ -159,7 +160,7 @@ fn plan(context: &Context, args: &ConsumeArgs) -> Result<Plan, Failure> {
             return Err(Failure::usage(format!("isolation.level={other} is not known")));
         }
     };
-    Ok(Plan {
+    Ok(ConsumePlan {
         span,
         exit_at_end: args.exit_at_end || args.last.is_some(),
         fetch: FetchSettings {
@@ -173,7 +174,7 @@ fn plan(context: &Context, args: &ConsumeArgs) -> Result<Plan, Failure> {
     })
 }
 
-fn out_of_range(settings: &Settings) -> Result<OutOfRange, Failure> {
+fn reset_policy(settings: &Settings) -> Result<OutOfRange, Failure> {
     match settings.get("auto.offset.reset") {
         None | Some("earliest" | "smallest" | "beginning") => Ok(OutOfRange::ToStart),
         Some("latest" | "largest" | "end") => Ok(OutOfRange::ToEnd),
@@ -184,63 +185,69 @@ fn out_of_range(settings: &Settings) -> Result<OutOfRange, Failure> {
     }
 }
 
-impl Plan {
-    /// Whether the reading comes to an end.
+impl ConsumePlan {
+    /// Whether consumption stops at an end offset.
     fn is_bounded(&self) -> bool {
         self.exit_at_end || self.span.to.is_some()
     }
 
-    /// Where a partition without a committed offset is read from.
+    /// The start position of a partition without a committed offset.
     fn default_start(&self) -> Position {
-        let otherwise = if self.is_bounded() { Position::Start } else { Position::End };
-        self.span.from.unwrap_or(otherwise)
+        let fallback = if self.is_bounded() { Position::Start } else { Position::End };
+        self.span.from.unwrap_or(fallback)
     }
 
-    /// The span of a partition with these bounds; `at` are the offsets at the two asked times.
-    fn span(&self, bounds: Bounds, from: Position, at: (Option<i64>, Option<i64>)) -> Span {
-        let start = from.resolve(Bounds { at_time: at.0, ..bounds });
-        let asked = self.span.to.map(|to| match to {
-            // The end may lie in the future: then it is waited for.
+    /// The offset range to read from a partition with these bounds. `at_times` has the offsets at the
+    /// requested start and end times.
+    fn span(
+        &self,
+        bounds: Bounds,
+        from: Position,
+        at_times: (Option<i64>, Option<i64>),
+    ) -> FetchRange {
+        let start = from.resolve(Bounds { at_time: at_times.0, ..bounds });
+        let requested = self.span.to.map(|to| match to {
+            // The end offset may not exist yet; the consumer then waits for it.
             Position::Offset(offset) => offset,
-            to => to.resolve(Bounds { at_time: at.1, ..bounds }),
+            to => to.resolve(Bounds { at_time: at_times.1, ..bounds }),
         });
-        let until = match (asked, self.exit_at_end) {
-            (Some(asked), true) => Some(asked.min(bounds.end)),
-            (Some(asked), false) => Some(asked),
+        let until = match (requested, self.exit_at_end) {
+            (Some(requested), true) => Some(requested.min(bounds.end)),
+            (Some(requested), false) => Some(requested),
             (None, true) => Some(bounds.end),
             (None, false) => None,
         };
-        Span { from: start, until }
+        FetchRange { from: start, until }
     }
 }
 
-/// Reads backwards, in pieces of twice the size each, until every partition has given `count` records or is
-/// read to its start: the ends of transactions, what was aborted and what was compacted away have offsets,
-/// too, and a filter lets some pass only.
+/// Reads backwards in windows of doubling size, until every partition has yielded `count` records or is read
+/// to its start. One window may not be enough: transaction markers, aborted records and compacted records
+/// also use offsets, and a filter drops records.
 async fn read_last(
     client: &Arc<Client>,
-    plan: &Plan,
-    mut unread: BTreeMap<Partition, Span>,
+    plan: &ConsumePlan,
+    mut unread: BTreeMap<Partition, FetchRange>,
     count: u64,
     sink: &mut Sink,
 ) -> Result<Flow, Failure> {
     let mut size = i64::try_from(count).unwrap_or(i64::MAX);
     while !unread.is_empty() && count > 0 {
-        let piece = |span: &Span| {
+        let window = |span: &FetchRange| {
             let end = span.until.unwrap_or(span.from);
-            Span { from: end.saturating_sub(size).max(span.from), until: Some(end) }
+            FetchRange { from: end.saturating_sub(size).max(span.from), until: Some(end) }
         };
-        let pieces: BTreeMap<Partition, Span> =
-            unread.iter().map(|(partition, span)| (partition.clone(), piece(span))).collect();
-        let flow = read(client, plan, pieces, sink).await?;
+        let windows: BTreeMap<Partition, FetchRange> =
+            unread.iter().map(|(partition, span)| (partition.clone(), window(span))).collect();
+        let flow = read(client, plan, windows, sink).await?;
         if flow != Flow::Done {
             return Ok(flow);
         }
-        let held = sink.held().await;
+        let buffered = sink.buffered_counts().await;
         unread.retain(|partition, span| {
-            span.until = Some(piece(span).from);
-            let has = held.get(partition).copied().unwrap_or_default();
-            has < count && span.until > Some(span.from)
+            span.until = Some(window(span).from);
+            let found = buffered.get(partition).copied().unwrap_or_default();
+            found < count && span.until > Some(span.from)
         });
         size = size.saturating_mul(2);
     }
@@ -250,28 +257,32 @@ async fn read_last(
 /// Reads without an end offset. Partitions that are unavailable at first join the others when they are back.
 async fn follow(
     client: &Arc<Client>,
-    plan: &Plan,
-    mut spans: BTreeMap<Partition, Span>,
-    unavailable: &mut Unavailable,
+    plan: &ConsumePlan,
+    mut spans: BTreeMap<Partition, FetchRange>,
+    unavailable: &mut UnavailablePartitions,
     sink: &mut Sink,
 ) -> Result<Flow, Failure> {
     unavailable.warn();
     let written = sink.written();
-    let mut places: BTreeMap<Partition, Place> = BTreeMap::new();
+    let mut positions: BTreeMap<Partition, FetchPosition> = BTreeMap::new();
     loop {
-        places.extend(spans.into_iter().map(|(partition, span)| (partition, Place::at(span.from))));
-        written.begin(places.clone());
-        let from = |place: &Place| Span { from: place.offset, until: None };
-        let open = places.iter().map(|(partition, place)| (partition.clone(), from(place)));
-        let epochs = places.iter().map(|(partition, place)| (partition.clone(), place.epoch));
+        positions.extend(
+            spans.into_iter().map(|(partition, span)| (partition, FetchPosition::at(span.from))),
+        );
+        written.reset(positions.clone());
+        let from = |position: &FetchPosition| FetchRange { from: position.offset, until: None };
+        let open =
+            positions.iter().map(|(partition, position)| (partition.clone(), from(position)));
+        let epochs =
+            positions.iter().map(|(partition, position)| (partition.clone(), position.epoch));
         let mut fetcher =
             Fetcher::resume(Arc::clone(client), plan.fetch, open.collect(), &epochs.collect());
-        let has_work = !places.is_empty() || unavailable.is_empty();
+        let has_work = !positions.is_empty() || unavailable.is_empty();
         spans = tokio::select! {
-            flow = sink.take_all(&mut fetcher), if has_work => {
+            flow = sink.write_all(&mut fetcher), if has_work => {
                 return flow;
             }
-            returned = unavailable.returned(client, plan) => match returned {
+            available = unavailable.wait_for_any(client, plan) => match available {
                 Ok(spans) => spans,
                 Err(failure) => {
                     sink.halt().await;
@@ -280,21 +291,21 @@ async fn follow(
             },
         };
         sink.halt().await;
-        places = written.places();
+        positions = written.positions();
     }
 }
 
 /// Reads to the end, to the limit or until interrupted.
 async fn read(
     client: &Arc<Client>,
-    plan: &Plan,
-    spans: BTreeMap<Partition, Span>,
+    plan: &ConsumePlan,
+    spans: BTreeMap<Partition, FetchRange>,
     sink: &mut Sink,
 ) -> Result<Flow, Failure> {
     let mut fetcher = Fetcher::start(Arc::clone(client), plan.fetch, spans);
     tokio::select! {
-        flow = sink.take_all(&mut fetcher) => flow,
-        () = interruption() => Ok(Flow::Interrupted),
+        flow = sink.write_all(&mut fetcher) => flow,
+        () = shutdown_signal() => Ok(Flow::Interrupted),
     }
 }
 
@@ -306,11 +317,11 @@ mod tests {
 
     use super::*;
     use crate::args::{Cli, Command};
-    use crate::settings::Given;
+    use crate::settings::SettingSources;
 
-    fn plan_of(from: Option<Position>, to: Option<Position>, exit_at_end: bool) -> Plan {
-        Plan {
-            span: position::Span { from, to },
+    fn plan_of(from: Option<Position>, to: Option<Position>, exit_at_end: bool) -> ConsumePlan {
+        ConsumePlan {
+            span: position::PositionRange { from, to },
             exit_at_end,
             fetch: FetchSettings {
                 isolation: Isolation::ReadUncommitted,
@@ -324,10 +335,11 @@ mod tests {
     }
 
     #[test]
-    fn auto_offset_reset_says_where_reading_begins() {
+    fn auto_offset_reset_sets_the_start_position() {
         let start = |line: &str| {
             let cli = Cli::try_parse_from(line.split(' ')).expect("valid");
-            let given = Given { options: &cli.global.options, ..Given::default() };
+            let given =
+                SettingSources { options: &cli.global.options, ..SettingSources::default() };
             let settings = Settings::resolve(&given, []).expect("valid");
             let (format, style) = Default::default();
             let context = Context { settings, format, style };
@@ -343,18 +355,19 @@ mod tests {
     }
 
     #[test]
-    fn spans_follow_from_places_and_bounds() {
+    fn spans_follow_from_positions_and_bounds() {
         let bounds = Bounds { start: 10, end: 20, at_time: None };
-        let span = |plan: &Plan| plan.span(bounds, plan.default_start(), (Some(13), Some(17)));
+        let span =
+            |plan: &ConsumePlan| plan.span(bounds, plan.default_start(), (Some(13), Some(17)));
         let tail = plan_of(None, None, false);
-        assert_eq!(span(&tail), Span { from: 20, until: None });
+        assert_eq!(span(&tail), FetchRange { from: 20, until: None });
         let all = plan_of(None, None, true);
-        assert_eq!(span(&all), Span { from: 10, until: Some(20) });
+        assert_eq!(span(&all), FetchRange { from: 10, until: Some(20) });
         let some = plan_of(Some(Position::Offset(12)), Some(Position::Offset(99)), false);
-        assert_eq!(span(&some), Span { from: 12, until: Some(99) });
-        let some = Plan { exit_at_end: true, ..some };
-        assert_eq!(span(&some), Span { from: 12, until: Some(20) });
+        assert_eq!(span(&some), FetchRange { from: 12, until: Some(99) });
+        let some = ConsumePlan { exit_at_end: true, ..some };
+        assert_eq!(span(&some), FetchRange { from: 12, until: Some(20) });
         let times = plan_of(Some(Position::Time(1)), Some(Position::Time(2)), false);
-        assert_eq!(span(&times), Span { from: 13, until: Some(17) });
+        assert_eq!(span(&times), FetchRange { from: 13, until: Some(17) });
     }
 }

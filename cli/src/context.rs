@@ -1,8 +1,7 @@
-//! What every command gets: settings, output choices and consent.
+//! The context that every command receives: client settings, output format and confirmation prompts.
 //!
-//! Owns: the connection to the cluster, the rule when a change needs a yes, and warnings to stderr.
-//! Never: renders reports. Invariant: nothing is destroyed without `--yes` or an answer on a
-//! terminal.
+//! It also connects to the cluster and prints warnings to stderr. Reports are rendered in `output`.
+//! Invariant: a destructive command runs only with `--yes` or after confirmation on a terminal.
 
 use std::io::{IsTerminal, Write};
 use std::sync::Arc;
@@ -17,8 +16,8 @@ use crate::output::{self, Format, Report, TableStyle};
 use crate::position::Clock;
 use crate::settings::Settings;
 
-/// Between two looks at what is waited for.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The poll interval of `--wait`.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The options of commands that change something.
 #[derive(Args, Clone, Copy, Debug, Default)]
@@ -28,13 +27,13 @@ pub(crate) struct DryRun {
     pub(crate) dry_run: bool,
 }
 
-/// The options of commands that destroy something.
+/// The options of destructive commands.
 #[derive(Args, Clone, Copy, Debug, Default)]
-pub(crate) struct Danger {
+pub(crate) struct ConfirmArgs {
     /// Show what would be destroyed, and do nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short = 'y')]
     pub(crate) yes: bool,
 }
@@ -46,37 +45,37 @@ pub(crate) struct Context {
     pub(crate) style: TableStyle,
 }
 
-/// Whether a command waits for the end of what it has begun.
+/// Whether a command waits for the operation that it started to complete.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Wait {
-    Not,
-    /// Until then, which `--timeout` says; else as long as it takes.
+    No,
+    /// Wait until the deadline from `--timeout`, or without limit if there is none.
     Until(Option<Instant>),
 }
 
 impl Wait {
-    /// Looks until it is `done`; false where there is no time left for it.
+    /// Polls until `done` returns true. Returns false on timeout.
     pub(crate) async fn until(
         self,
         done: impl AsyncFn() -> Result<bool, Failure>,
     ) -> Result<bool, Failure> {
-        let Self::Until(end) = self else { return Ok(true) };
+        let Self::Until(deadline) = self else { return Ok(true) };
         while !done().await? {
-            if end.is_some_and(|end| Instant::now() >= end) {
+            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Ok(false);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(true)
     }
 }
 
-/// What the user says to a plan.
+/// The result of asking the user to confirm a plan.
 #[derive(Debug)]
-pub(crate) enum Consent {
-    Given,
-    /// This report instead of the deed.
-    Withheld(Box<Report>),
+pub(crate) enum Confirmation {
+    Proceed,
+    /// Do not execute the plan; return this report instead.
+    Stop(Box<Report>),
 }
 
 impl Context {
@@ -85,55 +84,54 @@ impl Context {
         Ok(Client::connect(options).await?)
     }
 
-    pub(crate) fn wait(&self, wanted: bool) -> Wait {
-        let end = || self.settings.timeout.map(|timeout| Instant::now() + timeout);
-        if wanted { Wait::Until(end()) } else { Wait::Not }
+    pub(crate) fn wait(&self, enabled: bool) -> Wait {
+        let deadline = || self.settings.timeout.map(|timeout| Instant::now() + timeout);
+        if enabled { Wait::Until(deadline()) } else { Wait::No }
     }
 
     pub(crate) fn clock() -> Clock {
         Clock::system()
     }
 
-    /// Asks before `plan` is carried out. `question` names the deed, such as "Delete 2 topics".
-    pub(crate) fn consent(&self, plan: Report, danger: Danger, question: &str) -> Consent {
-        if danger.dry_run {
-            return Consent::Withheld(Box::new(Report { dry_run: true, ..plan }));
+    /// Asks for confirmation before `plan` is executed. `prompt` names the action, such as "Delete 2 topics".
+    pub(crate) fn confirm(&self, plan: Report, args: ConfirmArgs, prompt: &str) -> Confirmation {
+        if args.dry_run {
+            return Confirmation::Stop(Box::new(Report { dry_run: true, ..plan }));
         }
-        if danger.yes {
-            return Consent::Given;
+        if args.yes {
+            return Confirmation::Proceed;
         }
         let interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
         if !interactive {
             let failure = Failure::new(
                 "CONSENT_NEEDED",
-                format!(
-                    "{question}: this cannot be undone, and there is no terminal to confirm it"
-                ),
+                format!("{prompt}: this cannot be undone, and there is no terminal to confirm it"),
                 Exit::Usage,
             );
             let failure = failure.fix("confirm with --yes, or preview with --dry-run");
-            return Consent::Withheld(Box::new(plan.with_errors(vec![failure])));
+            return Confirmation::Stop(Box::new(plan.with_errors(vec![failure])));
         }
         let mut err = std::io::stderr().lock();
         let table = plan.render(Format::Table, self.style);
-        let notes: String = plan.notes.iter().map(|note| output::lines(note) + "\n").collect();
-        let question = output::visible(question);
-        write!(err, "{table}{notes}{question}? This cannot be undone. [y/N] ").ok();
+        let notes: String =
+            plan.notes.iter().map(|note| output::escape_multiline(note) + "\n").collect();
+        let prompt = output::escape_line(prompt);
+        write!(err, "{table}{notes}{prompt}? This cannot be undone. [y/N] ").ok();
         err.flush().ok();
-        // Whoever interrupts has the last word there.
+        // Unlock stderr, because the Ctrl-C handler writes to it.
         drop(err);
-        let mut answer = String::new();
-        std::io::stdin().read_line(&mut answer).ok();
-        if matches!(answer.trim(), "y" | "Y" | "yes") {
-            return Consent::Given;
+        let mut input = String::new();
+        std::io::stdin().read_line(&mut input).ok();
+        if matches!(input.trim(), "y" | "Y" | "yes") {
+            return Confirmation::Proceed;
         }
         let failure = Failure::new("DECLINED", "nothing was changed", Exit::Usage);
-        Consent::Withheld(Box::new(Report::failed(plan.command, failure)))
+        Confirmation::Stop(Box::new(Report::failed(plan.command, failure)))
     }
 }
 
-/// A line on stderr that does not end the command.
+/// Prints a warning to stderr.
 pub(crate) fn warn(text: &str) {
-    // Without a stderr there is nobody to warn.
-    writeln!(std::io::stderr(), "warning: {}", output::lines(text)).ok();
+    // A failed write to stderr cannot be reported.
+    writeln!(std::io::stderr(), "warning: {}", output::escape_multiline(text)).ok();
 }

@@ -1,7 +1,7 @@
-//! Groups and transactional ids whose coordinator is offline.
+//! Detects groups and transactional ids whose coordinator is offline.
 //!
-//! Owns: the check of the internal topic that holds them, so that a list says what it lacks and a lookup
-//! does not wait for a broker that is down. Never: retries an election (the client does).
+//! It checks the internal topic that stores them, so that a list can report that it is incomplete, and a
+//! lookup does not wait for a broker that is down. Retrying during an election is left to the client.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -19,12 +19,12 @@ use crate::units;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StateTopic {
     name: &'static str,
-    holds: &'static str,
+    contents: &'static str,
 }
 
-pub(crate) const GROUPS: StateTopic = StateTopic { name: "__consumer_offsets", holds: "groups" };
+pub(crate) const GROUPS: StateTopic = StateTopic { name: "__consumer_offsets", contents: "groups" };
 pub(crate) const TRANSACTIONS: StateTopic =
-    StateTopic { name: "__transaction_state", holds: "transactional ids" };
+    StateTopic { name: "__transaction_state", contents: "transactional ids" };
 
 impl StateTopic {
     /// Fails if the partition that holds `id` is offline.
@@ -35,30 +35,35 @@ impl StateTopic {
             return Ok(());
         };
         let index = partition_for(id, count).get();
-        let Some(outage) = self.offline(&view).remove(&index) else { return Ok(()) };
+        let Some(outage) = self.offline_partitions(&view).remove(&index) else { return Ok(()) };
         let message = format!("its coordinator is offline: {}-{index} has {outage}", self.name);
-        Err(Failure::refused(id, ErrorCode::CoordinatorNotAvailable, Some(&message)))
+        Err(Failure::rejected(id, ErrorCode::CoordinatorNotAvailable, Some(&message)))
     }
 
-    /// A failure if a list of all coordinators' entries lacks those of offline partitions.
-    pub(crate) async fn gap(self, client: &Client) -> Result<Option<Failure>, Failure> {
+    /// A failure if some partitions are offline, so that a list from all coordinators is incomplete.
+    pub(crate) async fn incomplete_list_failure(
+        self,
+        client: &Client,
+    ) -> Result<Option<Failure>, Failure> {
         let view = client.metadata(Some(&[self.name])).await?;
-        let offline = self.offline(&view);
+        let offline = self.offline_partitions(&view);
         let mut causes: Vec<String> = offline.values().map(Outage::cause).collect();
         causes.sort();
         causes.dedup();
         let message = format!(
             "the list lacks the {} of {} without a leader: {}",
-            self.holds,
+            self.contents,
             units::count(offline.len(), "partition"),
             causes.join("; ")
         );
         let code = ErrorCode::CoordinatorNotAvailable;
-        Ok((!offline.is_empty()).then(|| Failure::refused(self.name, code, Some(&message))))
+        Ok((!offline.is_empty()).then(|| Failure::rejected(self.name, code, Some(&message))))
     }
 
-    fn offline(self, view: &ClusterView) -> BTreeMap<i32, Outage> {
+    fn offline_partitions(self, view: &ClusterView) -> BTreeMap<i32, Outage> {
         let partitions = view.topic(self.name).into_iter().flat_map(|topic| &topic.partitions);
-        partitions.filter_map(|of| Some((of.index, Outage::offline(view, of)?))).collect()
+        partitions
+            .filter_map(|partition| Some((partition.index, Outage::offline(view, partition)?)))
+            .collect()
     }
 }

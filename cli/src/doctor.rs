@@ -1,14 +1,15 @@
-//! `ottla doctor`: the way of a client, step by step, with the line to change where it breaks.
+//! `ottla doctor`: checks each step of a client's connection to the cluster, and suggests a fix for a failed
+//! one.
 //!
-//! Owns: the steps, their order and the verdict. Never: changes anything, except one record with
-//! --write, and what the brokers try in their own object store. Invariant: a step that cannot run because an
-//! earlier one failed is not reported as failed.
+//! This file runs the steps in order and reports the result. The only writes are one record with `--write`,
+//! and the brokers' test object in their object store.
+//! Invariant: a step that cannot run because an earlier one failed is not reported as failed.
 
+mod connectivity;
 mod controllers;
-mod entry;
-mod path;
+mod handshake;
+mod object_store;
 mod settings;
-mod store;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,26 +18,26 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ottla_client::Client;
 use ottla_client::connection::Connection;
-use ottla_client::fetcher::{Event, FetchSettings, Fetcher, OutOfRange, Span};
+use ottla_client::fetcher::{Event, FetchRange, FetchSettings, Fetcher, OutOfRange};
 use ottla_client::metadata::ClusterView;
 use ottla_client::offsets::Isolation;
 use ottla_client::producer::{Producer, ProducerSettings, Target};
 use ottla_client::quorum;
 use ottla_client::records::Step as Visit;
-use ottla_gate::Knock;
+use ottla_gate::ClientSecurity;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Kind, Report};
-use crate::{rows, secure, units};
+use crate::output::{CellKind, Column, Report};
+use crate::{rows, security, units};
 
 pub(crate) const COLUMNS: &[Column] = &[
     Column::text("STEP", "step"),
     Column::text("TARGET", "target"),
     Column::text("RESULT", "result"),
-    Column::of("TOOK", "took_ms", Kind::Millis),
+    Column::new("TOOK", "took_ms", CellKind::Millis),
     Column::text("DETAIL", "detail"),
 ];
 
@@ -47,7 +48,7 @@ pub(crate) struct DoctorArgs {
     write: Option<String>,
 }
 
-/// How a step ended.
+/// The outcome of a step.
 #[derive(Serialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "lowercase")]
 enum Outcome {
@@ -56,7 +57,7 @@ enum Outcome {
     Failed,
 }
 
-/// One step of the way.
+/// One diagnostic step and its result.
 #[derive(Serialize, Clone, Debug)]
 struct Step {
     step: &'static str,
@@ -64,30 +65,30 @@ struct Step {
     result: Outcome,
     took_ms: i64,
     detail: String,
-    /// What to change.
+    /// The suggested fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     fix: Option<String>,
 }
 
-/// Measures a step.
+/// Measures the duration of a step.
 #[derive(Debug)]
-struct Timer {
+struct StepTimer {
     step: &'static str,
     target: String,
-    began: Instant,
+    started: Instant,
 }
 
-impl Timer {
+impl StepTimer {
     fn start(step: &'static str, target: impl Into<String>) -> Self {
-        Self { step, target: target.into(), began: Instant::now() }
+        Self { step, target: target.into(), started: Instant::now() }
     }
 
-    fn end(self, result: Outcome, detail: impl Into<String>) -> Step {
+    fn finish(self, result: Outcome, detail: impl Into<String>) -> Step {
         Step {
             step: self.step,
             target: self.target,
             result,
-            took_ms: i64::try_from(self.began.elapsed().as_millis()).unwrap_or(i64::MAX),
+            took_ms: i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX),
             detail: detail.into(),
             fix: None,
         }
@@ -103,43 +104,45 @@ impl Step {
 
 pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, Failure> {
     let options = context.settings.client_options()?;
-    let knock = secure::knock(&context.settings)?;
-    let knock = knock.as_ref();
+    let security = security::client_security(&context.settings)?;
+    let security = security.as_ref();
     let mut steps = Vec::new();
     let mut reached = None;
     for address in &options.bootstrap {
-        if let Some(connection) = path::connect(address, (&options, knock), &mut steps).await {
+        if let Some(connection) =
+            connectivity::connect(address, (&options, security), &mut steps).await
+        {
             reached.get_or_insert_with(|| (address.clone(), connection));
         }
     }
     if let Some((address, connection)) = reached {
         drop(connection);
-        let timer = Timer::start("metadata", address.as_str());
-        let patience = options.dial_patience;
+        let timer = StepTimer::start("metadata", address.as_str());
+        let timeout = options.connect_timeout;
         match Client::connect(options).await {
             Ok(client) => {
                 let view = client.metadata(None).await?;
-                steps.push(timer.end(Outcome::Ok, summary(&view)));
-                steps.extend(compare_clocks(&client).await);
-                dial_advertised((&client, knock), &view, &address, &mut steps).await;
-                steps.extend(controllers::look(&client, knock).await);
-                steps.extend(settings::look(&client, &view).await);
-                steps.extend(store::look(&client).await);
-                steps.extend(store::backup(&client, &view).await);
+                steps.push(timer.finish(Outcome::Ok, summary(&view)));
+                steps.extend(check_clock(&client).await);
+                check_advertised((&client, security), &view, &address, &mut steps).await;
+                steps.extend(controllers::check(&client, security).await);
+                steps.extend(settings::check(&client, &view).await);
+                steps.extend(object_store::check_access(&client).await);
+                steps.extend(object_store::check_backup(&client, &view).await);
                 if let Some(topic) = &args.write {
-                    steps.push(round_trip(&client, topic).await);
+                    steps.push(check_round_trip(&client, topic).await);
                 }
             }
             Err(error) => {
-                let has_login = knock.is_some_and(|knock| knock.login.is_some());
-                let wanted = match has_login {
+                let has_login = security.is_some_and(|security| security.login.is_some());
+                let sasl_hint = match has_login {
                     true => None,
-                    false => entry::password_wanted(&address, knock, patience).await,
+                    false => handshake::detect_sasl(&address, security, timeout).await,
                 };
-                steps.push(match (wanted, error.cure()) {
-                    (Some((cause, cure)), _) => timer.end(Outcome::Failed, cause).fix(cure),
-                    (None, Some(cure)) => timer.end(Outcome::Failed, error.to_string()).fix(cure),
-                    (None, None) => timer.end(Outcome::Failed, error.to_string()),
+                steps.push(match (sasl_hint, error.hint()) {
+                    (Some((cause, fix)), _) => timer.finish(Outcome::Failed, cause).fix(fix),
+                    (None, Some(fix)) => timer.finish(Outcome::Failed, error.to_string()).fix(fix),
+                    (None, None) => timer.finish(Outcome::Failed, error.to_string()),
                 });
             }
         }
@@ -147,25 +150,25 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
     Ok(report(&steps))
 }
 
-/// Clocks that are further apart end certificates and tokens at the wrong time.
-const APART_MAX_MS: i64 = 5_000;
+/// With more clock skew than this, certificates and tokens expire at the wrong time.
+const MAX_CLOCK_SKEW_MS: i64 = 5_000;
 
-/// This machine's clock and the cluster's; `None` where the cluster does not say what time it is.
-async fn compare_clocks(client: &Client) -> Option<Step> {
-    let timer = Timer::start("clock", "");
+/// Compares this machine's clock with the cluster's; `None` if the cluster does not report its time.
+async fn check_clock(client: &Client) -> Option<Step> {
+    let timer = StepTimer::start("clock", "");
     let quorum = quorum::describe(client).await.ok().filter(|quorum| quorum.now > 0)?;
-    Some(judge_clocks(timer, jiff::Timestamp::now().as_millisecond() - quorum.now))
+    Some(clock_skew_step(timer, jiff::Timestamp::now().as_millisecond() - quorum.now))
 }
 
-fn judge_clocks(timer: Timer, ahead_ms: i64) -> Step {
-    let apart = units::duration(Duration::from_millis(ahead_ms.unsigned_abs()));
-    if ahead_ms.abs() <= APART_MAX_MS {
-        return timer.end(Outcome::Ok, "as the cluster's");
+fn clock_skew_step(timer: StepTimer, ahead_ms: i64) -> Step {
+    let skew = units::duration(Duration::from_millis(ahead_ms.unsigned_abs()));
+    if ahead_ms.abs() <= MAX_CLOCK_SKEW_MS {
+        return timer.finish(Outcome::Ok, "as the cluster's");
     }
     let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
-    let detail = format!("this machine's clock is {apart} {side} the cluster's");
+    let detail = format!("this machine's clock is {skew} {side} the cluster's");
     let fix = "have both set by NTP: certificates, tokens and retention go by them";
-    timer.end(Outcome::Warning, detail).fix(fix)
+    timer.finish(Outcome::Warning, detail).fix(fix)
 }
 
 fn summary(view: &ClusterView) -> String {
@@ -177,9 +180,9 @@ fn summary(view: &ClusterView) -> String {
     )
 }
 
-/// Connects to what the brokers tell clients to connect to: where most setups break.
-async fn dial_advertised(
-    (client, knock): (&Client, Option<&Knock>),
+/// Connects to each broker's advertised address, which is where most setups fail.
+async fn check_advertised(
+    (client, security): (&Client, Option<&ClientSecurity>),
     view: &ClusterView,
     bootstrap: &str,
     steps: &mut Vec<Step>,
@@ -187,30 +190,32 @@ async fn dial_advertised(
     for broker in &view.brokers {
         let address = broker.address();
         let mut found: Vec<Step> = Vec::new();
-        let way = (client.options(), knock);
-        let connection = path::connect(&address, way, &mut found).await;
-        let Some(worst) = found.pop() else { continue };
-        let step = Step { step: "advertised", target: format!("{} {address}", broker.id), ..worst };
+        let params = (client.options(), security);
+        let connection = connectivity::connect(&address, params, &mut found).await;
+        let Some(last) = found.pop() else { continue };
+        let step = Step { step: "advertised", target: format!("{} {address}", broker.id), ..last };
         steps.push(match &connection {
-            Some(connection) => misrouted(step, view, connection),
-            None => step.fix(path::advertised_fix(broker, bootstrap)),
+            Some(connection) => reachable_step(step, view, connection),
+            None => step.fix(connectivity::advertised_fix(broker, bootstrap)),
         });
     }
 }
 
-/// An advertised address may lead to some other Kafka.
-fn misrouted(step: Step, view: &ClusterView, connection: &Connection) -> Step {
+/// Adds the API count and the cluster id to the step, since an advertised address may lead to another Kafka.
+fn reachable_step(step: Step, view: &ClusterView, connection: &Connection) -> Step {
     let apis = connection.api_versions().api_keys.len();
     let cluster = view.cluster_id.as_deref().unwrap_or("?");
     Step { detail: format!("reachable, {apis} APIs, cluster {cluster}"), ..step }
 }
 
-async fn round_trip(client: &Arc<Client>, topic: &str) -> Step {
-    let timer = Timer::start("write", topic);
+async fn check_round_trip(client: &Arc<Client>, topic: &str) -> Step {
+    let timer = StepTimer::start("write", topic);
     match write_and_read(client, topic).await {
-        Ok(place) => timer.end(Outcome::Ok, format!("a record went to {place} and came back")),
+        Ok(location) => {
+            timer.finish(Outcome::Ok, format!("a record went to {location} and came back"))
+        }
         Err(failure) => {
-            let step = timer.end(Outcome::Failed, failure.message);
+            let step = timer.finish(Outcome::Failed, failure.message);
             match failure.fix {
                 Some(fix) => step.fix(fix),
                 None => step,
@@ -228,7 +233,7 @@ async fn write_and_read(client: &Arc<Client>, topic: &str) -> Result<String, Fai
     let partitions = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX);
     let mut producer = Producer::open(Arc::clone(client), settings).await?;
     producer.add_topic(topic, partitions);
-    producer.note_leaders(&found);
+    producer.update_leaders(&found);
     let now = ottla_protocol::model::Timestamp(jiff::Timestamp::now().as_millisecond());
     let value = format!("ottla doctor {} {}", std::process::id(), now.0);
     let record = ottla_protocol::records::NewRecord {
@@ -236,12 +241,12 @@ async fn write_and_read(client: &Arc<Client>, topic: &str) -> Result<String, Fai
         ..ottla_protocol::records::NewRecord::at(now)
     };
     producer.push(topic, Target::Any, record).await?;
-    let (sent, ended) = producer.finish().await;
-    ended?;
+    let (sent, result) = producer.finish().await;
+    result?;
     let Some(((_, partition), sent)) = sent.into_iter().next() else {
         return Err(Failure::item(topic, "NOT_SENT", "the record was not sent"));
     };
-    let span = Span { from: sent.first_offset, until: Some(sent.first_offset + 1) };
+    let span = FetchRange { from: sent.first_offset, until: Some(sent.first_offset + 1) };
     let spans = BTreeMap::from([((topic.to_owned(), partition), span)]);
     let settings = FetchSettings {
         isolation: Isolation::ReadUncommitted,
@@ -260,7 +265,7 @@ async fn write_and_read(client: &Arc<Client>, topic: &str) -> Result<String, Fai
                 Visit::Next
             });
             visited
-                .map_err(|damaged| Failure::item(topic, "CORRUPT_MESSAGE", damaged.to_string()))?;
+                .map_err(|corrupt| Failure::item(topic, "CORRUPT_MESSAGE", corrupt.to_string()))?;
         }
     }
     if !same {
@@ -280,7 +285,7 @@ fn report(steps: &[Step]) -> Report {
             format!("clients fail at {} ({}): {}", first.step, first.target, first.detail)
         }
     };
-    let mut report = Report::table("doctor", COLUMNS, rows::all(steps));
+    let mut report = Report::table("doctor", COLUMNS, rows::from_items(steps));
     report.items = vec![json!({
         "healthy": failed.is_empty(),
         "verdict": verdict,
@@ -299,18 +304,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clocks_that_are_apart_are_a_warning() {
-        let apart = |ahead| judge_clocks(Timer::start("clock", ""), ahead);
-        assert_eq!(apart(-1_000).result, Outcome::Ok);
-        let behind = apart(-300_000);
+    fn clock_skew_is_a_warning() {
+        let skew = |ahead| clock_skew_step(StepTimer::start("clock", ""), ahead);
+        assert_eq!(skew(-1_000).result, Outcome::Ok);
+        let behind = skew(-300_000);
         assert_eq!(behind.result, Outcome::Warning);
         assert_eq!(behind.detail, "this machine's clock is 5m behind the cluster's");
     }
 
     #[test]
     fn the_first_failure_is_the_verdict() {
-        let ok = Timer::start("dns", "h").end(Outcome::Ok, "1.2.3.4");
-        let bad = Timer::start("tcp", "h:1").end(Outcome::Failed, "refuses connections");
+        let ok = StepTimer::start("dns", "h").finish(Outcome::Ok, "1.2.3.4");
+        let bad = StepTimer::start("tcp", "h:1").finish(Outcome::Failed, "refuses connections");
         let good = report(std::slice::from_ref(&ok));
         assert!(!good.condition_failed);
         let report = report(&[ok, bad.fix("start it")]);

@@ -1,8 +1,7 @@
-//! Makes users' text harmless to terminals and spreadsheets.
+//! Escapes untrusted text for terminals and spreadsheets, in text, JSON and TSV output.
 //!
-//! Owns: which characters are escaped, and how in text, JSON and TSV. Never: decides whether stdout is a
-//! terminal. Invariant: escaped JSON has the same value, and `printf %b` restores the bytes of a record's TSV
-//! cell.
+//! The caller decides whether stdout is a terminal.
+//! Invariant: escaped JSON has the same value, and `printf %b` restores the bytes of a record's TSV cell.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -14,13 +13,13 @@ pub(crate) fn is_unsafe(c: char) -> bool {
 
 /// Serialized JSON with `\u` escapes for the unsafe characters that JSON allows in strings.
 pub(crate) fn json(text: &str) -> Cow<'_, str> {
-    let is_left = |c: char| c > ' ' && is_unsafe(c);
-    if !text.contains(is_left) {
+    let needs_escape = |c: char| c > ' ' && is_unsafe(c);
+    if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        if is_left(c) {
+        if needs_escape(c) {
             out.push_str(&format!("\\u{:04x}", u32::from(c)));
         } else {
             out.push(c);
@@ -29,7 +28,7 @@ pub(crate) fn json(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Whether a spreadsheet would evaluate a cell. Numbers and plain names such as `-5` or `@ann` call nothing.
+/// Whether a spreadsheet would evaluate a cell. Numbers and plain names such as `-5` or `@ann` are harmless.
 pub(crate) fn is_formula(cell: &[u8]) -> bool {
     // An import removes quotes and may trim spaces.
     let start = cell.iter().position(|byte| !b" \"".contains(byte)).unwrap_or(cell.len());
@@ -44,17 +43,17 @@ pub(crate) fn is_formula(cell: &[u8]) -> bool {
 /// A key or value for a terminal: line breaks and tabs stay, other control characters and invalid UTF-8 are
 /// written as `\xNN`.
 pub(crate) fn for_terminal(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
-    write(bytes, |c| is_unsafe(c) && !matches!(c, '\n' | '\t'), true, out)
+    write_escaped(bytes, |c| is_unsafe(c) && !matches!(c, '\n' | '\t'), true, out)
 }
 
-/// A key or value as a TSV cell. Bytes that are not UTF-8 stay as they are for a program.
+/// Writes a key or value as a TSV cell. Invalid UTF-8 is escaped only for a terminal.
 pub(crate) fn tsv_cell(bytes: &[u8], is_terminal: bool, out: &mut impl Write) -> io::Result<()> {
     let (first, rest) = bytes.split_at(usize::from(is_formula(bytes)));
-    hex(first, out)?;
-    write(rest, |c| c == '\\' || is_unsafe(c), is_terminal, out)
+    write_hex(first, out)?;
+    write_escaped(rest, |c| c == '\\' || is_unsafe(c), is_terminal, out)
 }
 
-fn write(
+fn write_escaped(
     bytes: &[u8],
     is_escaped: impl Fn(char) -> bool,
     escapes_invalid: bool,
@@ -70,12 +69,12 @@ fn write(
                 "\n" => out.write_all(b"\\n")?,
                 "\r" => out.write_all(b"\\r")?,
                 "\\" => out.write_all(b"\\\\")?,
-                other => hex(other.as_bytes(), out)?,
+                other => write_hex(other.as_bytes(), out)?,
             }
         }
         out.write_all(&text.as_bytes()[done..])?;
         if escapes_invalid {
-            hex(chunk.invalid(), out)?;
+            write_hex(chunk.invalid(), out)?;
         } else {
             out.write_all(chunk.invalid())?;
         }
@@ -83,7 +82,7 @@ fn write(
     Ok(())
 }
 
-fn hex(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
+fn write_hex(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
     bytes.iter().try_for_each(|byte| write!(out, "\\x{byte:02x}"))
 }
 

@@ -1,7 +1,6 @@
-//! The exit codes of every command, as scripts may rely on them.
+//! The exit codes of all commands. Each command chooses its own code from these.
 //!
-//! Owns: the numbers. Never: decides which one a command deserves. Invariant: the numbers are a
-//! public promise and never change.
+//! Invariant: the numbers never change, because scripts rely on them.
 
 use std::process::ExitCode;
 
@@ -12,11 +11,11 @@ pub(crate) enum Exit {
     Ok,
     /// At least one item failed; each failure is listed.
     ItemFailed,
-    /// The command line or a setting is wrong, or a needed consent is missing.
+    /// The command line or a setting is invalid, or a required confirmation is missing.
     Usage,
-    /// A check ran and said no (`cluster health`, `group lag --max`, `config check`).
+    /// A check ran and failed (`cluster health`, `group lag --max`, `config check`).
     ConditionNotMet,
-    /// The cluster cannot be reached or did not answer in time.
+    /// The cluster is unreachable or did not respond in time.
     Unreachable,
     Interrupted,
 }

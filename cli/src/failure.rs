@@ -1,7 +1,7 @@
-//! What went wrong, why, and what to do about it: the one shape of every error a user sees.
+//! [`Failure`], the type of every error that the CLI shows: what failed, why, and how to fix it.
 //!
-//! Owns: [`Failure`], its text and its JSON. Never: prints. Invariant: a failure names the thing
-//! it is about; `fix` is a sentence the user can act on.
+//! This module formats errors as text and JSON, but does not print them.
+//! Invariant: a failure names the object that it concerns, and `fix` is a sentence that the user can act on.
 
 use ottla_client::error::ClientError;
 use ottla_client::leaders::PartitionError;
@@ -12,13 +12,13 @@ use serde::Serialize;
 
 use crate::exit::Exit;
 
-/// One thing that failed. Its JSON is an entry of `errors` in every command's document.
+/// One error. In JSON output it is an entry of `errors`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Failure {
-    /// What it is about: a topic, `topic-partition`, group, address or option. Empty: the command.
+    /// The affected topic, `topic-partition`, group, address or option. Empty for the command as a whole.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) target: String,
-    /// Kafka's name of the error, or one of our own in the same style.
+    /// Kafka's error name, or an Ottla name in the same style.
     pub(crate) code: String,
     /// What happened and why, one sentence each.
     pub(crate) message: String,
@@ -34,24 +34,30 @@ impl Failure {
         Self::new("USAGE", message, Exit::Usage)
     }
 
-    /// One item of several that failed.
+    /// The failure of one item among several.
     pub(crate) fn item(target: impl Into<String>, code: &str, message: impl Into<String>) -> Self {
         Self { target: target.into(), ..Self::new(code, message, Exit::ItemFailed) }
     }
 
-    /// An item that the broker refused: Kafka's name and the broker's own words.
-    pub(crate) fn refused(target: impl Into<String>, code: ErrorCode, words: Option<&str>) -> Self {
-        let message = words.filter(|words| !words.is_empty()).unwrap_or_else(|| code.message());
+    /// An item that the broker rejected, with Kafka's error name and the broker's message.
+    pub(crate) fn rejected(
+        target: impl Into<String>,
+        code: ErrorCode,
+        error_message: Option<&str>,
+    ) -> Self {
+        let message = error_message
+            .filter(|error_message| !error_message.is_empty())
+            .unwrap_or_else(|| code.message());
         Self::item(target, code.name(), message)
     }
 
     /// A partition for which a request failed.
     pub(crate) fn partition((topic, index): &Partition, error: impl Into<PartitionError>) -> Self {
         let error = error.into();
-        Self::refused(format!("{topic}-{index}"), error.code, Some(&error.to_string()))
+        Self::rejected(format!("{topic}-{index}"), error.code, Some(&error.to_string()))
     }
 
-    /// The same as a note, for a command that has its result in spite of it.
+    /// Formats the failure as a warning, for a command that still has a result.
     pub(crate) fn warning(&self) -> String {
         format!("warning: {}: {}", self.target, self.message)
     }
@@ -66,13 +72,13 @@ impl Failure {
         }
     }
 
-    /// Somebody wanted an end.
+    /// The command was interrupted by a signal.
     pub(crate) fn interrupted() -> Self {
         Self::new("INTERRUPTED", "interrupted", Exit::Interrupted)
     }
 
     #[must_use]
-    pub(crate) fn about(mut self, target: impl Into<String>) -> Self {
+    pub(crate) fn with_target(mut self, target: impl Into<String>) -> Self {
         self.target = target.into();
         self
     }
@@ -83,7 +89,7 @@ impl Failure {
         self
     }
 
-    /// The lines a person reads on stderr.
+    /// Formats the failure for stderr.
     pub(crate) fn text(&self) -> String {
         let mut text = String::from("error: ");
         if !self.target.is_empty() {
@@ -110,12 +116,12 @@ impl From<ClientError> for Failure {
             ClientError::NoMajority { .. }
             | ClientError::NotKafka { .. }
             | ClientError::Unavailable { .. } => Exit::Unreachable,
-            error if error.is_of_connection() => Exit::Unreachable,
+            error if error.is_connection_error() => Exit::Unreachable,
             _ => Exit::ItemFailed,
         };
         let failure = Self::new(error.code(), error.to_string(), exit);
-        if let Some(cure) = error.cure() {
-            return failure.fix(cure);
+        if let Some(fix) = error.hint() {
+            return failure.fix(fix);
         }
         match error {
             ClientError::Unreachable(_) => failure.fix(
@@ -142,8 +148,8 @@ impl From<ProduceError> for Failure {
         let text = error.to_string();
         match error {
             ProduceError::Client(error) => error.into(),
-            ProduceError::Refused { topic, partition, code, words } => {
-                let failure = Self::refused(format!("{topic}-{partition}"), code, words.as_deref());
+            ProduceError::Rejected { topic, partition, code, words: error_message } => {
+                let failure = Self::rejected(format!("{topic}-{partition}"), code, error_message.as_deref());
                 match code {
                     ErrorCode::MessageTooLarge => failure.fix(
                         "send smaller records or batches (-X batch.size), or raise \
@@ -158,12 +164,12 @@ impl From<ProduceError> for Failure {
             }
             ProduceError::Fenced(id) => Self::item(id, "PRODUCER_FENCED", text)
                 .fix("two producers with one id end each other: give each its own"),
-            ProduceError::TooLong { id, .. } => Self::item(id, "PRODUCER_FENCED", text).fix(
+            ProduceError::TransactionTimedOut { id, .. } => Self::item(id, "PRODUCER_FENCED", text).fix(
                 "commit sooner with --commit-every, or allow more with -X transaction.timeout.ms; give each \
                  producer an id of its own",
             ),
             ProduceError::Build(_) => Self::item("", "RECORD_TOO_LARGE", text),
-            ProduceError::Ended(_) => Self::item("", "INTERNAL", text),
+            ProduceError::SenderFailed(_) => Self::item("", "INTERNAL", text),
         }
     }
 }
@@ -173,8 +179,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_names_target_code_and_cure() {
-        let failure = Failure::refused("orders", ErrorCode::TopicAlreadyExists, Some("Exists."))
+    fn text_names_target_code_and_fix() {
+        let failure = Failure::rejected("orders", ErrorCode::TopicAlreadyExists, Some("Exists."))
             .fix("choose another name");
         assert_eq!(
             failure.text(),

@@ -1,7 +1,7 @@
-//! `ottla group`: consumer groups and share groups.
+//! `ottla group`: arguments and dispatch for consumer groups and share groups, and their offsets and lag.
 //!
-//! Owns: the sub-command's arguments and dispatch, and the offsets of a group with their lag.
-//! Never: joins a group. Invariant: lag counts to the end that a reader of all records sees.
+//! These commands never join a group.
+//! Invariant: lag is measured against the end offset that a `read_uncommitted` consumer sees.
 
 mod delete;
 mod describe;
@@ -15,10 +15,10 @@ use std::sync::Arc;
 use clap::Subcommand;
 use ottla_client::Client;
 use ottla_client::error::ClientError;
-use ottla_client::groups::{self, Committed, GroupView, Pending};
+use ottla_client::groups::{self, Committed, GroupView, PendingOffsets};
 use ottla_client::leaders::PartitionError;
 use ottla_client::offsets::{self, Isolation, LATEST, Partition};
-use ottla_client::shares::{self, SHARE, SharePlace, ShareWork};
+use ottla_client::share_groups::{self, SHARE, ShareDeliveryStats, ShareOffset};
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::context::Context;
@@ -34,15 +34,15 @@ pub(crate) enum GroupCommand {
     /// Show a group's members, partitions, offsets and lag
     #[command(visible_alias = "desc")]
     Describe(describe::DescribeArgs),
-    /// Show how far groups are behind; with --max, exit code 3 when they are too far
+    /// Show consumer lag; with --max, exit code 3 when it is too high
     Lag(lag::LagArgs),
-    /// Move a group's offsets; the group must have no members
+    /// Reset a group's offsets; the group must have no members
     #[command(alias = "reset-offsets", alias = "reset")]
     Seek(seek::SeekArgs),
     /// Delete groups with their offsets
     #[command(visible_alias = "rm")]
     Delete(delete::DeleteArgs),
-    /// Delete a group's offsets of some partitions
+    /// Delete a group's offsets for some partitions
     DeleteOffsets(delete::DeleteOffsetsArgs),
 }
 
@@ -61,7 +61,7 @@ impl GroupCommand {
     pub(crate) const fn columns(&self) -> &'static [Column] {
         match self {
             Self::List(_) => list::COLUMNS,
-            Self::Describe(_) => describe::SUMMARY,
+            Self::Describe(_) => describe::SUMMARY_COLUMNS,
             Self::Lag(args) => lag::columns(args),
             Self::Seek(_) => seek::COLUMNS,
             Self::Delete(_) => delete::COLUMNS,
@@ -81,23 +81,23 @@ impl GroupCommand {
     }
 }
 
-/// A group with what it committed and where its partitions end.
+/// A group with its committed offsets and the end offsets of its partitions.
 #[derive(Clone, Debug)]
 struct GroupOffsets {
     view: GroupView,
     committed: BTreeMap<Partition, Committed>,
-    /// Ends of committed and assigned partitions; partitions that are gone have none.
+    /// End offsets of the committed and assigned partitions. Deleted partitions have none.
     ends: BTreeMap<Partition, i64>,
-    /// Partitions that exist and whose end is not known, with the reason.
+    /// Existing partitions whose end offset is unknown, with the reason.
     unavailable: BTreeMap<Partition, PartitionError>,
-    /// What a share group has left; it may be done with records behind others.
-    left: BTreeMap<Partition, i64>,
-    /// What the members of a share group have.
-    work: BTreeMap<Partition, ShareWork>,
+    /// The lag of a share group. It does not follow from the offsets, because records complete out of order.
+    share_lag: BTreeMap<Partition, i64>,
+    /// The in-flight records of a share group.
+    share_stats: BTreeMap<Partition, ShareDeliveryStats>,
 }
 
 impl GroupOffsets {
-    /// Every partition that was committed or is assigned, in order.
+    /// Every partition that has a committed offset or is assigned, sorted.
     fn partitions(&self) -> Vec<Partition> {
         let mut partitions: Vec<Partition> = self.committed.keys().cloned().collect();
         partitions.extend(self.view.members.iter().flat_map(|m| m.partitions.iter().cloned()));
@@ -106,25 +106,25 @@ impl GroupOffsets {
         partitions
     }
 
-    /// Records between the commit and the end; `None` without either.
+    /// The number of records between the committed offset and the end offset; `None` if either is unknown.
     fn lag(&self, partition: &Partition) -> Option<i64> {
-        if let Some(left) = self.left.get(partition) {
-            return Some(*left);
+        if let Some(lag) = self.share_lag.get(partition) {
+            return Some(*lag);
         }
         let committed = self.committed.get(partition)?;
         self.ends.get(partition).map(|end| (end - committed.offset).max(0))
     }
 
     /// Why the lag of a partition with a committed offset is not known.
-    fn gap(&self, partition: &Partition) -> Option<&PartitionError> {
+    fn lag_error(&self, partition: &Partition) -> Option<&PartitionError> {
         let is_missing = self.committed.contains_key(partition) && self.lag(partition).is_none();
         self.unavailable.get(partition).filter(|_| is_missing)
     }
 
     /// One failure for each partition whose lag is not known.
-    fn gaps(&self) -> Vec<Failure> {
+    fn lag_failures(&self) -> Vec<Failure> {
         let failure = |partition: &Partition| {
-            let failure = Failure::partition(partition, self.gap(partition)?.clone());
+            let failure = Failure::partition(partition, self.lag_error(partition)?.clone());
             let message =
                 format!("the lag of group {} is unknown: {}", self.view.id, failure.message);
             Some(Failure { message, ..failure })
@@ -132,24 +132,26 @@ impl GroupOffsets {
         self.unavailable.keys().filter_map(failure).collect()
     }
 
-    /// The lag of all partitions; `None` when nothing was committed, or a part of it is not known.
+    /// The total lag; `None` if nothing was committed or a partition's lag is unknown.
     fn total_lag(&self) -> Option<i64> {
-        let lags: Vec<i64> = self.partitions().iter().filter_map(|of| self.lag(of)).collect();
-        (!lags.is_empty() && self.gaps().is_empty()).then(|| lags.iter().sum())
+        let lags: Vec<i64> =
+            self.partitions().iter().filter_map(|partition| self.lag(partition)).collect();
+        (!lags.is_empty() && self.lag_failures().is_empty()).then(|| lags.iter().sum())
     }
 }
 
-/// Reads a group, its commits and the ends of their partitions.
-async fn with_offsets(client: &Arc<Client>, group: &str) -> Result<GroupOffsets, Failure> {
-    let view = existing(client, group).await?;
-    let Places { committed, left, work } = places(client, &view).await?;
+/// Fetches a group, its committed offsets and the end offsets of its partitions.
+async fn fetch_offsets(client: &Arc<Client>, group: &str) -> Result<GroupOffsets, Failure> {
+    let view = find_group(client, group).await?;
+    let GroupPositions { committed, share_lag, share_stats } =
+        fetch_positions(client, &view).await?;
     let (ends, unavailable) = (BTreeMap::new(), BTreeMap::new());
-    let mut offsets = GroupOffsets { view, committed, ends, unavailable, left, work };
-    let questions = offsets.partitions().into_iter().map(|partition| (partition, LATEST));
-    let answers =
-        offsets::list_explained(client, &questions.collect(), Isolation::ReadUncommitted).await?;
-    for (partition, answer) in answers {
-        match answer {
+    let mut offsets = GroupOffsets { view, committed, ends, unavailable, share_lag, share_stats };
+    let queries = offsets.partitions().into_iter().map(|partition| (partition, LATEST));
+    let results =
+        offsets::list_explained(client, &queries.collect(), Isolation::ReadUncommitted).await?;
+    for (partition, result) in results {
+        match result {
             Ok(end) => {
                 offsets.ends.insert(partition, end.offset);
             }
@@ -162,34 +164,44 @@ async fn with_offsets(client: &Arc<Client>, group: &str) -> Result<GroupOffsets,
     Ok(offsets)
 }
 
-/// What a group has committed; of a share group also what is left, and what its members have.
+/// A group's committed offsets. For a share group, also its lag and its in-flight records.
 #[derive(Default)]
-struct Places {
+struct GroupPositions {
     committed: BTreeMap<Partition, Committed>,
-    left: BTreeMap<Partition, i64>,
-    work: BTreeMap<Partition, ShareWork>,
+    share_lag: BTreeMap<Partition, i64>,
+    share_stats: BTreeMap<Partition, ShareDeliveryStats>,
 }
 
-async fn places(client: &Client, view: &GroupView) -> Result<Places, Failure> {
+async fn fetch_positions(client: &Client, view: &GroupView) -> Result<GroupPositions, Failure> {
     if view.kind != SHARE {
-        let committed = groups::committed(client, &view.id, Pending::Ignore).await?;
-        return Ok(Places { committed, ..Places::default() });
+        let committed = groups::committed(client, &view.id, PendingOffsets::Ignore).await?;
+        return Ok(GroupPositions { committed, ..GroupPositions::default() });
     }
-    let places = shares::places(client, &view.id).await?;
-    let left = places.iter().filter_map(|(partition, of)| Some((partition.clone(), of.lag?)));
-    let left = left.collect();
-    let work = places.iter().filter_map(|(partition, of)| Some((partition.clone(), of.work?)));
-    let work = work.collect();
-    let start = |(partition, of): (Partition, SharePlace)| (partition, Committed::at(of.start));
-    Ok(Places { committed: places.into_iter().map(start).collect(), left, work })
+    let positions = share_groups::describe_offsets(client, &view.id).await?;
+    let share_lag = positions
+        .iter()
+        .filter_map(|(partition, position)| Some((partition.clone(), position.lag?)));
+    let share_lag = share_lag.collect();
+    let share_stats = positions
+        .iter()
+        .filter_map(|(partition, position)| Some((partition.clone(), position.in_flight?)));
+    let share_stats = share_stats.collect();
+    let start = |(partition, position): (Partition, ShareOffset)| {
+        (partition, Committed::at(position.start))
+    };
+    Ok(GroupPositions {
+        committed: positions.into_iter().map(start).collect(),
+        share_lag,
+        share_stats,
+    })
 }
 
-/// The group, or a failure with the nearest name.
-async fn existing(client: &Client, group: &str) -> Result<GroupView, Failure> {
+/// Describes the group. If it does not exist, the failure suggests the most similar name.
+async fn find_group(client: &Client, group: &str) -> Result<GroupView, Failure> {
     coordinators::GROUPS.require_online(client, group).await?;
     match groups::describe(client, group).await {
         Ok(view) => Ok(view),
-        Err(ClientError::Refused { code: ErrorCode::GroupIdNotFound, .. }) => {
+        Err(ClientError::Rejected { code: ErrorCode::GroupIdNotFound, .. }) => {
             let known = groups::list(client).await?;
             Err(select::no_such_group(group, known.iter().map(|known| known.id.as_str())))
         }

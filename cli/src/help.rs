@@ -1,6 +1,6 @@
-//! `ottla help`: texts of commands, the settings, and the whole tree as JSON.
+//! `ottla help`: prints a command's help, the client settings, or the whole command tree as JSON.
 //!
-//! Owns: the JSON of the tree. Never: texts of its own (they stand at the arguments).
+//! The help texts themselves are the doc comments of the arguments.
 
 use clap::CommandFactory;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use crate::args::{Cli, HelpArgs};
 use crate::failure::Failure;
 use crate::{settings, suggest};
 
-/// What `help` prints.
+/// Returns the text to print.
 pub(crate) fn run(args: &HelpArgs) -> Result<String, Failure> {
     let mut root = Cli::command();
     root.build();
@@ -32,7 +32,7 @@ pub(crate) fn run(args: &HelpArgs) -> Result<String, Failure> {
             .collect();
         command = command.find_subcommand_mut(name).ok_or_else(|| {
             let failure = Failure::usage(format!("there is no command \"{name}\""));
-            match suggest::sentence(name, known.iter().map(String::as_str)) {
+            match suggest::did_you_mean(name, known.iter().map(String::as_str)) {
                 Some(hint) => failure.fix(hint),
                 None => failure.fix("`ottla help` lists the commands"),
             }

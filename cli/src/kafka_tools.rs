@@ -1,8 +1,9 @@
-//! Kafka's command-line tools, as the image offers them: `ottla kafka-topics --list`, and so on.
+//! Replacements for Kafka's command-line tools, as the container image offers them: `ottla kafka-topics
+//! --list`.
 //!
-//! Owns: the list of tools, and how a tool's failure becomes text and an exit code. Never: uses the formats
-//! or exit codes of `ottla`'s own commands; scripts parse this output, so it is that of Kafka 4.4.
-//! Invariant: an option works as Kafka's does or is refused, unless it cannot change the result.
+//! This file lists the tools and turns their failures into text and exit codes. Scripts parse the output, so
+//! formats and exit codes are those of Kafka 4.4 and not those of other `ottla` commands.
+//! Invariant: an option works as in Kafka or is rejected, unless it cannot change the result.
 
 mod acls;
 mod cluster;
@@ -22,8 +23,8 @@ use std::process::ExitCode;
 
 use futures_util::future::LocalBoxFuture;
 
-use crate::interruption::interruption;
-use error::{Outcome, ToolError};
+use crate::signals::shutdown_signal;
+use error::{ToolError, ToolResult};
 use options::{Options, Spec};
 use output::{err, out};
 
@@ -33,7 +34,7 @@ const KAFKA_VERSION: &str = "4.4.0";
 struct Tool {
     name: &'static str,
     spec: Spec,
-    run: for<'a> fn(&'a Options) -> LocalBoxFuture<'a, Outcome>,
+    run: for<'a> fn(&'a Options) -> LocalBoxFuture<'a, ToolResult>,
 }
 
 const TOOLS: &[Tool] = &[
@@ -101,7 +102,7 @@ pub(crate) fn main() -> Option<ExitCode> {
     })
 }
 
-fn run(tool: &Tool, arguments: impl Iterator<Item = OsString>) -> Outcome {
+fn run(tool: &Tool, arguments: impl Iterator<Item = OsString>) -> ToolResult {
     let arguments: Result<Vec<String>, _> = arguments.map(OsString::into_string).collect();
     let arguments = arguments.map_err(|_| ToolError::usage("an argument is not UTF-8"))?;
     let options = Options::parse(&tool.spec, &arguments)?;
@@ -120,10 +121,10 @@ fn run(tool: &Tool, arguments: impl Iterator<Item = OsString>) -> Outcome {
     outcome
 }
 
-/// The first process of a container ignores the signals that it does not handle.
-async fn until_signal(work: impl Future<Output = Outcome>) -> Outcome {
+/// Runs `work` until a signal arrives. PID 1 of a container ignores signals for which it has no handler.
+async fn until_signal(work: impl Future<Output = ToolResult>) -> ToolResult {
     tokio::select! {
         outcome = Box::pin(work) => outcome,
-        () = interruption() => Err(ToolError::Interrupted),
+        () = shutdown_signal() => Err(ToolError::Interrupted),
     }
 }

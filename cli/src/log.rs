@@ -1,12 +1,12 @@
-//! `ottla log`: what lies on a disk or in an object store, ours or Apache Kafka's, while no broker runs or
-//! one does.
+//! `ottla log`: inspects Ottla's or Apache Kafka's log files, on disk or in an object store.
 //!
-//! Owns: arguments, dispatch and the streams to stdout. Never: decodes (`ottla-offline` does),
-//! writes or repairs. Invariants: read-only; whatever meets damage ends with exit code 3.
+//! It works whether or not a broker is running. This file has the arguments, dispatch and streaming to
+//! stdout; `ottla-offline` decodes the files.
+//! Invariants: the commands never write or repair; a command that finds corruption exits with code 3.
 
 mod dump;
 mod items;
-pub(crate) mod place;
+pub(crate) mod location;
 mod records;
 mod stat;
 mod verify;
@@ -26,11 +26,11 @@ use crate::progress::Progress;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum LogCommand {
-    /// Show what files hold: batches, records, index entries, producers, epochs
+    /// Print the contents of log files: batches, records, index entries, producers, epochs
     Dump(dump::DumpArgs),
-    /// Sum up partitions: batches, records, compression, times, producers
+    /// Summarize partitions: batches, records, compression, timestamps, producers
     Stat(PathArgs),
-    /// Look for damage; exit code 3 when there is any
+    /// Check for corruption; exit code 3 if there is any
     Verify(PathArgs),
     /// Find records by offset, time, key or producer
     Find(records::FindArgs),
@@ -40,8 +40,8 @@ pub(crate) enum LogCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct PathArgs {
-    /// Segments, indexes, snapshots, partition folders or data directories; or the address of an object
-    /// store, or of something in it, such as s3://BUCKET/PREFIX
+    /// Segments, indexes, snapshots, partition directories or data directories; or the URL of an object store
+    /// or a path in it, such as s3://BUCKET/PREFIX
     #[arg(required = true)]
     paths: Vec<PathBuf>,
 }
@@ -77,43 +77,43 @@ impl LogCommand {
     }
 }
 
-/// A path that could not be examined.
-fn failure(error: &OfflineError) -> Failure {
+/// The failure for a path that could not be read.
+fn read_failure(error: &OfflineError) -> Failure {
     Failure::new("UNREADABLE", error.to_string(), Exit::ItemFailed)
 }
 
-/// Tells a progress line how many bytes were read.
-fn watch(progress: &mut Progress) -> impl FnMut(u64) -> ControlFlow<()> {
+/// A callback that adds the bytes read to the progress line.
+fn progress_callback(progress: &mut Progress) -> impl FnMut(u64) -> ControlFlow<()> {
     |bytes| {
         progress.add(0, bytes);
         ControlFlow::Continue(())
     }
 }
 
-/// Stdout as a stream of lines; a reader that has enough ends it.
+/// Buffered line output to stdout, which stops when the reader closes the pipe.
 #[derive(Debug)]
-struct Lines {
+struct LineOutput {
     out: BufWriter<Stdout>,
-    broken: Option<io::Error>,
+    error: Option<io::Error>,
 }
 
-impl Lines {
+impl LineOutput {
     fn open() -> Self {
-        Self { out: BufWriter::with_capacity(128 << 10, io::stdout()), broken: None }
+        Self { out: BufWriter::with_capacity(128 << 10, io::stdout()), error: None }
     }
 
     fn write(&mut self, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> ControlFlow<()> {
         match write(&mut self.out) {
             Ok(()) => ControlFlow::Continue(()),
             Err(error) => {
-                self.broken = Some(error);
+                self.error = Some(error);
                 ControlFlow::Break(())
             }
         }
     }
 
     fn finish(mut self) -> Result<(), Failure> {
-        let error = match self.broken.take() {
+        let error = match self.error.take() {
             Some(error) => Some(error),
             None => self.out.flush().err(),
         };
@@ -128,9 +128,9 @@ impl Lines {
     }
 }
 
-/// The report of a stream: nothing but its failures, and whether damage was met.
-fn streamed(command: &'static str, failures: Vec<Failure>, damaged: bool) -> Report {
+/// The report of a streaming command: only its failures, and whether it found corruption.
+fn stream_report(command: &'static str, failures: Vec<Failure>, corrupt: bool) -> Report {
     let text = Some(String::new());
-    let report = Report { command, text, condition_failed: damaged, ..Report::default() };
+    let report = Report { command, text, condition_failed: corrupt, ..Report::default() };
     report.with_errors(failures)
 }

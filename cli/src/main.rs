@@ -1,13 +1,12 @@
-//! The `ottla` binary: arguments in, one report out.
+//! Entry point of the `ottla` binary: parses the arguments, runs the command and prints its report.
 //!
-//! Owns: the way from the command line to stdout, stderr and the exit code. Never: knows a
-//! command's work. Invariant: in json format stdout carries exactly one document, whatever happens;
-//! streams (`consume`, `--watch`) carry one per line.
+//! This file handles stdout, stderr and the exit code; the commands are implemented elsewhere.
+//! Invariant: in JSON format, stdout carries exactly one document, even on failure. Streams (`consume`,
+//! `--watch`) carry one document per line.
 
 mod acl;
 mod args;
 mod bench;
-mod bounds;
 mod broker;
 mod cert;
 mod cluster;
@@ -23,22 +22,23 @@ mod failure;
 mod file;
 mod group;
 mod help;
-mod interruption;
 mod kafka_tools;
 mod log;
+mod offset_bounds;
 mod output;
 mod partition;
 #[cfg(target_os = "linux")]
-mod powers;
+mod pow_override;
 mod produce;
 mod progress;
 mod quota;
 mod record;
 mod rows;
-mod secure;
+mod security;
 mod select;
 mod server;
 mod settings;
+mod signals;
 mod store_status;
 mod suggest;
 mod topic;
@@ -48,25 +48,25 @@ mod user;
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
-use args::{Cli, Color, Command, Global, ServerCommand};
+use args::{Cli, Color, Command, GlobalArgs, ServerCommand};
 use context::{Context, warn};
 use exit::Exit;
 use failure::Failure;
-use interruption::LastWord;
 use ottla_words::{glob, position, units};
 use output::{Format, Report, TableStyle};
-use settings::{Given, Settings};
+use settings::{SettingSources, Settings};
+use signals::OutputLock;
 
 fn main() -> ExitCode {
-    let began = std::time::Instant::now();
+    let started = std::time::Instant::now();
     if let Some(exit) = kafka_tools::main() {
         return exit;
     }
-    let cli = match Cli::of_process() {
+    let cli = match Cli::from_process_args() {
         Ok(cli) => cli,
-        Err(error) => return refuse_arguments(&error).into(),
+        Err(error) => return report_parse_error(&error).into(),
     };
-    let style = style(&cli.global);
+    let style = table_style(&cli.global);
     let format = cli.global.format.unwrap_or_default();
     let served = match &cli.command {
         Command::Help(args) => help::run(args).map(|text| print(&text)).map_err(|f| vec![f]),
@@ -76,31 +76,35 @@ fn main() -> ExitCode {
             Ok(exit)
         }
         Command::Server(ServerCommand::Dev(args)) => {
-            server::dev(args, cli.global.bootstrap_server.as_deref(), began)
+            server::dev(args, cli.global.bootstrap_server.as_deref(), started)
         }
-        Command::Server(ServerCommand::Serve(args)) => server::serve(args, began),
-        _ => return client_command(&cli, format, style).into(),
+        Command::Server(ServerCommand::Serve(args)) => server::serve(args, started),
+        _ => return run_client_command(&cli, format, style).into(),
     };
     let exit = served.unwrap_or_else(|failures| {
         let report = Report { command: cli.command.name(), ..Report::default() };
-        show(&report.with_errors(failures), format, style)
+        print_report(&report.with_errors(failures), format, style)
     });
     exit.into()
 }
 
-fn client_command(cli: &Cli, format: Format, style: TableStyle) -> Exit {
+fn run_client_command(cli: &Cli, format: Format, style: TableStyle) -> Exit {
     if cli.global.columns {
         let headers = cli.command.columns().iter().map(|column| column.header);
         return print(&format!("{}\n", headers.collect::<Vec<_>>().join("\t")));
     }
-    match context(&cli.global, format, style) {
+    match build_context(&cli.global, format, style) {
         Ok(context) => run(cli, &context),
-        Err(failure) => show(&Report::failed(cli.command.name(), failure), format, style),
+        Err(failure) => print_report(&Report::failed(cli.command.name(), failure), format, style),
     }
 }
 
-fn context(global: &Global, format: Format, style: TableStyle) -> Result<Context, Failure> {
-    let given = Given {
+fn build_context(
+    global: &GlobalArgs,
+    format: Format,
+    style: TableStyle,
+) -> Result<Context, Failure> {
+    let sources = SettingSources {
         bootstrap: global.bootstrap_server.as_deref(),
         options: &global.options,
         file: global.command_config.as_deref(),
@@ -108,12 +112,12 @@ fn context(global: &Global, format: Format, style: TableStyle) -> Result<Context
     };
     let environment = std::env::vars_os()
         .filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
-    let settings = Settings::resolve(&given, environment)?;
+    let settings = Settings::resolve(&sources, environment)?;
     for warning in &settings.warnings {
         warn(warning);
     }
     if global.verbose > 0 {
-        for (name, value, origin) in settings.all() {
+        for (name, value, origin) in settings.entries() {
             writeln!(std::io::stderr(), "{name} = {value} ({})", origin.text()).ok();
         }
     }
@@ -126,49 +130,54 @@ fn run(cli: &Cli, context: &Context) -> Exit {
         Ok(runtime) => runtime,
         Err(error) => {
             let failure = Failure::new("RUNTIME", error.to_string(), Exit::ItemFailed);
-            return show(&Report::failed(name, failure), context.format, context.style);
+            return print_report(&Report::failed(name, failure), context.format, context.style);
         }
     };
-    let word = LastWord::default();
-    // The others end what they have begun, such as a transaction.
+    let output_lock = OutputLock::default();
+    // These three commands handle signals themselves, to clean up first (for example, abort a transaction).
     if !matches!(cli.command, Command::Consume(_) | Command::Produce(_) | Command::Bench(_)) {
         let (format, style) = (context.format, context.style);
         let is_document = matches!(format, Format::Json | Format::Yaml);
-        let speaks = is_document && cli.global.watch.is_none() && !is_stream(name);
-        let say = move || {
-            if speaks {
+        let prints_report = is_document && cli.global.watch.is_none() && !is_stream(name);
+        let on_interrupt = move || {
+            if prints_report {
                 print(&Report::failed(name, Failure::interrupted()).render(format, style));
             }
         };
-        if let Err(error) = interruption::end_at_once(word.clone(), say) {
+        if let Err(error) = signals::exit_on_ctrl_c(output_lock.clone(), on_interrupt) {
             warn(&format!("Ctrl-C is not heard: {error}"));
         }
     }
     if let Some(period) = cli.global.watch {
-        if !cli.command.reads() {
+        if !cli.command.is_read_only() {
             let failure = Failure::usage(format!("--watch repeats reading commands, not {name}"));
-            return show(&Report::failed(name, failure), context.format, context.style);
+            return print_report(&Report::failed(name, failure), context.format, context.style);
         }
-        return runtime.block_on(watch(cli, context, period, &word));
+        return runtime.block_on(watch(cli, context, period, &output_lock));
     }
-    let report = runtime.block_on(once(cli, context));
-    // Threads that still wait for stdin must not hold up the end.
+    let report = runtime.block_on(run_once(cli, context));
+    // Threads that are blocked on stdin must not delay the exit.
     runtime.shutdown_background();
-    word.take();
-    show(&report, context.format, context.style)
+    output_lock.acquire();
+    print_report(&report, context.format, context.style)
 }
 
-async fn once(cli: &Cli, context: &Context) -> Report {
+async fn run_once(cli: &Cli, context: &Context) -> Report {
     let result = cli.command.run(context).await;
     result.unwrap_or_else(|failure| Report::failed(cli.command.name(), failure))
 }
 
-async fn watch(cli: &Cli, context: &Context, period: std::time::Duration, word: &LastWord) -> Exit {
+async fn watch(
+    cli: &Cli,
+    context: &Context,
+    period: std::time::Duration,
+    output_lock: &OutputLock,
+) -> Exit {
     let mut ticks = tokio::time::interval(period);
     loop {
         ticks.tick().await;
-        let report = once(cli, context).await;
-        word.take();
+        let report = run_once(cli, context).await;
+        output_lock.acquire();
         let exit = if context.format == Format::Json {
             print(&report.json_line());
             report.exit()
@@ -176,22 +185,22 @@ async fn watch(cli: &Cli, context: &Context, period: std::time::Duration, word: 
             if context.style.colour {
                 print("\x1b[H\x1b[2J");
             }
-            show(&report, context.format, context.style)
+            print_report(&report, context.format, context.style)
         };
-        word.give_back();
+        output_lock.release();
         if matches!(exit, Exit::Usage) {
             return exit;
         }
     }
 }
 
-/// Whether a command writes its result as it goes.
+/// Whether a command streams its output while it runs.
 fn is_stream(command: &str) -> bool {
     matches!(command, "consume" | "log dump" | "log find" | "log export")
 }
 
 /// Writes a report to stdout and stderr.
-fn show(report: &Report, format: Format, style: TableStyle) -> Exit {
+fn print_report(report: &Report, format: Format, style: TableStyle) -> Exit {
     let text = match (is_stream(report.command), format) {
         (true, Format::Json) if report.errors.is_empty() => String::new(),
         (true, Format::Json) => report.json_line(),
@@ -202,16 +211,16 @@ fn show(report: &Report, format: Format, style: TableStyle) -> Exit {
         exit = Exit::ItemFailed;
     }
     let mut err = std::io::stderr().lock();
-    // In json and yaml the document says it all.
+    // In JSON and YAML, the document is the only output.
     if !matches!(format, Format::Json | Format::Yaml) {
         for note in &report.notes {
-            writeln!(err, "{}", output::lines(note)).ok();
+            writeln!(err, "{}", output::escape_multiline(note)).ok();
         }
         if report.dry_run {
             writeln!(err, "dry run: nothing was changed").ok();
         }
         for failure in report.errors.iter().filter(|failure| failure.exit != Exit::Interrupted) {
-            writeln!(err, "{}", output::lines(&failure.text())).ok();
+            writeln!(err, "{}", output::escape_multiline(&failure.text())).ok();
         }
     }
     exit
@@ -221,7 +230,7 @@ fn print(text: &str) -> Exit {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Exit::Ok,
-        // The reader has seen enough.
+        // The reader closed the pipe, as `head` does.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Exit::Ok,
         Err(error) => {
             writeln!(std::io::stderr(), "error: stdout cannot be written: {error} [OUTPUT]").ok();
@@ -230,23 +239,23 @@ fn print(text: &str) -> Exit {
     }
 }
 
-/// Help and version go to stdout; mistakes to stderr, and in json format also into a document.
-fn refuse_arguments(error: &clap::Error) -> Exit {
+/// Prints help and version to stdout. A usage error goes to stderr, or in JSON format into a document.
+fn report_parse_error(error: &clap::Error) -> Exit {
     if !error.use_stderr() {
         return print(&error.render().to_string());
     }
     let text = error.render().to_string();
-    if asks_for_json() {
+    if is_json_requested() {
         let message = text.lines().next().unwrap_or_default();
         let message = message.strip_prefix("error: ").unwrap_or(message);
         let report = Report::failed("", Failure::usage(message));
-        return show(&report, Format::Json, TableStyle::default());
+        return print_report(&report, Format::Json, TableStyle::default());
     }
     std::io::stderr().write_all(text.as_bytes()).ok();
     Exit::Usage
 }
 
-fn asks_for_json() -> bool {
+fn is_json_requested() -> bool {
     let arguments: Vec<String> =
         std::env::args_os().filter_map(|argument| argument.into_string().ok()).collect();
     arguments.iter().any(|argument| argument == "--format=json")
@@ -254,7 +263,7 @@ fn asks_for_json() -> bool {
         || std::env::var_os("OTTLA_FORMAT").is_some_and(|format| format == "json")
 }
 
-fn style(global: &Global) -> TableStyle {
+fn table_style(global: &GlobalArgs) -> TableStyle {
     let set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let colour = match global.color {
         Color::Always => true,

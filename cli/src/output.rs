@@ -1,8 +1,8 @@
-//! What a command says: one report, rendered as a table, TSV, JSON or YAML.
+//! Command output: a [`Report`], made of [`View`]s and [`Column`]s, rendered as tables, TSV, JSON or YAML.
 //!
-//! Owns: [`Report`], [`View`], [`Column`] and the choice of format. Never: talks to a cluster,
-//! writes to a stream. Invariant: JSON is one document per command, with the same fields on
-//! success, on failure and in a dry run.
+//! This module does no I/O.
+//! Invariant: JSON output is one document per command, with the same fields on success, on failure and in a
+//! dry run.
 
 mod table;
 mod yaml;
@@ -16,58 +16,58 @@ use crate::{escape, units};
 
 pub(crate) use table::TableStyle;
 
-/// The version of the JSON documents' shape.
-const SCHEMA: i32 = 1;
+/// The schema version of the JSON documents.
+const SCHEMA_VERSION: i32 = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// Aligned columns for people
+    /// A table with aligned columns
     #[default]
     Table,
-    /// The same with every column
+    /// A table with all columns
     Wide,
     /// One document; streams are JSON Lines
     Json,
     Yaml,
-    /// Tab-separated, no header, `-` for nothing
+    /// Tab-separated, no header, `-` for an empty value
     Tsv,
 }
 
-/// How a cell's value reads.
+/// The type of a cell's value, which decides its formatting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum CellKind {
     Text,
     Number,
     Bytes,
-    /// A span in milliseconds.
+    /// A duration in milliseconds.
     Millis,
-    /// A moment in epoch milliseconds.
+    /// A timestamp in epoch milliseconds.
     Time,
 }
 
-/// One column of a view. `field` is a path into the row's JSON, with dots.
+/// One column of a view. `field` is a dotted path into the row's JSON.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Column {
     pub(crate) header: &'static str,
     pub(crate) field: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: CellKind,
     pub(crate) wide: bool,
 }
 
 impl Column {
     pub(crate) const fn text(header: &'static str, field: &'static str) -> Self {
-        Self { header, field, kind: Kind::Text, wide: false }
+        Self { header, field, kind: CellKind::Text, wide: false }
     }
 
     pub(crate) const fn number(header: &'static str, field: &'static str) -> Self {
-        Self { header, field, kind: Kind::Number, wide: false }
+        Self { header, field, kind: CellKind::Number, wide: false }
     }
 
-    pub(crate) const fn of(header: &'static str, field: &'static str, kind: Kind) -> Self {
+    pub(crate) const fn new(header: &'static str, field: &'static str, kind: CellKind) -> Self {
         Self { header, field, kind, wide: false }
     }
 
-    /// Shown in `wide` and `tsv` only.
+    /// Shown in `wide` and `render_tsv` only.
     #[must_use]
     pub(crate) const fn wide(mut self) -> Self {
         self.wide = true;
@@ -83,20 +83,20 @@ pub(crate) struct View {
     pub(crate) rows: Vec<Value>,
 }
 
-/// Everything a command has to say when it ends.
+/// The complete result of a command.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     pub(crate) command: &'static str,
     pub(crate) items: Vec<Value>,
-    /// Tables for people; TSV is the first one.
+    /// The tables. TSV output has only the first one.
     pub(crate) views: Vec<View>,
     pub(crate) errors: Vec<Failure>,
     pub(crate) dry_run: bool,
-    /// Sentences for stderr.
+    /// Messages for stderr.
     pub(crate) notes: Vec<String>,
-    /// A check that said no.
+    /// Whether a check failed, which gives exit code 3.
     pub(crate) condition_failed: bool,
-    /// Text that replaces the tables for people.
+    /// Text that replaces the tables in the `table` and `wide` formats.
     pub(crate) text: Option<String>,
 }
 
@@ -121,10 +121,10 @@ impl Report {
         self
     }
 
-    /// Says which moment is meant where `place` is one.
+    /// If `position` is a time, adds a note that shows how it was interpreted.
     #[must_use]
-    pub(crate) fn of_moment(mut self, place: Position, clock: &Clock) -> Self {
-        self.notes.extend(place.moment(clock));
+    pub(crate) fn with_time_note(mut self, position: Position, clock: &Clock) -> Self {
+        self.notes.extend(position.describe_time(clock));
         self
     }
 
@@ -145,23 +145,23 @@ impl Report {
         self
     }
 
-    /// The exit code: the worst of what happened.
+    /// The exit code of the most severe failure.
     pub(crate) fn exit(&self) -> Exit {
-        let of = |wanted: Exit| self.errors.iter().any(|failure| failure.exit == wanted);
+        let has = |wanted: Exit| self.errors.iter().any(|failure| failure.exit == wanted);
         let ranked = [Exit::Interrupted, Exit::Usage, Exit::Unreachable, Exit::ItemFailed];
-        if let Some(exit) = ranked.into_iter().find(|exit| of(*exit)) {
+        if let Some(exit) = ranked.into_iter().find(|exit| has(*exit)) {
             return exit;
         }
-        if self.condition_failed || of(Exit::ConditionNotMet) {
+        if self.condition_failed || has(Exit::ConditionNotMet) {
             return Exit::ConditionNotMet;
         }
         Exit::Ok
     }
 
-    /// The one JSON document.
+    /// The report as a JSON document.
     pub(crate) fn document(&self) -> Value {
         let mut document = json!({
-            "schema": SCHEMA,
+            "schema": SCHEMA_VERSION,
             "command": self.command,
             "items": self.items,
             "errors": self.errors,
@@ -179,7 +179,7 @@ impl Report {
         format!("{}\n", escape::json(&self.document().to_string()))
     }
 
-    /// What goes to stdout.
+    /// Renders the text for stdout.
     pub(crate) fn render(&self, format: Format, style: TableStyle) -> String {
         match format {
             Format::Json => {
@@ -188,29 +188,29 @@ impl Report {
                 text.push('\n');
                 escape::json(&text).into_owned()
             }
-            // It quotes such strings as JSON does.
+            // The YAML renderer quotes unsafe strings as JSON, so the same escaping applies.
             Format::Yaml => escape::json(&yaml::render(&self.document())).into_owned(),
-            Format::Tsv => self.views.first().map(tsv).unwrap_or_default(),
-            Format::Table | Format::Wide => self.tables(format, style),
+            Format::Tsv => self.views.first().map(render_tsv).unwrap_or_default(),
+            Format::Table | Format::Wide => self.render_tables(format, style),
         }
     }
 
-    fn tables(&self, format: Format, style: TableStyle) -> String {
+    fn render_tables(&self, format: Format, style: TableStyle) -> String {
         if let Some(text) = &self.text {
-            return lines(text);
+            return escape_multiline(text);
         }
         let mut out = String::new();
         for view in &self.views {
-            // Headers over nothing say nothing where an error or another table does.
-            let needless = view.title.is_some() || !self.errors.is_empty();
-            if view.rows.is_empty() && needless {
+            // Omit an empty table if there is an error or a main table to show.
+            let omit_if_empty = view.title.is_some() || !self.errors.is_empty();
+            if view.rows.is_empty() && omit_if_empty {
                 continue;
             }
             if !out.is_empty() {
                 out.push('\n');
             }
             if let Some(title) = &view.title {
-                out.push_str(&visible(title));
+                out.push_str(&escape_line(title));
                 out.push('\n');
             }
             let columns: Vec<&Column> = view
@@ -224,7 +224,7 @@ impl Report {
     }
 }
 
-fn tsv(view: &View) -> String {
+fn render_tsv(view: &View) -> String {
     let mut out = String::new();
     for row in &view.rows {
         let cells: Vec<String> =
@@ -235,9 +235,9 @@ fn tsv(view: &View) -> String {
     out
 }
 
-/// A cell that no spreadsheet evaluates.
+/// A TSV cell, escaped so that a spreadsheet does not evaluate it as a formula.
 fn tsv_cell(value: &Value) -> String {
-    let cell = plain(value);
+    let cell = plain_cell(value);
     if value.is_number() || !escape::is_formula(cell.as_bytes()) {
         return cell;
     }
@@ -248,22 +248,22 @@ fn field<'a>(row: &'a Value, path: &str) -> &'a Value {
     path.split('.').fold(row, |value, name| value.get(name).unwrap_or(&Value::Null))
 }
 
-/// A text of users as a terminal may show it, and in one line: characters that would move the cursor, colour
-/// what follows or turn it around are written as escapes.
-pub(crate) fn visible(text: &str) -> String {
-    escaped(text, escape::is_unsafe)
+/// Makes untrusted text safe to print on one terminal line. Escapes the characters that move the cursor,
+/// change colours or reverse the text direction.
+pub(crate) fn escape_line(text: &str) -> String {
+    escape_chars(text, escape::is_unsafe)
 }
 
-/// The same for sentences of several lines.
-pub(crate) fn lines(text: &str) -> String {
-    escaped(text, |c| c != '\n' && escape::is_unsafe(c))
+/// Like `escape_line`, but keeps line breaks.
+pub(crate) fn escape_multiline(text: &str) -> String {
+    escape_chars(text, |c| c != '\n' && escape::is_unsafe(c))
 }
 
-fn escaped(text: &str, is_unseen: impl Fn(char) -> bool) -> String {
+fn escape_chars(text: &str, needs_escape: impl Fn(char) -> bool) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
-            c if !is_unseen(c) => out.push(c),
+            c if !needs_escape(c) => out.push(c),
             '\t' => out.push_str("\\t"),
             '\n' => out.push_str("\\n"),
             '\r' => out.push_str("\\r"),
@@ -274,29 +274,29 @@ fn escaped(text: &str, is_unseen: impl Fn(char) -> bool) -> String {
     out
 }
 
-/// A cell without units: `-` for nothing, lists with commas.
-fn plain(value: &Value) -> String {
+/// A cell without units: `-` for an empty value, and lists joined with commas.
+fn plain_cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) if text.is_empty() => "-".to_owned(),
-        Value::String(text) => visible(text),
+        Value::String(text) => escape_line(text),
         Value::Array(list) if list.is_empty() => "-".to_owned(),
-        Value::Array(list) => list.iter().map(plain).collect::<Vec<_>>().join(","),
+        Value::Array(list) => list.iter().map(plain_cell).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }
 }
 
-/// A cell for people.
-fn human(value: &Value, kind: Kind, style: TableStyle) -> String {
+/// A human-readable cell, with units.
+fn human_cell(value: &Value, kind: CellKind, style: TableStyle) -> String {
     let number = value.as_i64();
     match (kind, number) {
-        (Kind::Bytes, Some(count)) if !style.raw => units::bytes(count),
-        (Kind::Millis, Some(millis)) if !style.raw => {
+        (CellKind::Bytes, Some(count)) if !style.raw => units::bytes(count),
+        (CellKind::Millis, Some(millis)) if !style.raw => {
             let span = std::time::Duration::from_millis(millis.unsigned_abs());
             units::duration(span)
         }
-        (Kind::Time, Some(moment)) if !style.raw => units::time(moment),
-        _ => plain(value),
+        (CellKind::Time, Some(timestamp)) if !style.raw => units::time(timestamp),
+        _ => plain_cell(value),
     }
 }
 
@@ -306,7 +306,7 @@ mod tests {
 
     const COLUMNS: &[Column] = &[
         Column::text("NAME", "name"),
-        Column::of("SIZE", "size", Kind::Bytes),
+        Column::new("SIZE", "size", CellKind::Bytes),
         Column::text("ID", "deep.id").wide(),
     ];
 
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_others_do_nothing_to_a_terminal() {
+    fn untrusted_names_cannot_control_the_terminal() {
         let name = "\x1b[31mred\ntwo\r\t\u{9b}\u{202e}";
         let row = json!({"name": name, "size": 1, "deep": {"id": [name]}});
         let report =
@@ -345,12 +345,12 @@ mod tests {
         assert_eq!(tsv, format!("{seen}\t1\t{seen}\n"));
         let wide = report.render(Format::Wide, TableStyle::default());
         assert!(wide.lines().count() == 2 && wide.contains(seen), "{wide:?}");
-        assert_eq!(lines("a\nb\x07"), "a\nb\\x07");
-        assert_eq!(visible("grün 語"), "grün 語");
+        assert_eq!(escape_multiline("a\nb\x07"), "a\nb\\x07");
+        assert_eq!(escape_line("grün 語"), "grün 語");
     }
 
     #[test]
-    fn names_are_no_formulas_in_tsv_and_no_controls_in_documents() {
+    fn formulas_are_escaped_in_tsv_and_controls_in_documents() {
         let row = json!({"name": "=1+\u{9b}", "size": -1, "deep": {"id": "-a"}});
         let report = Report::table("test list", COLUMNS, vec![row]);
         let render = |format| report.render(format, TableStyle::default());
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_decides_the_exit_code() {
+    fn the_worst_failure_decides_the_exit_code() {
         let mut report = report();
         assert_eq!(report.exit(), Exit::Ok);
         report.condition_failed = true;

@@ -1,12 +1,11 @@
-//! `ottla produce TOPIC`: lines or JSON Lines from stdin become records.
+//! `ottla produce TOPIC`: produces the text lines or JSON Lines of stdin as records.
 //!
-//! Owns: reading the input and what a line means, and the end when somebody wants one. Never: batches or
-//! retries (the client's producer does). Invariant: lines arrive in order; the report counts what was
-//! acknowledged, also where not everything was.
+//! This file parses the input and handles interruption. The client's producer does the batching and retries.
+//! Invariants: lines are produced in order; the report counts the acknowledged records, also after a failure.
 
-mod age;
 mod input;
 mod json_input;
+mod retention;
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -18,7 +17,9 @@ use ottla_client::Client;
 use ottla_client::metadata::TopicView;
 use ottla_client::offsets::Partition;
 use ottla_client::outage::Outage;
-use ottla_client::producer::{Acks, Producer, ProducerSettings, Sent, Target, TransactionSettings};
+use ottla_client::producer::{
+    Acks, Producer, ProducerSettings, SentStats, Target, TransactionSettings,
+};
 use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{Codec, Compression, NewRecord};
 use serde::Serialize;
@@ -27,18 +28,19 @@ use tokio::sync::mpsc;
 use crate::context::{Context, warn};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::interruption::interruption;
-use crate::output::{Column, Format, Kind, Report};
+use crate::output::{CellKind, Column, Format, Report};
 use crate::progress::Progress;
 use crate::record::parse::{JsonRecord, parse};
 use crate::settings::Settings;
+use crate::signals::shutdown_signal;
 use crate::{rows, select, units};
-use age::Ages;
-use input::{Break, Chunk};
+use input::{Chunk, LineEnding};
 use json_input::JsonInput;
+use retention::RetentionCheck;
 
-/// How long an interrupted command goes on with what it had read: less than `docker stop` waits.
-const LAST_WORD: Duration = Duration::from_secs(5);
+/// How long an interrupted command keeps sending input that it has read; shorter than the timeout of `docker
+/// stop`.
+const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) const COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
@@ -46,23 +48,23 @@ pub(crate) const COLUMNS: &[Column] = &[
     Column::number("RECORDS", "records"),
     Column::number("FIRST-OFFSET", "first_offset"),
     Column::number("LAST-OFFSET", "last_offset"),
-    Column::of("BYTES", "bytes", Kind::Bytes),
+    Column::new("BYTES", "bytes", CellKind::Bytes),
 ];
 
 #[derive(Args, Debug)]
 pub(crate) struct ProduceArgs {
-    /// Made on first use, where the broker does that; JSON records have their own where none is named
+    /// The topic, auto-created if the broker allows it; optional if the JSON records name their topics
     topic: Option<String>,
     /// Send everything to this partition
     #[arg(long, short)]
     partition: Option<i32>,
-    /// What separates key and value in a line; without it lines are values
+    /// The separator between key and value; without it, the whole line is the value
     #[arg(long, short = 'k', value_name = "SEPARATOR", allow_hyphen_values = true)]
     key_separator: Option<String>,
     /// The key of every record
     #[arg(long, conflicts_with = "key_separator")]
     key: Option<String>,
-    /// A header of every record; may be repeated
+    /// A header to add to every record; may be repeated
     #[arg(long = "header", short = 'H', value_name = "NAME=VALUE")]
     headers: Vec<String>,
     /// A value that is this text becomes null (a tombstone)
@@ -71,16 +73,16 @@ pub(crate) struct ProduceArgs {
     /// A key that is this text becomes null; kafka-console-consumer prints `null`
     #[arg(long, value_name = "TEXT", requires = "key_separator")]
     null_key: Option<String>,
-    /// none, gzip, snappy, lz4, zstd; with a level as in zstd:9
+    /// Compression: none, gzip, snappy, lz4 or zstd, with an optional level as in zstd:9
     #[arg(long, short = 'z', value_name = "CODEC[:LEVEL]")]
     compression: Option<String>,
-    /// 0, 1 or all
+    /// Required acknowledgements: 0, 1 or all
     #[arg(long)]
     acks: Option<String>,
-    /// What stdin holds; --format json implies json
+    /// The input format; --format json implies json
     #[arg(long, value_enum)]
-    input: Option<Input>,
-    /// Choose partitions anew instead of those in JSON records
+    input: Option<InputFormat>,
+    /// Ignore the partitions in JSON records and use the partitioner
     #[arg(long)]
     repartition: bool,
     /// Write all of stdin as one transaction, under this id
@@ -92,8 +94,8 @@ pub(crate) struct ProduceArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-enum Input {
-    /// One record per line; a carriage return before the line feed belongs to the break
+enum InputFormat {
+    /// One record per line, ending in LF or CRLF
     Lines,
     /// One record per line, byte for byte up to the line feed
     Raw,
@@ -124,81 +126,87 @@ pub(crate) async fn run(context: &Context, args: &ProduceArgs) -> Result<Report,
         None => None,
     };
     let producer = Producer::open(Arc::clone(&client), settings).await?;
-    let (left, every) = (args.commit_every, args.commit_every);
-    let mut writer = Writer { client, producer, left, every, ages: Ages::default() };
+    let (until_commit, commit_every) = (args.commit_every, args.commit_every);
+    let mut writer = Writer {
+        client,
+        producer,
+        until_commit,
+        commit_every,
+        retention: RetentionCheck::default(),
+    };
     if let Some(topic) = &topic {
-        writer.add(topic).await?;
+        writer.add_topic(topic).await?;
     }
-    let copied = copy_until_interrupted(&lines, &mut writer, is_transactional).await;
-    let is_interrupted = copied.as_ref().is_err_and(|failure| failure.exit == Exit::Interrupted);
-    let ending = end(writer.producer, copied.err(), is_transactional);
+    let sent = send_until_interrupted(&lines, &mut writer, is_transactional).await;
+    let is_interrupted = sent.as_ref().is_err_and(|failure| failure.exit == Exit::Interrupted);
+    let finishing = finish(writer.producer, sent.err(), is_transactional);
     if !is_interrupted {
-        return Ok(ending.await);
+        return Ok(finishing.await);
     }
     tokio::select! {
-        report = ending => Ok(report),
-        () = patience() => {
-            let late = "not everything was acknowledged in time: the last records may be missing";
-            Ok(Report::failed("produce", Failure::interrupted()).note(late))
+        report = finishing => Ok(report),
+        () = grace_period() => {
+            let note = "not everything was acknowledged in time: the last records may be missing";
+            Ok(Report::failed("produce", Failure::interrupted()).note(note))
         }
     }
 }
 
-/// For what is under way when somebody wants an end, who may also insist.
-async fn patience() {
+/// The time that in-flight records get after a signal. Completes at the timeout or at a second signal.
+async fn grace_period() {
     tokio::select! {
-        () = tokio::time::sleep(LAST_WORD) => {}
-        () = interruption() => {}
+        () = tokio::time::sleep(INTERRUPT_TIMEOUT) => {}
+        () = shutdown_signal() => {}
     }
 }
 
-/// Writes stdin to its end, or to where it stands when somebody wants an end. Of a transaction nothing more
-/// is written then: it is taken back as a whole.
-async fn copy_until_interrupted(
+/// Produces stdin until EOF or a signal. After a signal, input that is already available is still sent,
+/// except in a transaction, which is aborted as a whole.
+async fn send_until_interrupted(
     lines: &LineReader,
     writer: &mut Writer,
     is_transactional: bool,
 ) -> Result<(), Failure> {
-    let (input, end) = input::start().map_err(|error| unreadable(&error))?;
-    let mut copying = std::pin::pin!(copy(lines, writer, input));
+    let (input, stop) = input::start().map_err(|error| stdin_failure(&error))?;
+    let mut sending = std::pin::pin!(send_input(lines, writer, input));
     tokio::select! {
-        copied = &mut copying => return copied,
-        () = interruption() => {}
+        sent = &mut sending => return sent,
+        () = shutdown_signal() => {}
     }
     if !is_transactional {
-        drop(end);
+        drop(stop);
         tokio::select! {
-            copied = &mut copying => copied?,
-            () = patience() => {}
+            sent = &mut sending => sent?,
+            () = grace_period() => {}
         }
     }
     Err(Failure::interrupted())
 }
 
-fn unreadable(error: &io::Error) -> Failure {
+fn stdin_failure(error: &io::Error) -> Failure {
     Failure::usage(format!("stdin cannot be read: {error}"))
 }
 
-/// A producer that learns of topics as records for them come.
+/// A producer that looks up each topic when its first record arrives.
 struct Writer {
     client: Arc<Client>,
     producer: Producer,
-    /// Records until the next commit, and how many there are between two of them.
-    left: Option<u64>,
-    every: Option<u64>,
-    ages: Ages,
+    /// The number of records until the next commit, and the number between commits.
+    until_commit: Option<u64>,
+    commit_every: Option<u64>,
+    retention: RetentionCheck,
 }
 
 impl Writer {
-    async fn add(&mut self, topic: &TopicView) -> Result<(), Failure> {
+    async fn add_topic(&mut self, topic: &TopicView) -> Result<(), Failure> {
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         self.producer.add_topic(&topic.name, partitions);
-        self.producer.note_leaders(topic);
+        self.producer.update_leaders(topic);
         if topic.partitions.iter().all(|partition| partition.leader >= 0) {
             return Ok(());
         }
         let brokers = self.client.metadata(Some(&[])).await?;
-        let timeout = units::duration(self.client.options().endurance);
+        let timeout = units::duration(self.client.options().delivery_timeout);
         for partition in &topic.partitions {
             if let Some(outage) = Outage::offline(&brokers, partition) {
                 let name = format!("{}-{}", topic.name, partition.index);
@@ -214,76 +222,76 @@ impl Writer {
         target: Target,
         record: NewRecord<'_>,
     ) -> Result<(), Failure> {
-        if !self.producer.knows(topic) {
+        if !self.producer.has_topic(topic) {
             let found = existing_topic(&self.client, topic).await?;
-            self.add(&found).await?;
+            self.add_topic(&found).await?;
         }
         self.producer.push(topic, target, record).await?;
-        if let Some(left) = &mut self.left {
-            *left -= 1;
-            if *left == 0 {
+        if let Some(remaining) = &mut self.until_commit {
+            *remaining -= 1;
+            if *remaining == 0 {
                 self.producer.commit().await?;
-                self.left = self.every;
+                self.until_commit = self.commit_every;
             }
         }
         Ok(())
     }
 }
 
-/// Writes all of stdin. What came before a mistake is sent; the report says how far it went.
-async fn copy(
+/// Produces all of stdin. Records before an invalid line are still sent, and the report counts them.
+async fn send_input(
     lines: &LineReader,
     writer: &mut Writer,
     mut input: mpsc::Receiver<io::Result<Chunk>>,
 ) -> Result<(), Failure> {
-    // Whoever types the records sees them, and would type on behind the progress.
+    // A progress line would garble the records that a user types on a terminal.
     let mut progress = (!io::stdin().is_terminal()).then(|| Progress::new("produced", None));
     let mut number = 0u64;
     let mut json = JsonInput::default();
     while let Some(chunk) = input.recv().await {
-        let chunk = chunk.map_err(|error| unreadable(&error))?;
+        let chunk = chunk.map_err(|error| stdin_failure(&error))?;
         let mut bytes = 0;
-        for line in chunk.lines(lines.end()) {
+        for line in chunk.lines(lines.line_ending()) {
             number += 1;
             bytes += line.len() as u64;
-            if lines.input != Input::Json {
+            if lines.input != InputFormat::Json {
                 lines.push(line, number, writer).await?;
             } else if let Some(record) = json.push(line, number)? {
                 lines.push_json(&record, number, writer).await?;
             }
         }
         if let Some(progress) = &mut progress {
-            progress.add(chunk.lines(Break::Lf).count() as u64, bytes);
+            progress.add(chunk.lines(LineEnding::Lf).count() as u64, bytes);
         }
-        // Nothing more is waiting: send what there is instead of waiting for company.
-        if input.is_empty() && writer.producer.holds_records() {
+        // No more input is ready, so flush instead of waiting for the batch to fill.
+        if input.is_empty() && writer.producer.has_buffered_records() {
             writer.producer.flush().await?;
         }
     }
     json.finish()
 }
 
-/// The report of what was acknowledged, and of what went wrong before and at the end.
-async fn end(producer: Producer, failure: Option<Failure>, is_transactional: bool) -> Report {
-    let (sent, ended) = if failure.is_some() && is_transactional {
-        (producer.give_up().await, Ok(()))
+/// Closes the producer, and reports the acknowledged records and any failure before or during the close.
+async fn finish(producer: Producer, failure: Option<Failure>, is_transactional: bool) -> Report {
+    let (sent, result) = if failure.is_some() && is_transactional {
+        (producer.cancel().await, Ok(()))
     } else {
         producer.finish().await
     };
-    let is_taken_back = is_transactional && (failure.is_some() || ended.is_err());
+    let is_aborted = is_transactional && (failure.is_some() || result.is_err());
     let failures: Vec<Failure> =
-        failure.into_iter().chain(ended.err().map(Failure::from)).collect();
+        failure.into_iter().chain(result.err().map(Failure::from)).collect();
     let mut report = report(&items(sent));
     if !failures.is_empty() {
         report.notes.retain(|_| !report.items.is_empty());
     }
-    if is_taken_back {
+    if is_aborted {
         report.notes.push("the open transaction was aborted".to_owned());
     }
     report.with_errors(failures)
 }
 
-fn items(sent: BTreeMap<Partition, Sent>) -> Vec<Item> {
+fn items(sent: BTreeMap<Partition, SentStats>) -> Vec<Item> {
     let known = |offset: i64| (offset >= 0).then_some(offset);
     sent.into_iter()
         .map(|((topic, partition), sent)| Item {
@@ -297,19 +305,19 @@ fn items(sent: BTreeMap<Partition, Sent>) -> Vec<Item> {
         .collect()
 }
 
-/// For people the summary goes to stderr: stdout belongs to data, and `produce` has none.
+/// In table format the summary goes to stderr, because stdout is for data and `produce` has none.
 fn report(items: &[Item]) -> Report {
-    let mut report = Report::table("produce", COLUMNS, rows::all(items));
+    let mut report = Report::table("produce", COLUMNS, rows::from_items(items));
     report.text = Some(String::new());
     for item in items {
         let plural = if item.records == 1 { "record" } else { "records" };
-        let place = match (item.first_offset, item.last_offset) {
+        let offsets = match (item.first_offset, item.last_offset) {
             (Some(first), Some(last)) if first == last => format!(" at offset {first}"),
             (Some(first), Some(last)) => format!(" at offsets {first} to {last}"),
             _ => ", not acknowledged (acks=0)".to_owned(),
         };
         let target = format!("{}-{}", item.topic, item.partition);
-        report.notes.push(format!("{} {plural} to {target}{place}", item.records));
+        report.notes.push(format!("{} {plural} to {target}{offsets}", item.records));
     }
     if items.is_empty() {
         report.notes.push("no record: stdin was empty".to_owned());
@@ -317,7 +325,7 @@ fn report(items: &[Item]) -> Report {
     report
 }
 
-/// The topic; brokers that create topics on first use are given the time to.
+/// Looks up the topic, and waits for it if the broker auto-creates topics.
 async fn existing_topic(client: &Arc<Client>, name: &str) -> Result<TopicView, Failure> {
     if let Some(topic) = client.topic_for_produce(name).await? {
         return Ok(topic);
@@ -338,8 +346,8 @@ fn producer_settings(settings: &Settings, args: &ProduceArgs) -> Result<Producer
         other => return Err(Failure::usage(format!("acks={other}: write 0, 1 or all"))),
     };
     let codec = args.compression.as_deref().or_else(|| settings.get("compression.type"));
-    let compression = compression(codec.unwrap_or("none"))?;
-    let idempotent = settings.switch("enable.idempotence")?;
+    let compression = parse_compression(codec.unwrap_or("none"))?;
+    let idempotent = settings.boolean("enable.idempotence")?;
     if idempotent == Some(true) && acks != Acks::All {
         return Err(Failure::usage("enable.idempotence=true needs acks=all"));
     }
@@ -366,29 +374,29 @@ fn producer_settings(settings: &Settings, args: &ProduceArgs) -> Result<Producer
     })
 }
 
-/// What people type for a codec.
-pub(crate) fn compression(text: &str) -> Result<Compression, Failure> {
+/// Parses `CODEC[:LEVEL]`.
+pub(crate) fn parse_compression(text: &str) -> Result<Compression, Failure> {
     let (name, level) = text.split_once(':').unwrap_or((text, ""));
-    let wrong = || {
+    let invalid = || {
         Failure::usage(format!("compression {text}: write none, gzip, snappy, lz4 or zstd[:LEVEL]"))
     };
-    let codec = Codec::from_name(name).ok_or_else(wrong)?;
+    let codec = Codec::from_name(name).ok_or_else(invalid)?;
     let level = match level {
         "" => None,
-        level => Some(level.parse().map_err(|_| wrong())?),
+        level => Some(level.parse().map_err(|_| invalid())?),
     };
     Ok(Compression::new(codec, level))
 }
 
-/// The parts of a line.
+/// The key and value of a line.
 type KeyValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
-/// What a line of stdin means.
+/// Converts lines of stdin to records.
 #[derive(Debug)]
 struct LineReader {
-    /// `None`: each JSON record names its own.
+    /// `None` if each JSON record names its topic.
     topic: Option<String>,
-    input: Input,
+    input: InputFormat,
     repartition: bool,
     partition: Option<i32>,
     separator: Option<Vec<u8>>,
@@ -410,13 +418,13 @@ impl LineReader {
                 Ok((name.to_owned(), value.to_owned()))
             })
             .collect();
-        let implied = if format == Format::Json { Input::Json } else { Input::Lines };
+        let implied = if format == Format::Json { InputFormat::Json } else { InputFormat::Lines };
         let separator = args.key_separator.as_deref().map(unescape);
         if separator.as_ref().is_some_and(Vec::is_empty) {
             return Err(Failure::usage("--key-separator cannot be empty"));
         }
         let input = args.input.unwrap_or(implied);
-        if args.topic.is_none() && input != Input::Json {
+        if args.topic.is_none() && input != InputFormat::Json {
             return Err(Failure::usage("name a topic: only JSON records have their own"));
         }
         Ok(Self {
@@ -434,28 +442,28 @@ impl LineReader {
 
     async fn push(&self, line: &[u8], number: u64, writer: &mut Writer) -> Result<(), Failure> {
         let now = Timestamp(jiff::Timestamp::now().as_millisecond());
-        let line = if number == 1 { self.without_mark(line)? } else { line };
-        if number == 1 && self.input == Input::Lines {
+        let line = if number == 1 { self.strip_bom(line)? } else { line };
+        if number == 1 && self.input == InputFormat::Lines {
             check_first_line(line)?;
         }
         let (key, value) = self.split(line, number)?;
-        let headers: Vec<(&str, Option<&[u8]>)> = self.own_headers().collect();
+        let headers: Vec<(&str, Option<&[u8]>)> = self.extra_headers().collect();
         let target = self.partition.map_or(Target::Any, Target::Partition);
         let record = NewRecord { timestamp: now, key, value, headers: &headers };
         writer.push(self.topic.as_deref().unwrap_or_default(), target, record).await
     }
 
-    const fn end(&self) -> Break {
+    const fn line_ending(&self) -> LineEnding {
         match self.input {
-            Input::Raw => Break::Lf,
-            Input::Lines | Input::Json => Break::CrLf,
+            InputFormat::Raw => LineEnding::Lf,
+            InputFormat::Lines | InputFormat::Json => LineEnding::CrLf,
         }
     }
 
-    /// The first line as an editor showed it: without the byte order mark of UTF-8. UTF-16, of which every
-    /// line would be halves of characters, is refused.
-    fn without_mark<'a>(&self, line: &'a [u8]) -> Result<&'a [u8], Failure> {
-        if self.input == Input::Raw {
+    /// Strips a UTF-8 byte order mark from the first line. Rejects UTF-16, because splitting it into lines
+    /// would cut characters in half.
+    fn strip_bom<'a>(&self, line: &'a [u8]) -> Result<&'a [u8], Failure> {
+        if self.input == InputFormat::Raw {
             return Ok(line);
         }
         match line {
@@ -480,9 +488,9 @@ impl LineReader {
         let now = Timestamp(jiff::Timestamp::now().as_millisecond());
         let mut headers: Vec<(&str, Option<&[u8]>)> =
             record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
-        headers.extend(self.own_headers());
-        let kept = if self.repartition { None } else { record.partition };
-        let target = self.partition.or(kept).map_or(Target::Any, Target::Partition);
+        headers.extend(self.extra_headers());
+        let original = if self.repartition { None } else { record.partition };
+        let target = self.partition.or(original).map_or(Target::Any, Target::Partition);
         let timestamp = record.timestamp.filter(|time| *time >= 0).map_or(now, Timestamp);
         let key = record.key.as_deref().or(self.key.as_deref());
         let new = NewRecord { timestamp, key, value: record.value.as_deref(), headers: &headers };
@@ -490,11 +498,11 @@ impl LineReader {
             Failure::usage(format!("line {number} of stdin names no topic"))
                 .fix("name one for all: `ottla produce TOPIC`")
         })?;
-        writer.ages.look(&writer.client, topic, timestamp.0, now.0).await;
+        writer.retention.warn_if_expired(&writer.client, topic, timestamp.0, now.0).await;
         writer.push(topic, target, new).await
     }
 
-    fn own_headers(&self) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
+    fn extra_headers(&self) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
         self.headers.iter().map(|(name, value)| (name.as_str(), Some(value.as_bytes())))
     }
 
@@ -538,7 +546,7 @@ fn check_first_line(line: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `\t`, `\n`, `\0` and `\\` in a separator.
+/// Expands `\t`, `\n`, `\0` and `\\` in a separator.
 fn unescape(text: &str) -> Vec<u8> {
     let text = text.replace("\\\\", "\u{0}\u{0}");
     let text = text.replace("\\t", "\t").replace("\\n", "\n").replace("\\0", "\0");
@@ -552,7 +560,7 @@ mod tests {
     fn reader(separator: Option<&str>, null: Option<&str>) -> LineReader {
         LineReader {
             topic: None,
-            input: Input::Lines,
+            input: InputFormat::Lines,
             repartition: false,
             partition: None,
             separator: separator.map(unescape),
@@ -577,19 +585,19 @@ mod tests {
     }
 
     #[test]
-    fn marks_of_editors_are_no_part_of_the_first_line() {
+    fn a_byte_order_mark_is_stripped_from_the_first_line() {
         let lines = reader(None, None);
-        assert_eq!(lines.without_mark(b"\xef\xbb\xbfa").expect("UTF-8"), b"a");
-        for wrong in [&b"\xff\xfea\0"[..], b"\xfe\xff\0a", b"a\0b\0", b"\0a\0b"] {
-            assert!(lines.without_mark(wrong).expect_err("UTF-16").message.contains("UTF-16"));
-            let raw = LineReader { input: Input::Raw, ..reader(None, None) };
-            assert_eq!(raw.without_mark(wrong).expect("as it is"), wrong);
+        assert_eq!(lines.strip_bom(b"\xef\xbb\xbfa").expect("UTF-8"), b"a");
+        for invalid in [&b"\xff\xfea\0"[..], b"\xfe\xff\0a", b"a\0b\0", b"\0a\0b"] {
+            assert!(lines.strip_bom(invalid).expect_err("UTF-16").message.contains("UTF-16"));
+            let raw = LineReader { input: InputFormat::Raw, ..reader(None, None) };
+            assert_eq!(raw.strip_bom(invalid).expect("as it is"), invalid);
         }
-        assert_eq!(lines.without_mark(b"\0\0\0\x01x").expect("bytes"), b"\0\0\0\x01x");
+        assert_eq!(lines.strip_bom(b"\0\0\0\x01x").expect("bytes"), b"\0\0\0\x01x");
     }
 
     #[test]
-    fn output_of_the_console_consumer_is_read_or_refused() {
+    fn console_consumer_output_is_read_or_rejected() {
         let lines = reader(Some("\\t"), Some("null"));
         assert_eq!(lines.split(b"null\tnull", 1).expect("a record"), (None, None));
         for line in ["CreateTime:1700000000000\tk\tv", "Offset:0\tv", "NO_HEADERS\tv"] {
@@ -602,9 +610,12 @@ mod tests {
 
     #[test]
     fn codecs_have_levels() {
-        assert_eq!(compression("zstd:9").expect("known"), Compression::new(Codec::Zstd, Some(9)));
-        assert_eq!(compression("none").expect("known"), Compression::NONE);
-        assert!(compression("rar").is_err());
-        assert!(compression("zstd:high").is_err());
+        assert_eq!(
+            parse_compression("zstd:9").expect("known"),
+            Compression::new(Codec::Zstd, Some(9))
+        );
+        assert_eq!(parse_compression("none").expect("known"), Compression::NONE);
+        assert!(parse_compression("rar").is_err());
+        assert!(parse_compression("zstd:high").is_err());
     }
 }

@@ -1,22 +1,22 @@
 //! A progress line on stderr for work that takes longer than a second.
 //!
-//! Owns: when it appears and its form (a bar on a terminal, after a second; a line every five seconds
-//! elsewhere), and that it is gone when the work ends. Never: writes to stdout.
+//! On a terminal it is a bar that appears after a second and is erased at the end. Otherwise a line is
+//! printed every five seconds. Nothing is written to stdout.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use crate::units;
 
-const QUIET_FOR: Duration = Duration::from_secs(1);
-const LINE_EVERY: Duration = Duration::from_secs(5);
-const DRAW_EVERY: Duration = Duration::from_millis(200);
-/// Characters of the bar itself.
-const BAR: usize = 30;
-/// What a terminal that does not tell its width gets.
-const COLUMNS: usize = 80;
-/// Back to the first column, and everything after it gone.
-const WIPE: &str = "\r\x1b[2K";
+const INITIAL_DELAY: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
+/// The width of the bar, in characters.
+const BAR_WIDTH: usize = 30;
+/// The width assumed for a terminal that does not report one.
+const DEFAULT_COLUMNS: usize = 80;
+/// Moves the cursor to the first column and erases the line.
+const CLEAR_LINE: &str = "\r\x1b[2K";
 
 #[derive(Debug)]
 pub(crate) struct Progress {
@@ -25,7 +25,7 @@ pub(crate) struct Progress {
     records: u64,
     bytes: u64,
     started: Instant,
-    /// When it was told last, by the clock of whoever tells it.
+    /// The time of the last update, as given by the caller.
     now: Instant,
     last_shown: Option<Instant>,
     terminal: bool,
@@ -34,10 +34,10 @@ pub(crate) struct Progress {
 impl Progress {
     /// Progress of `verb` ("consumed"), towards `total` records when that is known.
     pub(crate) fn new(verb: &'static str, total: Option<u64>) -> Self {
-        Self::begun(verb, total, Instant::now())
+        Self::started_at(verb, total, Instant::now())
     }
 
-    fn begun(verb: &'static str, total: Option<u64>, started: Instant) -> Self {
+    fn started_at(verb: &'static str, total: Option<u64>, started: Instant) -> Self {
         Self {
             verb,
             total,
@@ -54,34 +54,34 @@ impl Progress {
         self.add_at((records, bytes), Instant::now(), &mut std::io::stderr());
     }
 
-    fn add_at(&mut self, (records, bytes): (u64, u64), now: Instant, to: &mut impl Write) {
+    fn add_at(&mut self, (records, bytes): (u64, u64), now: Instant, out: &mut impl Write) {
         self.records += records;
         self.bytes += bytes;
         self.now = now;
-        let quiet = if self.terminal { DRAW_EVERY } else { LINE_EVERY };
+        let interval = if self.terminal { REDRAW_INTERVAL } else { LOG_INTERVAL };
         let due = match self.last_shown {
-            Some(last) => now.duration_since(last) >= quiet,
-            None => now.duration_since(self.started) >= QUIET_FOR.max(quiet),
+            Some(last) => now.duration_since(last) >= interval,
+            None => now.duration_since(self.started) >= INITIAL_DELAY.max(interval),
         };
         if due {
             self.last_shown = Some(now);
-            self.show(to).ok();
+            self.show(out).ok();
         }
     }
 
-    fn show(&self, to: &mut impl Write) -> io::Result<()> {
+    fn show(&self, out: &mut impl Write) -> io::Result<()> {
         if !self.terminal {
-            return writeln!(to, "{}", self.text());
+            return writeln!(out, "{}", self.text());
         }
         let size = rustix::termios::tcgetwinsize(std::io::stderr());
-        write!(to, "{WIPE}{}", self.fitting(size.map_or(0, |size| size.ws_col)))?;
-        to.flush()
+        write!(out, "{CLEAR_LINE}{}", self.truncated_line(size.map_or(0, |size| size.ws_col)))?;
+        out.flush()
     }
 
-    /// The line without what would wrap, and could not be wiped. A terminal that was not told its size
-    /// has 0 columns.
-    fn fitting(&self, columns: u16) -> String {
-        let columns = if columns == 0 { COLUMNS } else { columns.into() };
+    /// The line, truncated to the terminal's width, because a wrapped line cannot be erased. A terminal whose
+    /// size was never set reports 0 columns.
+    fn truncated_line(&self, columns: u16) -> String {
+        let columns = if columns == 0 { DEFAULT_COLUMNS } else { columns.into() };
         self.line().chars().take(columns - 1).collect()
     }
 
@@ -90,11 +90,11 @@ impl Progress {
             return self.text();
         };
         let done = self.records.min(total) as f64 / total as f64;
-        let full = (done * BAR as f64) as usize;
+        let full = (done * BAR_WIDTH as f64) as usize;
         format!(
             "[{}{}] {:.0}% {}",
             "#".repeat(full),
-            "-".repeat(BAR - full),
+            "-".repeat(BAR_WIDTH - full),
             done * 100.0,
             self.text()
         )
@@ -104,7 +104,7 @@ impl Progress {
         let seconds = self.now.duration_since(self.started).as_secs_f64().max(0.001);
         let bytes = |bytes: u64| units::bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
         if self.records == 0 && self.total.is_none() {
-            // Whoever reads files tells of bytes alone.
+            // Commands that read files report only bytes.
             let rate = (self.bytes as f64 / seconds) as u64;
             return format!("{} {}, {}/s", self.verb, bytes(self.bytes), bytes(rate));
         }
@@ -122,7 +122,7 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.terminal && self.last_shown.is_some() {
-            write!(std::io::stderr(), "{WIPE}").ok();
+            write!(std::io::stderr(), "{CLEAR_LINE}").ok();
         }
     }
 }
@@ -133,13 +133,13 @@ mod tests {
 
     fn after(started_ago: Duration, total: Option<u64>) -> Progress {
         let now = Instant::now();
-        let mut progress = Progress::begun("produced", total, now);
+        let mut progress = Progress::started_at("produced", total, now);
         progress.now = now + started_ago;
         progress
     }
 
     impl Progress {
-        /// As [`Progress::add`], at the time that the test has.
+        /// Like [`Progress::add`], at the test's simulated time.
         fn add_now(&mut self, records: u64, bytes: u64) -> String {
             let mut shown = Vec::new();
             self.add_at((records, bytes), self.now, &mut shown);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_look_at_files_is_told_of_every_five_seconds() {
+    fn a_long_file_scan_is_reported_every_five_seconds() {
         let mut progress = after(Duration::ZERO, None);
         (progress.verb, progress.terminal) = ("verified", false);
         let begin = progress.now;
@@ -160,12 +160,15 @@ mod tests {
                 (!shown.is_empty()).then_some((tenths, shown))
             })
             .collect();
-        let told = |tenths: u64, text: &str| (tenths, format!("verified {text}\n"));
-        assert_eq!(lines, [told(50, "50.0 MiB, 10.0 MiB/s"), told(100, "100.0 MiB, 10.0 MiB/s"),]);
+        let expected = |tenths: u64, text: &str| (tenths, format!("verified {text}\n"));
+        assert_eq!(
+            lines,
+            [expected(50, "50.0 MiB, 10.0 MiB/s"), expected(100, "100.0 MiB, 10.0 MiB/s"),]
+        );
     }
 
     #[test]
-    fn a_terminal_sees_it_move() {
+    fn the_line_is_redrawn_on_a_terminal() {
         let mut progress = after(Duration::ZERO, None);
         progress.terminal = true;
         let begin = progress.now;
@@ -185,11 +188,12 @@ mod tests {
     }
 
     #[test]
-    fn long_work_shows_how_far_it_is_wherever_it_is_shown() {
+    fn long_work_shows_progress_with_or_without_a_terminal() {
         let mut progress = after(Duration::from_secs(6), Some(10));
         assert!(!progress.add_now(5, 2048).is_empty());
         assert!(progress.last_shown.is_some());
-        for (terminal, begin, end) in [(false, "produced 5 of 10", "records/s\n"), (true, WIPE, "")]
+        for (terminal, begin, end) in
+            [(false, "produced 5 of 10", "records/s\n"), (true, CLEAR_LINE, "")]
         {
             progress.terminal = terminal;
             let mut shown = Vec::new();
@@ -204,12 +208,12 @@ mod tests {
     #[test]
     fn a_terminal_of_no_width_shows_a_line_too() {
         let progress = after(Duration::ZERO, Some(1_000_000_000_000));
-        let widths = [0, 1, 40, 80].map(|columns| progress.fitting(columns).len());
+        let widths = [0, 1, 40, 80].map(|columns| progress.truncated_line(columns).len());
         assert_eq!(widths, [79, 0, 39, 79]);
     }
 
     #[test]
-    fn more_than_was_announced_is_a_full_bar() {
+    fn exceeding_the_total_shows_a_full_bar() {
         let mut progress = after(Duration::ZERO, Some(10));
         progress.add_now(12, 0);
         assert!(progress.line().starts_with(&format!("[{}] 100%", "#".repeat(30))));

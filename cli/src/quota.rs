@@ -1,7 +1,6 @@
-//! `ottla quota`: how much clients get.
+//! `ottla quota`: lists, sets, unsets and resolves client quotas.
 //!
-//! Owns: `quota list`, `quota set`, `quota unset` and `quota resolve`. Never: which quota counts
-//! (`ottla_security::quota` decides it, for the broker as well).
+//! `ottla_security::quota` decides which quota applies, as it does for the broker.
 
 use std::collections::BTreeMap;
 
@@ -24,25 +23,25 @@ use crate::{suggest, units};
 pub(crate) enum QuotaCommand {
     /// List the quotas
     List,
-    /// Limit somebody: `quota set --user ann produce=10MB consume=50MB`
+    /// Set quotas: `quota set --user ann produce=10MB consume=50MB`
     Set(SetArgs),
-    /// Take limits away: `quota unset --user ann produce`
+    /// Remove quotas: `quota unset --user ann produce`
     Unset(UnsetArgs),
-    /// Say which quotas hold for a user and a client id
+    /// Show which quotas apply to a user and a client id
     Resolve(ResolveArgs),
 }
 
-/// Whom a quota is for.
+/// The entity that a quota applies to.
 #[derive(Args, Debug)]
 #[group(required = true, multiple = true)]
-pub(crate) struct Whom {
-    /// A user; `*` is every user without one of its own
+pub(crate) struct EntityArgs {
+    /// A user; `*` is the default for users without their own quota
     #[arg(long)]
     user: Option<String>,
-    /// A client id; `*` is every one without one of its own
+    /// A client id; `*` is the default for client ids without their own quota
     #[arg(long)]
     client_id: Option<String>,
-    /// An address that connects; `*` is every one without one of its own
+    /// A client IP address; `*` is the default for addresses without their own quota
     #[arg(long, conflicts_with_all = ["user", "client_id"])]
     ip: Option<String>,
 }
@@ -50,9 +49,8 @@ pub(crate) struct Whom {
 #[derive(Args, Debug)]
 pub(crate) struct SetArgs {
     #[command(flatten)]
-    whom: Whom,
-    /// Each in a second: produce and consume in bytes, requests in percent of a processor, mutations,
-    /// connections
+    whom: EntityArgs,
+    /// Limits per second: produce and consume (bytes), requests (percent of one CPU), mutations, connections
     #[arg(required = true, value_name = "KIND=LIMIT")]
     limits: Vec<String>,
 }
@@ -60,7 +58,7 @@ pub(crate) struct SetArgs {
 #[derive(Args, Debug)]
 pub(crate) struct UnsetArgs {
     #[command(flatten)]
-    whom: Whom,
+    whom: EntityArgs,
     #[arg(required = true)]
     kinds: Vec<String>,
 }
@@ -99,28 +97,28 @@ impl QuotaCommand {
         let client = context.client().await?;
         match self {
             Self::List => {
-                let quotas = all(&client).await?;
-                let rows = quotas.iter().flat_map(|(of, limits)| {
-                    limits.iter().map(|(key, limit)| row(of, key, Some(limit.0)))
+                let quotas = describe_quotas(&client).await?;
+                let rows = quotas.iter().flat_map(|(entity, limits)| {
+                    limits.iter().map(|(key, limit)| row(entity, key, Some(limit.0)))
                 });
                 Ok(Report::table(self.name(), COLUMNS, rows.collect()))
             }
             Self::Set(args) => {
-                let limits = args.limits.iter().map(|text| limit(text));
+                let limits = args.limits.iter().map(|text| parse_limit(text));
                 let limits = limits.collect::<Result<Vec<_>, _>>()?;
                 let ops = limits.iter().map(|(kind, limit)| (*kind, Some(*limit))).collect();
                 alter(&client, self.name(), &args.whom.entity(), ops).await
             }
             Self::Unset(args) => {
-                let kinds = args.kinds.iter().map(|name| Ok((kind(name)?, None)));
+                let kinds = args.kinds.iter().map(|name| Ok((parse_kind(name)?, None)));
                 let ops = kinds.collect::<Result<Vec<_>, Failure>>()?;
                 alter(&client, self.name(), &args.whom.entity(), ops).await
             }
             Self::Resolve(args) => {
-                let quotas = all(&client).await?;
+                let quotas = describe_quotas(&client).await?;
                 let found = QuotaKind::ALL.into_iter().filter_map(|kind| {
-                    let share = resolve(&quotas, kind, &args.user, &args.client_id)?;
-                    Some(row(&share.by, kind.key(), Some(share.limit)))
+                    let resolved = resolve(&quotas, kind, &args.user, &args.client_id)?;
+                    Some(row(&resolved.entity, kind.key(), Some(resolved.limit)))
                 });
                 let report = Report::table(self.name(), COLUMNS, found.collect());
                 Ok(if report.items.is_empty() {
@@ -133,7 +131,7 @@ impl QuotaCommand {
     }
 }
 
-impl Whom {
+impl EntityArgs {
     fn entity(&self) -> QuotaEntity {
         let name = |name: &String| match name.as_str() {
             "*" => EntityName::Default,
@@ -147,8 +145,8 @@ impl Whom {
     }
 }
 
-/// What people call the kinds.
-const NAMES: [(QuotaKind, &str); 5] = [
+/// The command-line names of the quota kinds.
+const KIND_NAMES: [(QuotaKind, &str); 5] = [
     (QuotaKind::Produce, "produce"),
     (QuotaKind::Fetch, "consume"),
     (QuotaKind::Request, "requests"),
@@ -156,41 +154,42 @@ const NAMES: [(QuotaKind, &str); 5] = [
     (QuotaKind::Connection, "connections"),
 ];
 
-fn kind(name: &str) -> Result<QuotaKind, Failure> {
-    let found = NAMES.iter().find(|(kind, short)| *short == name || kind.key() == name);
+fn parse_kind(name: &str) -> Result<QuotaKind, Failure> {
+    let found = KIND_NAMES.iter().find(|(kind, short)| *short == name || kind.key() == name);
     found.map(|(kind, _)| *kind).ok_or_else(|| {
-        let names = NAMES.iter().map(|(_, short)| *short);
+        let names = KIND_NAMES.iter().map(|(_, short)| *short);
         let failure = Failure::usage(format!("there is no quota {name}"));
-        let hint = suggest::sentence(name, names.clone());
+        let hint = suggest::did_you_mean(name, names.clone());
         failure.fix(hint.unwrap_or_else(|| names.collect::<Vec<_>>().join(", ")))
     })
 }
 
-fn limit(text: &str) -> Result<(QuotaKind, f64), Failure> {
+fn parse_limit(text: &str) -> Result<(QuotaKind, f64), Failure> {
     let (name, value) = text
         .split_once('=')
         .ok_or_else(|| Failure::usage(format!("{text}: write KIND=LIMIT, such as produce=10MB")))?;
-    let kind = kind(name)?;
+    let kind = parse_kind(name)?;
     let bytes = || units::parse_bytes(value).map(|bytes| bytes as f64);
     let number = value.parse().ok().or_else(|| match kind {
         QuotaKind::Produce | QuotaKind::Fetch => bytes(),
         _ => None,
     });
-    let wrong = || Failure::usage(format!("{text}: {value} is no limit"));
-    number.map(|number| (kind, number)).ok_or_else(wrong)
+    let invalid = || Failure::usage(format!("{text}: {value} is no limit"));
+    number.map(|number| (kind, number)).ok_or_else(invalid)
 }
 
-fn row(of: &QuotaEntity, key: &str, limit: Option<f64>) -> Value {
+fn row(entity: &QuotaEntity, key: &str, limit: Option<f64>) -> Value {
     let name = |name: &Option<EntityName>| match name {
         None => Value::Null,
         Some(EntityName::Default) => json!("*"),
         Some(EntityName::Named(name)) => json!(name),
     };
-    let kind = NAMES.iter().find(|(kind, _)| kind.key() == key).map_or(key, |(_, short)| short);
+    let kind =
+        KIND_NAMES.iter().find(|(kind, _)| kind.key() == key).map_or(key, |(_, short)| short);
     json!({
-        "user": name(&of.user),
-        "client_id": name(&of.client_id),
-        "ip": name(&of.ip),
+        "user": name(&entity.user),
+        "client_id": name(&entity.client_id),
+        "ip": name(&entity.ip),
         "kind": kind,
         "limit": limit,
     })
@@ -215,11 +214,11 @@ async fn alter(
     });
     let entry = EntryData::default().with_entity(entity.collect()).with_ops(changes.collect());
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
-    let answer = client.any(|_| request.clone()).await?;
-    let failed = answer.entries.iter().filter(|of| of.error_code != 0);
+    let response = client.send_any(|_| request.clone()).await?;
+    let failed = response.entries.iter().filter(|of| of.error_code != 0);
     let errors: Vec<Failure> = failed
         .map(|of| {
-            Failure::refused(
+            Failure::rejected(
                 "quota",
                 ErrorCode::from_code(of.error_code),
                 of.error_message.as_deref(),
@@ -233,14 +232,14 @@ async fn alter(
     Ok(Report::table(command, COLUMNS, rows).with_errors(errors))
 }
 
-async fn all(client: &Client) -> Result<Quotas, Failure> {
-    let answer = client.any(|_| DescribeClientQuotasRequest::default()).await?;
-    if answer.error_code != 0 {
-        let code = ErrorCode::from_code(answer.error_code);
-        return Err(Failure::refused("quotas", code, answer.error_message.as_deref()));
+async fn describe_quotas(client: &Client) -> Result<Quotas, Failure> {
+    let response = client.send_any(|_| DescribeClientQuotasRequest::default()).await?;
+    if response.error_code != 0 {
+        let code = ErrorCode::from_code(response.error_code);
+        return Err(Failure::rejected("quotas", code, response.error_message.as_deref()));
     }
     let mut quotas = Quotas::new();
-    for entry in answer.entries.into_iter().flatten() {
+    for entry in response.entries.into_iter().flatten() {
         let mut of = QuotaEntity::default();
         for part in &entry.entity {
             let Some(kind) =
@@ -267,10 +266,12 @@ mod tests {
 
     #[test]
     fn limits_have_units_where_they_are_bytes() {
-        assert_eq!(limit("produce=1KiB").unwrap(), (QuotaKind::Produce, 1024.0));
-        assert_eq!(limit("requests=50").unwrap(), (QuotaKind::Request, 50.0));
-        assert_eq!(limit("consumer_byte_rate=7").unwrap(), (QuotaKind::Fetch, 7.0));
-        assert!(limit("mutations=1MB").is_err());
-        assert!(limit("produze=1").unwrap_err().fix.is_some_and(|fix| fix.contains("produce")));
+        assert_eq!(parse_limit("produce=1KiB").unwrap(), (QuotaKind::Produce, 1024.0));
+        assert_eq!(parse_limit("requests=50").unwrap(), (QuotaKind::Request, 50.0));
+        assert_eq!(parse_limit("consumer_byte_rate=7").unwrap(), (QuotaKind::Fetch, 7.0));
+        assert!(parse_limit("mutations=1MB").is_err());
+        assert!(
+            parse_limit("produze=1").unwrap_err().fix.is_some_and(|fix| fix.contains("produce"))
+        );
     }
 }

@@ -1,6 +1,6 @@
-//! Records as text: the `-f` format, JSON Lines both ways, and filters.
+//! Text representations of records: the `-f` format, reading and writing JSON Lines, and filters.
 //!
-//! Owns: the sub-modules. Never: produces or consumes.
+//! These modules neither produce nor consume.
 
 pub(crate) mod base64;
 mod dialect;

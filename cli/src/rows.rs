@@ -1,15 +1,15 @@
-//! Items as JSON rows.
+//! Converts report items to JSON rows.
 //!
-//! Owns: the conversion. Never: fails: an item that cannot be JSON is null, which our types never
-//! are.
+//! The conversion cannot fail: an item that cannot be serialized becomes null, which never happens with our
+//! types.
 
 use serde::Serialize;
 use serde_json::Value;
 
-pub(crate) fn one(item: &impl Serialize) -> Value {
+pub(crate) fn from_item(item: &impl Serialize) -> Value {
     serde_json::to_value(item).unwrap_or(Value::Null)
 }
 
-pub(crate) fn all(items: &[impl Serialize]) -> Vec<Value> {
-    items.iter().map(one).collect()
+pub(crate) fn from_items(items: &[impl Serialize]) -> Vec<Value> {
+    items.iter().map(from_item).collect()
 }

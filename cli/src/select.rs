@@ -1,7 +1,7 @@
-//! Which topics, partitions and groups a command line means.
+//! Resolves topic names, globs and `topic:partitions` lists from the command line. Read-only.
 //!
-//! Owns: globs, `topic:partitions` lists and the "no such topic" failure with its suggestion.
-//! Never: changes anything. Invariant: what is not found becomes one failure per name.
+//! It also builds the failures for unknown topics and groups, with a suggested name.
+//! Invariant: each name that is not found gives one failure.
 
 use std::collections::BTreeSet;
 
@@ -28,17 +28,17 @@ pub(crate) struct Selection {
 pub(crate) async fn topics(client: &Client, names: &[String]) -> Result<Selection, ClientError> {
     let patterns = names.is_empty() || names.iter().any(|name| Glob::is_pattern(name));
     if !patterns {
-        let asked: Vec<&str> = names.iter().map(String::as_str).collect();
-        let view = client.metadata(Some(&asked)).await?;
+        let requested: Vec<&str> = names.iter().map(String::as_str).collect();
+        let view = client.metadata(Some(&requested)).await?;
         if view.topics.iter().all(|topic| topic.error.is_none()) {
-            return Ok(choose(view, names));
+            return Ok(filter_topics(view, names));
         }
     }
-    Ok(choose(client.metadata(None).await?, names))
+    Ok(filter_topics(client.metadata(None).await?, names))
 }
 
-/// The same on a view that is already there.
-pub(crate) fn choose(view: ClusterView, names: &[String]) -> Selection {
+/// Like `topics`, on metadata that was already fetched.
+pub(crate) fn filter_topics(view: ClusterView, names: &[String]) -> Selection {
     let mut chosen = BTreeSet::new();
     let mut failures = Vec::new();
     for name in names {
@@ -65,7 +65,7 @@ pub(crate) fn choose(view: ClusterView, names: &[String]) -> Selection {
 pub(crate) fn no_such_topic(name: &str, view: &ClusterView) -> Failure {
     let failure = Failure::item(name, "UNKNOWN_TOPIC_OR_PARTITION", "there is no such topic");
     let names = view.topics.iter().filter(|topic| topic.error.is_none());
-    match suggest::sentence(name, names.map(|topic| topic.name.as_str())) {
+    match suggest::did_you_mean(name, names.map(|topic| topic.name.as_str())) {
         Some(hint) => failure.fix(hint),
         None => failure.fix("`ottla topic list` shows what there is"),
     }
@@ -73,35 +73,35 @@ pub(crate) fn no_such_topic(name: &str, view: &ClusterView) -> Failure {
 
 /// A topic and some of its partitions, from `topic` or `topic:0,2,5-7`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct TopicPartitions {
+pub(crate) struct PartitionSelector {
     pub(crate) topic: String,
-    /// Empty: all.
+    /// Empty means all partitions.
     pub(crate) partitions: Vec<i32>,
 }
 
-impl TopicPartitions {
+impl PartitionSelector {
     pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
         let Some((topic, list)) = text.split_once(':') else {
             return Ok(Self { topic: text.to_owned(), partitions: Vec::new() });
         };
-        Ok(Self { topic: topic.to_owned(), partitions: partition_list(list)? })
+        Ok(Self { topic: topic.to_owned(), partitions: parse_partition_list(list)? })
     }
 
-    /// Reads what stands on a command line.
+    /// Parses each command-line argument.
     pub(crate) fn parse_all(texts: &[String]) -> Result<Vec<Self>, Failure> {
         texts.iter().map(|text| Self::parse(text)).collect()
     }
 
-    /// Whether this topic is meant, by name or glob.
-    fn names(&self, topic: &str) -> bool {
+    /// Whether the selector matches this topic, by name or glob.
+    fn matches_topic(&self, topic: &str) -> bool {
         if Glob::is_pattern(&self.topic) {
             return Glob::new(&self.topic).matches(topic.as_bytes());
         }
         self.topic == topic
     }
 
-    /// The partitions of `topic` that are meant.
-    pub(crate) fn within(&self, topic: &TopicView) -> Result<Vec<i32>, Failure> {
+    /// The selected partitions of `topic`.
+    pub(crate) fn resolve(&self, topic: &TopicView) -> Result<Vec<i32>, Failure> {
         if self.partitions.is_empty() {
             return Ok(topic.partitions.iter().map(|partition| partition.index).collect());
         }
@@ -112,21 +112,22 @@ impl TopicPartitions {
     }
 }
 
-/// The partitions of `topic` that `wanted` means: all of them where it says nothing of this topic.
+/// The partitions of `topic` that `wanted` selects; all partitions if no selector matches the topic.
 pub(crate) fn partitions_of(
     topic: &TopicView,
-    wanted: &[TopicPartitions],
+    wanted: &[PartitionSelector],
 ) -> Result<Vec<Partition>, Failure> {
-    let everything = TopicPartitions { topic: topic.name.clone(), partitions: Vec::new() };
-    let asked = wanted.iter().find(|wanted| wanted.names(&topic.name)).unwrap_or(&everything);
-    let indexes = asked.within(topic)?;
+    let everything = PartitionSelector { topic: topic.name.clone(), partitions: Vec::new() };
+    let requested =
+        wanted.iter().find(|wanted| wanted.matches_topic(&topic.name)).unwrap_or(&everything);
+    let indexes = requested.resolve(topic)?;
     Ok(indexes.into_iter().map(|index| (topic.name.clone(), index)).collect())
 }
 
-/// The partitions that `wanted` means, of all topics that were found for it.
+/// The partitions that `wanted` selects in all of `topics`.
 pub(crate) fn partitions(
     topics: &[TopicView],
-    wanted: &[TopicPartitions],
+    wanted: &[PartitionSelector],
 ) -> Result<Vec<Partition>, Failure> {
     let each: Vec<_> =
         topics.iter().map(|topic| partitions_of(topic, wanted)).collect::<Result<_, _>>()?;
@@ -144,36 +145,36 @@ pub(crate) fn no_such_partition(topic: &TopicView, index: i32) -> Failure {
     )
 }
 
-/// Reads `0,2,5-7`.
-pub(crate) fn partition_list(text: &str) -> Result<Vec<i32>, Failure> {
-    let wrong = || Failure::usage(format!("\"{text}\" is no list of partitions: write 0,2,5-7"));
+/// Parses a list such as `0,2,5-7`.
+pub(crate) fn parse_partition_list(text: &str) -> Result<Vec<i32>, Failure> {
+    let invalid = || Failure::usage(format!("\"{text}\" is no list of partitions: write 0,2,5-7"));
     let mut partitions = BTreeSet::new();
     for part in text.split(',') {
         let (from, to) = part.split_once('-').unwrap_or((part, part));
-        let from: i32 = from.trim().parse().map_err(|_| wrong())?;
-        let to: i32 = to.trim().parse().map_err(|_| wrong())?;
+        let from: i32 = from.trim().parse().map_err(|_| invalid())?;
+        let to: i32 = to.trim().parse().map_err(|_| invalid())?;
         if from < 0 || to < from || to - from > 100_000 {
-            return Err(wrong());
+            return Err(invalid());
         }
         partitions.extend(from..=to);
     }
     Ok(partitions.into_iter().collect())
 }
 
-/// The failure for a group that does not exist, with the nearest name.
+/// The failure for a group that does not exist, which suggests the most similar name.
 pub(crate) fn no_such_group<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> Failure {
     let failure = Failure::item(name, "GROUP_ID_NOT_FOUND", "there is no such group");
-    match suggest::sentence(name, names) {
+    match suggest::did_you_mean(name, names) {
         Some(hint) => failure.fix(hint),
         None => failure.fix("`ottla group list` shows what there is"),
     }
 }
 
-/// A client error about one item: as [`Failure`], but it does not stop the other items.
+/// Converts a client error to the [`Failure`] of one item, so that the other items can continue.
 pub(crate) fn item_failure(target: &str, error: ClientError) -> Failure {
     let failure = Failure::from(error);
     if failure.exit == Exit::ItemFailed && failure.target.is_empty() {
-        return failure.about(target);
+        return failure.with_target(target);
     }
     failure
 }
@@ -190,7 +191,7 @@ mod tests {
 
     fn chosen(names: &[&str]) -> (Vec<String>, Vec<Failure>) {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let selection = choose(view(&["a1", "a2", "orders"]), &names);
+        let selection = filter_topics(view(&["a1", "a2", "orders"]), &names);
         (selection.topics.into_iter().map(|topic| topic.name).collect(), selection.failures)
     }
 
@@ -206,9 +207,9 @@ mod tests {
 
     #[test]
     fn partition_lists() {
-        assert_eq!(partition_list("0,5-7,2").expect("list"), [0, 2, 5, 6, 7]);
-        for wrong in ["", "a", "3-1", "-1", "0,"] {
-            assert!(partition_list(wrong).is_err(), "{wrong}");
+        assert_eq!(parse_partition_list("0,5-7,2").expect("list"), [0, 2, 5, 6, 7]);
+        for invalid in ["", "a", "3-1", "-1", "0,"] {
+            assert!(parse_partition_list(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -222,7 +223,7 @@ mod tests {
         let topics = [topic("a1"), topic("a2"), topic("b")];
         let chosen = |texts: &[&str]| {
             let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
-            let wanted = TopicPartitions::parse_all(&texts).expect("parsed");
+            let wanted = PartitionSelector::parse_all(&texts).expect("parsed");
             partitions(&topics, &wanted).map(|all| {
                 all.iter().map(|(topic, index)| format!("{topic}-{index}")).collect::<Vec<_>>()
             })
@@ -231,7 +232,7 @@ mod tests {
         assert_eq!(found, ["a1-1", "a2-1", "b-0", "b-2"]);
         let failure = chosen(&["b:3"]).expect_err("no such partition");
         assert_eq!(failure.target, "b-3");
-        let parsed = TopicPartitions::parse("t:1").expect("parsed");
-        assert_eq!(parsed, TopicPartitions { topic: "t".to_owned(), partitions: vec![1] });
+        let parsed = PartitionSelector::parse("t:1").expect("parsed");
+        assert_eq!(parsed, PartitionSelector { topic: "t".to_owned(), partitions: vec![1] });
     }
 }

@@ -1,17 +1,17 @@
-//! `ottla dev` and `ottla serve`: a broker in this process until a signal.
+//! `ottla dev` and `ottla serve`: run a broker in this process until a signal arrives.
 //!
-//! Owns: arguments, the order configuration - logging - broker - ready line - signals - drain.
-//! Never: a rule of the broker. Invariant: nothing that is not needed to listen happens before
-//! listening.
+//! This file has the arguments and the sequence of logging, configuration, broker start, ready message,
+//! signals and drain. It contains no broker logic.
+//! Invariant: only work that is needed for listening happens before the broker listens.
 
 pub(crate) mod check;
-mod fleet;
+pub(crate) mod config;
+mod dev_cluster;
 mod footprint;
-mod lifetime;
 mod logging;
 mod ready;
-pub(crate) mod sources;
-mod under_test;
+mod shutdown;
+mod test_control;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -22,26 +22,26 @@ use ottla_broker::host::Host;
 use ottla_broker::{Broker, BrokerOptions, StartError, Storage};
 use ottla_replication::replicas::OpenError;
 use ottla_storage::log_dir::LogDirError;
-use ottla_testkit::Started;
+use ottla_testkit::StartedBroker;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
-use ready::Ready;
-use sources::Configured;
+use config::ServerConfig;
+use ready::ReadyMessage;
 
-/// With `--brokers 3`, as many brokers in this one process, which form a cluster.
+/// The options of `ottla dev`. With `--brokers 3`, it runs a cluster of three brokers in this process.
 #[derive(Args, Debug)]
 pub(crate) struct DevArgs {
-    /// Configuration: TOML, or Kafka's server.properties
+    /// Configuration file: TOML, or Kafka's server.properties
     #[arg(long = "config", short = 'c', value_name = "FILE")]
     file: Option<PathBuf>,
     /// Keep data in this directory instead of in memory
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// The port for Kafka clients; 0 takes a free one, for HTTP, too
+    /// The port for Kafka clients; 0 picks free ports for Kafka and HTTP
     #[arg(long, default_value_t = 9092)]
     port: u16,
-    /// Let the process that reads the ready line steer the brokers, as tests do
+    /// Enable the test control API, whose URL is in the ready line
     #[arg(long)]
     control: bool,
     #[command(flatten)]
@@ -50,10 +50,10 @@ pub(crate) struct DevArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct ServeArgs {
-    /// Configuration: TOML, or Kafka's server.properties
+    /// Configuration file: TOML, or Kafka's server.properties
     #[arg(long = "config", short = 'c', value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Another port for the listener; 0 takes a free one, for HTTP, too
+    /// Override the listener's port; 0 picks free ports for Kafka and HTTP
     #[arg(long)]
     port: Option<u16>,
     #[command(flatten)]
@@ -62,13 +62,13 @@ pub(crate) struct ServeArgs {
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct CommonArgs {
-    /// A configuration key, such as num.partitions=3; may be repeated, wins over everything else
+    /// Set a configuration key, such as num.partitions=3; may be repeated; overrides all other sources
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
-    /// What to print when ready; text on a terminal, json otherwise
+    /// The format of the ready message; by default text on a terminal, json otherwise
     #[arg(long, value_enum)]
-    print: Option<Print>,
-    /// End when the process that started this one ends, or closes the pipe on stdin
+    print: Option<ReadyFormat>,
+    /// Exit when the parent process exits or closes the pipe on stdin
     #[arg(long)]
     exit_with_parent: bool,
     /// Log levels: error, warn, info, debug, trace, or TARGET=LEVEL,...
@@ -77,63 +77,64 @@ pub(crate) struct CommonArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-enum Print {
+enum ReadyFormat {
     Text,
     /// One line: {"bootstrap":"...","http":"...","pid":...}
     Json,
 }
 
-/// Why a server is started, for its defaults and its first screen.
+/// The command that started the server, which decides its defaults and its ready message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Mode {
     Dev {
-        /// Whether others steer it.
+        /// Whether the test control API is enabled.
         control: bool,
     },
     Serve,
 }
 
-/// Runs `ottla dev` until it is told to stop.
+/// Runs `ottla dev` until shutdown.
 ///
-/// `brokers` is the value of the common option `--brokers`: there is nobody to ask yet, so it says how many
-/// brokers there shall be.
+/// `brokers` is the value of the global option `--brokers`. There is no cluster to connect to yet, so here it
+/// is the number of brokers to start.
 pub(crate) fn dev(
     args: &DevArgs,
     brokers: Option<&str>,
-    began: Instant,
+    start_time: Instant,
 ) -> Result<Exit, Vec<Failure>> {
     let log_filter =
         logging::start(args.common.log.as_deref(), "warn").map_err(|failure| vec![failure])?;
-    let brokers = brokers.map(fleet::count).transpose().map_err(|failure| vec![failure])?;
+    let brokers =
+        brokers.map(dev_cluster::parse_count).transpose().map_err(|failure| vec![failure])?;
     let configured =
-        Configured { log_filter: Some(log_filter), ..sources::dev(args, environment())? };
+        ServerConfig { log_filter: Some(log_filter), ..config::dev(args, environment())? };
     let all = match brokers {
         None => vec![configured],
-        Some(brokers) => fleet::of(&configured, args, brokers)?,
+        Some(brokers) => dev_cluster::broker_configs(&configured, args, brokers)?,
     };
-    serve_until_stopped(all, &args.common, Mode::Dev { control: args.control }, began)
+    serve_until_stopped(all, &args.common, Mode::Dev { control: args.control }, start_time)
 }
 
-/// Runs `ottla serve` until it is told to stop.
-pub(crate) fn serve(args: &ServeArgs, began: Instant) -> Result<Exit, Vec<Failure>> {
+/// Runs `ottla serve` until shutdown.
+pub(crate) fn serve(args: &ServeArgs, start_time: Instant) -> Result<Exit, Vec<Failure>> {
     let log_filter =
         logging::start(args.common.log.as_deref(), "info").map_err(|failure| vec![failure])?;
     let configured =
-        Configured { log_filter: Some(log_filter), ..sources::serve(args, environment())? };
-    serve_until_stopped(vec![configured], &args.common, Mode::Serve, began)
+        ServerConfig { log_filter: Some(log_filter), ..config::serve(args, environment())? };
+    serve_until_stopped(vec![configured], &args.common, Mode::Serve, start_time)
 }
 
-/// The environment as text; what is not text configures nothing.
+/// The environment variables. Those that are not valid UTF-8 are ignored.
 pub(crate) fn environment() -> Vec<(String, String)> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect()
 }
 
-fn log_notes(configured: &[Configured], mode: Mode) {
+fn log_notes(configured: &[ServerConfig], mode: Mode) {
     for note in configured.iter().flat_map(|configured| &configured.notes) {
         match mode {
-            // There are few, each for something that was just typed.
+            // In dev mode there are few notes, and each concerns a setting that the user just typed.
             Mode::Dev { .. } => tracing::warn!("{note}"),
             Mode::Serve => tracing::info!("{note}"),
         }
@@ -144,44 +145,45 @@ fn log_notes(configured: &[Configured], mode: Mode) {
 }
 
 fn serve_until_stopped(
-    configured: Vec<Configured>,
+    configured: Vec<ServerConfig>,
     common: &CommonArgs,
     mode: Mode,
-    began: Instant,
+    start_time: Instant,
 ) -> Result<Exit, Vec<Failure>> {
     log_notes(&configured, mode);
-    lifetime::raise_file_limit();
+    shutdown::raise_file_limit();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = ottla_broker::runtime(cores)
         .map_err(|error| vec![Failure::new("RUNTIME", error.to_string(), Exit::ItemFailed)])?;
     runtime.block_on(async {
-        let parent = common.exit_with_parent.then(lifetime::Parent::current);
-        let mut stop = lifetime::Stop::listen(parent)
+        let parent = common.exit_with_parent.then(shutdown::Parent::current);
+        let mut shutdown = shutdown::ShutdownListener::listen(parent)
             .map_err(|error| vec![Failure::new("SIGNALS", error.to_string(), Exit::ItemFailed)])?;
         if mode == (Mode::Dev { control: true }) {
-            return under_test::run(&configured, common, stop, began).await;
+            return test_control::run(&configured, common, shutdown, start_time).await;
         }
-        // All at once: brokers that form a cluster wait for each other, and may be told to stop meanwhile.
-        // What one of them says of its failure ends the wait of the others.
-        let starting = try_join_all(configured.iter().map(|one| Broker::start(options(one))));
+        // Start the brokers concurrently, because they wait for each other to form a cluster. A signal, or
+        // the failure of one broker, cancels the wait.
+        let starting =
+            try_join_all(configured.iter().map(|config| Broker::start(broker_options(config))));
         let started = tokio::select! {
             started = starting => started,
-            reason = stop.first() => {
+            reason = shutdown.wait() => {
                 tracing::info!(%reason, "stopped before the broker was ready");
                 return Ok(Exit::Ok);
             }
         };
-        let mut brokers = started.map_err(|error| vec![refused(&error)])?;
+        let mut brokers = started.map_err(|error| vec![start_failure(&error)])?;
         if mode != Mode::Serve {
             brokers.iter().for_each(Broker::allow_local_console_access);
         }
-        let told: Vec<Started> = brokers.iter().map(Started::of).collect();
-        let ready = Ready::of(&told, &configured, mode, began.elapsed());
+        let infos: Vec<StartedBroker> = brokers.iter().map(StartedBroker::from_broker).collect();
+        let ready = ReadyMessage::new(&infos, &configured, mode, start_time.elapsed());
         ready.print(common.print);
-        ready::tell_service_manager();
-        footprint::forget_start();
+        ready::notify_service_manager();
+        footprint::release_startup_pages();
         let halted = tokio::select! {
-            reason = stop.first() => {
+            reason = shutdown.wait() => {
                 tracing::info!(%reason, "shutting down: draining connections");
                 None
             }
@@ -189,7 +191,7 @@ fn serve_until_stopped(
                 Some((halted, index))
             }
         };
-        // A broker that halted is not closed: whatever it would write, its disk may not hold.
+        // A halted broker gets no clean shutdown, because its disk may not persist further writes.
         let failure = halted.map(|(halted, index)| {
             drop(brokers.remove(index));
             vec![Failure::new("HALTED", halted, Exit::ItemFailed)]
@@ -197,13 +199,13 @@ fn serve_until_stopped(
         // A second signal does not wait for connections to drain.
         let exit = tokio::select! {
             _all = join_all(brokers.into_iter().map(Broker::shutdown)) => Exit::Ok,
-            _ = stop.next() => Exit::Interrupted,
+            _ = shutdown.wait_for_signal() => Exit::Interrupted,
         };
         failure.map_or(Ok(exit), Err)
     })
 }
 
-fn options(configured: &Configured) -> BrokerOptions {
+fn broker_options(configured: &ServerConfig) -> BrokerOptions {
     BrokerOptions {
         config: configured.layers(),
         storage: if configured.in_memory { Storage::Memory } else { Storage::Disk },
@@ -214,7 +216,7 @@ fn options(configured: &Configured) -> BrokerOptions {
     }
 }
 
-fn refused(error: &StartError) -> Failure {
+fn start_failure(error: &StartError) -> Failure {
     let exit = if matches!(error, StartError::Config(_) | StartError::OpenCluster(_)) {
         Exit::Usage
     } else {

@@ -1,8 +1,8 @@
-//! Client settings: flags over `-X` over environment over `--command-config` over defaults.
+//! Resolves client settings. The precedence is flags, `-X`, environment, `--command-config`, defaults.
 //!
-//! Owns: the known keys with Java's and librdkafka's spellings, where each value came from, and the
-//! refusal of what cannot work. Never: connects. Invariant: an unknown key is never silently
-//! dropped.
+//! This module lists the known keys with their Java and librdkafka names, tracks each value's origin, and
+//! rejects invalid settings. It does not connect.
+//! Invariant: an unknown key is never silently dropped.
 
 mod dialects;
 
@@ -19,18 +19,18 @@ use ottla_config::secret::key_part;
 
 use self::dialects::Ignored;
 use crate::failure::Failure;
-use crate::{secure, suggest, units};
+use crate::{security, suggest, units};
 
 const DEFAULT_BOOTSTRAP: &str = "localhost:9092";
 
-/// Where config providers look: the environment and the files of this process.
-pub(crate) const SYSTEM: Lookup = Lookup {
+/// Gives config providers access to the environment and files of this process.
+pub(crate) const SYSTEM_LOOKUP: Lookup = Lookup {
     variable: |name| std::env::var(name).ok(),
     read: |path| std::fs::read(path).map_err(|error| error.to_string()),
     real_path: |path| std::fs::canonicalize(path).map_err(|error| error.to_string()),
 };
 
-/// A key: Java's name, other spellings, and what it does here.
+/// A client setting: its Java name, aliases and help text.
 struct Key {
     name: &'static str,
     aliases: &'static [&'static str],
@@ -122,9 +122,9 @@ impl Origin {
     }
 }
 
-/// What the command line gives.
+/// The sources of settings on the command line.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Given<'a> {
+pub(crate) struct SettingSources<'a> {
     pub(crate) bootstrap: Option<&'a str>,
     pub(crate) options: &'a [String],
     pub(crate) file: Option<&'a Path>,
@@ -139,19 +139,19 @@ pub(crate) struct Settings {
     providers: BTreeMap<String, String>,
     /// The values that contained placeholders, as they were written; messages show these.
     unresolved: BTreeMap<&'static str, String>,
-    /// What `--timeout` says.
+    /// The value of `--timeout`.
     pub(crate) timeout: Option<Duration>,
-    /// Keys of a file that nobody knows.
+    /// Warnings, such as for unknown keys in the file.
     pub(crate) warnings: Vec<String>,
 }
 
 impl Settings {
     pub(crate) fn resolve(
-        given: &Given<'_>,
+        sources: &SettingSources<'_>,
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, Failure> {
-        let mut settings = Self { timeout: given.timeout, ..Self::default() };
-        if let Some(path) = given.file {
+        let mut settings = Self { timeout: sources.timeout, ..Self::default() };
+        if let Some(path) = sources.file {
             let unreadable = |error: String| {
                 Failure::usage(format!("--command-config {}: {error}", path.display()))
             };
@@ -160,7 +160,7 @@ impl Settings {
                 properties::parse(&bytes).map_err(|error| unreadable(error.to_string()))?;
             for property in properties {
                 settings.warn_of_backslash(&property, &bytes);
-                settings.take_from_file(property)?;
+                settings.set_from_file(property)?;
             }
         }
         for (name, value) in environment {
@@ -173,7 +173,7 @@ impl Settings {
                 }
             }
         }
-        for option in given.options {
+        for option in sources.options {
             let (name, value) = option.split_once('=').ok_or_else(|| {
                 Failure::usage(format!("-X {}: write -X key=value", key_part(option)))
                     .fix("`ottla help settings` lists the keys")
@@ -181,14 +181,14 @@ impl Settings {
             let name = name.trim();
             if let Some(known) = known_key(name) {
                 settings.set(known, value, Origin::Option);
-            } else if !settings.take_other(name, value) {
+            } else if !settings.accept_other_key(name, value) {
                 return Err(unknown_option(&key_part(name)));
             }
         }
-        if let Some(bootstrap) = given.bootstrap {
+        if let Some(bootstrap) = sources.bootstrap {
             settings.values.insert("bootstrap.servers", (bootstrap.to_owned(), Origin::Flag));
         }
-        if let Some(timeout) = given.timeout {
+        if let Some(timeout) = sources.timeout {
             let millis = timeout.as_millis().to_string();
             settings.values.insert("request.timeout.ms", (millis, Origin::Flag));
         }
@@ -209,14 +209,14 @@ impl Settings {
         };
     }
 
-    /// Takes a key of a config provider, or a documented key without effect. Returns false for any other.
-    fn take_other(&mut self, name: &str, value: &str) -> bool {
+    /// Accepts a config provider's key, or a documented key without effect. Returns false for any other key.
+    fn accept_other_key(&mut self, name: &str, value: &str) -> bool {
         if providers::is_provider_key(name) {
             self.providers.insert(name.to_owned(), value.to_owned());
             return true;
         }
         let ignored = dialects::ignored(name, value.trim());
-        if let Some(Ignored::Because(reason)) = ignored {
+        if let Some(Ignored::WithWarning(reason)) = ignored {
             self.warnings.push(format!("{name} has no effect: {reason}"));
         }
         ignored.is_some()
@@ -239,7 +239,7 @@ impl Settings {
                 ));
                 continue;
             }
-            let resolved = providers.resolve(&written, SYSTEM);
+            let resolved = providers.resolve(&written, SYSTEM_LOOKUP);
             let resolved = resolved
                 .map_err(|cause| Failure::usage(format!("{key} ({}): {cause}", origin.text())))?;
             self.set(key, &resolved, origin);
@@ -262,24 +262,24 @@ impl Settings {
         }
     }
 
-    fn take_from_file(&mut self, property: Property) -> Result<(), Failure> {
-        let Property { line, name, value, slip } = property;
+    fn set_from_file(&mut self, property: Property) -> Result<(), Failure> {
+        let Property { line, name, value, mistake } = property;
         let Some(known) = known_key(&name) else {
-            if !self.take_other(&name, &value) {
-                let hint = suggest::sentence(&name, KEYS.iter().map(|key| key.name));
+            if !self.accept_other_key(&name, &value) {
+                let hint = suggest::did_you_mean(&name, KEYS.iter().map(|key| key.name));
                 let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
                 self.warnings.push(format!("{name} in the command config has no effect{hint}"));
             }
             return Ok(());
         };
-        // A password may hold anything, and stands in no message.
-        match slip.filter(|_| !is_secret(known)) {
-            Some(slip) if slip.is_certain() => {
+        // A password can contain any character, and must not appear in a message.
+        match mistake.filter(|_| !is_secret(known)) {
+            Some(mistake) if mistake.is_certain() => {
                 return Err(Failure::usage(format!(
-                    "--command-config, line {line}: {name}: {slip}"
+                    "--command-config, line {line}: {name}: {mistake}"
                 )));
             }
-            Some(slip) => self.warnings.push(format!("{name} in the command config: {slip}")),
+            Some(mistake) => self.warnings.push(format!("{name} in the command config: {mistake}")),
             None => {}
         }
         self.set(known, &value, Origin::File);
@@ -291,7 +291,7 @@ impl Settings {
     }
 
     /// Every value with its origin, for `-v`.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str, Origin)> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, &str, Origin)> {
         self.values.iter().map(|(name, (value, origin))| {
             let value = self.unresolved.get(name).unwrap_or(value);
             (*name, if is_secret(name) { "(hidden)" } else { value.as_str() }, *origin)
@@ -325,8 +325,8 @@ impl Settings {
         Ok(self.parsed(name, "a number of bytes", parse)?.unwrap_or(default))
     }
 
-    pub(crate) fn switch(&self, name: &str) -> Result<Option<bool>, Failure> {
-        self.parsed(name, "true or false", dialects::boolean)
+    pub(crate) fn boolean(&self, name: &str) -> Result<Option<bool>, Failure> {
+        self.parsed(name, "true or false", dialects::parse_bool)
     }
 
     pub(crate) fn client_options(&self) -> Result<ClientOptions, Failure> {
@@ -335,29 +335,31 @@ impl Settings {
             .split([',', ' '])
             .map(str::trim)
             .filter(|entry| !entry.is_empty())
-            .map(address)
+            .map(parse_address)
             .collect();
         let bootstrap = bootstrap?;
         if bootstrap.is_empty() {
             return Err(Failure::usage("the list of bootstrap servers is empty"));
         }
-        let request_patience = self.millis("request.timeout.ms", 30_000)?;
-        let patience = match (self.timeout, self.get("default.api.timeout.ms")) {
+        let request_timeout = self.millis("request.timeout.ms", 30_000)?;
+        let api_timeout = match (self.timeout, self.get("default.api.timeout.ms")) {
             (Some(timeout), _) => timeout,
             (None, Some(_)) => self.millis("default.api.timeout.ms", 0)?,
-            (None, None) => 2 * request_patience,
+            (None, None) => 2 * request_timeout,
         };
-        let endurance = self.timeout.map_or(120_000, |timeout| timeout.as_millis());
-        let endurance = u64::try_from(endurance).unwrap_or(u64::MAX);
+        let delivery_timeout = self.timeout.map_or(120_000, |timeout| timeout.as_millis());
+        let delivery_timeout = u64::try_from(delivery_timeout).unwrap_or(u64::MAX);
         let default_id = concat!("ottla-cli/", env!("CARGO_PKG_VERSION"));
         Ok(ClientOptions {
             bootstrap,
             client_id: self.get("client.id").unwrap_or(default_id).to_owned(),
-            patience,
-            request_patience,
-            endurance: self.millis("delivery.timeout.ms", endurance)?,
-            dial_patience: self.millis("socket.connection.setup.timeout.ms", 10_000)?.min(patience),
-            entry: secure::entry(self)?,
+            api_timeout,
+            request_timeout,
+            delivery_timeout: self.millis("delivery.timeout.ms", delivery_timeout)?,
+            connect_timeout: self
+                .millis("socket.connection.setup.timeout.ms", 10_000)?
+                .min(api_timeout),
+            handshake: security::connector(self)?,
         })
     }
 }
@@ -377,7 +379,7 @@ fn unknown_option(name: &str) -> Failure {
     let names =
         KEYS.iter().flat_map(|key| std::iter::once(key.name).chain(key.aliases.iter().copied()));
     let failure = Failure::usage(format!("-X {name}: there is no such client setting"));
-    let fix = suggest::sentence(name, names)
+    let fix = suggest::did_you_mean(name, names)
         .unwrap_or_else(|| "`ottla help settings` lists them".to_owned());
     failure.fix(fix)
 }
@@ -392,33 +394,33 @@ fn environment_key(name: &str) -> Option<&'static str> {
     KEYS.iter().find(|key| key.name == dotted).map(|key| key.name)
 }
 
-/// By which tests name the program that they start.
-const PROGRAM: &str = "OTTLA_PROGRAM";
+/// The environment variable that gives tests the path of the program to start.
+const PROGRAM_VARIABLE: &str = "OTTLA_PROGRAM";
 
-/// Whether an environment variable is a setting of clients that no broker has.
-pub(crate) fn is_for_clients_alone(variable: &str) -> bool {
+/// Whether an environment variable is a client setting and not a broker config.
+pub(crate) fn is_client_only(variable: &str) -> bool {
     let is_unknown = |key| catalog::lookup(Scope::Broker, key).is_none();
-    variable == PROGRAM || environment_key(variable).is_some_and(is_unknown)
+    variable == PROGRAM_VARIABLE || environment_key(variable).is_some_and(is_unknown)
 }
 
-/// Completes `host`, `host:port`, `[::1]:port` with the default port.
-fn address(text: &str) -> Result<String, Failure> {
+/// Parses `host`, `host:port` or `[::1]:port`, and adds the default port if it is missing.
+fn parse_address(text: &str) -> Result<String, Failure> {
     let plain = text.split_once("://").map_or(text, |(_, rest)| rest);
-    let wrong = || Failure::usage(format!("\"{text}\" is no address: write HOST:PORT"));
+    let invalid = || Failure::usage(format!("\"{text}\" is no address: write HOST:PORT"));
     let (host, port) = match plain.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && !port.contains(']') => (host, port),
-        Some(("", _)) => return Err(wrong()),
+        Some(("", _)) => return Err(invalid()),
         _ => (plain, "9092"),
     };
-    let port: u16 = port.parse().map_err(|_| wrong())?;
+    let port: u16 = port.parse().map_err(|_| invalid())?;
     let bare_ipv6 = host.contains(':') && !host.starts_with('[');
     if bare_ipv6 || host.contains(char::is_whitespace) {
-        return Err(wrong());
+        return Err(invalid());
     }
     Ok(format!("{host}:{port}"))
 }
 
-/// The table behind `ottla help settings`.
+/// The table that `ottla help settings` prints.
 pub(crate) fn documentation() -> String {
     let mut out = String::new();
     for key in KEYS {
@@ -439,7 +441,10 @@ mod tests {
         let options: Vec<String> = options.iter().map(|text| (*text).to_owned()).collect();
         let environment =
             environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Settings::resolve(&Given { options: &options, ..Given::default() }, environment)
+        Settings::resolve(
+            &SettingSources { options: &options, ..SettingSources::default() },
+            environment,
+        )
     }
 
     #[test]
@@ -449,11 +454,11 @@ mod tests {
         let options = settings.client_options().expect("valid");
         assert_eq!(options.bootstrap, ["b:2", "c:9092"]);
         assert_eq!(options.client_id, "me");
-        assert_eq!(settings.all().count(), 2);
+        assert_eq!(settings.entries().count(), 2);
     }
 
     #[test]
-    fn wrong_settings_are_refused_with_a_cure() {
+    fn invalid_settings_are_rejected_with_a_fix() {
         let failure = resolve(&["bootstrap.server=x"], &[]).expect_err("unknown");
         assert_eq!(failure.fix.as_deref(), Some("did you mean \"bootstrap.servers\"?"));
         let settings = resolve(&["security.protocol=SASL_PLAINTEXT"], &[]).expect("read later");
@@ -461,7 +466,7 @@ mod tests {
         assert!(failure.fix.is_some_and(|fix| fix.contains("SCRAM-SHA-512")));
         let secrets = ["sasl.password=geheim", "ssl.key.pem=geheim"];
         let settings = resolve(&secrets, &[]).expect("valid");
-        assert_eq!(settings.all().filter(|(_, value, _)| *value == "(hidden)").count(), 2);
+        assert_eq!(settings.entries().filter(|(_, value, _)| *value == "(hidden)").count(), 2);
         assert!(resolve(&["security.protocol=plaintext", "linger.ms=5"], &[]).is_ok());
         let failure = resolve(&["list"], &[]).expect_err("no value");
         assert!(failure.fix.is_some_and(|fix| fix.contains("help settings")));
@@ -474,7 +479,10 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let read = |bytes: &[u8]| {
             std::fs::write(file.path(), bytes).expect("written");
-            Settings::resolve(&Given { file: Some(file.path()), ..Given::default() }, [])
+            Settings::resolve(
+                &SettingSources { file: Some(file.path()), ..SettingSources::default() },
+                [],
+            )
         };
         let text = "bootstrap.servers = h:1 \r\nclient.id=a\\u0041\r\n";
         let units: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -509,13 +517,13 @@ mod tests {
             "value.serializer=x.StringSerializer",
         ];
         let settings = resolve(&options, &[]).expect("valid");
-        assert_eq!(settings.switch("enable.idempotence").ok(), Some(Some(true)));
-        assert_eq!(settings.switch("enable.auto.commit").ok(), Some(Some(false)));
+        assert_eq!(settings.boolean("enable.idempotence").ok(), Some(Some(true)));
+        assert_eq!(settings.boolean("enable.auto.commit").ok(), Some(Some(false)));
         let values = ["acks", "transactional.id", "ssl.ca.location", "compression.type"];
         assert_eq!(values.map(|key| settings.get(key)), [Some("all"), None, None, None]);
         let client = settings.client_options().expect("valid");
         assert_eq!(client.bootstrap, ["a:1", "b:2"]);
-        assert!(client.endurance > Duration::from_secs(86_400), "0 is no limit");
+        assert!(client.delivery_timeout > Duration::from_secs(86_400), "0 is no limit");
         assert_eq!(settings.warnings, Vec::<String>::new());
     }
 
@@ -545,7 +553,7 @@ mod tests {
             ("::1", None),
             (":9092", None),
         ] {
-            assert_eq!(address(text).ok().as_deref(), expected, "{text}");
+            assert_eq!(parse_address(text).ok().as_deref(), expected, "{text}");
         }
     }
 }

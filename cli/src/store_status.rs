@@ -1,17 +1,23 @@
-//! Asks every broker about its metadata backup and its lease on the object store.
+//! Fetches the status of each broker's metadata backup and store lease, for `cluster health` and `doctor`.
 //!
-//! Owns: the requests, for `cluster health` and `doctor`. Never: decides what is a problem.
+//! This module does not decide whether a status is a problem.
 
-use ottla_broker::backup_status::Status;
+use ottla_broker::backup_status::BackupStatus;
 use ottla_client::Client;
 use ottla_client::metadata::ClusterView;
 
 /// The status of each broker that reports one. Callers report unreachable brokers themselves.
-pub(crate) async fn of_brokers(client: &Client, view: &ClusterView) -> Vec<(i32, Status)> {
-    let mut all = Vec::new();
+pub(crate) async fn fetch_all(client: &Client, view: &ClusterView) -> Vec<(i32, BackupStatus)> {
+    let mut statuses = Vec::new();
     for broker in &view.brokers {
-        let response = client.broker(broker.id, |_| Status::request()).await;
-        all.extend(response.ok().as_ref().and_then(Status::of).map(|status| (broker.id, status)));
+        let response = client.send_to(broker.id, |_| BackupStatus::request()).await;
+        statuses.extend(
+            response
+                .ok()
+                .as_ref()
+                .and_then(BackupStatus::from_response)
+                .map(|status| (broker.id, status)),
+        );
     }
-    all
+    statuses
 }

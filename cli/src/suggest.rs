@@ -1,11 +1,11 @@
-//! "Did you mean": the nearest of the names that exist.
+//! Formats "did you mean" suggestions for mistyped names.
 //!
-//! Owns: the sentence. Never: fetches names, measures distances (the config crate does).
+//! The caller provides the candidates, and the config crate finds the most similar one.
 
-use ottla_config::nearest::nearest;
+use ottla_config::spelling::nearest;
 
 /// `did you mean "orders"?`, when there is something to suggest.
-pub(crate) fn sentence<'a>(
+pub(crate) fn did_you_mean<'a>(
     typed: &str,
     candidates: impl IntoIterator<Item = &'a str>,
 ) -> Option<String> {
@@ -25,6 +25,6 @@ mod tests {
         assert_eq!(nearest("a", ["b"]), None, "nothing of it would be kept");
         assert_eq!(nearest("odrers", names), Some("orders"), "a swap is one mistake");
         assert_eq!(nearest("rael", ["real"]), Some("real"));
-        assert_eq!(sentence("ordrs", names).as_deref(), Some("did you mean \"orders\"?"));
+        assert_eq!(did_you_mean("ordrs", names).as_deref(), Some("did you mean \"orders\"?"));
     }
 }

@@ -1,6 +1,4 @@
-//! `ottla topic`: the verbs on topics.
-//!
-//! Owns: the sub-command's arguments and dispatch. Never: does the work (one file per verb).
+//! `ottla topic`: arguments and dispatch. Each subcommand is implemented in its own submodule.
 
 mod create;
 mod delete;
@@ -32,9 +30,9 @@ pub(crate) enum TopicCommand {
     Delete(delete::DeleteArgs),
     /// Change settings of topics
     Set(set::SetArgs),
-    /// Return settings of topics to their defaults
+    /// Reset settings of topics to their defaults
     Unset(set::UnsetArgs),
-    /// Give a topic more partitions
+    /// Add partitions to a topic
     Grow(grow::GrowArgs),
     /// Delete the records before an offset or a time
     Trim(trim::TrimArgs),
@@ -60,7 +58,7 @@ impl TopicCommand {
     pub(crate) const fn columns(&self) -> &'static [Column] {
         match self {
             Self::List(_) => list::COLUMNS,
-            Self::Describe(_) => describe::SUMMARY,
+            Self::Describe(_) => describe::SUMMARY_COLUMNS,
             Self::Create(_) => create::COLUMNS,
             Self::Delete(_) => delete::COLUMNS,
             Self::Set(_) | Self::Unset(_) => crate::config::CHANGE_COLUMNS,

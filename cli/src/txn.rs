@@ -1,7 +1,7 @@
-//! `ottla txn`: transactions as operators see them.
+//! `ottla txn`: inspects and aborts transactions.
 //!
-//! Owns: the sub-command's arguments and dispatch, and the look at the transactional ids. Never: writes
-//! in a transaction (`produce` does).
+//! This file has the arguments, dispatch, and the lookup of a transactional id. Writing in a transaction is
+//! done by `ottla produce`.
 
 mod abort;
 mod describe;
@@ -24,17 +24,17 @@ use crate::{select, suggest};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum TxnCommand {
-    /// List transactional ids and what is open under them
+    /// List transactional ids and their open transactions
     #[command(visible_alias = "ls")]
     List(list::ListArgs),
     /// Show a transactional id with its partitions
     #[command(visible_alias = "desc")]
     Describe(describe::DescribeArgs),
-    /// Show who writes to partitions, and since where a transaction is open
+    /// Show the active producers of partitions, and the first offset of each open transaction
     Producers(producers::ProducersArgs),
     /// Find open transactions that no coordinator will end; exit code 3 when there are any
     Hanging(hanging::HangingArgs),
-    /// Abort what is open, and fence whoever writes it
+    /// Abort open transactions and fence their producers
     Abort(abort::AbortArgs),
 }
 
@@ -69,19 +69,19 @@ impl TxnCommand {
     }
 }
 
-/// The transactional id, or a failure with the nearest one.
-async fn existing(client: &Arc<Client>, id: &str) -> Result<TransactionView, Failure> {
+/// Describes the transactional id. If it does not exist, the failure suggests the most similar id.
+async fn find_transaction(client: &Arc<Client>, id: &str) -> Result<TransactionView, Failure> {
     crate::coordinators::TRANSACTIONS.require_online(client, id).await?;
     match transactions::describe(client, id).await {
         Ok(view) => Ok(view),
-        Err(ClientError::Refused { code: ErrorCode::TransactionalIdNotFound, .. }) => {
+        Err(ClientError::Rejected { code: ErrorCode::TransactionalIdNotFound, .. }) => {
             let known = transactions::list(client, &[]).await?;
             let failure = Failure::item(
                 id,
                 "TRANSACTIONAL_ID_NOT_FOUND",
                 "there is no such transactional id",
             );
-            Err(match suggest::sentence(id, known.iter().map(|known| known.id.as_str())) {
+            Err(match suggest::did_you_mean(id, known.iter().map(|known| known.id.as_str())) {
                 Some(hint) => failure.fix(hint),
                 None => failure.fix("`ottla txn list` shows what there is"),
             })

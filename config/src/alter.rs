@@ -1,7 +1,7 @@
-//! Changes of overrides: AlterConfigs and IncrementalAlterConfigs on maps of texts.
+//! Applies AlterConfigs and IncrementalAlterConfigs operations to a map of config overrides.
 //!
-//! Owns: set, delete, append and subtract (KIP-339), and the checks of a whole resource afterwards.
-//! Never: writes anything; the controller turns the answer into records.
+//! Implements set, delete, append and subtract (KIP-339), and validates the resulting overrides of a
+//! resource. Nothing is written here; the controller turns the result into metadata records.
 
 use crate::catalog;
 use crate::error::ConfigError;
@@ -9,7 +9,7 @@ use crate::key::Scope;
 use crate::layers::Values;
 use crate::value::{Kind, split_list};
 
-/// One step of IncrementalAlterConfigs.
+/// An IncrementalAlterConfigs operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AlterOperation {
     Set,
@@ -19,20 +19,20 @@ pub enum AlterOperation {
 }
 
 impl AlterOperation {
-    /// The operation of the protocol's number; others have no meaning.
-    pub fn of_code(code: i8) -> Option<Self> {
+    /// The operation with this protocol code, or `None` if the code is unknown.
+    pub fn from_code(code: i8) -> Option<Self> {
         [Self::Set, Self::Delete, Self::Append, Self::Subtract]
             .get(usize::try_from(code).ok()?)
             .copied()
     }
 }
 
-/// Appends and subtracts start from the default when the key is not set.
+/// Applies one operation to `overrides`. If the key is not set, append and subtract start from `inherited`.
 ///
-/// `inherited` is the value in force without the override: for a topic its broker's.
+/// `inherited` is the effective value without the override; for a topic, that is the broker's value.
 ///
 /// # Errors
-/// The operation is for lists and the key is none.
+/// The operation is append or subtract, and the key is not a list.
 pub fn apply(
     overrides: &mut Values,
     scope: Scope,
@@ -52,7 +52,7 @@ pub fn apply(
             overrides.remove(name);
         }
         AlterOperation::Append => {
-            refuse_unless_list(scope, name, ("APPEND", "append"))?;
+            require_list(scope, name, ("APPEND", "append"))?;
             let mut list = items(overrides);
             for item in split_list(text) {
                 if !list.contains(&item) {
@@ -62,18 +62,19 @@ pub fn apply(
             overrides.insert(name.to_owned(), list.join(","));
         }
         AlterOperation::Subtract => {
-            refuse_unless_list(scope, name, ("SUBTRACT", "subtract"))?;
+            require_list(scope, name, ("SUBTRACT", "subtract"))?;
             let mut list = items(overrides);
-            let gone = split_list(text);
-            list.retain(|item| !gone.contains(item));
+            let removed = split_list(text);
+            list.retain(|item| !removed.contains(item));
             overrides.insert(name.to_owned(), list.join(","));
         }
     }
     Ok(())
 }
 
-/// Lists grow for topics and brokers only; Kafka's controller knows no type of other resources.
-fn refuse_unless_list(
+/// Only topic and broker lists support append and subtract, because Kafka's controller does not know the key
+/// types of other resources.
+fn require_list(
     scope: Scope,
     name: &str,
     (operation, word): (&'static str, &'static str),
@@ -89,18 +90,18 @@ fn refuse_unless_list(
     }
 }
 
-/// Checks names and values of a group's overrides.
+/// Validates the names and values of a group's overrides.
 ///
 /// # Errors
-/// A name is unknown or a value refused.
+/// A name is unknown or a value is invalid.
 pub fn check_group(overrides: &Values) -> Result<(), ConfigError> {
     check_each(overrides, Scope::Group, ConfigError::UnknownGroupKey)
 }
 
-/// Checks names and values of a client metrics subscription.
+/// Validates the names and values of a client metrics subscription.
 ///
 /// # Errors
-/// A name is unknown or a value refused.
+/// A name is unknown or a value is invalid.
 pub fn check_client_metrics(values: &Values) -> Result<(), ConfigError> {
     check_each(values, Scope::ClientMetrics, ConfigError::UnknownClientMetricsKey)
 }
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_grow_and_shrink_from_what_is_in_force() {
+    fn append_and_subtract_start_from_the_effective_value() {
         use AlterOperation::{Append, Delete, Set, Subtract};
         for (operation, text, before, after) in [
             (Set, "compact", None, Some("compact")),
@@ -173,9 +174,9 @@ mod tests {
 
     #[test]
     fn operations_have_the_protocols_numbers() {
-        assert_eq!(AlterOperation::of_code(0), Some(AlterOperation::Set));
-        assert_eq!(AlterOperation::of_code(3), Some(AlterOperation::Subtract));
-        assert_eq!(AlterOperation::of_code(4), None);
-        assert_eq!(AlterOperation::of_code(-1), None);
+        assert_eq!(AlterOperation::from_code(0), Some(AlterOperation::Set));
+        assert_eq!(AlterOperation::from_code(3), Some(AlterOperation::Subtract));
+        assert_eq!(AlterOperation::from_code(4), None);
+        assert_eq!(AlterOperation::from_code(-1), None);
     }
 }

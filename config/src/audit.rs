@@ -1,54 +1,56 @@
-//! Where it is noted who did what.
+//! Audit log configuration.
 //!
-//! Owns: the places that `ottla.audit.log` can name. Never: opens a file or finds a topic.
+//! Parses the destination in `ottla.audit.log`. It does not open the file or look up the topic.
 
 use std::path::PathBuf;
 
 use crate::error::ConfigError;
-use crate::typed::Typed;
+use crate::typed::TypedValues;
 
 const KEY: &str = "ottla.audit.log";
-/// Kafka's longest topic name.
+/// Kafka's maximum topic name length.
 const TOPIC_LEN_MAX: usize = 249;
 
-/// An audit log that is switched on.
+/// The settings of an enabled audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditConfig {
-    pub place: AuditPlace,
-    /// What was allowed is left out.
+    pub destination: AuditDestination,
+    /// Whether only denied operations are logged.
     pub only_denied: bool,
 }
 
-/// Who gets its lines.
+/// Where audit events are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AuditPlace {
+pub enum AuditDestination {
     Stderr,
     File(PathBuf),
     Topic(String),
 }
 
 impl AuditConfig {
-    pub(crate) fn from_typed(typed: Typed<'_>) -> Result<Option<Self>, ConfigError> {
+    pub(crate) fn from_typed(typed: TypedValues<'_>) -> Result<Option<Self>, ConfigError> {
         let text = typed.text(KEY)?;
-        let place = match text.split_once(':') {
+        let destination = match text.split_once(':') {
             None if text.is_empty() => return Ok(None),
-            None if text == "stderr" => AuditPlace::Stderr,
+            None if text == "stderr" => AuditDestination::Stderr,
             Some(("file", path)) if !path.is_empty() => {
-                AuditPlace::File(PathBuf::from(path.strip_prefix("//").unwrap_or(path)))
+                AuditDestination::File(PathBuf::from(path.strip_prefix("//").unwrap_or(path)))
             }
-            Some(("topic", name)) if is_topic(name) => AuditPlace::Topic(name.to_owned()),
+            Some(("topic", name)) if is_valid_topic_name(name) => {
+                AuditDestination::Topic(name.to_owned())
+            }
             _ => {
                 let reason = "write stderr, file:/PATH or topic:NAME";
                 return Err(ConfigError::invalid(KEY, text, reason));
             }
         };
         let only_denied = typed.text("ottla.audit.events")? == "denied";
-        Ok(Some(Self { place, only_denied }))
+        Ok(Some(Self { destination, only_denied }))
     }
 }
 
-/// Whether a topic may be called so.
-fn is_topic(name: &str) -> bool {
+/// Whether `name` is a legal topic name.
+fn is_valid_topic_name(name: &str) -> bool {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     (1..=TOPIC_LEN_MAX).contains(&name.len())
         && name != "."
@@ -63,18 +65,19 @@ mod tests {
     use crate::layers::Values;
 
     #[test]
-    fn the_places_are_stderr_a_file_and_a_topic() {
+    fn the_destination_is_stderr_a_file_or_a_topic() {
         let read = |text: &str| {
             let values = Values::from([(KEY.to_owned(), text.to_owned())]);
-            let read = AuditConfig::from_typed(Typed::new(Scope::Broker, &values));
-            read.map(|config| config.map(|config| config.place)).map_err(|error| error.to_string())
+            let read = AuditConfig::from_typed(TypedValues::new(Scope::Broker, &values));
+            read.map(|config| config.map(|config| config.destination))
+                .map_err(|error| error.to_string())
         };
         assert_eq!(read(""), Ok(None));
-        assert_eq!(read("stderr"), Ok(Some(AuditPlace::Stderr)));
+        assert_eq!(read("stderr"), Ok(Some(AuditDestination::Stderr)));
         for text in ["file:/a/b", "file:///a/b"] {
-            assert_eq!(read(text), Ok(Some(AuditPlace::File("/a/b".into()))));
+            assert_eq!(read(text), Ok(Some(AuditDestination::File("/a/b".into()))));
         }
-        assert_eq!(read("topic:audit"), Ok(Some(AuditPlace::Topic("audit".to_owned()))));
+        assert_eq!(read("topic:audit"), Ok(Some(AuditDestination::Topic("audit".to_owned()))));
         for wrong in ["audit.log", "file:", "topic:", "topic:a b", "topic:..", "http://x"] {
             assert!(read(wrong).unwrap_err().contains("topic:NAME"), "{wrong}");
         }

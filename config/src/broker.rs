@@ -1,9 +1,10 @@
-//! The configuration of one broker, typed.
+//! The typed configuration of one broker: the structs that other crates receive.
 //!
-//! Owns: the structs that the other crates receive. A dynamic change makes a new `BrokerConfig`
-//! from the changed [`ConfigLayers`]; holders swap it as a whole.
-//! Never: says where a value came from (see [`crate::loader`] and [`crate::describe`]).
-//! Invariant: every field was checked, and the relations of `validate.rs` hold.
+//! A dynamic config change builds a new `BrokerConfig` from the updated [`ConfigLayers`], and its users
+//! replace the old one as a whole. The origin of a value is not recorded here (see [`crate::loader`] and
+//! [`crate::describe`]).
+//!
+//! Invariant: every field is validated, and the cross-key rules of `validate.rs` hold.
 
 mod streams;
 
@@ -18,18 +19,18 @@ use crate::key::Scope;
 use crate::layers::{ConfigLayers, Values};
 use crate::listener::{Listener, Listeners};
 use crate::quorum::QuorumConfig;
-use crate::remote::RemoteConfig;
-use crate::secret::Shown;
+use crate::secret::RedactedValues;
 use crate::security::SecurityConfig;
-use crate::sharing::ShareConfig;
+use crate::share_groups::ShareConfig;
+use crate::tiered_storage::RemoteConfig;
 use crate::topic::TopicConfig;
-use crate::typed::{Typed, millis_limit};
+use crate::typed::{TypedValues, millis_limit};
 use crate::units::ByteSize;
 use crate::validate;
 
 pub use streams::StreamsProtocolConfig;
 
-/// Everything the broker is told.
+/// All settings of a broker.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BrokerConfig {
     pub node: NodeConfig,
@@ -46,140 +47,140 @@ pub struct BrokerConfig {
     pub transactions: TransactionsConfig,
     pub security: SecurityConfig,
     pub remote: RemoteConfig,
-    effective: Effective,
+    effective: EffectiveValues,
 }
 
-/// The texts in force, secrets among them.
+/// The effective values as strings, including secrets.
 #[derive(Clone, PartialEq, Eq, Default)]
-struct Effective(Values);
+struct EffectiveValues(Values);
 
-impl fmt::Debug for Effective {
+impl fmt::Debug for EffectiveValues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Shown(&self.0).fmt(f)
+        RedactedValues(&self.0).fmt(f)
     }
 }
 
-/// Who this node is.
+/// This node's identity, cluster membership and replication settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeConfig {
     pub node_id: i32,
-    /// What a cluster is to be called that this node forms; `None`: nobody minds.
+    /// The id to use if this node forms a new cluster; `None` generates one.
     pub cluster_id: Option<String>,
     pub rack: Option<String>,
     pub quorum: QuorumConfig,
-    /// A broker that was silent for this long is fenced.
+    /// A broker that sends no heartbeat for this long is fenced.
     pub session_timeout: Duration,
     pub heartbeat_interval: Duration,
-    /// A replica that has not had everything for this long is not in sync.
+    /// A replica that has not caught up for this long leaves the ISR.
     pub replica_lag_max: Duration,
-    /// Whether brokers move leadership back to preferred replicas, and how often they look.
+    /// The interval between checks that move leadership back to preferred replicas; `None` disables them.
     pub leader_rebalance: Option<Duration>,
-    /// Whether leadership is moved away before a broker stops.
+    /// Whether a broker transfers its leaderships before it stops.
     pub controlled_shutdown: bool,
     pub replica_selector: ReplicaSelector,
-    /// How long small appends may gather for a follower that no commit needs.
-    pub replica_gather: Duration,
-    /// How many replicas this broker takes; `None` leaves it to the machine's limits.
+    /// How long the leader may batch small appends for a spare follower, which commits do not depend on.
+    pub spare_follower_linger: Duration,
+    /// The maximum number of replicas on this broker; `None` derives it from the machine's limits.
     pub partitions_max: Option<u64>,
 }
 
-/// Which replica consumers are sent to (KIP-392).
+/// Selects the replica that a consumer fetches from (KIP-392).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReplicaSelector {
     #[default]
     Leader,
-    /// One in the consumer's rack, where the leader is in another.
+    /// A replica in the consumer's rack, if the leader is in another rack.
     RackAware,
 }
 
-/// Limits of sockets and requests.
+/// Limits on connections, sockets and requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionsConfig {
     /// Largest request frame.
     pub request_bytes_max: ByteSize,
-    /// Memory of requests under way; `None` lets the broker choose.
+    /// The memory budget for in-flight requests; `None` lets the broker choose.
     pub queued_bytes_max: Option<ByteSize>,
-    /// `None` unless it was set: the broker's own default is larger.
+    /// `None` unless set explicitly, because Ottla's default is larger than Kafka's.
     pub listen_backlog: Option<u32>,
-    /// `None` unless it was set: the operating system then adapts the buffer to the peer.
+    /// `None` unless set explicitly, so that the operating system auto-tunes the buffer.
     pub receive_buffer: Option<ByteSize>,
     pub send_buffer: Option<ByteSize>,
     pub connections_max: u32,
     pub connections_per_ip_max: u32,
-    /// Host name or address to its own limit.
+    /// Connection limits by host name or IP address.
     pub connections_per_ip_overrides: BTreeMap<String, u32>,
-    /// Connections accepted in one second.
+    /// The maximum number of connections accepted per second.
     pub connection_rate_max: u32,
-    /// The same of each listener.
+    /// Connection count and rate limits by listener name.
     pub listeners: BTreeMap<String, ListenerLimits>,
     /// `None` keeps idle connections.
     pub idle_max: Option<Duration>,
 }
 
-/// What one listener takes of what the broker does.
+/// The connection limits of one listener, which apply within the broker-wide limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListenerLimits {
     pub connections_max: u32,
     pub connection_rate_max: u32,
 }
 
-/// Where the HTTP port listens.
+/// The bind address of the HTTP listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpListener {
-    /// A name or an address without brackets; empty is every interface.
+    /// A host name, or an IP address without brackets; empty binds all interfaces.
     pub host: String,
-    /// 0 is any free port.
+    /// 0 picks a free port.
     pub port: u16,
 }
 
-/// Limits of reads.
+/// Limits on read requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchConfig {
     pub bytes_max: ByteSize,
     pub session_slots_max: u32,
-    /// Most partitions in one DescribeTopicPartitions answer.
+    /// The maximum number of partitions in a DescribeTopicPartitions response.
     pub described_partitions_max: u32,
 }
 
-/// Logs on disk and their upkeep. What a topic can override is in [`TopicConfig`].
+/// Log directories and log maintenance. Settings that a topic can override are in [`TopicConfig`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogConfig {
     pub dirs: Vec<PathBuf>,
-    /// Producers are refused with less free space; `None` derives it from the disk's size.
+    /// Produce requests are rejected below this much free space; `None` derives it from the disk's size.
     pub min_free_bytes: Option<u64>,
     pub retention_check_interval: Duration,
-    /// Pause after start before retention first runs.
+    /// The delay between startup and the first retention check.
     pub initial_task_delay: Duration,
     pub recovery_checkpoint_interval: Duration,
     pub start_offset_checkpoint_interval: Duration,
     pub cleaner: CleanerConfig,
-    /// How long a silent idempotent producer is remembered.
+    /// How long the state of an inactive idempotent producer is kept.
     pub producer_id_expiration: Duration,
     pub producer_id_expiration_check_interval: Duration,
 }
 
-/// Compaction.
+/// Log compaction settings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CleanerConfig {
     pub enabled: bool,
     pub backoff: Duration,
     pub dedupe_buffer: ByteSize,
-    /// Bytes read and written in a second; `f64::MAX` is no limit.
+    /// The maximum bytes read and written per second; `f64::MAX` means no limit.
     pub io_bytes_per_second_max: f64,
 }
 
-/// The life of topics.
+/// Topic creation, deletion and defaults.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicsConfig {
     pub auto_create: bool,
     pub delete_enabled: bool,
     pub partitions_default: i32,
     pub replication_factor_default: i16,
-    /// What a topic without overrides has.
+    /// The configuration of a topic without overrides.
     pub(crate) defaults: TopicConfig,
 }
 
-/// Consumer groups of both protocols.
+/// Settings of classic, consumer and streams groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupsConfig {
     pub initial_rebalance_delay: Duration,
@@ -195,7 +196,7 @@ pub struct GroupsConfig {
 pub struct ConsumerProtocolConfig {
     pub enabled: bool,
     pub size_max: u32,
-    /// Names, the default first.
+    /// Assignor names; the first is the default.
     pub assignors: Vec<String>,
     pub migration_policy: String,
     pub session_timeout: Duration,
@@ -206,7 +207,7 @@ pub struct ConsumerProtocolConfig {
 /// Committed offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetsConfig {
-    /// How long a group's record may take to be committed.
+    /// The timeout for committing a group's record to `__consumer_offsets`.
     pub commit_timeout: Duration,
     pub metadata_bytes_max: ByteSize,
     pub retention: Duration,
@@ -223,29 +224,30 @@ pub struct TransactionsConfig {
     pub topic_replication_factor: i16,
     pub topic_segment_bytes: ByteSize,
     pub topic_min_isr: i32,
-    /// How often it is looked for transactions that have run out of time.
+    /// The interval between checks for timed-out transactions.
     pub timeout_check_interval: Duration,
-    /// How long a transactional id is known that nobody uses, and how often they are looked through.
+    /// How long an unused transactional id is kept. The next field is the interval between checks.
     pub id_expiration: Duration,
     pub expiration_check_interval: Duration,
-    /// The longest time that a producer may ask for.
+    /// The maximum transaction timeout that a producer may request.
     pub timeout_max: Duration,
-    /// Whether leaders ask the coordinator before a transaction begins on a partition.
+    /// Whether a leader verifies a transaction with the coordinator before its first write to a partition.
     pub partition_verification: bool,
-    /// How long they wait for the producer's last transaction to end, and how often they ask.
+    /// How long a leader waits for the producer's previous transaction to end. The next field is the retry
+    /// backoff.
     pub add_partitions_retry_max: Duration,
     pub add_partitions_retry: Duration,
 }
 
 impl BrokerConfig {
-    /// The typed configuration of these layers.
+    /// Builds the typed configuration from these layers.
     ///
     /// # Errors
-    /// The first value or relation that is refused.
+    /// The first invalid value or combination of values.
     pub fn from_layers(layers: &ConfigLayers) -> Result<Self, ConfigError> {
         let effective = layers.effective();
-        validate::all_values(&effective)?;
-        let typed = Typed::new(Scope::Broker, &effective);
+        validate::check_values(&effective)?;
+        let typed = TypedValues::new(Scope::Broker, &effective);
         let listeners = Listeners::from_typed(typed)?;
         let config = Self {
             node: NodeConfig::from_typed(typed)?,
@@ -273,13 +275,13 @@ impl BrokerConfig {
             offsets: OffsetsConfig::from_typed(typed)?,
             transactions: TransactionsConfig::from_typed(typed)?,
             remote: RemoteConfig::from_typed(typed)?,
-            effective: Effective::default(),
+            effective: EffectiveValues::default(),
         };
-        validate::relations(&config, typed, &effective)?;
-        Ok(Self { effective: Effective(effective), ..config })
+        validate::check_relations(&config, typed, &effective)?;
+        Ok(Self { effective: EffectiveValues(effective), ..config })
     }
 
-    /// The texts in force, without defaults; for resolving topics.
+    /// The effective values as strings, without defaults. Topic configs are resolved against them.
     pub fn effective(&self) -> &Values {
         &self.effective.0
     }
@@ -293,7 +295,7 @@ impl Default for BrokerConfig {
 }
 
 impl ConsumerProtocolConfig {
-    fn from_typed(typed: Typed<'_>) -> Result<Self, ConfigError> {
+    fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let protocols = typed.list("group.coordinator.rebalance.protocols")?;
         Ok(Self {
             enabled: protocols.iter().any(|protocol| protocol == "consumer"),
@@ -308,7 +310,7 @@ impl ConsumerProtocolConfig {
 }
 
 impl NodeConfig {
-    fn from_typed(typed: Typed<'_>) -> Result<Self, ConfigError> {
+    fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         Ok(Self {
             node_id: typed.int("node.id")?,
             cluster_id: typed.optional_text("ottla.cluster.id")?.filter(|id| !id.is_empty()),
@@ -317,7 +319,7 @@ impl NodeConfig {
             session_timeout: typed.millis("broker.session.timeout.ms")?,
             heartbeat_interval: typed.millis("broker.heartbeat.interval.ms")?,
             replica_lag_max: typed.millis("replica.lag.time.max.ms")?,
-            replica_gather: typed.millis("ottla.replica.gather.ms")?,
+            spare_follower_linger: typed.millis("ottla.replica.gather.ms")?,
             partitions_max: u64::try_from(typed.long("ottla.max.partitions.per.broker")?).ok(),
             leader_rebalance: typed
                 .boolean("auto.leader.rebalance.enable")?
@@ -325,14 +327,16 @@ impl NodeConfig {
                 .transpose()?
                 .map(|seconds| Duration::from_secs(seconds.unsigned_abs())),
             controlled_shutdown: typed.boolean("controlled.shutdown.enable")?,
-            replica_selector: ReplicaSelector::of(typed.optional_text("replica.selector.class")?)?,
+            replica_selector: ReplicaSelector::from_class_name(
+                typed.optional_text("replica.selector.class")?,
+            )?,
         })
     }
 }
 
 impl ReplicaSelector {
-    /// By the name of the class that does the same in Kafka.
-    fn of(class: Option<String>) -> Result<Self, ConfigError> {
+    /// Selects by the name of the equivalent Kafka class.
+    fn from_class_name(class: Option<String>) -> Result<Self, ConfigError> {
         match class.as_deref() {
             None | Some("" | "org.apache.kafka.common.replica.LeaderSelector") => Ok(Self::Leader),
             Some("org.apache.kafka.common.replica.RackAwareReplicaSelector") => Ok(Self::RackAware),
@@ -348,14 +352,14 @@ impl ReplicaSelector {
 }
 
 impl ConnectionsConfig {
-    fn from_typed(typed: Typed<'_>, listeners: &[Listener]) -> Result<Self, ConfigError> {
+    fn from_typed(typed: TypedValues<'_>, listeners: &[Listener]) -> Result<Self, ConfigError> {
         const OPEN: &str = "max.connections";
         const RATE: &str = "max.connection.creation.rate";
         let overrides = typed.text("max.connections.per.ip.overrides")?;
         let limits_of = |listener: &Listener| {
             let limits = ListenerLimits {
-                connections_max: typed.count_of_listener(&listener.name, OPEN)?,
-                connection_rate_max: typed.count_of_listener(&listener.name, RATE)?,
+                connections_max: typed.listener_count(&listener.name, OPEN)?,
+                connection_rate_max: typed.listener_count(&listener.name, RATE)?,
             };
             Ok((listener.name.clone(), limits))
         };
@@ -396,26 +400,26 @@ fn per_ip_overrides(text: &str) -> Result<BTreeMap<String, u32>, ConfigError> {
 }
 
 impl HttpListener {
-    /// Reads `host:port`; empty is off.
+    /// Parses `host:port`; an empty string disables the listener.
     fn parse(text: &str) -> Result<Option<Self>, ConfigError> {
-        let refuse = |reason: &str| Err(ConfigError::invalid("ottla.http.listener", text, reason));
+        let reject = |reason: &str| Err(ConfigError::invalid("ottla.http.listener", text, reason));
         if text.is_empty() {
             return Ok(None);
         }
-        // TLS is among what `SecurityConfig` has of it.
+        // `SecurityConfig` handles the TLS that `https://` enables.
         let bare = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
         let address = bare.unwrap_or(text);
         let Some((host, port)) = address.rsplit_once(':') else {
-            return refuse("write it as host:port, or leave it empty to switch the HTTP port off");
+            return reject("write it as host:port, or leave it empty to switch the HTTP port off");
         };
-        let Ok(port) = port.parse() else { return refuse("the port is not from 0 to 65535") };
+        let Ok(port) = port.parse() else { return reject("the port is not from 0 to 65535") };
         let host = host.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(host);
         Ok(Some(Self { host: host.to_owned(), port }))
     }
 }
 
 impl LogConfig {
-    fn from_typed(typed: Typed<'_>) -> Result<Self, ConfigError> {
+    fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let dirs = match typed.list("log.dirs")? {
             dirs if dirs.is_empty() => typed.list("log.dir")?,
             dirs => dirs,
@@ -443,7 +447,7 @@ impl LogConfig {
 }
 
 impl TopicsConfig {
-    fn from_typed(typed: Typed<'_>, effective: &Values) -> Result<Self, ConfigError> {
+    fn from_typed(typed: TypedValues<'_>, effective: &Values) -> Result<Self, ConfigError> {
         Ok(Self {
             auto_create: typed.boolean("auto.create.topics.enable")?,
             delete_enabled: typed.boolean("delete.topic.enable")?,
@@ -455,7 +459,7 @@ impl TopicsConfig {
 }
 
 impl OffsetsConfig {
-    fn from_typed(typed: Typed<'_>) -> Result<Self, ConfigError> {
+    fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let minutes = typed.long("offsets.retention.minutes")?;
         Ok(Self {
             commit_timeout: typed.millis("offsets.commit.timeout.ms")?,
@@ -470,7 +474,7 @@ impl OffsetsConfig {
 }
 
 impl TransactionsConfig {
-    fn from_typed(typed: Typed<'_>) -> Result<Self, ConfigError> {
+    fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         Ok(Self {
             topic_partitions: typed.int("transaction.state.log.num.partitions")?,
             topic_replication_factor: typed.short("transaction.state.log.replication.factor")?,

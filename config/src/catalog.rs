@@ -1,60 +1,61 @@
-//! The catalog: every key, by scope and name.
+//! The catalog of all config keys, indexed by scope and name.
 //!
-//! Owns: the tables (one file per area) and looking keys up in them, and which topic or group key
-//! takes its default from which broker key. Never: holds values.
-//! Invariants: names are unique within a scope; the sets equal Apache Kafka 4.4's plus
-//! [`OTTLA_PREFIX`] and `group_defaults` (checked against an extract of what a real broker answers).
+//! The keys are declared in one file per area. The catalog also maps topic and group keys to the broker keys
+//! that supply their defaults. It holds no configured values.
+//!
+//! Invariants: names are unique within a scope. The keys are exactly Apache Kafka 4.4's, plus those under
+//! [`OTTLA_PREFIX`] and in `group_defaults`; a test compares them with a real Kafka broker's responses.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use crate::key::{ConfigKey, Scope};
-use crate::nearest;
+use crate::spelling;
 
 mod client_metrics;
 mod dynamic_only;
 mod group;
+mod group_coordinator;
 mod group_defaults;
-mod groups;
 mod listeners;
 mod log;
 mod node;
 mod ottla;
 mod quotas;
 pub(crate) mod reason;
-mod remote;
 mod replication;
 mod sasl;
 mod security;
 mod share;
 mod streams;
 mod synonyms;
+mod tiered_storage;
 mod topic;
 mod transactions;
 
-pub(crate) use group_defaults::own_group_default;
+pub(crate) use group_defaults::ottla_group_default;
 pub use synonyms::{broker_default_of_group_key, broker_default_of_topic_key, synonyms};
 
-/// What the names of our own keys start with.
+/// The prefix of Ottla-specific keys.
 pub const OTTLA_PREFIX: &str = "ottla.";
 
 /// The JVM property by which `KAFKA_OPTS` names a JAAS file.
 pub(crate) const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
 
-/// The tables, in the order in which the reference shows them.
+/// The key tables, in the order of the configuration reference.
 const AREAS: &[(&str, &[ConfigKey])] = &[
     ("Ottla's own keys", ottla::KEYS),
     ("Node and quorum", node::KEYS),
     ("Listeners and connections", listeners::KEYS),
     ("Logs", log::KEYS),
     ("Topics of the cluster, replication", replication::KEYS),
-    ("Groups and offsets", groups::KEYS),
+    ("Groups and offsets", group_coordinator::KEYS),
     ("Share groups", share::KEYS),
     ("Defaults for share groups that only Ottla has", group_defaults::KEYS),
     ("Streams groups", streams::KEYS),
     ("Transactions", transactions::KEYS),
     ("Quotas and metrics", quotas::KEYS),
-    ("Tiered storage", remote::KEYS),
+    ("Tiered storage", tiered_storage::KEYS),
     ("Security", security::KEYS),
     ("SASL", sasl::KEYS),
     ("Topic keys", topic::KEYS),
@@ -77,7 +78,7 @@ pub fn lookup(scope: Scope, name: &str) -> Option<&'static ConfigKey> {
     INDEX.get(&scope)?.get(name).copied()
 }
 
-/// Every key of a scope, by name.
+/// All keys of a scope, sorted by name.
 pub fn keys(scope: Scope) -> impl Iterator<Item = &'static ConfigKey> {
     INDEX.get(&scope).into_iter().flat_map(|keys| keys.values().copied())
 }
@@ -87,9 +88,9 @@ pub fn areas() -> impl Iterator<Item = (&'static str, &'static [ConfigKey])> {
     AREAS.iter().copied()
 }
 
-/// The name that was probably meant.
+/// The most similar key name, for a "did you mean" suggestion.
 pub fn nearest_name(scope: Scope, name: &str) -> Option<&'static str> {
-    nearest::nearest(name, keys(scope).map(|key| key.name))
+    spelling::nearest(name, keys(scope).map(|key| key.name))
 }
 
 /// The base key of `listener.name.<listener>.[<mechanism>.]<key>`, which overrides a key for one
@@ -99,15 +100,15 @@ pub fn listener_override(name: &str) -> Option<&'static ConfigKey> {
     lookup(Scope::Broker, rest).or_else(|| lookup(Scope::Broker, rest.split_once('.')?.1))
 }
 
-/// The declaration behind any name that a running broker knows: a broker key, a listener's override of
-/// one, or a key that exists only as a dynamic config.
+/// Looks up any name that a running broker knows: a broker key, a per-listener override, or a key that exists
+/// only as a dynamic config.
 pub fn broker_key(name: &str) -> Option<&'static ConfigKey> {
     lookup(Scope::Broker, name)
         .or_else(|| listener_override(name))
         .or_else(|| dynamic_only::KEYS.iter().find(|key| key.name == name))
 }
 
-/// Whether the name belongs to a plugin that Kafka would hand it to, and that Ottla does not have.
+/// Whether Kafka would pass this key to a plugin. Ottla loads no plugins.
 pub fn is_plugin_key(name: &str) -> bool {
     ["rlmm.config.", "rsm.config.", "config.providers."].iter().any(|p| name.starts_with(p))
 }

@@ -1,21 +1,20 @@
-//! The web console of the HTTP port.
+//! Web console configuration: its mode, public URL and trusted proxies.
 //!
-//! Owns: whether there is one, whether it may change anything, and the address that people use. Never: who
-//! may come in: the listeners' users do.
+//! Console users are not configured here; they are the users of the Kafka listeners.
 
 use std::net::IpAddr;
 
 use crate::error::ConfigError;
-use crate::typed::Typed;
+use crate::typed::TypedValues;
 
 const URL: &str = "ottla.console.url";
 const PROXIES: &str = "ottla.console.proxies";
 
-/// What the console is for.
+/// Whether the console is disabled, read-only or fully enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsoleMode {
     Off,
-    /// It shows everything and changes nothing.
+    /// Read-only: the console shows everything but allows no changes.
     Read,
     On,
 }
@@ -23,14 +22,14 @@ pub enum ConsoleMode {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsoleConfig {
     pub mode: ConsoleMode,
-    /// Such as `https://kafka.example/ottla/`, where a proxy stands before the HTTP port.
+    /// The public URL behind a reverse proxy, such as `https://kafka.example/ottla/`.
     pub url: Option<String>,
-    /// Networks, such as `10.0.0.7/32`, of proxies that are believed when they say for whom they speak.
+    /// The CIDR ranges, such as `10.0.0.7/32`, of proxies whose `X-Forwarded-For` header is trusted.
     pub proxies: Vec<String>,
 }
 
 impl ConsoleConfig {
-    pub(crate) fn from_typed(typed: Typed<'_>) -> Result<Self, ConfigError> {
+    pub(crate) fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let mode = match typed.text("ottla.console")?.as_str() {
             "on" => ConsoleMode::On,
             "read" => ConsoleMode::Read,
@@ -44,7 +43,7 @@ impl ConsoleConfig {
             return Err(ConfigError::invalid(URL, url, reason));
         }
         let proxies = typed.list(PROXIES)?.into_iter().map(|text| {
-            let network = network(&text);
+            let network = parse_cidr(&text);
             let reason = "write addresses or networks, such as 10.0.0.7 or 10.0.0.0/24";
             network.ok_or_else(|| ConfigError::invalid(PROXIES, text, reason))
         });
@@ -53,11 +52,12 @@ impl ConsoleConfig {
     }
 }
 
-/// An address as the network that has it alone; a network as it is.
-fn network(text: &str) -> Option<String> {
+/// Validates a CIDR range. A bare IP address becomes a range of that one address.
+fn parse_cidr(text: &str) -> Option<String> {
     let (address, bits) = text.split_once('/').map_or((text, None), |(of, bits)| (of, Some(bits)));
     let address: IpAddr = address.parse().ok()?;
-    let most = if address.is_ipv4() { 32 } else { 128 };
-    let bits = bits.map_or(Some(most), |bits| bits.parse::<u8>().ok().filter(|of| *of <= most))?;
+    let max_bits = if address.is_ipv4() { 32 } else { 128 };
+    let bits =
+        bits.map_or(Some(max_bits), |bits| bits.parse::<u8>().ok().filter(|of| *of <= max_bits))?;
     Some(format!("{address}/{bits}"))
 }

@@ -1,8 +1,9 @@
-//! What DescribeConfigs answers.
+//! Builds the entries of DescribeConfigs responses.
 //!
-//! Owns: values, sources and synonyms of broker, topic, group and client metrics resources (Kafka's
-//! `ConfigHelper`, KIP-226, KIP-569). Never: speaks the protocol; a handler turns entries into
-//! fields. Invariant: a sensitive value is never in an entry.
+//! Computes the values, sources and synonyms of broker, topic, group and client metrics resources (Kafka's
+//! `ConfigHelper`, KIP-226, KIP-569). The API handler converts the entries to protocol fields.
+//!
+//! Invariant: an entry never contains a sensitive value.
 
 use crate::catalog::{self, broker_default_of_group_key, broker_default_of_topic_key, synonyms};
 use crate::error::ConfigError;
@@ -10,10 +11,10 @@ use crate::key::{ConfigKey, Scope, UpdateMode, Visibility};
 use crate::layers::{ConfigLayers, Values};
 use crate::secret::redacted;
 use crate::topic;
-use crate::typed::Typed;
+use crate::typed::TypedValues;
 use crate::value::{Kind, Value};
 
-/// Where a value comes from, with the numbers of the protocol.
+/// The source of a config value, as the protocol defines it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigSource {
     Topic,
@@ -65,28 +66,28 @@ pub struct Synonym {
     pub source: ConfigSource,
 }
 
-/// One described key.
+/// One entry of a DescribeConfigs response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedConfig {
     pub name: String,
-    /// `None` is null, or withheld.
+    /// `None` if the value is null or sensitive.
     pub value: Option<String>,
     pub source: ConfigSource,
     pub read_only: bool,
     pub sensitive: bool,
-    /// The one in force first.
+    /// In order of precedence; the first is in effect.
     pub synonyms: Vec<Synonym>,
     pub kind: Kind,
     pub documentation: String,
 }
 
-/// A broker by its id: every key in force.
+/// Describes the effective configuration of one broker.
 ///
 /// # Errors
-/// A stored value does not parse, which the checks before storing exclude.
+/// A stored value does not parse. Validation before storing prevents this.
 pub fn broker(layers: &ConfigLayers) -> Result<Vec<DescribedConfig>, ConfigError> {
     let effective = layers.effective();
-    let typed = Typed::new(Scope::Broker, &effective);
+    let typed = TypedValues::new(Scope::Broker, &effective);
     let mut entries = Vec::new();
     for key in catalog::keys(Scope::Broker) {
         let shown = key.visibility == Visibility::Public && key.kind != Kind::Unknown;
@@ -136,9 +137,8 @@ fn broker_entry(
     }
 }
 
-/// Where the broker key's value was set, the winner first. What comes before the first mention of
-/// the key itself is left out, as Kafka does: `log.retention.hours` alone does not show for
-/// `log.retention.ms`.
+/// The sources that set a broker key, in order of precedence. As in Kafka, entries before the first one with
+/// the key's own name are omitted: `log.retention.hours` alone is not listed for `log.retention.ms`.
 fn broker_synonyms(layers: &ConfigLayers, name: &str, kind: Kind) -> Vec<Synonym> {
     let names = broker_names(name);
     let mut found = Vec::new();
@@ -164,7 +164,7 @@ fn broker_synonyms(layers: &ConfigLayers, name: &str, kind: Kind) -> Vec<Synonym
     found.split_off(first)
 }
 
-/// The name, then what else it can be set by; a listener's override falls back to its base key.
+/// All names that can set this key. A per-listener override falls back to its base key.
 fn broker_names(name: &str) -> Vec<&str> {
     match catalog::listener_override(name) {
         Some(base) => vec![name, base.name],
@@ -177,10 +177,10 @@ fn synonym(name: &str, text: Option<&str>, source: ConfigSource, kind: Kind) -> 
     Synonym { name: name.to_owned(), value, source }
 }
 
-/// A topic with these overrides.
+/// Describes a topic with these overrides.
 ///
 /// # Errors
-/// A stored value does not parse, which the checks before storing exclude.
+/// A stored value does not parse. Validation before storing prevents this.
 pub fn topic(
     layers: &ConfigLayers,
     overrides: &Values,
@@ -191,28 +191,28 @@ pub fn topic(
         let broker_name = broker_default_of_topic_key(name);
         let value = value.map(|value| value.text());
         let set = overrides.contains_key(name).then_some(ConfigSource::Topic);
-        entries.push(overlaid(layers, (Scope::Topic, name), value, set, broker_name));
+        entries.push(override_entry(layers, (Scope::Topic, name), value, set, broker_name));
     }
     Ok(entries)
 }
 
-/// A consumer, share or streams group with these overrides.
+/// Describes a consumer, share or streams group with these overrides.
 ///
 /// # Errors
-/// A stored value does not parse, which the checks before storing exclude.
+/// A stored value does not parse. Validation before storing prevents this.
 pub fn group(
     layers: &ConfigLayers,
     overrides: &Values,
 ) -> Result<Vec<DescribedConfig>, ConfigError> {
     let effective = layers.effective();
-    let broker = Typed::new(Scope::Broker, &effective);
+    let broker = TypedValues::new(Scope::Broker, &effective);
     let mut entries = Vec::new();
     let shown =
         |key: &&ConfigKey| key.visibility == Visibility::Public || overrides.contains_key(key.name);
     for key in catalog::keys(Scope::Group).filter(shown) {
-        // A default that Kafka lacks is named only when it is set.
+        // An Ottla-specific broker default is listed only when it is set.
         let broker_name = Some(broker_default_of_group_key(key.name))
-            .filter(|name| catalog::own_group_default(name).is_none() || broker.is_set(name));
+            .filter(|name| catalog::ottla_group_default(name).is_none() || broker.is_set(name));
         let value = match (overrides.get(key.name), &broker_name) {
             (Some(text), _) => Some(key.parse(text)?.text()),
             (None, Some(name)) => match broker.value(name)? {
@@ -223,29 +223,29 @@ pub fn group(
         };
         let set = overrides.contains_key(key.name).then_some(ConfigSource::Group);
         let name = (Scope::Group, key.name);
-        entries.push(overlaid(layers, name, value, set, broker_name.as_deref()));
+        entries.push(override_entry(layers, name, value, set, broker_name.as_deref()));
     }
     Ok(entries)
 }
 
-/// A client metrics subscription with these values.
+/// Describes a client metrics subscription with these values.
 ///
 /// # Errors
-/// A stored value does not parse, which the checks before storing exclude.
+/// A stored value does not parse. Validation before storing prevents this.
 pub fn client_metrics(values: &Values) -> Result<Vec<DescribedConfig>, ConfigError> {
-    let typed = Typed::new(Scope::ClientMetrics, values);
+    let typed = TypedValues::new(Scope::ClientMetrics, values);
     let layers = ConfigLayers::default();
     catalog::keys(Scope::ClientMetrics)
         .map(|key| {
             let value = typed.value(key.name)?.map(|value| value.text());
             let set = typed.is_set(key.name).then_some(ConfigSource::ClientMetrics);
-            Ok(overlaid(&layers, (Scope::ClientMetrics, key.name), value, set, None))
+            Ok(override_entry(&layers, (Scope::ClientMetrics, key.name), value, set, None))
         })
         .collect()
 }
 
-/// An entry whose own value lies over a broker key.
-fn overlaid(
+/// Builds the entry of a resource's key, which may override the broker key `broker_name`.
+fn override_entry(
     layers: &ConfigLayers,
     (scope, name): (Scope, &str),
     value: Option<String>,
@@ -255,12 +255,12 @@ fn overlaid(
     let key = catalog::lookup(scope, name);
     let kind = key.map_or(Kind::Unknown, |key| key.kind);
     let own = set.map(|source| synonym(name, value.as_deref(), source, kind));
-    let below = broker_name.map(|name| broker_synonyms(layers, name, kind)).unwrap_or_default();
+    let inherited = broker_name.map(|name| broker_synonyms(layers, name, kind)).unwrap_or_default();
     let group_default = (scope == Scope::Group && broker_name.is_none())
         .then(|| key.and_then(|key| key.default))
         .flatten()
         .map(|text| synonym(name, Some(text), ConfigSource::Default, kind));
-    let synonyms: Vec<Synonym> = own.into_iter().chain(below).chain(group_default).collect();
+    let synonyms: Vec<Synonym> = own.into_iter().chain(inherited).chain(group_default).collect();
     DescribedConfig {
         name: name.to_owned(),
         value: value.filter(|_| !kind.is_sensitive()),

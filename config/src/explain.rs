@@ -1,33 +1,35 @@
-//! What there is to say about configured values: for `ottla config show --origin`, `config explain` and
-//! `config check`, without a broker.
+//! Explains config keys and values offline, for `ottla config show --origin`, `config explain` and `config
+//! check`.
 //!
-//! Owns: joining facts of the catalog with origins of the loader. Never: prints or asks a broker; the
-//! command line does both. Invariant: a sensitive value is never in an answer.
+//! Combines the catalog's key definitions with the origins that the loader recorded. Printing and querying a
+//! broker are left to the CLI.
+//!
+//! Invariant: a result never contains a sensitive value.
 
 use crate::catalog;
 use crate::ignored;
 use crate::key::{ConfigKey, Effect, Importance, Scope};
-use crate::loader::{Loaded, Origin};
+use crate::loader::{LoadedConfig, Origin};
 use crate::value::Kind;
 
-/// One value that somebody set.
+/// An explicitly configured value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SetValue<'a> {
+pub struct ConfiguredValue<'a> {
     pub name: &'a str,
     /// `None` when it is sensitive.
     pub value: Option<&'a str>,
     pub origin: &'a Origin,
-    /// Why it does nothing here, if so.
+    /// If Ottla ignores the setting, the reason.
     pub without_effect: Option<&'static str>,
 }
 
-/// Every value that is not a default, by name, with the source that set it.
-pub fn set_values(loaded: &Loaded) -> impl Iterator<Item = SetValue<'_>> {
+/// All explicitly configured values with their origins, sorted by name.
+pub fn configured_values(loaded: &LoadedConfig) -> impl Iterator<Item = ConfiguredValue<'_>> {
     loaded.values.iter().filter_map(|(name, text)| {
         let key = catalog::lookup(Scope::Broker, name).or_else(|| catalog::listener_override(name));
         let kind = key.map_or(Kind::Unknown, |key| key.kind);
         let without_effect = ignored::reason_without_effect(name, &loaded.values);
-        Some(SetValue {
+        Some(ConfiguredValue {
             name,
             value: (!kind.is_sensitive()).then_some(text),
             origin: loaded.origins.get(name)?,
@@ -36,30 +38,30 @@ pub fn set_values(loaded: &Loaded) -> impl Iterator<Item = SetValue<'_>> {
     })
 }
 
-/// The facts of one key, as words.
+/// A key's definition in printable form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     pub name: &'static str,
     pub kind: &'static str,
     /// `None` is null.
     pub default: Option<&'static str>,
-    /// Empty when anything goes.
+    /// The valid values; empty if unrestricted.
     pub values: String,
     pub importance: &'static str,
     /// When a change takes effect.
     pub changes: &'static str,
     pub documentation: String,
     pub has_effect: bool,
-    /// Other names for the same value, the one that wins first; without the key itself.
+    /// The key's synonyms in order of precedence, excluding the key itself.
     pub synonyms: Vec<&'static str>,
     /// The broker key that gives a topic or group key its default.
     pub default_from: Option<String>,
 }
 
-/// Explains a key, or `Err` with the name that was probably meant.
+/// Explains a key.
 ///
 /// # Errors
-/// No key of the scope has this name.
+/// The scope has no key of this name. The error contains the most similar name, if there is one.
 pub fn explain(scope: Scope, name: &str) -> Result<Explanation, Option<&'static str>> {
     match catalog::lookup(scope, name) {
         Some(key) => Ok(explain_key(key)),
@@ -103,11 +105,11 @@ mod tests {
     use crate::loader::{Sources, load};
 
     #[test]
-    fn set_values_name_their_origin_and_keep_secrets() {
+    fn configured_values_show_their_origin_and_hide_secrets() {
         let settings = ["num.partitions=3", "ssl.key.password=x", "num.io.threads=2"];
         let settings = settings.map(str::to_owned).to_vec();
         let loaded = load(&Sources { settings, ..Sources::default() }).unwrap();
-        let found: Vec<(&str, Option<&str>, bool)> = set_values(&loaded)
+        let found: Vec<(&str, Option<&str>, bool)> = configured_values(&loaded)
             .map(|set| (set.name, set.value, set.without_effect.is_some()))
             .collect();
         let expected = [
@@ -116,7 +118,7 @@ mod tests {
             ("ssl.key.password", None, false),
         ];
         assert_eq!(found, expected);
-        assert!(set_values(&loaded).all(|set| *set.origin == Origin::CommandLine));
+        assert!(configured_values(&loaded).all(|set| *set.origin == Origin::CommandLine));
     }
 
     #[test]

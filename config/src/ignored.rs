@@ -1,7 +1,8 @@
-//! Settings that are set and have no effect, and whether that matters.
+//! Finds configured settings that Ottla ignores, and classifies their impact.
 //!
-//! Owns: the one classification behind the startup log, `config check` and `doctor`. It works on names and
-//! on values that are not secret, so a DescribeConfigs response is enough. Never: refuses a setting.
+//! The startup log, `config check` and `doctor` share this classification. It uses only names and non-secret
+//! values, so a DescribeConfigs response is enough input. It never rejects a setting.
+//!
 //! Invariant: an ignored setting that affects security or data is a [`Warning`], never only a note.
 
 use std::fmt;
@@ -10,12 +11,12 @@ use crate::catalog::{self, reason};
 use crate::key::{ConfigKey, Effect, Impact, Scope};
 use crate::layers::Values;
 use crate::providers::{self, Providers};
-use crate::remote::plugin;
+use crate::tiered_storage::plugin;
 
 mod combinations;
 mod unknown;
 
-pub use combinations::of_dynamic;
+pub use combinations::warning_for_dynamic;
 pub use unknown::intended_key;
 
 /// An ignored setting that affects security or data.
@@ -36,7 +37,8 @@ impl fmt::Display for Warning {
 /// The warnings for a broker's settings.
 #[must_use]
 pub fn warnings(values: &Values) -> Vec<Warning> {
-    let mut all: Vec<Warning> = values.keys().filter_map(|name| of_name(name, values)).collect();
+    let mut all: Vec<Warning> =
+        values.keys().filter_map(|name| warning_for_name(name, values)).collect();
     for warning in combinations::warnings(values) {
         if all.iter().all(|known| known.name != warning.name) {
             all.push(warning);
@@ -47,8 +49,8 @@ pub fn warnings(values: &Values) -> Vec<Warning> {
 
 /// The warning for one value of a key, of any scope.
 #[must_use]
-pub fn of_key(key: &ConfigKey, text: &str) -> Option<Warning> {
-    let Effect::Accepted { reason } = key.effect else { return None };
+pub fn warning_for_key(key: &ConfigKey, text: &str) -> Option<Warning> {
+    let Effect::Ignored { reason } = key.effect else { return None };
     let same = |other: &str| other.eq_ignore_ascii_case(text.trim());
     let behaves_as_asked = match reason.satisfied_by {
         [] => same(key.default.unwrap_or_default()),
@@ -61,19 +63,19 @@ pub fn of_key(key: &ConfigKey, text: &str) -> Option<Warning> {
     })
 }
 
-/// The topic keys that [`of_key`] can warn of.
+/// The topic keys that [`warning_for_key`] can warn of.
 pub fn topic_keys() -> impl Iterator<Item = &'static ConfigKey> {
     catalog::keys(Scope::Topic).filter(
-        |key| matches!(key.effect, Effect::Accepted { reason } if reason.impact != Impact::None),
+        |key| matches!(key.effect, Effect::Ignored { reason } if reason.impact != Impact::None),
     )
 }
 
 /// The warning that one broker setting gets regardless of the listeners.
-pub(crate) fn of_name(name: &str, values: &Values) -> Option<Warning> {
+pub(crate) fn warning_for_name(name: &str, values: &Values) -> Option<Warning> {
     let warning =
         |impact, reason: &str| Warning { name: name.to_owned(), impact, reason: reason.to_owned() };
     if let Some(key) = catalog::broker_key(name) {
-        let found = of_key(key, values.get(name).map_or("", String::as_str))?;
+        let found = warning_for_key(key, values.get(name).map_or("", String::as_str))?;
         return Some(warning(found.impact, &found.reason));
     }
     if !catalog::is_plugin_key(name) {
@@ -93,8 +95,8 @@ pub(crate) fn of_name(name: &str, values: &Values) -> Option<Warning> {
 pub(crate) fn reason_without_effect(name: &str, values: &Values) -> Option<&'static str> {
     match catalog::broker_key(name).map(|key| key.effect) {
         Some(Effect::Used) => None,
-        Some(Effect::Accepted { reason }) => Some(reason.text),
-        None if plugin::is_read(name) || Providers(values).reads(name) => None,
+        Some(Effect::Ignored { reason }) => Some(reason.text),
+        None if plugin::is_supported(name) || Providers(values).reads(name) => None,
         None if providers::is_provider_key(name) => Some(
             "only the class and param.allowlist.pattern or param.allowed.paths of Kafka's three \
              config providers are read, for the aliases in config.providers.",

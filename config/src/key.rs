@@ -1,17 +1,18 @@
-//! The declaration of one key.
+//! The definition of a config key, and the builder methods with which the catalog declares keys.
 //!
-//! Owns: what a key is made of and the words in which the catalog declares it.
-//! Never: lists keys (see [`crate::catalog`]) or stores values.
-//! Invariant: a declaration is a constant; a default passes the key's own check (a test says so).
+//! The keys themselves are listed in [`crate::catalog`]. No values are stored here.
+//!
+//! Invariants: every declaration is a constant, and every default passes its key's validation (a test checks
+//! this).
 
 use crate::error::ConfigError;
 use crate::value::{Kind, Value};
 
-pub use check::Check;
+pub use validator::Validator;
 
-mod check;
+mod validator;
 
-/// What a key belongs to.
+/// The resource type that a key applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     Broker,
@@ -20,19 +21,19 @@ pub enum Scope {
     ClientMetrics,
 }
 
-/// How a broker key may change.
+/// Whether a broker key can be updated dynamically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpdateMode {
-    /// At start only.
+    /// A change requires a restart.
     ReadOnly,
-    /// While running, for one broker.
+    /// Dynamic, for one broker.
     PerBroker,
-    /// While running, for one broker or for all.
+    /// Dynamic, for one broker or as a cluster-wide default.
     ClusterWide,
 }
 
 impl UpdateMode {
-    /// Kafka's word for it.
+    /// Kafka's name for the mode.
     pub fn name(self) -> &'static str {
         match self {
             Self::ReadOnly => "read-only",
@@ -42,7 +43,7 @@ impl UpdateMode {
     }
 }
 
-/// How much a key matters to most people, in Kafka's judgement.
+/// The importance that Kafka's documentation assigns to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Importance {
     High,
@@ -50,7 +51,7 @@ pub enum Importance {
     Low,
 }
 
-/// Whether a key is shown to those who did not set it.
+/// Whether a key is described when it is not set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Visibility {
     Public,
@@ -58,16 +59,16 @@ pub enum Visibility {
     Internal,
 }
 
-/// What a key does here.
+/// Whether a key has an effect in Ottla.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// It changes what Ottla does.
+    /// The key changes Ottla's behavior.
     Used,
-    /// It is taken, kept and described as Kafka does, and changes nothing, for this reason.
-    Accepted { reason: Reason },
+    /// The key is accepted, stored and described as in Kafka, but has no effect, for this reason.
+    Ignored { reason: Reason },
 }
 
-/// What an operator who relies on an ignored key puts at risk.
+/// The risk to an operator who relies on an ignored key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Impact {
     /// Only tuning, or a component that Ottla does not need.
@@ -83,7 +84,7 @@ pub enum Impact {
 pub struct Reason {
     pub text: &'static str,
     pub impact: Impact,
-    /// The values that ask for what Ottla does anyway; if empty, that is the key's default.
+    /// The values that match Ottla's behavior; if empty, the key's default does.
     pub satisfied_by: &'static [&'static str],
 }
 
@@ -105,14 +106,14 @@ impl Reason {
     }
 }
 
-/// One key: the only place where its facts stand.
+/// The definition of a config key, and the only source of its type, default and bounds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ConfigKey {
     pub name: &'static str,
     pub kind: Kind,
-    /// The text of the default; `None` is Kafka's null.
+    /// The default as a string; `None` is Kafka's null.
     pub default: Option<&'static str>,
-    pub check: Check,
+    pub check: Validator,
     pub importance: Importance,
     pub visibility: Visibility,
     pub scope: Scope,
@@ -127,7 +128,7 @@ pub(crate) const fn broker(name: &'static str, kind: Kind) -> ConfigKey {
         name,
         kind,
         default: None,
-        check: Check::Any,
+        check: Validator::Any,
         importance: Importance::Medium,
         visibility: Visibility::Public,
         scope: Scope::Broker,
@@ -152,62 +153,62 @@ pub(crate) const fn client_metrics(name: &'static str, kind: Kind) -> ConfigKey 
     ConfigKey { scope: Scope::ClientMetrics, ..topic(name, kind) }
 }
 
-/// The words of a declaration.
+/// Builder methods for declaring a key.
 impl ConfigKey {
     pub(crate) const fn default(self, text: &'static str) -> Self {
         Self { default: Some(text), ..self }
     }
 
     pub(crate) const fn at_least(self, minimum: i64) -> Self {
-        Self { check: Check::AtLeast(minimum), ..self }
+        Self { check: Validator::AtLeast(minimum), ..self }
     }
 
     pub(crate) const fn between(self, minimum: i64, maximum: i64) -> Self {
-        Self { check: Check::Between(minimum, maximum), ..self }
+        Self { check: Validator::Between(minimum, maximum), ..self }
     }
 
     pub(crate) const fn fraction_up_to_half(self) -> Self {
-        Self { check: Check::UpToHalf, ..self }
+        Self { check: Validator::UpToHalf, ..self }
     }
 
     pub(crate) const fn gzip_level(self) -> Self {
-        Self { check: Check::GzipLevel, ..self }
+        Self { check: Validator::GzipLevel, ..self }
     }
 
     pub(crate) const fn one_of(self, words: &'static [&'static str]) -> Self {
-        Self { check: Check::OneOf(words), ..self }
+        Self { check: Validator::OneOf(words), ..self }
     }
 
     pub(crate) const fn one_of_ignore_case(self, words: &'static [&'static str]) -> Self {
-        Self { check: Check::OneOfIgnoreCase(words), ..self }
+        Self { check: Validator::OneOfIgnoreCase(words), ..self }
     }
 
     pub(crate) const fn each_of(self, words: &'static [&'static str]) -> Self {
-        Self { check: Check::EachOf(words), ..self }
+        Self { check: Validator::EachOf(words), ..self }
     }
 
     pub(crate) const fn distinct(self) -> Self {
-        Self { check: Check::Distinct, ..self }
+        Self { check: Validator::Distinct, ..self }
     }
 
     pub(crate) const fn non_empty(self) -> Self {
-        Self { check: Check::NonEmpty, ..self }
+        Self { check: Validator::NonEmpty, ..self }
     }
 
     pub(crate) const fn non_null(self) -> Self {
-        Self { check: Check::NonNull, ..self }
+        Self { check: Validator::NonNull, ..self }
     }
 
     pub(crate) const fn non_empty_list(self) -> Self {
-        Self { check: Check::NonEmptyList, ..self }
+        Self { check: Validator::NonEmptyList, ..self }
     }
 
     pub(crate) const fn throttled_replicas(self) -> Self {
-        Self { check: Check::ThrottledReplicas, ..self }
+        Self { check: Validator::ThrottledReplicas, ..self }
     }
 
     pub(crate) const fn offset_reset(self) -> Self {
-        Self { check: Check::OffsetReset, ..self }
+        Self { check: Validator::OffsetReset, ..self }
     }
 
     pub(crate) const fn high(self) -> Self {
@@ -234,27 +235,27 @@ impl ConfigKey {
         Self { effect: Effect::Used, doc, ..self }
     }
 
-    pub(crate) const fn accepted(self, reason: Reason) -> Self {
-        Self { effect: Effect::Accepted { reason }, ..self }
+    pub(crate) const fn ignored(self, reason: Reason) -> Self {
+        Self { effect: Effect::Ignored { reason }, ..self }
     }
 }
 
 impl ConfigKey {
-    /// One sentence on what it does, or why it does nothing here.
+    /// The key's description, or the reason why it has no effect in Ottla.
     pub fn documentation(&self) -> String {
         match self.effect {
             Effect::Used => self.doc.to_owned(),
-            Effect::Accepted { reason } => format!("No effect in Ottla: {}", reason.text),
+            Effect::Ignored { reason } => format!("No effect in Ottla: {}", reason.text),
         }
     }
 
-    /// Parses and checks one text.
+    /// Parses and validates a value.
     ///
     /// # Errors
-    /// With Kafka's sentence, for INVALID_CONFIG (40).
+    /// The value is invalid. The error has Kafka's message, for INVALID_CONFIG (40).
     pub fn parse(&self, text: &str) -> Result<Value, ConfigError> {
         let value = Value::parse(self.name, self.kind, text)?;
-        self.check.ensure(self.name, &value)?;
+        self.check.validate(self.name, &value)?;
         Ok(value)
     }
 }

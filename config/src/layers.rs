@@ -1,10 +1,11 @@
-//! Where values come from and which one wins.
+//! Merges a broker's config layers by precedence: static, dynamic cluster-wide default, and dynamic
+//! per-broker.
 //!
-//! Owns: the layers of a broker (static, dynamic default, dynamic for this broker) and their
-//! overlay (Kafka's `DynamicBrokerConfig`, KIP-226). Never: parses values; says which layer a
-//! describe shows (see [`crate::describe`]).
-//! Invariant: a dynamic value wins over a static one under any of its synonyms: setting
-//! `log.retention.ms` while running beats `log.retention.hours` in the file.
+//! Mirrors Kafka's `DynamicBrokerConfig` (KIP-226). Values stay strings here, and [`crate::describe`] reports
+//! which layer each one came from.
+//!
+//! Invariant: a dynamic value overrides a static value under any of its synonyms. For example, a dynamic
+//! `log.retention.ms` overrides `log.retention.hours` in the file.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,13 +14,13 @@ use crate::catalog::{self, synonyms};
 use crate::error::ConfigError;
 use crate::key::{Scope, UpdateMode};
 use crate::providers::has_placeholder;
-use crate::secret::Shown;
+use crate::secret::RedactedValues;
 
-/// What a new cluster records as dynamic defaults of all brokers: with eligible leader replicas
-/// (KIP-966) the minimum of replicas in sync is the cluster's, not a broker's.
+/// The cluster-wide dynamic defaults that a new cluster records. With eligible leader replicas (KIP-966),
+/// `min.insync.replicas` is a cluster setting, not a per-broker one.
 pub const INITIAL_DYNAMIC_DEFAULTS: &[(&str, &str)] = &[("min.insync.replicas", "1")];
 
-/// Names to texts.
+/// Unparsed config values by key name.
 pub type Values = BTreeMap<String, String>;
 
 /// The values of one broker, by layer.
@@ -36,18 +37,17 @@ pub struct ConfigLayers {
 impl fmt::Debug for ConfigLayers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ConfigLayers")
-            .field("static_values", &Shown(&self.static_values))
-            .field("dynamic_default", &Shown(&self.dynamic_default))
-            .field("dynamic_broker", &Shown(&self.dynamic_broker))
+            .field("static_values", &RedactedValues(&self.static_values))
+            .field("dynamic_default", &RedactedValues(&self.dynamic_default))
+            .field("dynamic_broker", &RedactedValues(&self.dynamic_broker))
             .finish()
     }
 }
 
 impl ConfigLayers {
-    /// Layers with static values only, as at start.
+    /// Creates layers with only static values, as at startup.
     ///
-    /// `node.id` and `broker.id` are one thing under two names: either fills the other, as in
-    /// Kafka.
+    /// `node.id` and `broker.id` are synonyms: as in Kafka, each defaults to the other.
     pub fn from_static(mut values: Values) -> Self {
         for (present, missing) in [("node.id", "broker.id"), ("broker.id", "node.id")] {
             if let (Some(id), false) = (values.get(present).cloned(), values.contains_key(missing))
@@ -58,9 +58,9 @@ impl ConfigLayers {
         Self { static_values: values, ..Self::default() }
     }
 
-    /// The values in force, without defaults.
+    /// The effective values, without defaults.
     ///
-    /// A dynamic value with a placeholder is skipped. The controller refuses new ones, but the metadata may
+    /// A dynamic value with a placeholder is skipped. The controller rejects new ones, but the metadata may
     /// hold older ones, whose literal text must not become a password.
     pub fn effective(&self) -> Values {
         let mut effective = self.static_values.clone();
@@ -78,29 +78,29 @@ impl ConfigLayers {
         effective
     }
 
-    /// Checks names and values of a dynamic layer before it is accepted (AlterConfigs and
-    /// IncrementalAlterConfigs of resource BROKER).
+    /// Validates the names and values of a dynamic layer before it is accepted (AlterConfigs and
+    /// IncrementalAlterConfigs on resource BROKER).
     ///
     /// # Errors
-    /// A key cannot change while the broker runs, is only for one broker, or its value is refused.
+    /// A key is read-only, a per-broker key is set cluster-wide, or a value is invalid.
     pub fn check_dynamic(values: &Values, target: DynamicTarget) -> Result<(), ConfigError> {
         let mode = |name: &str| catalog::lookup(Scope::Broker, name).map(|key| key.update);
-        let fixed: Vec<String> =
+        let read_only: Vec<String> =
             values.keys().filter(|n| mode(n) == Some(UpdateMode::ReadOnly)).cloned().collect();
-        if !fixed.is_empty() {
-            return Err(ConfigError::NotDynamic(fixed));
+        if !read_only.is_empty() {
+            return Err(ConfigError::NotDynamic(read_only));
         }
         if target == DynamicTarget::AllBrokers {
-            let single: Vec<&str> = values
+            let per_broker: Vec<&str> = values
                 .keys()
                 .filter(|n| mode(n) == Some(UpdateMode::PerBroker))
                 .map(String::as_str)
                 .collect();
-            if !single.is_empty() {
-                return Err(ConfigError::Refused(format!(
+            if !per_broker.is_empty() {
+                return Err(ConfigError::Rejected(format!(
                     "Cannot update these configs at default cluster level, broker id must be \
                      specified: [{}]",
-                    single.join(", ")
+                    per_broker.join(", ")
                 )));
             }
         }
@@ -115,10 +115,10 @@ impl ConfigLayers {
 
 /// Earlier releases stored these keys unchecked. An invalid value must not keep the broker from starting.
 fn is_invalid_group_default(name: &str, text: &str) -> bool {
-    catalog::own_group_default(name).is_some_and(|key| key.parse(text).is_err())
+    catalog::ottla_group_default(name).is_some_and(|key| key.parse(text).is_err())
 }
 
-/// Whom a dynamic broker value is for.
+/// The brokers that a dynamic config applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DynamicTarget {
     OneBroker,
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_group_default_is_refused_but_a_stored_one_is_skipped() {
+    fn an_invalid_group_default_is_rejected_but_a_stored_one_is_skipped() {
         let name = "group.share.auto.offset.reset";
         let mut layers = ConfigLayers::from_static(values(&[(name, "earliest")]));
         layers.dynamic_default = values(&[(name, "oldest")]);
@@ -178,21 +178,21 @@ mod tests {
     }
 
     #[test]
-    fn read_only_and_per_broker_keys_are_refused_where_they_do_not_belong() {
-        let refused = |pairs, target| {
+    fn dynamic_updates_must_match_the_keys_update_mode() {
+        let rejected = |pairs, target| {
             ConfigLayers::check_dynamic(&values(pairs), target).unwrap_err().to_string()
         };
         assert_eq!(
-            refused(&[("num.partitions", "1")], DynamicTarget::OneBroker),
+            rejected(&[("num.partitions", "1")], DynamicTarget::OneBroker),
             "Cannot update these configs dynamically: [num.partitions]"
         );
         assert_eq!(
-            refused(&[("listeners", "A://:1")], DynamicTarget::AllBrokers),
+            rejected(&[("listeners", "A://:1")], DynamicTarget::AllBrokers),
             "Cannot update these configs at default cluster level, broker id must be specified: \
              [listeners]"
         );
         assert_eq!(
-            refused(&[("log.cleaner.threads", "-1")], DynamicTarget::AllBrokers),
+            rejected(&[("log.cleaner.threads", "-1")], DynamicTarget::AllBrokers),
             "Invalid value -1 for configuration log.cleaner.threads: Value must be at least 0"
         );
     }

@@ -1,4 +1,4 @@
-//! Configuration: every key that the broker knows, declared once.
+//! Declares, parses and validates every configuration key of the broker.
 //!
 //! ```text
 //!  file (.toml, .properties)  KAFKA_*  OTTLA_*  --set        topic, broker and default overrides
@@ -8,15 +8,14 @@
 //!                                             BrokerConfig TopicConfig describe (DescribeConfigs)
 //! ```
 //!
-//! Owns: the catalog of keys ([`catalog`]), parsing and checking of values, the layers a value can
-//! come from and their order, the typed structs that the other crates receive, and the sentences of
-//! configuration errors.
+//! This crate contains the [`catalog`] of keys, the config layers and their precedence, the typed structs
+//! that other crates receive, and the messages of configuration errors.
 //!
-//! Never: reads the environment, files, clocks or the network (all of it is passed in), keeps
-//! global mutable state, or depends on a crate of the workspace other than `expressions`.
+//! It does not read the environment, files, clocks or the network; the caller passes all input in. It has no
+//! global mutable state, and depends on no workspace crate except `expressions`.
 //!
-//! Invariants: a key is declared exactly once per scope; a typed struct is only made from checked
-//! values; no input makes this crate panic.
+//! Invariants: a key is declared exactly once per scope; typed structs are built only from validated values;
+//! no input makes this crate panic.
 
 pub mod alter;
 pub mod audit;
@@ -24,6 +23,7 @@ pub mod broker;
 pub mod catalog;
 pub mod console;
 pub mod describe;
+pub mod encoding;
 pub mod error;
 pub mod explain;
 pub mod ignored;
@@ -31,16 +31,15 @@ pub mod key;
 pub mod layers;
 pub mod listener;
 pub mod loader;
-pub mod nearest;
 pub mod properties;
 pub mod providers;
 pub mod quorum;
 pub mod reference;
-pub mod remote;
 pub mod secret;
 pub mod security;
-pub mod sharing;
-pub mod text;
+pub mod share_groups;
+pub mod spelling;
+pub mod tiered_storage;
 pub mod topic;
 mod typed;
 pub mod units;
@@ -51,7 +50,7 @@ pub use broker::{BrokerConfig, ReplicaSelector};
 pub use console::{ConsoleConfig, ConsoleMode};
 pub use error::ConfigError;
 pub use layers::ConfigLayers;
-pub use remote::RemoteConfig;
 pub use secret::Secret;
+pub use tiered_storage::RemoteConfig;
 pub use topic::TopicConfig;
 pub use units::ByteSize;

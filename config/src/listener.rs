@@ -1,20 +1,21 @@
-//! Listeners: where a broker listens and what it tells clients.
+//! Parses and validates `listeners`, `advertised.listeners` and `listener.security.protocol.map`.
 //!
-//! Owns: the syntax and the rules of `listeners`, `advertised.listeners` and
-//! `listener.security.protocol.map` (Kafka's `SocketServerConfigs` and `AbstractKafkaConfig`).
-//! Never: resolves names or binds. Invariant: names are upper case and unique among listeners.
+//! Follows Kafka's `SocketServerConfigs` and `AbstractKafkaConfig`. It does not resolve host names or bind
+//! sockets.
+//!
+//! Invariant: listener names are upper case and unique.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::error::ConfigError;
-use crate::typed::Typed;
+use crate::typed::TypedValues;
 use crate::value::split_list;
 
 /// The value of `advertised.listeners` that lets the broker choose for each connection.
 pub const ADVERTISED_AUTO: &str = "auto";
 
-/// What a listener speaks.
+/// A listener's security protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SecurityProtocol {
     Plaintext,
@@ -34,14 +35,14 @@ impl SecurityProtocol {
         }
     }
 
-    fn of(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl]
             .into_iter()
             .find(|protocol| protocol.name().eq_ignore_ascii_case(name))
     }
 }
 
-/// Whom a listener is for.
+/// The kind of traffic that a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListenerRole {
     /// Clients and other brokers.
@@ -55,45 +56,46 @@ pub enum ListenerRole {
 pub struct Listener {
     pub name: String,
     pub protocol: SecurityProtocol,
-    /// A name or an address without brackets; `None` is every interface.
+    /// A host name, or an IP address without brackets; `None` binds all interfaces.
     pub host: Option<String>,
-    /// 0 is any free port.
+    /// 0 picks a free port.
     pub port: u16,
     pub role: ListenerRole,
 }
 
-/// One address that clients are told.
+/// An address that is advertised to clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdvertisedListener {
-    /// The listener whose clients are told it.
+    /// The name of the listener that advertises this address.
     pub name: String,
-    /// `None` is the name of this machine.
+    /// `None` means this machine's host name.
     pub host: Option<String>,
-    /// 0 is the port that the listener got.
+    /// 0 means the port that the listener is bound to.
     pub port: u16,
 }
 
-/// What clients are told to connect to.
+/// The addresses that are advertised to clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AdvertisedListeners {
-    /// These addresses.
+    /// The configured addresses.
     Fixed(Vec<AdvertisedListener>),
-    /// Chosen for each connection by where it comes from.
+    /// An address chosen for each connection, based on where the client connects from.
     Auto,
 }
 
-/// All of it together, with its rules kept.
+/// A node's validated listener configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listeners {
     pub listeners: Vec<Listener>,
     pub advertised: AdvertisedListeners,
-    /// The port of a container's host that leads to the first listener, where it is another one.
+    /// In a container, the host port that is mapped to the first listener, if it differs from the listener's
+    /// port.
     pub published_port: Option<u16>,
-    /// Name of the listener that brokers use among themselves.
+    /// The name of the inter-broker listener.
     pub inter_broker: String,
 }
 
-/// `NAME://host:port`, taken apart.
+/// A parsed `NAME://host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Endpoint {
     name: String,
@@ -102,13 +104,13 @@ struct Endpoint {
 }
 
 impl Listeners {
-    pub(crate) fn from_typed(typed: Typed<'_>) -> Result<Self, ConfigError> {
+    pub(crate) fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let controllers = controller_names(typed)?;
         let protocols = protocol_map(typed, &controllers)?;
         let texts = typed.list("listeners")?;
         let endpoints = parse_all("listeners", &texts)?;
-        refuse_shared_names("listeners", &endpoints)?;
-        refuse_shared_ports(&endpoints)?;
+        reject_duplicate_names("listeners", &endpoints)?;
+        reject_duplicate_ports(&endpoints)?;
         let listeners: Vec<Listener> = endpoints
             .into_iter()
             .map(|endpoint| listener(endpoint, &protocols, &controllers))
@@ -118,7 +120,7 @@ impl Listeners {
         let advertised = advertised(typed, &listeners, &protocols, &controllers)?;
         let inter_broker = match is_broker {
             true => inter_broker(typed, &listeners, &advertised, &protocols)?,
-            // Brokers have one; a controller does not talk to them by it.
+            // A controller-only node has no inter-broker listener.
             false => String::new(),
         };
         let published_port = u16::try_from(typed.int("ottla.published.port")?).ok();
@@ -127,15 +129,15 @@ impl Listeners {
     }
 
     /// The listeners that clients use.
-    pub fn of_brokers(&self) -> impl Iterator<Item = &Listener> {
+    pub fn broker_listeners(&self) -> impl Iterator<Item = &Listener> {
         self.listeners.iter().filter(|listener| listener.role == ListenerRole::Broker)
     }
 }
 
-/// A broker serves clients; a node that only votes serves controllers, and nobody else.
+/// A broker needs a client listener; a controller-only node may have only controller listeners.
 fn check_roles(is_broker: bool, listeners: &[Listener]) -> Result<(), ConfigError> {
     let mut for_clients = listeners.iter().filter(|of| of.role == ListenerRole::Broker);
-    let sentence = match (is_broker, for_clients.next()) {
+    let message = match (is_broker, for_clients.next()) {
         (true, None) => "listeners has no address for clients: every name in it is in \
              controller.listener.names; add one such as PLAINTEXT://127.0.0.1:9092"
             .to_owned(),
@@ -147,17 +149,17 @@ fn check_roles(is_broker: bool, listeners: &[Listener]) -> Result<(), ConfigErro
         ),
         _ => return Ok(()),
     };
-    Err(ConfigError::Refused(sentence))
+    Err(ConfigError::Rejected(message))
 }
 
-fn controller_names(typed: Typed<'_>) -> Result<BTreeSet<String>, ConfigError> {
+fn controller_names(typed: TypedValues<'_>) -> Result<BTreeSet<String>, ConfigError> {
     let names = typed.list("controller.listener.names")?;
     Ok(names.iter().map(|name| name.to_uppercase()).collect())
 }
 
-/// The map in force: without one of its own, controller listeners are plain text, as in Kafka.
+/// The effective protocol map. If none is configured, controller listeners use PLAINTEXT, as in Kafka.
 fn protocol_map(
-    typed: Typed<'_>,
+    typed: TypedValues<'_>,
     controllers: &BTreeSet<String>,
 ) -> Result<BTreeMap<String, SecurityProtocol>, ConfigError> {
     const KEY: &str = "listener.security.protocol.map";
@@ -168,8 +170,8 @@ fn protocol_map(
             let reason = format!("`{pair}` is not of the form NAME:PROTOCOL");
             return Err(ConfigError::invalid(KEY, text, reason));
         };
-        let Some(protocol) = SecurityProtocol::of(protocol.trim()) else {
-            return Err(ConfigError::Refused(format!(
+        let Some(protocol) = SecurityProtocol::from_name(protocol.trim()) else {
+            return Err(ConfigError::Rejected(format!(
                 "Invalid security protocol `{protocol}` defined in {KEY}; it must be one of \
                  PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"
             )));
@@ -184,10 +186,10 @@ fn protocol_map(
     Ok(map)
 }
 
-/// `listeners` with the advertised ports on every interface, as images of Kafka make them of
-/// `advertised.listeners` alone. `None` where the default has all the names: there Kafka itself starts, at
-/// its default port.
-pub(crate) fn of_advertised(advertised: &str) -> Option<String> {
+/// Derives `listeners` from `advertised.listeners`, as Kafka's container images do: the advertised ports on
+/// all interfaces. Returns `None` if the default `listeners` covers all the names, because Kafka itself then
+/// starts on its default port.
+pub(crate) fn derive_from_advertised(advertised: &str) -> Option<String> {
     let endpoints = parse_all("advertised.listeners", &split_list(advertised)).ok()?;
     if endpoints.iter().all(|endpoint| endpoint.name == "PLAINTEXT") {
         return None;
@@ -201,27 +203,27 @@ fn parse_all(key: &str, texts: &[String]) -> Result<Vec<Endpoint>, ConfigError> 
 }
 
 fn parse(key: &str, text: &str) -> Result<Endpoint, ConfigError> {
-    let refuse = |what: &str| {
+    let reject = |what: &str| {
         let reason = format!("{what}; write it as NAME://host:port");
         Err(ConfigError::invalid(key, text, reason))
     };
     let Some((name, address)) = text.split_once("://") else {
-        return refuse("the listener has no name");
+        return reject("the listener has no name");
     };
     let known = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
     if name.is_empty() || !name.chars().all(known) {
-        return refuse("the name of the listener may hold letters, digits, `_`, `-` and `.`");
+        return reject("the name of the listener may hold letters, digits, `_`, `-` and `.`");
     }
-    let Some((host, port)) = address.rsplit_once(':') else { return refuse("the port is missing") };
-    let Ok(port) = port.parse::<u16>() else { return refuse("the port is not from 0 to 65535") };
+    let Some((host, port)) = address.rsplit_once(':') else { return reject("the port is missing") };
+    let Ok(port) = port.parse::<u16>() else { return reject("the port is not from 0 to 65535") };
     let host = match host.strip_prefix('[').map(|inner| inner.strip_suffix(']')) {
         Some(Some(inner)) => inner,
-        Some(None) => return refuse("the bracket of the IPv6 address is not closed"),
+        Some(None) => return reject("the bracket of the IPv6 address is not closed"),
         None => host,
     };
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '%' | '.' | '_' | ':');
     if !host.chars().all(allowed) {
-        return refuse("the host holds a character that no host name has");
+        return reject("the host holds a character that no host name has");
     }
     let host = (!host.is_empty()).then(|| host.to_owned());
     Ok(Endpoint { name: name.to_uppercase(), host, port })
@@ -233,7 +235,7 @@ fn listener(
     controllers: &BTreeSet<String>,
 ) -> Result<Listener, ConfigError> {
     let Some(protocol) = protocols.get(&endpoint.name).copied() else {
-        return Err(no_protocol(&endpoint.name));
+        return Err(missing_protocol_error(&endpoint.name));
     };
     let role = if controllers.contains(&endpoint.name) {
         ListenerRole::Controller
@@ -243,26 +245,26 @@ fn listener(
     Ok(Listener { name: endpoint.name, protocol, host: endpoint.host, port: endpoint.port, role })
 }
 
-fn no_protocol(name: &str) -> ConfigError {
-    ConfigError::Refused(format!(
+fn missing_protocol_error(name: &str) -> ConfigError {
+    ConfigError::Rejected(format!(
         "No security protocol defined for listener {name}; add {name}:PLAINTEXT to \
          listener.security.protocol.map"
     ))
 }
 
-fn refuse_shared_names(key: &str, endpoints: &[Endpoint]) -> Result<(), ConfigError> {
+fn reject_duplicate_names(key: &str, endpoints: &[Endpoint]) -> Result<(), ConfigError> {
     let mut seen = BTreeSet::new();
     match endpoints.iter().find(|endpoint| !seen.insert(&endpoint.name)) {
-        Some(twice) => Err(ConfigError::Refused(format!(
+        Some(duplicate) => Err(ConfigError::Rejected(format!(
             "Each listener must have a different name, and {} is in {key} twice",
-            twice.name
+            duplicate.name
         ))),
         None => Ok(()),
     }
 }
 
 /// One port may be shared by exactly one IPv4 and one IPv6 address (KIP-797).
-fn refuse_shared_ports(endpoints: &[Endpoint]) -> Result<(), ConfigError> {
+fn reject_duplicate_ports(endpoints: &[Endpoint]) -> Result<(), ConfigError> {
     let mut by_port: BTreeMap<u16, Vec<&Endpoint>> = BTreeMap::new();
     for endpoint in endpoints.iter().filter(|endpoint| endpoint.port != 0) {
         by_port.entry(endpoint.port).or_default().push(endpoint);
@@ -271,7 +273,7 @@ fn refuse_shared_ports(endpoints: &[Endpoint]) -> Result<(), ConfigError> {
         let families: Vec<Option<bool>> =
             shared.iter().map(|e| is_ipv4(e.host.as_deref())).collect();
         if !matches!(families.as_slice(), [Some(a), Some(b)] if a != b) {
-            return Err(ConfigError::Refused(format!(
+            return Err(ConfigError::Rejected(format!(
                 "Each listener must have a different port, and port {port} is used twice; only one \
                  IPv4 and one IPv6 address may share one"
             )));
@@ -285,7 +287,7 @@ fn is_ipv4(host: Option<&str>) -> Option<bool> {
 }
 
 fn advertised(
-    typed: Typed<'_>,
+    typed: TypedValues<'_>,
     listeners: &[Listener],
     protocols: &BTreeMap<String, SecurityProtocol>,
     controllers: &BTreeSet<String>,
@@ -303,25 +305,25 @@ fn advertised(
     } else {
         parse_all(KEY, &texts)?
     };
-    refuse_shared_names(KEY, &endpoints)?;
+    reject_duplicate_names(KEY, &endpoints)?;
     if endpoints.iter().any(|endpoint| endpoint.host.as_deref() == Some("0.0.0.0")) {
-        return Err(ConfigError::Refused(format!(
+        return Err(ConfigError::Rejected(format!(
             "{KEY} cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP address: set \
              {KEY} to what clients can reach, or to `{ADVERTISED_AUTO}`."
         )));
     }
     for endpoint in &endpoints {
         if !protocols.contains_key(&endpoint.name) {
-            return Err(no_protocol(&endpoint.name));
+            return Err(missing_protocol_error(&endpoint.name));
         }
         if !listeners.iter().any(|listener| listener.name == endpoint.name) {
-            return Err(ConfigError::Refused(format!(
+            return Err(ConfigError::Rejected(format!(
                 "{KEY} names {}, which is not one of listeners; add it there or take it out here",
                 endpoint.name
             )));
         }
     }
-    // Kafka's own file names the controller's address here as well; it is for the quorum only.
+    // Kafka's sample configuration also lists the controller's address here; only the quorum uses it.
     let fixed = endpoints
         .into_iter()
         .filter(|endpoint| !controllers.contains(&endpoint.name))
@@ -331,7 +333,7 @@ fn advertised(
 }
 
 fn inter_broker(
-    typed: Typed<'_>,
+    typed: TypedValues<'_>,
     listeners: &[Listener],
     advertised: &AdvertisedListeners,
     protocols: &BTreeMap<String, SecurityProtocol>,
@@ -340,7 +342,7 @@ fn inter_broker(
     const PROTOCOL: &str = "security.inter.broker.protocol";
     let name = match typed.optional_text(NAME)? {
         Some(_) if typed.is_set(PROTOCOL) => {
-            return Err(ConfigError::Refused(format!(
+            return Err(ConfigError::Rejected(format!(
                 "Only one of {NAME} and {PROTOCOL} should be set."
             )));
         }
@@ -348,7 +350,7 @@ fn inter_broker(
         None => typed.text(PROTOCOL)?,
     };
     if !protocols.contains_key(&name) {
-        return Err(ConfigError::Refused(format!(
+        return Err(ConfigError::Rejected(format!(
             "Listener with name {name} defined in {NAME} not found in \
              listener.security.protocol.map."
         )));
@@ -361,7 +363,7 @@ fn inter_broker(
         }
     };
     if !names.contains(&name.as_str()) {
-        return Err(ConfigError::Refused(format!(
+        return Err(ConfigError::Rejected(format!(
             "{NAME} must be a listener name defined in advertised.listeners. The valid options \
              based on currently configured listeners are {}",
             names.join(",")

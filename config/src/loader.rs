@@ -1,9 +1,12 @@
-//! From files, environment and command line to one map of values, each with its origin.
+//! Loads the static configuration from a file, the environment and the command line, and records each value's
+//! origin.
 //!
-//! Owns: the order default < file < environment < `--set`, names of environment variables, placeholders,
-//! units, and the sentences for what is unknown, ignored or wrong.
-//! Never: opens a file or reads the environment; the caller passes both in.
-//! Invariants: no input panics; every value in [`Loaded`] has an origin and passed its key's check.
+//! The precedence is default < file < environment < `--set`. The loader maps environment variables to keys,
+//! resolves placeholders and units, and reports unknown, ignored and invalid settings. It does not open files
+//! or read the environment; the caller passes both in.
+//!
+//! Invariants: no input causes a panic; every value in [`LoadedConfig`] has an origin and passed its key's
+//! validation.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,39 +17,40 @@ use crate::catalog::{self, OTTLA_PREFIX};
 use crate::error::ConfigError;
 use crate::key::{ConfigKey, Scope};
 use crate::layers::{ConfigLayers, Values};
-use crate::properties::{self, Slip};
+use crate::properties::{self, ValueMistake};
 use crate::providers::{self, Lookup, Providers};
-use crate::secret::{Shown, key_part};
+use crate::secret::{RedactedValues, key_part};
 use crate::{ignored, listener, units};
 
 mod environment;
-mod names;
 mod toml;
+mod unknown_keys;
 
-/// Everything that configures a broker at start.
+/// The sources of a broker's static configuration.
 #[derive(Clone, Default)]
 pub struct Sources {
     pub file: Option<SourceFile>,
-    /// Names and values of the environment, in any order.
+    /// The environment variables as names and values, in any order.
     pub environment: Vec<(String, String)>,
-    pub environment_of: EnvironmentOf,
-    /// Texts of `--set`, each `key=value`; a later one wins.
+    pub environment_kind: EnvironmentKind,
+    /// The `--set` arguments, each `key=value`; a later one overrides an earlier one.
     pub settings: Vec<String>,
     /// Where config providers find their values.
     pub lookup: Lookup,
 }
 
-/// Whose settings an environment holds.
+/// Whether the environment is dedicated to the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum EnvironmentOf {
-    /// The broker's: that of a container or a service.
+pub enum EnvironmentKind {
+    /// The environment of a container or service that runs the broker.
     #[default]
     Broker,
-    /// A person's shell: what clients and brokers both have is there for an application.
-    Person,
+    /// A user's shell. Variables for keys that both clients and brokers have are assumed to be meant for a
+    /// client application.
+    UserShell,
 }
 
-/// Without the texts: nobody has told yet which of them are secret.
+/// Omits the values, because it is not yet known which of them are secret.
 impl fmt::Debug for Sources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sources").field("file", &self.file).finish_non_exhaustive()
@@ -91,14 +95,14 @@ impl fmt::Display for Origin {
     }
 }
 
-/// The outcome of loading.
+/// The loaded static configuration and its diagnostics.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Loaded {
-    /// Texts without units.
+pub struct LoadedConfig {
+    /// The values, with unit suffixes converted to plain numbers.
     pub values: Values,
-    /// Where each of them was set; the winner only.
+    /// The origin of each effective value; overridden settings are not recorded.
     pub origins: BTreeMap<String, Origin>,
-    /// What a user should know and nothing is wrong with.
+    /// Informational messages for the user.
     pub notes: Vec<String>,
     /// The values that contained placeholders, as they were written.
     pub unresolved: Values,
@@ -108,17 +112,17 @@ pub struct Loaded {
     pub skipped: Vec<LoadProblem>,
 }
 
-impl fmt::Debug for Loaded {
+impl fmt::Debug for LoadedConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Loaded")
-            .field("values", &Shown(&self.values))
+            .field("values", &RedactedValues(&self.values))
             .field("origins", &self.origins)
             .field("notes", &self.notes)
             .finish()
     }
 }
 
-impl Loaded {
+impl LoadedConfig {
     /// The static layer of a broker.
     pub fn layers(&self) -> ConfigLayers {
         ConfigLayers::from_static(self.with_unknown_names())
@@ -150,7 +154,7 @@ impl Loaded {
             self.skipped.iter().map(|problem| format!("{problem}; the setting is ignored")),
         );
         for (name, text) in &self.values {
-            let is_secret = key_of(name).is_some_and(KeyOf::is_secret);
+            let is_secret = resolve_key(name).is_some_and(ResolvedKey::is_secret);
             if is_secret && !self.unresolved.contains_key(name) && has_shell_variable(text) {
                 let advice = "contains ${NAME}, which is used literally; to read an environment variable, \
                               write ${env:NAME} and declare the provider in config.providers";
@@ -165,16 +169,16 @@ impl Loaded {
         let in_file =
             self.unknown.iter().filter(|(_, origin)| matches!(origin, Origin::File { .. }));
         in_file.filter_map(|(name, origin)| {
-            let sentence = names::did_you_mean(name, &ignored::intended_key(name)?);
+            let sentence = unknown_keys::did_you_mean(name, &ignored::intended_key(name)?);
             Some((name.as_str(), LoadProblem { origin: origin.clone(), sentence }))
         })
     }
 
-    /// The typed configuration of these values.
+    /// Builds the typed configuration from these values.
     ///
     /// # Errors
-    /// Values that do not go together, and where those that are named were set.
-    pub fn broker_config(&self) -> Result<BrokerConfig, RefusedConfig> {
+    /// Some values conflict. The error includes the origins of the keys that it names.
+    pub fn broker_config(&self) -> Result<BrokerConfig, ConfigConflict> {
         BrokerConfig::from_layers(&self.layers()).map_err(|error| {
             let sentence = error.to_string();
             let is_named = |name: &str| {
@@ -184,7 +188,7 @@ impl Loaded {
             };
             let named = self.origins.iter().filter(|(name, _)| is_named(name));
             let set_at = named.map(|(name, origin)| (name.clone(), origin.clone())).collect();
-            RefusedConfig { error, set_at }
+            ConfigConflict { error, set_at }
         })
     }
 }
@@ -200,15 +204,15 @@ fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_')
 }
 
-/// Values that are fine alone and not together.
+/// Values that are valid individually but conflict with each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RefusedConfig {
+pub struct ConfigConflict {
     pub error: ConfigError,
-    /// The keys that the sentence names, and where they were set; defaults are left out.
+    /// The keys that the error message names, with their origins. Keys left at their default are omitted.
     pub set_at: Vec<(String, Origin)>,
 }
 
-impl fmt::Display for RefusedConfig {
+impl fmt::Display for ConfigConflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.error)?;
         for (name, origin) in &self.set_at {
@@ -218,9 +222,9 @@ impl fmt::Display for RefusedConfig {
     }
 }
 
-impl std::error::Error for RefusedConfig {}
+impl std::error::Error for ConfigConflict {}
 
-/// One thing wrong, and where.
+/// One error message and the origin of the setting that caused it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{origin}: {sentence}")]
 pub struct LoadProblem {
@@ -228,7 +232,7 @@ pub struct LoadProblem {
     pub sentence: String,
 }
 
-/// All that is wrong, so that it can be mended at once.
+/// All problems found while loading, so that the user can fix them in one pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoadError {
     pub problems: Vec<LoadProblem>,
@@ -248,13 +252,13 @@ impl fmt::Display for LoadError {
 
 impl std::error::Error for LoadError {}
 
-/// A key as a source names it.
+/// An unvalidated name and value from one source.
 #[derive(Clone, PartialEq, Eq)]
 struct Setting {
     name: String,
     text: String,
     origin: Origin,
-    slip: Option<Slip>,
+    mistake: Option<ValueMistake>,
 }
 
 impl fmt::Debug for Setting {
@@ -263,37 +267,37 @@ impl fmt::Debug for Setting {
     }
 }
 
-/// Reads the sources in their order.
+/// Loads the sources, from lowest to highest precedence.
 ///
 /// # Errors
-/// Every unknown name, refused value and syntax error, each with its place.
-pub fn load(sources: &Sources) -> Result<Loaded, LoadError> {
-    let mut loading = Loading::default();
+/// Every unknown name, invalid value and syntax error, each with its origin.
+pub fn load(sources: &Sources) -> Result<LoadedConfig, LoadError> {
+    let mut loader = Loader::default();
     if let Some(file) = &sources.file {
         match read_file(file) {
-            Ok(settings) => settings.into_iter().for_each(|setting| loading.add(setting)),
-            Err(problem) => loading.problems.push(problem),
+            Ok(settings) => settings.into_iter().for_each(|setting| loader.add(setting)),
+            Err(problem) => loader.problems.push(problem),
         }
-        if !loading.strangers.is_empty() {
-            let (path, names) = (file.path.display(), loading.strangers.join(", "));
+        if !loader.foreign_keys.is_empty() {
+            let (path, names) = (file.path.display(), loader.foreign_keys.join(", "));
             let note =
                 format!("{path}: ignored, as neither Ottla nor Apache Kafka 4.4 has them: {names}");
-            loading.notes.push(note);
+            loader.notes.push(note);
         }
     }
-    let environment = environment::read(&sources.environment, sources.environment_of);
-    loading.notes.extend(environment.note());
-    loading.unknown.extend(environment.unknown);
-    loading.problems.extend(environment.problems);
-    environment.settings.into_iter().for_each(|setting| loading.add(setting));
+    let environment = environment::read(&sources.environment, sources.environment_kind);
+    loader.notes.extend(environment.note());
+    loader.unknown.extend(environment.unknown);
+    loader.problems.extend(environment.problems);
+    environment.settings.into_iter().for_each(|setting| loader.add(setting));
     for text in &sources.settings {
-        match command_line(text) {
-            Ok(setting) => loading.add(setting),
-            Err(problem) => loading.problems.push(problem),
+        match parse_set_argument(text) {
+            Ok(setting) => loader.add(setting),
+            Err(problem) => loader.problems.push(problem),
         }
     }
-    loading.resolve_placeholders(sources.lookup);
-    loading.finish()
+    loader.resolve_placeholders(sources.lookup);
+    loader.finish()
 }
 
 fn read_file(file: &SourceFile) -> Result<Vec<Setting>, LoadProblem> {
@@ -308,57 +312,60 @@ fn read_properties(file: &SourceFile) -> Result<Vec<Setting>, LoadProblem> {
     })?;
     let setting = |property: properties::Property| {
         let origin = file_origin(&file.path, property.line);
-        Setting { name: property.name, text: property.value, origin, slip: property.slip }
+        Setting { name: property.name, text: property.value, origin, mistake: property.mistake }
     };
     Ok(properties.into_iter().map(setting).collect())
 }
 
-fn command_line(text: &str) -> Result<Setting, LoadProblem> {
+fn parse_set_argument(text: &str) -> Result<Setting, LoadProblem> {
     let Some((name, value)) = text.split_once('=') else {
         let sentence = format!("`{}` has no value; write --set key=value", key_part(text));
         return Err(LoadProblem { origin: Origin::CommandLine, sentence });
     };
     let origin = Origin::CommandLine;
     // In `key:pass=word` the name would hold a part of the password.
-    let name =
-        if key_of(name.trim()).is_some() { name.trim().to_owned() } else { key_part(name.trim()) };
-    Ok(Setting { name, text: value.to_owned(), origin, slip: None })
+    let name = if resolve_key(name.trim()).is_some() {
+        name.trim().to_owned()
+    } else {
+        key_part(name.trim())
+    };
+    Ok(Setting { name, text: value.to_owned(), origin, mistake: None })
 }
 
 #[derive(Default)]
-struct Loading {
+struct Loader {
     values: Values,
     origins: BTreeMap<String, Origin>,
     notes: Vec<String>,
     problems: Vec<LoadProblem>,
-    /// Names in the file that no key has and nobody meant for us.
-    strangers: Vec<String>,
+    /// Unknown names in the file that appear to be meant for other software.
+    foreign_keys: Vec<String>,
     unresolved: Values,
     unknown: BTreeMap<String, Origin>,
     skipped: Vec<LoadProblem>,
 }
 
-impl Loading {
+impl Loader {
     fn add(&mut self, setting: Setting) {
-        let Some(key) = key_of(&setting.name) else {
-            match names::refusal(&setting.name, &setting.origin) {
-                Some(sentence) => self.refuse(setting.origin, sentence),
-                None if names::is_suspicious(&setting.name)
+        let Some(key) = resolve_key(&setting.name) else {
+            match unknown_keys::rejection_reason(&setting.name, &setting.origin) {
+                Some(sentence) => self.reject(setting.origin, sentence),
+                None if unknown_keys::is_suspicious(&setting.name)
                     || ignored::intended_key(&setting.name).is_some() =>
                 {
                     self.unknown.insert(setting.name, setting.origin);
                 }
-                None => self.strangers.push(setting.name),
+                None => self.foreign_keys.push(setting.name),
             }
             return;
         };
-        if let Some(slip) = &setting.slip {
+        if let Some(mistake) = &setting.mistake {
             let (name, origin) = (&setting.name, &setting.origin);
-            if !slip.is_certain() {
-                self.notes.push(format!("{origin}: {name}: {slip}"));
+            if !mistake.is_certain() {
+                self.notes.push(format!("{origin}: {name}: {mistake}"));
             } else if !key.is_secret() {
-                let sentence = format!("{name}: {slip}");
-                self.refuse(setting.origin, sentence);
+                let sentence = format!("{name}: {mistake}");
+                self.reject(setting.origin, sentence);
                 return;
             }
         }
@@ -369,21 +376,21 @@ impl Loading {
             self.unresolved.insert(setting.name, setting.text);
             return;
         }
-        match key.text(&setting.text) {
+        match key.normalize(&setting.text) {
             Ok(text) => {
                 self.origins.insert(setting.name.clone(), setting.origin);
                 self.values.insert(setting.name, text);
             }
-            Err(sentence) if catalog::own_group_default(&setting.name).is_some() => {
+            Err(sentence) if catalog::ottla_group_default(&setting.name).is_some() => {
                 self.skipped.push(LoadProblem { origin: setting.origin, sentence });
             }
-            Err(sentence) => self.refuse(setting.origin, sentence),
+            Err(sentence) => self.reject(setting.origin, sentence),
         }
     }
 
     fn resolve_placeholders(&mut self, lookup: Lookup) {
         for (name, written) in self.unresolved.clone() {
-            let (Some(key), Some(origin)) = (key_of(&name), self.origins.get(&name).cloned())
+            let (Some(key), Some(origin)) = (resolve_key(&name), self.origins.get(&name).cloned())
             else {
                 continue;
             };
@@ -395,9 +402,9 @@ impl Loading {
             };
             let resolved = Providers(&self.values).resolve(&written, lookup);
             let resolved = resolved.map_err(|cause| format!("{name}: {cause}"));
-            match resolved.and_then(|text| key.text(&text).map_err(invalid)) {
+            match resolved.and_then(|text| key.normalize(&text).map_err(invalid)) {
                 Ok(text) => drop(self.values.insert(name, text)),
-                Err(sentence) => self.refuse(origin, sentence),
+                Err(sentence) => self.reject(origin, sentence),
             }
             // A variable that a placeholder reads is not ignored.
             for placeholder in providers::placeholders(&written) {
@@ -407,24 +414,25 @@ impl Loading {
         }
     }
 
-    fn refuse(&mut self, origin: Origin, sentence: String) {
+    fn reject(&mut self, origin: Origin, sentence: String) {
         self.problems.push(LoadProblem { origin, sentence });
     }
 
-    fn finish(mut self) -> Result<Loaded, LoadError> {
+    fn finish(mut self) -> Result<LoadedConfig, LoadError> {
         if !self.problems.is_empty() {
             return Err(LoadError { problems: self.problems });
         }
         self.notes.extend(notes_without_effect(&self.origins, &self.values));
         self.derive_listeners();
         let Self { values, origins, notes, unresolved, unknown, skipped, .. } = self;
-        Ok(Loaded { values, origins, notes, unresolved, unknown, skipped })
+        Ok(LoadedConfig { values, origins, notes, unresolved, unknown, skipped })
     }
 
-    /// Whoever only says what clients are told means the same ports here, as in images of Kafka.
+    /// If only `advertised.listeners` is set, listens on the same ports, as Kafka's container images do.
     fn derive_listeners(&mut self) {
         const ADVERTISED: &str = "advertised.listeners";
-        let derived = self.values.get(ADVERTISED).and_then(|text| listener::of_advertised(text));
+        let derived =
+            self.values.get(ADVERTISED).and_then(|text| listener::derive_from_advertised(text));
         if let (Some(listeners), false) = (derived, self.values.contains_key("listeners")) {
             let origin = self.origins.get(ADVERTISED).cloned();
             self.origins.extend(origin.map(|origin| ("listeners".to_owned(), origin)));
@@ -433,27 +441,27 @@ impl Loading {
     }
 }
 
-/// What a name stands for.
+/// The key that a setting's name refers to.
 #[derive(Debug, Clone, Copy)]
-enum KeyOf {
+enum ResolvedKey {
     Broker(&'static ConfigKey),
-    /// `listener.name.…`, over this key.
+    /// A `listener.name.…` override of this key.
     Listener(&'static ConfigKey),
     Plugin,
 }
 
-fn key_of(name: &str) -> Option<KeyOf> {
-    let broker = catalog::lookup(Scope::Broker, name).map(KeyOf::Broker);
+fn resolve_key(name: &str) -> Option<ResolvedKey> {
+    let broker = catalog::lookup(Scope::Broker, name).map(ResolvedKey::Broker);
     broker
-        .or_else(|| catalog::listener_override(name).map(KeyOf::Listener))
-        .or_else(|| catalog::is_plugin_key(name).then_some(KeyOf::Plugin))
+        .or_else(|| catalog::listener_override(name).map(ResolvedKey::Listener))
+        .or_else(|| catalog::is_plugin_key(name).then_some(ResolvedKey::Plugin))
 }
 
-impl KeyOf {
-    /// The text without units, if the key takes it.
-    fn text(self, text: &str) -> Result<String, String> {
+impl ResolvedKey {
+    /// Converts a unit suffix to a plain number and validates the value.
+    fn normalize(self, text: &str) -> Result<String, String> {
         let (key, text) = match self {
-            Self::Broker(key) => (key, units::without_unit(key, text)?),
+            Self::Broker(key) => (key, units::to_plain_number(key, text)?),
             Self::Listener(base) => (base, text.to_owned()),
             Self::Plugin => return Ok(text.to_owned()),
         };
@@ -461,7 +469,7 @@ impl KeyOf {
         Ok(text)
     }
 
-    /// Any text may be meant.
+    /// Whether the value may be a secret, in which any characters may be intentional.
     fn is_secret(self) -> bool {
         match self {
             Self::Broker(key) | Self::Listener(key) => key.kind.is_sensitive(),
@@ -470,11 +478,11 @@ impl KeyOf {
     }
 }
 
-/// One line for each set key that does nothing here and is not worth a warning.
+/// One note for each ignored setting that does not warrant a warning.
 fn notes_without_effect(origins: &BTreeMap<String, Origin>, values: &Values) -> Vec<String> {
     origins
         .iter()
-        .filter(|(name, _)| ignored::of_name(name, values).is_none())
+        .filter(|(name, _)| ignored::warning_for_name(name, values).is_none())
         .filter_map(|(name, origin)| {
             let reason = ignored::reason_without_effect(name, values)?;
             Some(format!("{origin}: {name} has no effect in Ottla: {reason}"))
@@ -482,7 +490,7 @@ fn notes_without_effect(origins: &BTreeMap<String, Origin>, values: &Values) -> 
         .collect()
 }
 
-/// Line and text of every setting, for tests and for `config check`.
+/// The origin for a line of a file.
 fn file_origin(path: &Path, line: usize) -> Origin {
     Origin::File { path: path.to_owned(), line }
 }

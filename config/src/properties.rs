@@ -1,38 +1,38 @@
-//! Java's `.properties` files, of servers and of clients.
+//! Parses Java `.properties` files, for brokers and clients.
 //!
-//! Owns: comments, continuations and escapes as `java.util.Properties.load` has them, and the slips
-//! of people who take the syntax for another one. Never: knows keys.
-//! Text that is no UTF-8 is read as Latin-1, as Java does.
+//! Handles comments, continuations and escapes like `java.util.Properties.load`, and detects mistakes carried
+//! over from other syntaxes, such as quoted values. Text that is not UTF-8 is read as Latin-1, as in Java.
+//! The parser does not know which keys exist.
 
 use std::fmt;
 use std::iter::Peekable;
 use std::str::Chars;
 
-use crate::text::{self, TextError};
+use crate::encoding::{self, TextError};
 
 /// One key and its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Property {
-    /// Where it begins, counted from one.
+    /// The 1-based line on which the property starts.
     pub line: usize,
     pub name: String,
     pub value: String,
-    pub slip: Option<Slip>,
+    pub mistake: Option<ValueMistake>,
 }
 
-/// What a value holds and was hardly meant to.
+/// Content of a value that is probably unintended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Slip {
-    /// This, with its `#`.
+pub enum ValueMistake {
+    /// A trailing comment, including its `#`.
     Comment(String),
-    /// Around the whole value.
+    /// Quotes around the whole value.
     Quotes,
-    /// Letters that are right if the file is Latin-1, which it does not say.
+    /// Non-ASCII characters that were decoded as Latin-1, which may not be the file's encoding.
     Latin1,
 }
 
-impl Slip {
-    /// Looks for a comment and for quotes in a value as it was written.
+impl ValueMistake {
+    /// Detects a trailing comment or enclosing quotes in a raw value.
     pub fn find(written: &str) -> Option<Self> {
         let written = written.trim_matches(is_blank);
         let mut quoted = false;
@@ -49,13 +49,13 @@ impl Slip {
         (enclosed('"') || enclosed('\'')).then_some(Self::Quotes)
     }
 
-    /// Whether the value cannot be what was meant; otherwise it may be.
+    /// Whether this is certainly a mistake, not only possibly one.
     pub fn is_certain(&self) -> bool {
         !matches!(self, Self::Latin1)
     }
 }
 
-impl fmt::Display for Slip {
+impl fmt::Display for ValueMistake {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Comment(comment) => write!(
@@ -75,7 +75,7 @@ impl fmt::Display for Slip {
     }
 }
 
-/// What cannot be read, and where.
+/// A parse error and its line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {sentence}")]
 pub struct PropertiesError {
@@ -83,21 +83,21 @@ pub struct PropertiesError {
     pub sentence: String,
 }
 
-/// The properties of a file, in its order.
+/// Parses the properties, in file order.
 ///
 /// # Errors
-/// The first line that Java would not read, and what is no text.
+/// The first line that Java would reject, or input that is not valid text.
 pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, PropertiesError> {
-    let refuse = |line, sentence: String| PropertiesError { line, sentence };
-    // Besides the text what in it is no letter of the file's.
-    let (text, is_wrong, is_latin1): (_, fn(char) -> bool, _) = match text::decode(bytes) {
+    let reject = |line, sentence: String| PropertiesError { line, sentence };
+    // Along with the text comes a predicate for characters that indicate a decoding error.
+    let (text, is_invalid, is_latin1): (_, fn(char) -> bool, _) = match encoding::decode(bytes) {
         Ok(text) => (text.into_owned(), |_| false, false),
-        Err(error @ TextError::NotText) => return Err(refuse(1, error.to_string())),
-        Err(TextError::NotUtf8 { .. }) if text::is_damaged_utf8(bytes) => {
+        Err(error @ TextError::NotText) => return Err(reject(1, error.to_string())),
+        Err(TextError::NotUtf8 { .. }) if encoding::is_damaged_utf8(bytes) => {
             let text = String::from_utf8_lossy(bytes).into_owned();
             (text, |c| c == char::REPLACEMENT_CHARACTER, false)
         }
-        // Latin-1 has no letters there; code pages have.
+        // Latin-1 has no letters in 0x80 to 0x9f, so those bytes indicate another code page.
         Err(TextError::NotUtf8 { .. }) => {
             let text = bytes.iter().map(|byte| char::from(*byte)).collect();
             (text, |c| matches!(c, '\u{80}'..='\u{9f}'), true)
@@ -105,24 +105,25 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, PropertiesError> {
     };
     let mut properties = Vec::new();
     for (line, logical) in logical_lines(&text) {
-        if logical.contains(is_wrong) {
-            return Err(refuse(line, TextError::NotText.to_string()));
+        if logical.contains(is_invalid) {
+            return Err(reject(line, TextError::NotText.to_string()));
         }
-        let mut property = split(line, &logical).map_err(|sentence| refuse(line, sentence))?;
-        if property.slip.is_none() && is_latin1 && !logical.is_ascii() {
-            property.slip = Some(Slip::Latin1);
+        let mut property =
+            parse_property(line, &logical).map_err(|sentence| reject(line, sentence))?;
+        if property.mistake.is_none() && is_latin1 && !logical.is_ascii() {
+            property.mistake = Some(ValueMistake::Latin1);
         }
         properties.push(property);
     }
     Ok(properties)
 }
 
-/// Java's blanks, and those that come along when text is copied from a page.
+/// Java's whitespace, plus the invisible characters found in text copied from web pages.
 fn is_blank(c: char) -> bool {
-    matches!(c, ' ' | '\t' | '\x0c') || text::is_invisible(c)
+    matches!(c, ' ' | '\t' | '\x0c') || encoding::is_invisible(c)
 }
 
-/// Lines without comments, with continuations joined, and the number of the first of each.
+/// The logical lines and their starting line numbers, with comments removed and continuations joined.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
     let mut open: Option<(usize, String)> = None;
@@ -148,7 +149,7 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
 }
 
 /// The key ends at the first `=`, `:` or blank that is not escaped.
-fn split(line: usize, logical: &str) -> Result<Property, String> {
+fn parse_property(line: usize, logical: &str) -> Result<Property, String> {
     let mut chars = logical.chars().peekable();
     let mut name = String::new();
     while let Some(c) = chars.next_if(|c| !matches!(c, '=' | ':') && !is_blank(*c)) {
@@ -165,7 +166,7 @@ fn split(line: usize, logical: &str) -> Result<Property, String> {
     }
     let end = value.trim_end_matches(|c: char| !c.is_ascii() && is_blank(c)).len();
     value.truncate(end);
-    Ok(Property { line, name, value, slip: Slip::find(&written) })
+    Ok(Property { line, name, value, mistake: ValueMistake::find(&written) })
 }
 
 fn skip_blanks(chars: &mut Peekable<Chars<'_>>) {
@@ -186,15 +187,15 @@ fn push_unescaped(
         Some('n') => out.push('\n'),
         Some('r') => out.push('\r'),
         Some('f') => out.push('\x0c'),
-        Some('u') => out.push(unicode(chars)?),
+        Some('u') => out.push(parse_unicode_escape(chars)?),
         Some(other) => out.push(other),
         None => {}
     }
     Ok(())
 }
 
-/// `\uXXXX`; two of them make one character beyond the first 65,536.
-fn unicode(chars: &mut Peekable<Chars<'_>>) -> Result<char, String> {
+/// Parses `\uXXXX`; a surrogate pair of two escapes yields one character.
+fn parse_unicode_escape(chars: &mut Peekable<Chars<'_>>) -> Result<char, String> {
     let first = hex4(chars)?;
     if let Some(c) = char::from_u32(first) {
         return Ok(c);
@@ -232,8 +233,8 @@ mod tests {
         expected.iter().map(|(l, n, v)| (*l, (*n).to_owned(), (*v).to_owned())).collect()
     }
 
-    fn slip(line: &str) -> Option<Slip> {
-        parse(line.as_bytes()).unwrap().remove(0).slip
+    fn mistake(line: &str) -> Option<ValueMistake> {
+        parse(line.as_bytes()).unwrap().remove(0).mistake
     }
 
     #[test]
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_editors_and_pages_add_is_no_part_of_it() {
+    fn byte_order_marks_and_invisible_characters_are_ignored() {
         assert_eq!(check(b"\xef\xbb\xbfa=1"), owned(&[(1, "a", "1")]));
         let copied = "\u{200b}a\u{a0}=\u{a0}1\u{a0}\n\u{a0}# c\n";
         assert_eq!(check(copied.as_bytes()), owned(&[(1, "a", "1")]));
@@ -273,25 +274,28 @@ mod tests {
     #[test]
     fn java_reads_latin_1_and_no_other_code_page() {
         let read = parse(b"a=1\ndir=k\xf6ln\n").unwrap();
-        assert_eq!((read[1].value.as_str(), &read[1].slip), ("köln", &Some(Slip::Latin1)));
-        assert_eq!(read[0].slip, None);
-        // As Windows' terminal writes it, in a comment and in a value.
+        assert_eq!(
+            (read[1].value.as_str(), &read[1].mistake),
+            ("köln", &Some(ValueMistake::Latin1))
+        );
+        assert_eq!(read[0].mistake, None);
+        // The Windows console's code page, in a comment and in a value.
         assert!(parse(b"# k\x94ln\na=1").is_ok());
         assert_eq!(parse(b"# k\x94ln\ndir=k\x94ln").unwrap_err().line, 2);
-        // UTF-8 with a letter that is none.
+        // UTF-8 with one invalid byte.
         assert!(parse(&["a=köln\n# k".as_bytes(), b"\xf6ln\n"].concat()).is_ok());
         assert_eq!(parse(&["a=köln\nb=k".as_bytes(), b"\xf6ln\n"].concat()).unwrap_err().line, 2);
     }
 
     #[test]
-    fn other_syntaxes_are_noticed() {
-        let comment = Some(Slip::Comment("# two # of them".to_owned()));
-        assert_eq!(slip("num.partitions=1   # two # of them"), comment);
+    fn trailing_comments_and_quotes_are_detected() {
+        let comment = Some(ValueMistake::Comment("# two # of them".to_owned()));
+        assert_eq!(mistake("num.partitions=1   # two # of them"), comment);
         for fine in ["a=b#c", "a=b \\#c", "a=x password=\"b #c\";", "a=\"", "a=\"b\";"] {
-            assert_eq!(slip(fine), None, "{fine}");
+            assert_eq!(mistake(fine), None, "{fine}");
         }
         for quoted in ["a=\"/data\"", "a='/data' ", "a=\"/a\",\"/b\""] {
-            assert_eq!(slip(quoted), Some(Slip::Quotes), "{quoted}");
+            assert_eq!(mistake(quoted), Some(ValueMistake::Quotes), "{quoted}");
         }
     }
 }

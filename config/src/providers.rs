@@ -1,14 +1,16 @@
-//! Kafka's config providers (KIP-297, KIP-421): `${env:NAME}`, `${file:PATH:KEY}` and `${dir:PATH:FILE}`.
+//! Resolves the placeholders of Kafka's config providers (KIP-297, KIP-421): `${env:NAME}`,
+//! `${file:PATH:KEY}` and `${dir:PATH:FILE}`.
 //!
-//! Owns: the placeholder syntax, the three providers that ship with Kafka, and their allowlists.
-//! Never: reads the environment or a file itself; the caller passes a [`Lookup`].
+//! Implements the three providers that ship with Kafka, and their allowlists. The environment and files are
+//! read only through the caller's [`Lookup`].
+//!
 //! Invariants: no error contains a resolved value; a resolved value is not scanned for placeholders again.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use ottla_expressions::{Syntax, Texts};
+use ottla_expressions::{Charset, Syntax};
 
 use crate::properties;
 use crate::value::split_list;
@@ -89,7 +91,7 @@ enum Class {
 }
 
 impl Class {
-    fn of(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         match name.trim().rsplit_once('.')? {
             // Strimzi's class preceded Kafka's and behaves the same.
             (PACKAGE | "io.strimzi.kafka", "EnvVarConfigProvider") => Some(Self::Env),
@@ -136,7 +138,7 @@ impl Providers<'_> {
     #[must_use]
     pub fn reads(self, name: &str) -> bool {
         self.aliases().iter().any(|alias| {
-            let class = self.setting(alias, "class").and_then(Class::of);
+            let class = self.setting(alias, "class").and_then(Class::from_name);
             let suffix = name.strip_prefix(&format!("{KEY}.{alias}."));
             class.is_some_and(|class| suffix == Some("class") || suffix == Some(class.parameter()))
         })
@@ -204,7 +206,7 @@ impl Providers<'_> {
                  {KEY}.{alias}.class={PACKAGE}.{likely}ConfigProvider"
             ));
         };
-        Class::of(class).ok_or_else(|| {
+        Class::from_name(class).ok_or_else(|| {
             format!(
                 "Ottla cannot run the Java class {class}; pass the value in an environment variable or \
                  a file, and use EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider \
@@ -216,7 +218,7 @@ impl Providers<'_> {
     fn check_allowlist(self, alias: &str, variable: &str) -> Result<(), String> {
         let Some(pattern) = self.setting(alias, ALLOWLIST) else { return Ok(()) };
         let allowed =
-            ottla_expressions::compile(pattern, Syntax::Java, Texts::Any, PATTERN_BYTES_MAX)
+            ottla_expressions::compile(pattern, Syntax::Java, Charset::Any, PATTERN_BYTES_MAX)
                 .map_err(|error| format!("{KEY}.{alias}.{ALLOWLIST} is invalid: {error}"))?;
         if allowed.is_match(variable) {
             return Ok(());

@@ -1,19 +1,19 @@
-//! The nodes that keep the cluster's metadata, as the properties name them.
+//! Metadata quorum configuration: parses and validates `process.roles`, `controller.quorum.voters` and
+//! `controller.quorum.bootstrap.servers`.
 //!
-//! Owns: the syntax and the rules of `process.roles`, `controller.quorum.voters` and
-//! `controller.quorum.bootstrap.servers` (Kafka's `QuorumConfig` and `KafkaConfig.validateValues`).
-//! Never: resolves names, or says who votes in the end (the cluster itself does).
+//! Follows Kafka's `QuorumConfig` and `KafkaConfig.validateValues`. It does not resolve host names, and the
+//! running cluster decides the actual set of voters.
 
 use std::collections::BTreeSet;
 
 use crate::error::ConfigError;
 use crate::listener::{ListenerRole, Listeners};
-use crate::typed::Typed;
+use crate::typed::TypedValues;
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 
-/// A node that shall vote.
+/// A configured voter of the metadata quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumVoter {
     pub node_id: i32,
@@ -21,12 +21,12 @@ pub struct QuorumVoter {
     pub address: String,
 }
 
-/// What a process is, and where the metadata quorum is.
+/// This node's roles and the addresses of the metadata quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct QuorumConfig {
-    /// It serves clients and holds partitions.
+    /// Whether the node serves clients and hosts partitions.
     pub is_broker: bool,
-    /// It may vote; otherwise it only follows.
+    /// Whether the node may be a voter; otherwise it only follows the metadata log.
     pub is_controller: bool,
     /// `controller.quorum.voters`; empty when it is not set.
     pub voters: Vec<QuorumVoter>,
@@ -35,14 +35,14 @@ pub struct QuorumConfig {
 }
 
 impl QuorumConfig {
-    pub(crate) fn from_typed(typed: Typed<'_>) -> Result<Self, ConfigError> {
+    pub(crate) fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let roles = typed.list("process.roles")?;
         let voters = typed.list(VOTERS)?;
         let bootstrap = typed.list(BOOTSTRAP)?;
         Ok(Self {
             is_broker: roles.iter().any(|role| role == "broker"),
             is_controller: roles.iter().any(|role| role == "controller"),
-            voters: voters.iter().map(|text| voter(text)).collect::<Result<_, _>>()?,
+            voters: voters.iter().map(|text| parse_voter(text)).collect::<Result<_, _>>()?,
             bootstrap: bootstrap
                 .iter()
                 .map(|text| address(BOOTSTRAP, text, text))
@@ -50,7 +50,7 @@ impl QuorumConfig {
         })
     }
 
-    /// Where controllers are, sorted, each once; what nodes that form a cluster must agree on.
+    /// The controller addresses, sorted and deduplicated. Nodes that form a cluster must agree on them.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         let listed: BTreeSet<&String> = if self.voters.is_empty() {
@@ -61,26 +61,26 @@ impl QuorumConfig {
         listed.into_iter().cloned().collect()
     }
 
-    /// Checks what only shows beside the node's id and its listeners.
+    /// Validates the quorum settings against the node's id and listeners.
     pub(crate) fn check(&self, node_id: i32, listeners: &Listeners) -> Result<(), ConfigError> {
         let listed = self.voters.iter().any(|voter| voter.node_id == node_id);
         let mut ids = BTreeSet::new();
-        if let Some(twice) = self.voters.iter().find(|voter| !ids.insert(voter.node_id)) {
-            return refuse(format!(
+        if let Some(duplicate) = self.voters.iter().find(|voter| !ids.insert(voter.node_id)) {
+            return reject(format!(
                 "{VOTERS} names node {} twice: give each node its own id",
-                twice.node_id
+                duplicate.node_id
             ));
         }
         let addresses = self.addresses();
         if !self.is_controller {
             if addresses.is_empty() {
-                return refuse(format!(
+                return reject(format!(
                     "process.roles=broker needs to know where controllers are: set {BOOTSTRAP} or \
                      {VOTERS}, or add `controller` to process.roles"
                 ));
             }
             if listed {
-                return refuse(format!(
+                return reject(format!(
                     "If process.roles contains just the 'broker' role, the node id {node_id} must not \
                      be included in the set of voters {VOTERS}: take it out there, or add \
                      `controller` to process.roles"
@@ -89,21 +89,22 @@ impl QuorumConfig {
             return Ok(());
         }
         if !self.is_broker && addresses.is_empty() {
-            return refuse(format!(
+            return reject(format!(
                 "process.roles=controller needs to know where controllers are, itself included: set \
                  {BOOTSTRAP} or {VOTERS}"
             ));
         }
         if !self.voters.is_empty() && !listed {
-            return refuse(format!(
+            return reject(format!(
                 "If process.roles contains the 'controller' role, the node id {node_id} must be \
                  included in the set of voters {VOTERS}: add it there as {node_id}@host:port, or set \
                  node.id to one that is listed"
             ));
         }
-        let served = listeners.listeners.iter().any(|of| of.role == ListenerRole::Controller);
-        if addresses.len() > 1 && !served {
-            return refuse(format!(
+        let has_listener =
+            listeners.listeners.iter().any(|listener| listener.role == ListenerRole::Controller);
+        if addresses.len() > 1 && !has_listener {
+            return reject(format!(
                 "{} controllers are listed, and this node has no listener for the others: add one \
                  such as CONTROLLER://127.0.0.1:9093 to listeners and CONTROLLER to \
                  controller.listener.names",
@@ -114,26 +115,26 @@ impl QuorumConfig {
     }
 }
 
-fn refuse(sentence: String) -> Result<(), ConfigError> {
-    Err(ConfigError::Refused(sentence))
+fn reject(message: String) -> Result<(), ConfigError> {
+    Err(ConfigError::Rejected(message))
 }
 
-/// `id@host:port`, taken apart.
-fn voter(text: &str) -> Result<QuorumVoter, ConfigError> {
-    let wrong = || {
+/// Parses `id@host:port`.
+fn parse_voter(text: &str) -> Result<QuorumVoter, ConfigError> {
+    let invalid = || {
         ConfigError::invalid(VOTERS, text, "write each voter as id@host:port, such as 1@host1:9093")
     };
-    let (id, at) = text.split_once('@').ok_or_else(wrong)?;
-    let node_id = id.trim().parse::<i32>().ok().filter(|id| *id >= 0).ok_or_else(wrong)?;
+    let (id, at) = text.split_once('@').ok_or_else(invalid)?;
+    let node_id = id.trim().parse::<i32>().ok().filter(|id| *id >= 0).ok_or_else(invalid)?;
     Ok(QuorumVoter { node_id, address: address(VOTERS, text, at)? })
 }
 
 fn address(key: &str, text: &str, at: &str) -> Result<String, ConfigError> {
     let at = at.trim();
-    let good = at.rsplit_once(':').is_some_and(|(host, port)| {
+    let is_valid = at.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
     });
-    if good {
+    if is_valid {
         return Ok(at.to_owned());
     }
     Err(ConfigError::invalid(key, text, "an address is host:port, with a port from 1 to 65535"))
@@ -159,7 +160,7 @@ mod tests {
     ];
 
     #[test]
-    fn both_lists_name_addresses() {
+    fn addresses_come_from_voters_or_bootstrap_servers() {
         let [a, b] = LISTENERS;
         let voters = read(&[a, b, ("controller.quorum.voters", "2@b:2, 1@a:1,3@[::1]:3")]).unwrap();
         assert_eq!(voters.addresses(), ["[::1]:3", "a:1", "b:2"]);
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_only_votes_needs_no_listener_for_clients() {
+    fn a_controller_only_node_needs_no_client_listener() {
         let [_, b] = LISTENERS;
         let (roles, only) = (("process.roles", "controller"), ("listeners", "CONTROLLER://:9093"));
         let read = read(&[roles, only, b, ("controller.quorum.voters", "1@a:9093")]).unwrap();
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_is_refused_with_its_cure() {
+    fn invalid_quorum_settings_are_rejected_with_a_suggested_fix() {
         let [a, b] = LISTENERS;
         let c = ("listeners", "CONTROLLER://:9093");
         for (pairs, part) in [
@@ -195,8 +196,8 @@ mod tests {
             (&[a, b, ("controller.quorum.voters", "a:1")], "write each voter as id@host:port"),
             (&[a, b, ("controller.quorum.voters", "1@a:0")], "an address is host:port"),
         ] {
-            let sentence = read(pairs).unwrap_err();
-            assert!(sentence.contains(part), "{pairs:?}: {sentence}");
+            let message = read(pairs).unwrap_err();
+            assert!(message.contains(part), "{pairs:?}: {message}");
         }
     }
 }

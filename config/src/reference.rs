@@ -1,13 +1,13 @@
-//! The reference table of all keys, as Markdown.
+//! Renders the catalog as the Markdown configuration reference.
 //!
-//! Owns: rendering the catalog. Never: writes a file (`cargo xtask config-reference` does).
+//! `cargo xtask config-reference` writes the result to a file.
 
 use std::fmt::Write as _;
 
 use crate::catalog;
 use crate::key::{ConfigKey, Effect, Impact, Scope, Visibility};
 
-const HEAD: &str = "# Configuration reference
+const HEADER: &str = "# Configuration reference
 
 <!-- Written by `cargo xtask config-reference` from the declarations in config/src/catalog. -->
 
@@ -17,23 +17,23 @@ reason that stands there. Those marked **security** or **data** cause a warning 
 `ottla config check` and in `ottla doctor`, unless their value asks for what Ottla does anyway.
 ";
 
-/// The whole document.
+/// Renders the whole document.
 pub fn render() -> String {
-    let mut text = HEAD.to_owned();
+    let mut text = HEADER.to_owned();
     for (title, keys) in catalog::areas() {
         let _ = write!(text, "\n## {title}\n");
         let used: Vec<&ConfigKey> = keys.iter().filter(|k| k.effect == Effect::Used).collect();
         if !used.is_empty() {
             text.push_str("\n| key | type | default | values | changes | meaning |\n");
             text.push_str("|---|---|---|---|---|---|\n");
-            used.iter().for_each(|key| row(&mut text, key));
+            used.iter().for_each(|key| write_row(&mut text, key));
         }
-        without_effect(&mut text, keys);
+        write_ignored_keys(&mut text, keys);
     }
     text
 }
 
-fn row(text: &mut String, key: &ConfigKey) {
+fn write_row(text: &mut String, key: &ConfigKey) {
     let changes = match key.scope {
         Scope::Broker => key.update.name(),
         Scope::Topic | Scope::Group | Scope::ClientMetrics => "any time",
@@ -54,11 +54,11 @@ fn row(text: &mut String, key: &ConfigKey) {
     );
 }
 
-/// One paragraph for each reason.
-fn without_effect(text: &mut String, keys: &[ConfigKey]) {
+/// Lists the keys that have no effect, with one item for each reason.
+fn write_ignored_keys(text: &mut String, keys: &[ConfigKey]) {
     let mut reasons: Vec<((&str, Impact), Vec<&str>)> = Vec::new();
     for key in keys.iter().filter(|key| key.visibility == Visibility::Public) {
-        let Effect::Accepted { reason } = key.effect else { continue };
+        let Effect::Ignored { reason } = key.effect else { continue };
         let reason = (reason.text, reason.impact);
         match reasons.iter_mut().find(|(known, _)| *known == reason) {
             Some((_, names)) => names.push(key.name),

@@ -1,17 +1,18 @@
-//! Values that are used and never shown.
+//! Redacts sensitive config values.
 //!
-//! Owns: [`Secret`], and how maps of texts look in messages for developers. Never: encrypts.
-//! Invariant: neither `Debug` nor `Display` of anything here holds a sensitive value.
+//! Provides [`Secret`] and the debug formatting of config maps. It does not encrypt anything.
+//!
+//! Invariant: no `Debug` or `Display` output of this module contains a sensitive value.
 
 use std::fmt;
 
 use crate::catalog;
 use crate::layers::Values;
 
-/// What stands in the place of a secret.
+/// The text that replaces a secret.
 const HIDDEN: &str = "[hidden]";
 
-/// A password, a key, or a text that holds one.
+/// A password, a key, or a string that contains one.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Secret(String);
 
@@ -20,7 +21,7 @@ impl Secret {
         Self(text.into())
     }
 
-    /// The text, for whoever checks or uses it.
+    /// The plain text, for code that verifies or uses the secret.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
@@ -33,10 +34,10 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Texts by the names of broker keys, without the sensitive ones.
-pub struct Shown<'a>(pub &'a Values);
+/// Formats broker config values for debug output, with sensitive values redacted.
+pub struct RedactedValues<'a>(pub &'a Values);
 
-impl fmt::Debug for Shown<'_> {
+impl fmt::Debug for RedactedValues<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut map = f.debug_map();
         for (name, text) in self.0 {
@@ -47,8 +48,8 @@ impl fmt::Debug for Shown<'_> {
     }
 }
 
-/// Whether the value of a broker key, or of a listener's override of one, is withheld. So is that of a
-/// name that nobody knows: it may be a plugin's password.
+/// Whether the value of a broker key or per-listener override must be hidden. Unknown names count as
+/// sensitive, because the value may be a plugin's password.
 #[must_use]
 pub fn is_sensitive(name: &str) -> bool {
     catalog::broker_key(name).is_none_or(|key| key.kind.is_sensitive())
@@ -58,7 +59,7 @@ pub fn is_sensitive(name: &str) -> bool {
 #[must_use]
 pub fn redacted(name: &str, text: &str) -> String {
     match name {
-        // A start refuses a password here, but only while tiered storage is enabled.
+        // Startup rejects a password here, but only if tiered storage is enabled.
         "ottla.remote.store" if has_user_info(text) => HIDDEN.to_owned(),
         _ if name.ends_with(".url") => redacted_url(text),
         _ => text.to_owned(),
@@ -69,9 +70,9 @@ pub fn redacted(name: &str, text: &str) -> String {
 /// `/`, so every `@` in an endpoint counts.
 #[must_use]
 pub fn has_user_info(address: &str) -> bool {
-    let (place, options) = address.split_once('?').unwrap_or((address, ""));
-    let (scheme, rest) = place.split_once("://").unwrap_or(("", place));
-    let in_place = match (scheme, rest.split_once('@')) {
+    let (location, options) = address.split_once('?').unwrap_or((address, ""));
+    let (scheme, rest) = location.split_once("://").unwrap_or(("", location));
+    let in_location = match (scheme, rest.split_once('@')) {
         (_, None) | ("file", _) => false,
         ("http" | "https", _) => true,
         // A prefix may contain `@`, but no bucket contains `:`.
@@ -79,7 +80,7 @@ pub fn has_user_info(address: &str) -> bool {
             before.split_once('/').is_none_or(|(bucket, _)| bucket.contains(':'))
         }
     };
-    in_place || options.contains('@')
+    in_location || options.contains('@')
 }
 
 /// Hides the user information of a URL, and the query parameters that look like credentials.
@@ -119,7 +120,7 @@ mod tests {
     use crate::{BrokerConfig, ConfigLayers};
 
     #[test]
-    fn no_message_for_developers_holds_a_secret() {
+    fn debug_output_contains_no_secret() {
         let set = [
             ("num.partitions", "7"),
             ("ssl.key.password", "geheim"),

@@ -1,8 +1,9 @@
-//! What a listener asks of who connects, and who may do what.
+//! Typed configuration of TLS, SASL authentication and authorization.
 //!
-//! Owns: Kafka's keys for TLS, SASL and the authorizer as typed values, each listener with its own
-//! (`listener.name.X.`, and `listener.name.X.MECHANISM.` before that). Never: reads a store or a JAAS line;
-//! these are texts here. Invariant: what is a secret has the type for it.
+//! Each listener has its own settings: `listener.name.X.MECHANISM.` overrides `listener.name.X.`, which
+//! overrides the plain key. Keystores are not read and JAAS configs are not parsed here.
+//!
+//! Invariant: every sensitive value has the type `Secret`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,74 +12,75 @@ use crate::audit::AuditConfig;
 use crate::error::ConfigError;
 use crate::listener::{Listener, ListenerRole, SecurityProtocol};
 use crate::secret::Secret;
-use crate::typed::{Typed, millis_limit};
+use crate::typed::{TypedValues, millis_limit};
 use crate::value::Value;
 
-/// The authorizer that is built in, by the name of Kafka's.
+/// The Kafka class name that selects the built-in authorizer.
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-/// What Kafka writes for a store that is a file of certificates and keys as text.
+/// Kafka's store type for certificates and keys in PEM format.
 const PEM: &str = "PEM";
-/// By which name the HTTP port has settings of its own, and is found among the listeners.
+/// The listener name of the HTTP port, for per-listener overrides and lookups.
 pub const HTTP: &str = "HTTP";
-/// The key of what brokers know each other by.
+/// The key that names the file with the cluster secret, with which brokers authenticate each other.
 const CLUSTER_SECRET: &str = "ottla.cluster.secret.file";
 const SECRET_REQUIRED: &str = "ottla.cluster.secret.required";
-/// The mechanism by which they prove that they know it.
+/// The SASL mechanism for authentication with the cluster secret.
 const SECRET_MECHANISM: &str = "SCRAM-SHA-512";
-/// Its messages are much shorter.
+/// The size limit for that mechanism's messages, which are much shorter in practice.
 const SECRET_MESSAGE_BYTES_MAX: u32 = 4_096;
-/// SASL mechanisms.
-const SERVED: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
+/// The supported SASL mechanisms.
+const SUPPORTED_MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 
-/// Everything about security that a broker is told.
+/// All security settings of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SecurityConfig {
     listeners: Vec<(String, ListenerSecurity)>,
-    /// Without one everybody may do everything.
+    /// `None` disables authorization: every operation is allowed.
     pub authorizer: Option<AuthorizerConfig>,
-    /// Without it there are no delegation tokens.
+    /// `None` disables delegation tokens.
     pub delegation: Option<DelegationConfig>,
-    /// How long somebody waits for the answer who could not be authenticated.
+    /// The delay before the response to a failed authentication.
     pub failure_delay: Duration,
     pub peers: PeerConfig,
-    /// Set where it is noted who does what.
+    /// `None` disables the audit log.
     pub audit: Option<AuditConfig>,
-    /// Over what time quotas are counted: so many windows, each this long.
+    /// The number and length of the sample windows for quotas.
     pub quota_windows: (u32, Duration),
 }
 
-/// How brokers come in at each other's controller listeners.
+/// How brokers authenticate on each other's controller listeners.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerConfig {
-    /// The SASL mechanism, where the listener has several.
+    /// The SASL mechanism to use if the listener enables several.
     pub mechanism: String,
-    /// A certificate has to be for the host that was dialed.
-    pub checks_host: bool,
-    /// What all of them know, in the place of accounts.
-    pub secret: Option<SecretConfig>,
-    /// Whether a broker has to prove that it is one where there is no such secret; where nobody says so, the
-    /// cluster knows.
-    pub is_proof_required: Option<bool>,
+    /// Whether a peer's certificate must match the host name that was dialed.
+    pub verifies_hostname: bool,
+    /// The shared cluster secret, which replaces user accounts.
+    pub secret: Option<ClusterSecretConfig>,
+    /// Whether peers must authenticate when there is no cluster secret. If `None`, the setting that the
+    /// cluster has stored applies.
+    pub is_auth_required: Option<bool>,
     /// Whether a new cluster with an authorizer may form without authentication between brokers.
     pub allows_unauthenticated: bool,
 }
 
 /// The secret that the brokers of a cluster share.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SecretConfig {
+pub struct ClusterSecretConfig {
     pub path: PathBuf,
-    /// Otherwise plain links are taken, too, and made where the other side asks for nothing yet.
+    /// If false, unauthenticated peer links are also accepted, and are opened to peers that do not require
+    /// authentication yet.
     pub is_required: bool,
 }
 
-/// What one listener asks for.
+/// The TLS and SASL settings of one listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerSecurity {
     pub tls: Option<TlsConfig>,
     pub sasl: Option<SaslConfig>,
 }
 
-/// Rights.
+/// Authorization (ACL) settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuthorizerConfig {
     /// `User:a;User:b`
@@ -89,73 +91,74 @@ pub struct AuthorizerConfig {
 /// Delegation tokens (KIP-48).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegationConfig {
-    /// The same on every broker: what proves a token is made with it.
+    /// The key that signs tokens; it must be the same on every broker.
     pub secret_key: Secret,
-    /// The longest that a token can hold, however often it is renewed.
+    /// The maximum lifetime of a token, including renewals.
     pub lifetime_max: Duration,
-    /// How long it holds until it has to be renewed.
+    /// How long a token is valid before it must be renewed.
     pub renewal: Duration,
-    /// How often the controller looks for those that hold no more.
+    /// The interval at which the controller checks for expired tokens.
     pub check_interval: Duration,
 }
 
-/// One side of a TLS connection.
+/// The TLS settings of a server or client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsConfig {
-    pub key_store: Option<StoreConfig>,
-    /// Of the key within its store, where it has another one than that.
+    pub key_store: Option<KeyStoreConfig>,
+    /// The private key's password, if it differs from the keystore's.
     pub key_password: Option<Secret>,
-    pub trust_store: Option<StoreConfig>,
+    pub trust_store: Option<KeyStoreConfig>,
     pub client_auth: ClientAuth,
     /// Such as `TLSv1.3`.
     pub protocols: Vec<String>,
-    /// Java's names; empty leaves the choice to the broker.
+    /// Java cipher suite names; if empty, the broker chooses.
     pub cipher_suites: Vec<String>,
-    /// Whether a key in the trust store speaks for the authorities behind its certificate, too: among
-    /// brokers, of which each has a file of its own for both stores. Clients are known by what Java trusts.
+    /// Whether a key entry in the truststore also makes the CAs in its certificate chain trusted. This is set
+    /// between brokers, where each uses its own file as both keystore and truststore. Client certificates
+    /// follow Java's trust rules.
     pub trusts_chain: bool,
-    /// From a certificate's name to a user's.
+    /// The rules that map a certificate's distinguished name to a user name.
     pub mapping_rules: String,
 }
 
-/// Where certificates or keys are.
+/// The source of a keystore or truststore.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum StoreConfig {
+pub enum KeyStoreConfig {
     File {
         path: PathBuf,
-        format: StoreFormat,
+        format: KeyStoreFormat,
         password: Option<Secret>,
     },
-    /// In the setting itself, as PEM.
+    /// PEM text in the config value itself.
     Inline {
         certificates: Secret,
         key: Option<Secret>,
     },
 }
 
-/// What a store's file is. Java takes its two binary ones for each other, and so does everybody here.
+/// The file format of a keystore or truststore. JKS and PKCS12 are interchangeable, as in Java.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StoreFormat {
+pub enum KeyStoreFormat {
     Java,
     Pem,
 }
 
-/// Whether clients show a certificate.
+/// Whether clients must present a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientAuth {
     None,
-    /// One that is shown has to be right.
+    /// A certificate is optional, but must be valid if presented.
     Requested,
     Required,
 }
 
-/// How clients of a listener prove who they are.
+/// The SASL authentication settings of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SaslConfig {
     pub mechanisms: Vec<MechanismConfig>,
-    /// The longest message before somebody is known.
+    /// The maximum message size before authentication completes.
     pub message_bytes_max: u32,
-    pub tokens: TokenConfig,
+    pub tokens: OAuthBearerConfig,
 }
 
 /// One SASL mechanism of a listener.
@@ -165,25 +168,25 @@ pub struct MechanismConfig {
     pub name: String,
     /// `MODULE required KEY="VALUE";`
     pub jaas: Option<Secret>,
-    /// After this long a client has to prove again who it is (KIP-368).
+    /// The session lifetime, after which a client must re-authenticate (KIP-368).
     pub session_max: Option<Duration>,
 }
 
-/// What OAUTHBEARER asks of tokens.
+/// Token validation settings for OAUTHBEARER.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TokenConfig {
-    /// Where the keys are that sign; without them no token is good.
+pub struct OAuthBearerConfig {
+    /// The URL of the signing keys (JWKS); without it, every token is rejected.
     pub jwks_url: Option<String>,
-    /// How often a server is asked for them,
+    /// The interval between JWKS refreshes.
     pub jwks_refresh: Duration,
-    /// and how soon again when that was in vain: at first, and at most.
+    /// The initial backoff after a failed JWKS request. The next field is the maximum.
     pub jwks_retry: Duration,
     pub jwks_retry_max: Duration,
     pub audiences: Vec<String>,
-    /// Whether it does not matter for whom a token is,
+    /// Whether tokens for any audience are allowed.
     pub any_audience: bool,
     pub issuer: Option<String>,
-    /// or who has issued it.
+    /// Whether the operator explicitly allowed tokens from any issuer.
     pub any_issuer: bool,
     pub subject_claim: String,
     pub clock_skew: Duration,
@@ -191,28 +194,29 @@ pub struct TokenConfig {
 
 impl SecurityConfig {
     pub(crate) fn from_typed(
-        typed: Typed<'_>,
+        typed: TypedValues<'_>,
         listeners: &[Listener],
     ) -> Result<Self, ConfigError> {
-        let of = |listener: &Listener| {
+        let entry = |listener: &Listener| {
             Ok((listener.name.clone(), ListenerSecurity::from_typed(typed, listener)?))
         };
-        let mut asked: Vec<_> = listeners.iter().map(of).collect::<Result<_, ConfigError>>()?;
+        let mut by_listener: Vec<_> =
+            listeners.iter().map(entry).collect::<Result<_, ConfigError>>()?;
         if typed.text("ottla.http.listener")?.starts_with("https://")
             && listeners.iter().all(|listener| listener.name != HTTP)
         {
-            asked.push((HTTP.to_owned(), ListenerSecurity::of_http(typed)?));
+            by_listener.push((HTTP.to_owned(), ListenerSecurity::for_http(typed)?));
         }
         Ok(Self {
-            listeners: asked,
+            listeners: by_listener,
             authorizer: AuthorizerConfig::from_typed(typed)?,
             delegation: DelegationConfig::from_typed(typed)?,
             failure_delay: typed.millis("connection.failed.authentication.delay.ms")?,
             peers: PeerConfig {
                 mechanism: typed.text("sasl.mechanism.controller.protocol")?,
-                checks_host: !typed.text("ssl.endpoint.identification.algorithm")?.is_empty(),
+                verifies_hostname: !typed.text("ssl.endpoint.identification.algorithm")?.is_empty(),
                 secret: cluster_secret(typed, listeners)?,
-                is_proof_required: match typed.is_set(SECRET_REQUIRED) {
+                is_auth_required: match typed.is_set(SECRET_REQUIRED) {
                     true => Some(typed.boolean(SECRET_REQUIRED)?),
                     false => None,
                 },
@@ -226,39 +230,39 @@ impl SecurityConfig {
         })
     }
 
-    /// What the listener of this name asks for.
+    /// The security settings of the listener with this name.
     #[must_use]
     pub fn listener(&self, name: &str) -> Option<&ListenerSecurity> {
-        self.listeners.iter().find(|(of, _)| of == name).map(|(_, security)| security)
+        self.listeners.iter().find(|(candidate, _)| candidate == name).map(|(_, security)| security)
     }
 
-    /// Every listener with what it asks for.
+    /// The name and security settings of every listener.
     pub fn listeners(&self) -> impl Iterator<Item = (&str, &ListenerSecurity)> {
         self.listeners.iter().map(|(name, security)| (name.as_str(), security))
     }
 }
 
-/// Where the secret is that controller listeners ask for.
+/// The settings of the cluster secret that controller listeners require, if one is configured.
 fn cluster_secret(
-    typed: Typed<'_>,
+    typed: TypedValues<'_>,
     listeners: &[Listener],
-) -> Result<Option<SecretConfig>, ConfigError> {
+) -> Result<Option<ClusterSecretConfig>, ConfigError> {
     let path = typed.text(CLUSTER_SECRET)?;
     if path.is_empty() {
         return Ok(None);
     }
     if listeners.iter().all(|listener| listener.role != ListenerRole::Controller) {
-        return refuse(format!(
+        return reject(format!(
             "{CLUSTER_SECRET} is for controller listeners, and there is none: add one to listeners, and \
              name it in controller.listener.names"
         ));
     }
     let is_required = typed.boolean(SECRET_REQUIRED)?;
-    Ok(Some(SecretConfig { path: PathBuf::from(path), is_required }))
+    Ok(Some(ClusterSecretConfig { path: PathBuf::from(path), is_required }))
 }
 
 impl AuthorizerConfig {
-    fn from_typed(typed: Typed<'_>) -> Result<Option<Self>, ConfigError> {
+    fn from_typed(typed: TypedValues<'_>) -> Result<Option<Self>, ConfigError> {
         const CLASS: &str = "authorizer.class.name";
         let class = typed.text(CLASS)?;
         if class.is_empty() {
@@ -279,7 +283,7 @@ impl AuthorizerConfig {
 }
 
 impl DelegationConfig {
-    fn from_typed(typed: Typed<'_>) -> Result<Option<Self>, ConfigError> {
+    fn from_typed(typed: TypedValues<'_>) -> Result<Option<Self>, ConfigError> {
         let secret_key = typed.optional_text("delegation.token.secret.key")?;
         let Some(secret_key) = secret_key.filter(|key| !key.is_empty()) else { return Ok(None) };
         Ok(Some(Self {
@@ -292,46 +296,48 @@ impl DelegationConfig {
 }
 
 impl ListenerSecurity {
-    /// Whether everybody may come in.
+    /// Whether the listener uses neither TLS nor SASL.
     #[must_use]
-    pub const fn is_open(&self) -> bool {
+    pub const fn is_plaintext(&self) -> bool {
         self.tls.is_none() && self.sasl.is_none()
     }
 
-    /// Whether whoever comes has to say who they are.
+    /// Whether clients must authenticate, with SASL or a certificate.
     #[must_use]
-    pub fn asks_who(&self) -> bool {
-        let is_certified =
+    pub fn requires_auth(&self) -> bool {
+        let requires_cert =
             self.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required);
-        self.sasl.is_some() || is_certified
+        self.sasl.is_some() || requires_cert
     }
 
-    /// The same listener where brokers prove that they know a secret, of which `jaas` is the line.
+    /// A copy of these settings that requires brokers to authenticate with SCRAM, using the credentials in
+    /// the JAAS config `jaas`.
     #[must_use]
-    pub fn asking_for(&self, jaas: Secret) -> Self {
+    pub fn with_peer_auth(&self, jaas: Secret) -> Self {
         let (name, jaas, session_max) = (SECRET_MECHANISM.to_owned(), Some(jaas), None);
         let sasl = SaslConfig {
             mechanisms: vec![MechanismConfig { name, jaas, session_max }],
             message_bytes_max: SECRET_MESSAGE_BYTES_MAX,
-            tokens: TokenConfig::default(),
+            tokens: OAuthBearerConfig::default(),
         };
         Self { tls: self.tls.clone(), sasl: Some(sasl) }
     }
 
-    /// Of the HTTP port: whoever scrapes it has no certificate, unless its own key asks for one.
-    fn of_http(typed: Typed<'_>) -> Result<Self, ConfigError> {
+    /// The settings of the HTTP listener. Metrics scrapers need no client certificate unless this listener
+    /// overrides `ssl.client.auth`.
+    fn for_http(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let prefixes = vec![format!("listener.name.{}.", HTTP.to_lowercase())];
-        let settings = Settings { typed, prefixes };
+        let settings = ListenerSettings { typed, prefixes };
         let mut tls = TlsConfig::from_settings(&settings)?;
-        if !settings.is_own("ssl.client.auth") {
+        if !settings.is_overridden("ssl.client.auth") {
             tls.client_auth = ClientAuth::None;
         }
         Ok(Self { tls: Some(tls), sasl: None })
     }
 
-    fn from_typed(typed: Typed<'_>, listener: &Listener) -> Result<Self, ConfigError> {
+    fn from_typed(typed: TypedValues<'_>, listener: &Listener) -> Result<Self, ConfigError> {
         let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
-        let settings = Settings { typed, prefixes: vec![prefix] };
+        let settings = ListenerSettings { typed, prefixes: vec![prefix] };
         let (tls, sasl) = match listener.protocol {
             SecurityProtocol::Plaintext => (false, false),
             SecurityProtocol::Ssl => (true, false),
@@ -343,12 +349,15 @@ impl ListenerSecurity {
         if let Some(tls) = &mut tls {
             tls.trusts_chain = is_controller;
         }
-        // Where there are passwords, certificates are asked for only by the listener's own key (KIP-684).
-        if let Some(tls) = tls.as_mut().filter(|_| sasl && !settings.is_own("ssl.client.auth")) {
+        // A SASL listener requests client certificates only if it overrides `ssl.client.auth` itself
+        // (KIP-684).
+        if let Some(tls) =
+            tls.as_mut().filter(|_| sasl && !settings.is_overridden("ssl.client.auth"))
+        {
             tls.client_auth = ClientAuth::None;
         }
         let sasl = if is_controller && !typed.text(CLUSTER_SECRET)?.is_empty() {
-            Some(SaslConfig::of_secret(&settings, &listener.name)?)
+            Some(SaslConfig::for_cluster_secret(&settings, &listener.name)?)
         } else {
             sasl.then(|| SaslConfig::from_settings(&settings, &listener.name)).transpose()?
         };
@@ -357,8 +366,8 @@ impl ListenerSecurity {
 }
 
 impl TlsConfig {
-    fn from_settings(settings: &Settings<'_>) -> Result<Self, ConfigError> {
-        let client_auth = match settings.required("ssl.client.auth")?.as_str() {
+    fn from_settings(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
+        let client_auth = match settings.text_or_empty("ssl.client.auth")?.as_str() {
             "required" => ClientAuth::Required,
             "requested" => ClientAuth::Requested,
             _ => ClientAuth::None,
@@ -372,74 +381,81 @@ impl TlsConfig {
             protocols: settings.list("ssl.enabled.protocols")?,
             cipher_suites: settings.list("ssl.cipher.suites")?,
             trusts_chain: false,
-            mapping_rules: settings.required("ssl.principal.mapping.rules")?,
+            mapping_rules: settings.text_or_empty("ssl.principal.mapping.rules")?,
         })
     }
 }
 
 impl SaslConfig {
-    fn from_settings(settings: &Settings<'_>, listener: &str) -> Result<Self, ConfigError> {
+    fn from_settings(settings: &ListenerSettings<'_>, listener: &str) -> Result<Self, ConfigError> {
         const ENABLED: &str = "sasl.enabled.mechanisms";
         let enabled = settings.list(ENABLED)?;
-        let unserved = enabled.iter().find(|name| !SERVED.contains(&name.as_str()));
-        if let Some(name) = unserved {
-            return Err(ConfigError::Refused(format!(
+        let unsupported =
+            enabled.iter().find(|name| !SUPPORTED_MECHANISMS.contains(&name.as_str()));
+        if let Some(name) = unsupported {
+            return Err(ConfigError::Rejected(format!(
                 "{ENABLED} of listener {listener} has {name}, which Ottla does not serve: set it to \
                  some of {}",
-                SERVED.join(", ")
+                SUPPORTED_MECHANISMS.join(", ")
             )));
         }
         if enabled.is_empty() {
-            return Err(ConfigError::Refused(format!(
+            return Err(ConfigError::Rejected(format!(
                 "listener {listener} speaks SASL, and {ENABLED} has no mechanism for it"
             )));
         }
         let mechanisms =
             enabled.into_iter().map(|name| MechanismConfig::from_settings(settings, name));
-        Self::of_mechanisms(settings, mechanisms.collect::<Result<_, _>>()?)
+        Self::from_mechanisms(settings, mechanisms.collect::<Result<_, _>>()?)
     }
 
-    /// Of a listener where brokers prove that they know the cluster's secret.
-    fn of_secret(settings: &Settings<'_>, listener: &str) -> Result<Self, ConfigError> {
+    /// The settings of a listener on which brokers authenticate with the cluster secret.
+    fn for_cluster_secret(
+        settings: &ListenerSettings<'_>,
+        listener: &str,
+    ) -> Result<Self, ConfigError> {
         const ACCOUNTS: &str = "sasl.jaas.config";
-        if SERVED.iter().any(|name| settings.of_mechanism(name).is_own(ACCOUNTS)) {
-            return refuse(format!(
+        if SUPPORTED_MECHANISMS
+            .iter()
+            .any(|name| settings.for_mechanism(name).is_overridden(ACCOUNTS))
+        {
+            return reject(format!(
                 "listener {listener} has accounts in {ACCOUNTS}, and {CLUSTER_SECRET} takes their place: \
                  keep one of both"
             ));
         }
         let (name, jaas, session_max) = (SECRET_MECHANISM.to_owned(), None, None);
-        Self::of_mechanisms(settings, vec![MechanismConfig { name, jaas, session_max }])
+        Self::from_mechanisms(settings, vec![MechanismConfig { name, jaas, session_max }])
     }
 
-    fn of_mechanisms(
-        settings: &Settings<'_>,
+    fn from_mechanisms(
+        settings: &ListenerSettings<'_>,
         mechanisms: Vec<MechanismConfig>,
     ) -> Result<Self, ConfigError> {
         let message_bytes = settings.long("sasl.server.max.receive.size")?;
         Ok(Self {
             mechanisms,
             message_bytes_max: u32::try_from(message_bytes).unwrap_or_default(),
-            tokens: TokenConfig::from_settings(&settings.of_mechanism("OAUTHBEARER"))?,
+            tokens: OAuthBearerConfig::from_settings(&settings.for_mechanism("OAUTHBEARER"))?,
         })
     }
 }
 
 impl MechanismConfig {
-    fn from_settings(settings: &Settings<'_>, name: String) -> Result<Self, ConfigError> {
-        let own = settings.of_mechanism(&name);
-        let session = own.long("connections.max.reauth.ms")?;
+    fn from_settings(settings: &ListenerSettings<'_>, name: String) -> Result<Self, ConfigError> {
+        let specific = settings.for_mechanism(&name);
+        let session = specific.long("connections.max.reauth.ms")?;
         Ok(Self {
-            // A broker's line belongs to one mechanism, as in Kafka: others do not take it.
-            jaas: own.own_secret("sasl.jaas.config")?,
+            // As in Kafka, a broker's JAAS config applies to one mechanism and is never inherited.
+            jaas: specific.overridden_secret("sasl.jaas.config")?,
             session_max: millis_limit(session).filter(|session| !session.is_zero()),
             name,
         })
     }
 }
 
-impl TokenConfig {
-    fn from_settings(settings: &Settings<'_>) -> Result<Self, ConfigError> {
+impl OAuthBearerConfig {
+    fn from_settings(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
         let seconds = settings.long("sasl.oauthbearer.clock.skew.seconds")?;
         let millis = |name: &str| {
             let value = settings.long(&format!("sasl.oauthbearer.jwks.endpoint.{name}"))?;
@@ -454,34 +470,38 @@ impl TokenConfig {
             any_audience: settings.boolean("sasl.oauthbearer.allow.unverified.audience")?,
             issuer: settings.text("sasl.oauthbearer.expected.issuer")?,
             any_issuer: settings.boolean("sasl.oauthbearer.allow.unverified.issuer")?,
-            subject_claim: settings.required("sasl.oauthbearer.sub.claim.name")?,
+            subject_claim: settings.text_or_empty("sasl.oauthbearer.sub.claim.name")?,
             clock_skew: Duration::from_secs(seconds.max(0).unsigned_abs()),
         })
     }
 }
 
-/// The keys of one listener, with what overrides them; what is more particular first.
-struct Settings<'a> {
-    typed: Typed<'a>,
+/// Reads the config keys of one listener, trying the most specific prefix first.
+struct ListenerSettings<'a> {
+    typed: TypedValues<'a>,
     prefixes: Vec<String>,
 }
 
-impl<'a> Settings<'a> {
-    fn of_mechanism(&self, mechanism: &str) -> Self {
-        let own = self.prefixes.iter().map(|of| format!("{of}{}.", mechanism.to_lowercase()));
-        Self { typed: self.typed, prefixes: own.chain(self.prefixes.iter().cloned()).collect() }
+impl<'a> ListenerSettings<'a> {
+    fn for_mechanism(&self, mechanism: &str) -> Self {
+        let specific =
+            self.prefixes.iter().map(|prefix| format!("{prefix}{}.", mechanism.to_lowercase()));
+        Self {
+            typed: self.typed,
+            prefixes: specific.chain(self.prefixes.iter().cloned()).collect(),
+        }
     }
 
     fn value(&self, name: &str) -> Result<Option<Value>, ConfigError> {
-        self.typed.overridden(&self.prefixes, name)
+        self.typed.value_with_prefixes(&self.prefixes, name)
     }
 
-    /// `None` also for an empty text.
+    /// An empty value also yields `None`.
     fn text(&self, name: &str) -> Result<Option<String>, ConfigError> {
         Ok(self.value(name)?.map(|value| value.text()).filter(|text| !text.is_empty()))
     }
 
-    fn required(&self, name: &str) -> Result<String, ConfigError> {
+    fn text_or_empty(&self, name: &str) -> Result<String, ConfigError> {
         Ok(self.text(name)?.unwrap_or_default())
     }
 
@@ -489,14 +509,14 @@ impl<'a> Settings<'a> {
         Ok(self.text(name)?.map(Secret::new))
     }
 
-    /// What is set under the most particular prefix.
-    fn own_secret(&self, name: &str) -> Result<Option<Secret>, ConfigError> {
-        if self.is_own(name) { self.secret(name) } else { Ok(None) }
+    /// The secret, only if it is set under the most specific prefix.
+    fn overridden_secret(&self, name: &str) -> Result<Option<Secret>, ConfigError> {
+        if self.is_overridden(name) { self.secret(name) } else { Ok(None) }
     }
 
-    fn is_own(&self, name: &str) -> bool {
-        let own = self.prefixes.first();
-        own.is_some_and(|prefix| self.typed.is_set(&format!("{prefix}{name}")))
+    fn is_overridden(&self, name: &str) -> bool {
+        let specific = self.prefixes.first();
+        specific.is_some_and(|prefix| self.typed.is_set(&format!("{prefix}{name}")))
     }
 
     fn list(&self, name: &str) -> Result<Vec<String>, ConfigError> {
@@ -518,43 +538,44 @@ impl<'a> Settings<'a> {
         })
     }
 
-    /// The store whose keys begin with `name`, or what `inline` has in its place.
+    /// The keystore or truststore configured by the keys with prefix `name`, or by PEM text in the key
+    /// `inline`.
     fn store(
         &self,
         name: &str,
         inline: &str,
         key: Option<Secret>,
-    ) -> Result<Option<StoreConfig>, ConfigError> {
-        let kind = self.required(&format!("{name}.type"))?;
+    ) -> Result<Option<KeyStoreConfig>, ConfigError> {
+        let kind = self.text_or_empty(&format!("{name}.type"))?;
         let is_pem = kind.eq_ignore_ascii_case(PEM);
         let location = self.text(&format!("{name}.location"))?;
         let password = self.secret(&format!("{name}.password"))?;
         if let Some(certificates) = self.secret(inline)? {
             if location.is_some() {
-                return refuse(format!("{inline} and {name}.location are both set: keep one"));
+                return reject(format!("{inline} and {name}.location are both set: keep one"));
             }
             if !is_pem {
-                return refuse(format!("{inline} holds PEM: set {name}.type=PEM with it"));
+                return reject(format!("{inline} holds PEM: set {name}.type=PEM with it"));
             }
-            return Ok(Some(StoreConfig::Inline { certificates, key }));
+            return Ok(Some(KeyStoreConfig::Inline { certificates, key }));
         }
         let Some(path) = location else { return Ok(None) };
         if is_pem && password.is_some() {
-            return refuse(format!(
+            return reject(format!(
                 "{name}.password has no meaning with {name}.type=PEM: the key's own password is \
                  ssl.key.password"
             ));
         }
         if !is_pem && !["JKS", "PKCS12"].iter().any(|known| kind.eq_ignore_ascii_case(known)) {
-            return refuse(format!("{name}.type is {kind}: JKS, PKCS12 and PEM are read"));
+            return reject(format!("{name}.type is {kind}: JKS, PKCS12 and PEM are read"));
         }
-        let format = if is_pem { StoreFormat::Pem } else { StoreFormat::Java };
-        Ok(Some(StoreConfig::File { path: path.into(), format, password }))
+        let format = if is_pem { KeyStoreFormat::Pem } else { KeyStoreFormat::Java };
+        Ok(Some(KeyStoreConfig::File { path: path.into(), format, password }))
     }
 }
 
-fn refuse<T>(sentence: String) -> Result<T, ConfigError> {
-    Err(ConfigError::Refused(sentence))
+fn reject<T>(message: String) -> Result<T, ConfigError> {
+    Err(ConfigError::Rejected(message))
 }
 
 #[cfg(test)]

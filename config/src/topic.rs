@@ -1,10 +1,11 @@
-//! The configuration of one topic.
+//! The typed configuration of one topic (Kafka's `LogConfig`).
 //!
-//! Owns: the typed values of the topic keys that are used, where their defaults come from, and the
-//! checks of a set of overrides (Kafka's `LogConfig`). Never: stores overrides; the metadata image does.
-//! Invariant: a `TopicConfig` is made of checked values only.
+//! Resolves a topic's overrides against the broker's defaults and validates them. The overrides are stored in
+//! the metadata image, not here.
+//!
+//! Invariant: a `TopicConfig` is built only from validated values.
 
-mod tier;
+mod tiered_storage;
 
 use std::time::Duration;
 
@@ -13,14 +14,14 @@ use crate::catalog::{self, broker_default_of_topic_key, synonyms};
 use crate::error::ConfigError;
 use crate::key::{Scope, Visibility};
 use crate::layers::Values;
-use crate::typed::{Typed, millis_limit};
+use crate::typed::{TypedValues, millis_limit};
 use crate::units::ByteSize;
 use crate::value::Value;
 
-pub(crate) use tier::check_defaults;
-pub use tier::{ENABLE as TIER, TierConfig, check_disabling, is_enabled as has_tier};
+pub(crate) use tiered_storage::check_defaults;
+pub use tiered_storage::{ENABLE as TIER, TierConfig, check_disabling, is_enabled as has_tier};
 
-/// Everything a topic can be told that has an effect. Absent limits are `None`.
+/// All topic settings that have an effect in Ottla. A limit of `None` means unlimited.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicConfig {
     pub cleanup_policy: CleanupPolicy,
@@ -34,7 +35,7 @@ pub struct TopicConfig {
     pub min_compaction_lag: Duration,
     pub max_compaction_lag: Option<Duration>,
     pub max_message_bytes: ByteSize,
-    /// What a record of a compressed batch may have once it is expanded.
+    /// The maximum decompressed size of a record in a compressed batch.
     pub max_decompressed_message_bytes: ByteSize,
     pub message_timestamp_type: TimestampType,
     pub message_timestamp_before_max: Option<Duration>,
@@ -43,27 +44,27 @@ pub struct TopicConfig {
     pub min_insync_replicas: u32,
     pub retention_bytes: Option<ByteSize>,
     pub retention: Option<Duration>,
-    /// `internal.segment.bytes` when that is set.
+    /// `internal.segment.bytes` if set, otherwise `segment.bytes`.
     pub segment_bytes: ByteSize,
     pub segment_index_bytes: ByteSize,
     pub segment_jitter: Duration,
     pub(crate) segment_time: Duration,
     pub durability: Durability,
-    /// `None` where the topic has no second tier.
+    /// `None` if the topic does not use tiered storage.
     pub tier: Option<TierConfig>,
 }
 
-/// What happens to old segments; neither keeps them for ever.
+/// How old segments are cleaned up. With neither flag set, they are kept forever.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CleanupPolicy {
     pub delete: bool,
     pub compact: bool,
 }
 
-/// How batches are stored.
+/// The compression codec of stored batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompressionType {
-    /// As they were sent.
+    /// Keeps the producer's codec.
     Producer,
     Uncompressed,
     /// Levels 1 to 9; -1 is the codec's own default.
@@ -79,7 +80,7 @@ pub enum CompressionType {
     },
 }
 
-/// Whose time records carry.
+/// Whether the producer or the broker sets record timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimestampType {
     CreateTime,
@@ -91,15 +92,15 @@ pub enum TimestampType {
 pub enum Durability {
     /// On disk.
     Fsync,
-    /// In memory of the operating system: safe when the process dies, not when the machine does.
+    /// In the operating system's page cache: survives a process crash, but not a machine failure.
     PageCache,
 }
 
 impl TopicConfig {
-    /// The configuration of a topic with these overrides on this broker.
+    /// Resolves the configuration of a topic with these overrides on this broker.
     ///
     /// # Errors
-    /// A name is unknown, or a value is refused, alone or beside another one.
+    /// A name is unknown, or a value is invalid or conflicts with another.
     pub fn resolve(overrides: &Values, broker: &BrokerConfig) -> Result<Self, ConfigError> {
         Self::resolve_over(overrides, broker.effective())
     }
@@ -108,22 +109,22 @@ impl TopicConfig {
         overrides: &Values,
         broker_values: &Values,
     ) -> Result<Self, ConfigError> {
-        check_each(overrides)?;
+        check_overrides(overrides)?;
         let mut values = defaults(broker_values)?;
         values.extend(overrides.iter().map(|(name, text)| (name.clone(), text.clone())));
-        let config = Self::from_typed(Typed::new(Scope::Topic, &values))?;
+        let config = Self::from_typed(TypedValues::new(Scope::Topic, &values))?;
         Self::check_relations(&values, broker_values)?;
         Ok(config)
     }
 
-    fn from_typed(typed: Typed<'_>) -> Result<Self, ConfigError> {
+    fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let segment_bytes = match typed.optional_long("internal.segment.bytes")? {
             Some(bytes) => ByteSize(bytes.max(0).unsigned_abs()),
             None => typed.bytes("segment.bytes")?,
         };
         let flush_messages = typed.long("flush.messages")?;
         Ok(Self {
-            cleanup_policy: CleanupPolicy::of(&typed.list("cleanup.policy")?),
+            cleanup_policy: CleanupPolicy::from_names(&typed.list("cleanup.policy")?),
             compression: compression(typed)?,
             delete_retention: typed.millis("delete.retention.ms")?,
             file_delete_delay: typed.millis("file.delete.delay.ms")?,
@@ -145,28 +146,28 @@ impl TopicConfig {
             segment_index_bytes: typed.bytes("segment.index.bytes")?,
             segment_jitter: typed.millis("segment.jitter.ms")?,
             segment_time: typed.millis("segment.ms")?,
-            durability: Durability::of(&typed.text("ottla.durability")?),
+            durability: Durability::from_name(&typed.text("ottla.durability")?),
             tier: TierConfig::from_typed(typed)?,
         })
     }
 
     /// Kafka's `LogConfig.validateValues`, and its rules of tiered storage.
     fn check_relations(values: &Values, broker_values: &Values) -> Result<(), ConfigError> {
-        let typed = Typed::new(Scope::Topic, values);
+        let typed = TypedValues::new(Scope::Topic, values);
         let (min, max) =
             (typed.long("min.compaction.lag.ms")?, typed.long("max.compaction.lag.ms")?);
         if min > max {
-            return Err(ConfigError::Refused(format!(
+            return Err(ConfigError::Rejected(format!(
                 "conflict topic config setting min.compaction.lag.ms ({min}) > \
                  max.compaction.lag.ms ({max})"
             )));
         }
-        tier::check(typed, Typed::new(Scope::Broker, broker_values))
+        tiered_storage::check(typed, TypedValues::new(Scope::Broker, broker_values))
     }
 }
 
-/// Refuses names that are no topic keys, and values of keys that have no effect here, too.
-fn check_each(overrides: &Values) -> Result<(), ConfigError> {
+/// Rejects unknown names and invalid values, even for keys that have no effect in Ottla.
+fn check_overrides(overrides: &Values) -> Result<(), ConfigError> {
     for (name, text) in overrides {
         let key = catalog::lookup(Scope::Topic, name)
             .ok_or_else(|| ConfigError::UnknownTopicKey(name.clone()))?;
@@ -175,9 +176,9 @@ fn check_each(overrides: &Values) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// What a topic without overrides gets from its broker (Kafka's `KafkaConfig.extractLogConfigMap`).
+/// The topic defaults inherited from the broker (Kafka's `KafkaConfig.extractLogConfigMap`).
 pub(crate) fn defaults(broker_values: &Values) -> Result<Values, ConfigError> {
-    let broker = Typed::new(Scope::Broker, broker_values);
+    let broker = TypedValues::new(Scope::Broker, broker_values);
     let mut defaults = Values::new();
     for key in catalog::keys(Scope::Topic) {
         let Some(source) = broker_default_of_topic_key(key.name) else { continue };
@@ -189,7 +190,7 @@ pub(crate) fn defaults(broker_values: &Values) -> Result<Values, ConfigError> {
             defaults.insert(key.name.to_owned(), text);
         }
     }
-    // Any negative retention means for ever, and a topic only knows -1 for it.
+    // On the broker any negative retention means unlimited, but the topic key accepts only -1.
     let retention = defaults.get("retention.ms").and_then(|text| text.parse::<i64>().ok());
     if retention.is_some_and(|millis| millis < 0) {
         defaults.insert("retention.ms".to_owned(), "-1".to_owned());
@@ -197,8 +198,8 @@ pub(crate) fn defaults(broker_values: &Values) -> Result<Values, ConfigError> {
     Ok(defaults)
 }
 
-/// The first of the chain that is not null, in milliseconds.
-fn chain_millis(broker: Typed<'_>, chain: &[&str]) -> Result<Option<i64>, ConfigError> {
+/// The first non-null value in a chain of synonyms, in milliseconds.
+fn chain_millis(broker: TypedValues<'_>, chain: &[&str]) -> Result<Option<i64>, ConfigError> {
     for name in chain {
         if let Some(amount) = broker.optional_long(name)? {
             let scale = match name.rsplit('.').next() {
@@ -212,14 +213,14 @@ fn chain_millis(broker: Typed<'_>, chain: &[&str]) -> Result<Option<i64>, Config
     Ok(None)
 }
 
-/// The texts of a topic as they are described: every public key, and internal ones that are set.
+/// A topic's values for DescribeConfigs: all public keys, and the internal keys that are set.
 pub(crate) fn described_values(
     overrides: &Values,
     broker_values: &Values,
 ) -> Result<Vec<(&'static str, Option<Value>)>, ConfigError> {
     let mut values = defaults(broker_values)?;
     values.extend(overrides.iter().map(|(name, text)| (name.clone(), text.clone())));
-    let typed = Typed::new(Scope::Topic, &values);
+    let typed = TypedValues::new(Scope::Topic, &values);
     catalog::keys(Scope::Topic)
         .filter(|key| key.visibility == Visibility::Public || typed.is_set(key.name))
         .map(|key| Ok((key.name, typed.value(key.name)?)))
@@ -227,19 +228,19 @@ pub(crate) fn described_values(
 }
 
 impl CleanupPolicy {
-    fn of(words: &[String]) -> Self {
+    fn from_names(words: &[String]) -> Self {
         let has = |word: &str| words.iter().any(|w| w.eq_ignore_ascii_case(word));
         Self { delete: has("delete"), compact: has("compact") }
     }
 }
 
 impl Durability {
-    fn of(word: &str) -> Self {
+    fn from_name(word: &str) -> Self {
         if word == "page-cache" { Self::PageCache } else { Self::Fsync }
     }
 }
 
-fn compression(typed: Typed<'_>) -> Result<CompressionType, ConfigError> {
+fn compression(typed: TypedValues<'_>) -> Result<CompressionType, ConfigError> {
     Ok(match typed.text("compression.type")?.as_str() {
         "uncompressed" => CompressionType::Uncompressed,
         "gzip" => CompressionType::Gzip { level: typed.int("compression.gzip.level")? },
@@ -250,7 +251,7 @@ fn compression(typed: Typed<'_>) -> Result<CompressionType, ConfigError> {
     })
 }
 
-fn timestamp_type(typed: Typed<'_>) -> Result<TimestampType, ConfigError> {
+fn timestamp_type(typed: TypedValues<'_>) -> Result<TimestampType, ConfigError> {
     Ok(match typed.text("message.timestamp.type")?.as_str() {
         "LogAppendTime" => TimestampType::LogAppendTime,
         _ => TimestampType::CreateTime,
@@ -258,13 +259,13 @@ fn timestamp_type(typed: Typed<'_>) -> Result<TimestampType, ConfigError> {
 }
 
 impl TopicConfig {
-    /// How many replicas have to be in sync for acks=all: no more than there are (Kafka's
-    /// `effectiveMinIsr`).
+    /// The minimum ISR size for acks=all, capped at the number of replicas (Kafka's `effectiveMinIsr`).
     pub fn min_in_sync(&self, replicas: usize) -> usize {
         usize::try_from(self.min_insync_replicas).unwrap_or(usize::MAX).min(replicas)
     }
 
-    /// How long a record's time may span in one segment: compaction's limit counts as well.
+    /// The maximum span of record timestamps in one segment. In a compacted topic, `max.compaction.lag.ms`
+    /// also limits it.
     pub fn segment_time_max(&self) -> Duration {
         match self.max_compaction_lag {
             Some(lag) if self.cleanup_policy.compact => lag.min(self.segment_time),
@@ -273,8 +274,8 @@ impl TopicConfig {
     }
 }
 
-/// The retention of a number of milliseconds, as `retention.ms` has it.
-pub fn retention_of_millis(millis: i64) -> Option<Duration> {
+/// Converts a `retention.ms` value to a duration; `None` means unlimited.
+pub fn retention_from_millis(millis: i64) -> Option<Duration> {
     millis_limit(millis)
 }
 

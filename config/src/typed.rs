@@ -1,7 +1,6 @@
-//! Texts to typed fields.
+//! Typed getters over a map of config strings, with each key's default as the fallback.
 //!
-//! Owns: reading one key of a map of texts with its default, as the type that a struct wants.
-//! Never: knows which keys there are. Invariant: what is returned passed the key's own check.
+//! The keys themselves are declared in the catalog. Invariant: every parsed value has passed its key's check.
 
 use std::time::Duration;
 
@@ -12,41 +11,41 @@ use crate::layers::Values;
 use crate::units::ByteSize;
 use crate::value::Value;
 
-/// One scope's texts, where an absent name means the key's default.
+/// The config strings of one scope. A key that is absent has its default.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Typed<'a> {
+pub(crate) struct TypedValues<'a> {
     scope: Scope,
     values: &'a Values,
 }
 
-impl<'a> Typed<'a> {
+impl<'a> TypedValues<'a> {
     pub(crate) fn new(scope: Scope, values: &'a Values) -> Self {
         Self { scope, values }
     }
 
-    /// The text in force; `None` is Kafka's null.
-    pub(crate) fn text_of(self, key: &'static ConfigKey) -> Option<&'a str> {
+    /// The configured string, or else the default. `None` is Kafka's null.
+    pub(crate) fn effective_text(self, key: &'static ConfigKey) -> Option<&'a str> {
         self.values.get(key.name).map(String::as_str).or(key.default)
     }
 
-    /// Whether somebody set it.
+    /// Whether the key is set explicitly.
     pub(crate) fn is_set(self, name: &str) -> bool {
         self.values.contains_key(name)
     }
 
-    /// The text of a key that is declared nowhere, such as a plugin's.
+    /// The string of an undeclared key, such as a plugin's.
     pub(crate) fn raw(self, name: &str) -> Option<&'a str> {
         self.values.get(name).map(String::as_str)
     }
 
     pub(crate) fn value(self, name: &str) -> Result<Option<Value>, ConfigError> {
         let key = catalog::lookup(self.scope, name)
-            .ok_or_else(|| ConfigError::Refused(format!("{name} is not declared")))?;
-        self.text_of(key).map(|text| key.parse(text)).transpose()
+            .ok_or_else(|| ConfigError::Rejected(format!("{name} is not declared")))?;
+        self.effective_text(key).map(|text| key.parse(text)).transpose()
     }
 
-    /// The value under the first of these prefixes that has one, otherwise the key's own.
-    pub(crate) fn overridden(
+    /// The value under the first prefix that has one, or else the value of the unprefixed key.
+    pub(crate) fn value_with_prefixes(
         self,
         prefixes: &[String],
         name: &str,
@@ -67,7 +66,7 @@ impl<'a> Typed<'a> {
             .ok_or_else(|| ConfigError::invalid(name, "null", "Value must be non-null"))
     }
 
-    /// A whole number, or `None` when it is null.
+    /// An integer, or `None` if the value is null.
     pub(crate) fn optional_long(self, name: &str) -> Result<Option<i64>, ConfigError> {
         Ok(match self.value(name)? {
             Some(Value::Short(v)) => Some(i64::from(v)),
@@ -90,20 +89,20 @@ impl<'a> Typed<'a> {
 
     pub(crate) fn short(self, name: &str) -> Result<i16, ConfigError> {
         let value = self.long(name)?;
-        let refuse =
+        let invalid =
             |_| ConfigError::invalid(name, value.to_string(), "Not a number of type SHORT");
-        i16::try_from(value).map_err(refuse)
+        i16::try_from(value).map_err(invalid)
     }
 
-    /// A number that is not negative; what is negative counts as none.
+    /// A non-negative number. Negative values become 0.
     pub(crate) fn count(self, name: &str) -> Result<u32, ConfigError> {
         Ok(u32::try_from(self.long(name)?.max(0)).unwrap_or(u32::MAX))
     }
 
-    /// As `count`, of one listener, which may have a value of its own (KIP-402).
-    pub(crate) fn count_of_listener(self, listener: &str, name: &str) -> Result<u32, ConfigError> {
+    /// Like `count`, but a per-listener override takes precedence (KIP-402).
+    pub(crate) fn listener_count(self, listener: &str, name: &str) -> Result<u32, ConfigError> {
         let prefix = format!("listener.name.{}.", listener.to_lowercase());
-        Ok(match self.overridden(&[prefix], name)? {
+        Ok(match self.value_with_prefixes(&[prefix], name)? {
             Some(Value::Int(count)) => u32::try_from(count).unwrap_or_default(),
             _ => self.count(name)?,
         })
@@ -113,7 +112,7 @@ impl<'a> Typed<'a> {
         Ok(ByteSize(self.long(name)?.max(0).unsigned_abs()))
     }
 
-    /// Bytes where a negative number means that there is no limit.
+    /// A limit in bytes. A negative number means no limit.
     pub(crate) fn bytes_limit(self, name: &str) -> Result<Option<ByteSize>, ConfigError> {
         let value = self.long(name)?;
         Ok((value >= 0).then(|| ByteSize(value.unsigned_abs())))
@@ -123,7 +122,7 @@ impl<'a> Typed<'a> {
         Ok(Duration::from_millis(self.long(name)?.max(0).unsigned_abs()))
     }
 
-    /// A time where negative numbers and the largest one mean that there is no limit.
+    /// A time limit. A negative number or `i64::MAX` means no limit.
     pub(crate) fn millis_limit(self, name: &str) -> Result<Option<Duration>, ConfigError> {
         Ok(millis_limit(self.long(name)?))
     }
@@ -152,7 +151,7 @@ impl<'a> Typed<'a> {
     }
 }
 
-/// Milliseconds where negative numbers and the largest one mean that there is no limit.
+/// Converts milliseconds to a time limit. A negative number or `i64::MAX` means no limit.
 pub(crate) fn millis_limit(value: i64) -> Option<Duration> {
     (value >= 0 && value != i64::MAX).then(|| Duration::from_millis(value.unsigned_abs()))
 }

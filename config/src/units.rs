@@ -1,8 +1,9 @@
-//! Amounts with units, for files, environment and command line.
+//! Converts config values with units, such as `7d` or `1GiB`, to the plain number that Kafka's key expects.
+//! Also defines [`ByteSize`].
 //!
-//! Owns: [`ByteSize`], and turning `7d` or `1GiB` into the number that Kafka's key wants. The wire
-//! and the typed structs never see a unit: after loading, texts are plain numbers again.
-//! Never: applies to text that comes over the protocol, where Kafka refuses units.
+//! Units are accepted in files, in the environment and on the command line. They are converted on loading, so
+//! the protocol and the typed structs only see plain numbers. Values received over the protocol are not
+//! converted, because Kafka rejects units there.
 
 use std::fmt;
 
@@ -19,7 +20,7 @@ impl ByteSize {
         self.0
     }
 
-    /// The number of bytes as a length in memory; as much as there can be when it is more.
+    /// The number of bytes, saturating at `usize::MAX`.
     pub fn to_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
@@ -31,7 +32,7 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// What the number of a key counts, by its name.
+/// The unit of a key's value, derived from the key's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
     Milliseconds,
@@ -39,13 +40,13 @@ pub enum Unit {
     Minutes,
     Hours,
     Bytes,
-    /// A plain number, or no number.
+    /// A number without a unit, or a non-numeric value.
     Plain,
 }
 
 impl Unit {
-    /// Kafka's names end in their unit; byte counts say `bytes` or are the size of a buffer.
-    pub fn of(key: &ConfigKey) -> Self {
+    /// Kafka's time keys end in their unit. Byte keys contain `bytes` or name a buffer size.
+    pub fn for_key(key: &ConfigKey) -> Self {
         if !matches!(key.kind, Kind::Short | Kind::Int | Kind::Long | Kind::Double) {
             return Self::Plain;
         }
@@ -61,7 +62,7 @@ impl Unit {
         }
     }
 
-    /// How many of the smallest unit (milliseconds, bytes) one is.
+    /// The size of this unit in the base unit (milliseconds or bytes).
     const fn scale(self) -> i128 {
         match self {
             Self::Milliseconds | Self::Bytes | Self::Plain => 1,
@@ -72,17 +73,16 @@ impl Unit {
     }
 }
 
-/// Rewrites an amount with a unit as the plain number that the key wants; other texts stay as they
-/// are.
+/// Converts an amount with a unit to a plain number in the key's unit. Other strings are returned unchanged.
 ///
 /// # Errors
-/// The unit does not fit the key, or the amount is no whole number of the key's unit.
-pub fn without_unit(key: &ConfigKey, text: &str) -> Result<String, String> {
+/// The unit does not apply to the key, or the amount is not a whole number in the key's unit.
+pub fn to_plain_number(key: &ConfigKey, text: &str) -> Result<String, String> {
     let trimmed = text.trim();
     let digits = trimmed.len() - trimmed.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     let (number, suffix) = trimmed.split_at(digits);
     let suffix = suffix.trim();
-    let unit = Unit::of(key);
+    let unit = Unit::for_key(key);
     let starts_as_word = suffix.starts_with(|c: char| c.is_ascii_alphabetic());
     if number.is_empty() || !starts_as_word || unit == Unit::Plain || is_exponent(key, suffix) {
         return Ok(text.to_owned());
@@ -102,7 +102,7 @@ pub fn without_unit(key: &ConfigKey, text: &str) -> Result<String, String> {
     Ok((amount / unit.scale()).to_string())
 }
 
-/// `1E308` is a number of Java, not an amount.
+/// Whether the suffix is the exponent of a Java double, as in `1E308`, and so not a unit.
 fn is_exponent(key: &ConfigKey, suffix: &str) -> bool {
     key.kind == Kind::Double
         && suffix.strip_prefix(['e', 'E']).is_some_and(|rest| {
@@ -151,11 +151,11 @@ mod tests {
     use crate::key::Scope;
 
     fn check(name: &str, text: &str) -> Result<String, String> {
-        without_unit(catalog::lookup(Scope::Broker, name).unwrap(), text)
+        to_plain_number(catalog::lookup(Scope::Broker, name).unwrap(), text)
     }
 
     #[test]
-    fn amounts_become_the_number_of_the_keys_unit() {
+    fn amounts_are_converted_to_the_keys_unit() {
         for (name, text, expected) in [
             ("log.retention.ms", "7d", "604800000"),
             ("log.retention.hours", "7d", "168"),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_units_say_which_ones_there_are() {
+    fn a_wrong_unit_error_lists_the_valid_units() {
         for (name, text, expected) in [
             ("log.retention.hours", "90m", "90m is not a whole number of hours"),
             (

@@ -1,8 +1,8 @@
-//! Relations between keys of the broker, and what this release does not serve.
+//! Validates broker config rules that involve more than one key.
 //!
-//! Owns: each rule that needs more than one value, with the sentence that names cause and cure
-//! (Kafka's `KafkaConfig.validateValues` and the checks of its group configs).
-//! Never: rules of one value (see [`crate::key::Check`]) or of listeners (see [`crate::listener`]).
+//! The rules are those of Kafka's `KafkaConfig.validateValues` and of its group configs. Each error names the
+//! cause and the fix. Rules for a single value are in [`crate::key::Validator`], and rules for listeners in
+//! [`crate::listener`].
 
 use crate::broker::BrokerConfig;
 use crate::catalog;
@@ -10,10 +10,10 @@ use crate::error::ConfigError;
 use crate::key::Scope;
 use crate::layers::Values;
 use crate::topic;
-use crate::typed::Typed;
+use crate::typed::TypedValues;
 
-/// The first may not be above the second.
-const NOT_ABOVE: &[(&str, &str)] = &[
+/// In each pair, the value of the first key must not exceed that of the second.
+const ORDERED_KEY_PAIRS: &[(&str, &str)] = &[
     ("group.consumer.min.heartbeat.interval.ms", "group.consumer.max.heartbeat.interval.ms"),
     ("group.consumer.min.heartbeat.interval.ms", "group.consumer.heartbeat.interval.ms"),
     ("group.consumer.heartbeat.interval.ms", "group.consumer.max.heartbeat.interval.ms"),
@@ -39,8 +39,8 @@ const NOT_ABOVE: &[(&str, &str)] = &[
     ("replica.fetch.wait.max.ms", "replica.lag.time.max.ms"),
 ];
 
-/// Parses every value, also those that nothing here uses: Kafka would refuse them as well.
-pub(crate) fn all_values(effective: &Values) -> Result<(), ConfigError> {
+/// Parses every value, including those that Ottla does not use, because Kafka rejects invalid ones too.
+pub(crate) fn check_values(effective: &Values) -> Result<(), ConfigError> {
     for (name, text) in effective {
         if let Some(key) = catalog::lookup(Scope::Broker, name) {
             key.parse(text)?;
@@ -49,36 +49,36 @@ pub(crate) fn all_values(effective: &Values) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Checks what only shows when values stand side by side.
-pub(crate) fn relations(
+/// Checks the rules that involve several keys.
+pub(crate) fn check_relations(
     config: &BrokerConfig,
-    typed: Typed<'_>,
+    typed: TypedValues<'_>,
     effective: &Values,
 ) -> Result<(), ConfigError> {
     config.node.quorum.check(config.node.node_id, &config.listeners)?;
-    connections(config)?;
-    logs(config, typed)?;
+    check_connections(config)?;
+    check_logs(config, typed)?;
     if config.remote.is_enabled() {
         topic::check_defaults(effective)?;
     }
-    for (lower, upper) in NOT_ABOVE {
+    for (lower, upper) in ORDERED_KEY_PAIRS {
         if typed.long(lower)? > typed.long(upper)? {
-            return refuse(format!("{upper} must be greater than or equal to {lower}"));
+            return reject(format!("{upper} must be greater than or equal to {lower}"));
         }
     }
     Ok(())
 }
 
-fn refuse(sentence: impl Into<String>) -> Result<(), ConfigError> {
-    Err(ConfigError::Refused(sentence.into()))
+fn reject(message: impl Into<String>) -> Result<(), ConfigError> {
+    Err(ConfigError::Rejected(message.into()))
 }
 
-fn connections(config: &BrokerConfig) -> Result<(), ConfigError> {
+fn check_connections(config: &BrokerConfig) -> Result<(), ConfigError> {
     let connections = &config.connections;
     if connections.connections_per_ip_max == 0
         && connections.connections_per_ip_overrides.is_empty()
     {
-        return refuse(
+        return reject(
             "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides \
              property is set.",
         );
@@ -86,21 +86,21 @@ fn connections(config: &BrokerConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
-fn logs(config: &BrokerConfig, typed: Typed<'_>) -> Result<(), ConfigError> {
+fn check_logs(config: &BrokerConfig, typed: TypedValues<'_>) -> Result<(), ConfigError> {
     if config.log.dirs.is_empty() {
-        return refuse("At least one log directory must be defined via log.dirs or log.dir.");
+        return reject("At least one log directory must be defined via log.dirs or log.dir.");
     }
     let defaults = &config.topics.defaults;
     if defaults.segment_time.is_zero() {
-        return refuse("log.roll.ms must be greater than or equal to 1");
+        return reject("log.roll.ms must be greater than or equal to 1");
     }
     if defaults.retention.is_some_and(|retention| retention.is_zero()) {
-        return refuse("log.retention.ms must be unlimited (-1) or, greater than or equal to 1");
+        return reject("log.retention.ms must be unlimited (-1) or, greater than or equal to 1");
     }
     let (threads, buffer) = (typed.long("log.cleaner.threads")?, config.log.cleaner.dedupe_buffer);
     const DEDUPE_BUFFER_PER_THREAD_MIN: u64 = 1 << 20;
     if threads > 0 && buffer.bytes() / threads.unsigned_abs() <= DEDUPE_BUFFER_PER_THREAD_MIN {
-        return refuse("log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.");
+        return reject("log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.");
     }
     Ok(())
 }

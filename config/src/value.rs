@@ -1,9 +1,8 @@
-//! Kinds of values, and text to value and back.
+//! Config value types, parsed like Kafka's `ConfigDef.parseType` and printed like
+//! `ConfigDef.convertToString`.
 //!
-//! Owns: parsing as Kafka's `ConfigDef.parseType` does it and printing as
-//! `ConfigDef.convertToString` does it. Never: checks bounds (see [`crate::key::Check`]) or
-//! understands units (see [`crate::units`]).
-//! Invariant: printing a parsed value gives the text that DescribeConfigs of Apache Kafka answers.
+//! Bounds are checked by [`crate::key::Validator`], and units are handled in [`crate::units`].
+//! Invariant: printing a parsed value gives the string that Apache Kafka's DescribeConfigs returns.
 
 use crate::error::ConfigError;
 
@@ -19,12 +18,12 @@ pub enum Kind {
     List,
     Class,
     Password,
-    /// Kafka keeps the key for a plugin and does not know its type; it is never shown.
+    /// A key that Kafka keeps for a plugin without knowing its type. The value is never shown.
     Unknown,
 }
 
 impl Kind {
-    /// Kafka's word, as in "Not a number of type INT".
+    /// Kafka's name for the type, as in "Not a number of type INT".
     pub fn name(self) -> &'static str {
         match self {
             Self::Boolean => "BOOLEAN",
@@ -56,7 +55,7 @@ impl Kind {
         }
     }
 
-    /// Whether values are withheld from everyone who asks.
+    /// Whether values of this type are hidden from all clients.
     pub fn is_sensitive(self) -> bool {
         matches!(self, Self::Password | Self::Unknown)
     }
@@ -75,10 +74,10 @@ pub enum Value {
 }
 
 impl Value {
-    /// Reads `text` as a value of `kind`; `name` only serves the error.
+    /// Parses `text` as a value of `kind`. `name` is only used in the error.
     ///
     /// # Errors
-    /// The text is no value of that kind; the sentence is Kafka's.
+    /// The text is not a value of that kind. The message is Kafka's.
     pub fn parse(name: &str, kind: Kind, text: &str) -> Result<Self, ConfigError> {
         let trimmed = text.trim_matches(|c: char| c <= ' ');
         let number = |_| ConfigError::invalid(name, text, not_a_number(kind));
@@ -101,7 +100,7 @@ impl Value {
         }
     }
 
-    /// The text that DescribeConfigs answers.
+    /// The string that DescribeConfigs returns.
     pub fn text(&self) -> String {
         match self {
             Self::Boolean(v) => v.to_string(),
@@ -114,12 +113,12 @@ impl Value {
         }
     }
 
-    /// The number for bounds; `None` for what is no number.
+    /// The value for range checks, or `None` if it is not numeric.
     pub(crate) fn number(&self) -> Option<f64> {
         match self {
             Self::Short(v) => Some(f64::from(*v)),
             Self::Int(v) => Some(f64::from(*v)),
-            // Kafka compares as doubles too, so that bounds agree at the edges of a long.
+            // Kafka also compares as doubles, so range checks agree near the limits of a long.
             Self::Long(v) => Some(*v as f64),
             Self::Double(v) => Some(*v),
             Self::Boolean(_) | Self::Text(_) | Self::List(_) => None,
@@ -131,7 +130,7 @@ fn not_a_number(kind: Kind) -> String {
     format!("Not a number of type {}", kind.name())
 }
 
-/// Splits at commas, with blanks around them; an empty text is an empty list.
+/// Splits at commas and trims each item. An empty string is an empty list.
 pub fn split_list(text: &str) -> Vec<String> {
     let text = text.trim_matches(|c: char| c <= ' ');
     if text.is_empty() {
@@ -196,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_parse_is_refused_in_kafkas_words() {
+    fn unparsable_values_are_rejected_with_kafkas_messages() {
         for (kind, text, message) in [
             (Kind::Int, "x", "Invalid value x for configuration k: Not a number of type INT"),
             (

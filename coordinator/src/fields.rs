@@ -1,8 +1,7 @@
-//! The fields of coordinators' records, as Kafka writes them.
+//! Reads and writes the fields of coordinator records in Kafka's plain and flexible encodings.
 //!
-//! Owns: integers, strings, arrays and tagged fields in both of Kafka's encodings. Never: knows a record.
-//! Bytes from the log are untrusted: no length is believed before it is checked, and what cannot be read
-//! is an error, not a panic.
+//! Covers integers, strings, arrays and tagged fields, but no record layouts. Bytes from the log are
+//! untrusted: every length is checked, and malformed input is an error, not a panic.
 
 use std::sync::Arc;
 
@@ -29,8 +28,8 @@ pub enum RecordError {
     Unknown { field: &'static str, value: i64 },
 }
 
-/// Requests bound every name (`JoinRequest::check`, the protocol's own string limit), so that the
-/// cut never happens; it keeps the record readable all the same.
+/// Writes a string, truncated to the maximum length so that the record stays readable. Truncation should
+/// never happen: `JoinRequest::check` and the protocol's string limit bound every name.
 pub fn put_text(out: &mut BytesMut, text: &str) {
     let mut end = text.len().min(i16::MAX as usize);
     while !text.is_char_boundary(end) {
@@ -73,26 +72,26 @@ pub fn put_compact_optional_text(out: &mut BytesMut, text: Option<&str>) {
     }
 }
 
-/// What is left of a key or value.
+/// A cursor over the unread bytes of a key or value.
 #[derive(Debug)]
-pub struct Fields<'a> {
+pub struct FieldReader<'a> {
     rest: &'a [u8],
     version: i16,
     flexible: bool,
 }
 
-impl<'a> Fields<'a> {
-    /// Of a key, which begins with its type and has no other version.
+impl<'a> FieldReader<'a> {
+    /// Reads a key, which starts with its type and has no version.
     pub const fn plain(bytes: &'a [u8]) -> Self {
         Self { rest: bytes, version: 0, flexible: false }
     }
 
-    /// Of a part of a value, in the newer of both encodings.
+    /// Reads part of a value in the flexible encoding.
     pub const fn flexible(bytes: &'a [u8]) -> Self {
         Self { rest: bytes, version: 0, flexible: true }
     }
 
-    /// Of a value, which begins with its version.
+    /// Reads a value, which starts with its version.
     pub fn versioned(
         bytes: &'a [u8],
         kind: &'static str,
@@ -170,18 +169,18 @@ impl<'a> Fields<'a> {
         self.take(field, length).map(Bytes::copy_from_slice)
     }
 
-    /// A count of structures of at least eight bytes each.
+    /// Reads the length of an array whose elements take at least eight bytes each.
     pub fn count(&mut self, field: &'static str) -> Result<usize, RecordError> {
         self.count_of(field, 8)
     }
 
-    /// A count of things of at least `size` bytes each.
+    /// Reads the length of an array whose elements take at least `size` bytes each.
     pub fn count_of(&mut self, field: &'static str, size: usize) -> Result<usize, RecordError> {
         let count = self.optional_count_of(field, size)?;
         count.ok_or(RecordError::Length { field, length: -1 })
     }
 
-    /// As [`Self::count_of`], or `None` where there is no array.
+    /// Like [`Self::count_of`], but returns `None` for a null array.
     pub fn optional_count_of(
         &mut self,
         field: &'static str,

@@ -1,25 +1,25 @@
-//! Groups of all protocols as a pure state machine.
+//! The group coordinator's pure state machine, for all group protocols.
 //!
-//! Owns: membership, rebalances, committed offsets and their expiry for the groups of one partition
-//! of `__consumer_offsets` ([`GroupShard`]), in Kafka's record formats. The behaviour is that of
-//! Kafka's `GroupMetadataManager`, `OffsetMetadataManager` and `ClassicGroup`.
-//! Never: appends, waits, sends, or looks at a clock.
+//! [`GroupShard`] handles membership, rebalances, committed offsets and their expiry for one partition of
+//! `__consumer_offsets`, in Kafka's record formats. It follows Kafka's `GroupMetadataManager`,
+//! `OffsetMetadataManager` and `ClassicGroup`. It never appends, waits, sends or reads a clock.
 //!
-//! [`crate::shard`] has the contract with the broker.
+//! [`crate::shard`] defines the contract with the broker.
 
 mod classic;
-mod cleanup;
 mod consumer;
+mod consumer_protocol;
 mod effects;
 mod events;
+mod expiry;
+mod heartbeat_interval;
 mod join;
 mod kind;
 mod members;
 mod offsets;
-mod pace;
 mod queries;
 mod rebalance;
-mod rebalances;
+mod rebalance_counters;
 mod record;
 mod reply;
 mod request;
@@ -28,43 +28,43 @@ mod settings;
 mod shard;
 mod share;
 mod streams;
-mod subscription;
 mod sync;
 mod timers;
 
 pub use classic::GroupState;
 pub use consumer::{
-    Assignor, Change, ClassicSide, ConsumerGroupState, ConsumerKey, CurrentAssignment, GroupEpoch,
-    Held, Matched, MemberMetadata, MemberState, MigrationPolicy, Partitions, TargetEpoch,
-    TopicIdPartition, by_topic,
+    Assignor, ClassicMetadata, ConsumerChange, ConsumerGroupState, ConsumerKey, CurrentAssignment,
+    GroupEpoch, MemberMetadata, MemberState, MigrationPolicy, OwnedPartitions, Partitions,
+    ResolvedRegex, TargetEpoch, TopicIdPartition, by_topic,
 };
-pub use effects::{Effects, Order};
+pub use effects::{Action, Effects};
 pub use offsets::CommittedOffset;
-pub use rebalances::Rebalances;
+pub use rebalance_counters::RebalanceCounters;
 pub use record::{GroupValue, MemberValue, OffsetValue, RecordError, RecordKey};
 pub use reply::{
-    ConsumerBeat, DeletedGroup, DescribedConsumer, DescribedConsumerGroup, DescribedGroup,
+    ConsumerReply, DeletedGroup, DescribedConsumer, DescribedConsumerGroup, DescribedGroup,
     DescribedMember, DescribedPartitions, DescribedShareGroup, DescribedShareMember, FetchedOffset,
-    FetchedTopic, GroupError, JoinReply, JoinedMember, LeftMember, ListedGroup, PartitionOutcome,
-    Refusal, Reply, ShareBeat, SyncReply, TopicOutcome,
+    FetchedTopic, GroupError, GroupRejection, JoinReply, JoinedMember, LeftMember, ListedGroup,
+    PartitionOutcome, Reply, ShareReply, SyncReply, TopicOutcome,
 };
 pub use request::{
     CommitPartition, CommitTopic, ConsumerHeartbeat, DeleteOffsetsRequest, DeleteTopic,
     DeletedTopic, Event, FetchOffsetsRequest, FetchTopic, HeartbeatRequest, Input, JoinRequest,
     LeaveRequest, LeavingMember, ListGroupsRequest, MemberIdRule, MissingGroup,
-    OffsetCommitRequest, Protocol, ShareHeartbeat, ShareInput, Sight, SkipAssignment, Stability,
-    SyncRequest,
+    OffsetCommitRequest, Protocol, ShareHeartbeat, ShareInput, SkipAssignment, Stability,
+    SyncRequest, TopicVisibility,
 };
-pub use settings::{BATCH_OVERHEAD, ConsumerSettings, ConsumerTimes, GroupSettings, ShareSettings};
+pub use settings::{BATCH_OVERHEAD, ConsumerSettings, GroupSettings, GroupTimings, ShareSettings};
 pub use shard::GroupShard;
 pub use share::{
-    ShareAssignment, ShareBeginning, ShareChange, ShareKey, ShareMemberMetadata, SharePartitions,
-    StartTopics, StatePartitions, StateTopics,
+    InitializedTopics, InitializingTopics, ShareAssignment, ShareChange, ShareKey,
+    ShareMemberMetadata, ShareStartOffsets, ShareStateInit, StatePartitions,
 };
 pub use streams::{
     CopartitionGroup, CurrentTasks, DescribedStreamsGroup, DescribedStreamsMember,
-    DescribedSubtopology, EndpointTasks, HeldTasks, InternalTopic, Status, StatusCode, StreamsBeat,
+    DescribedSubtopology, EndpointTasks, HeldTasks, InternalTopic, Status, StatusCode,
     StreamsChange, StreamsEpoch, StreamsGroupSettings, StreamsGroupState, StreamsHeartbeat,
-    StreamsKey, StreamsMemberState, StreamsMetadata, StreamsSettings, Subtopology, TaskAssignment,
-    TaskAssignor, TaskId, TaskOffsets, Tasks, Topology, UserEndpoint, by_subtopology,
+    StreamsKey, StreamsMemberState, StreamsMetadata, StreamsReply, StreamsSettings, Subtopology,
+    TaskAssignment, TaskAssignor, TaskId, TaskOffsets, Tasks, Topology, UserEndpoint,
+    by_subtopology,
 };

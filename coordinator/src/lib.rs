@@ -1,15 +1,16 @@
-//! Pure decisions: what the cluster controller and the coordinators write and answer.
+//! The pure state machines of the cluster controller and the coordinators.
 //!
-//! Owns: the state machines whose inputs are requests and time and whose outputs are records to
-//! append and replies to send. Never: does I/O, asks a clock, draws randomness, or knows a runtime.
-//! Invariant: state is a function of the records that were appended plus what is merely waited for.
+//! Their inputs are requests and time; their outputs are records to append and replies to send. They use no
+//! I/O, clock, randomness or async runtime.
+//!
+//! Invariant: apart from waiting requests and timers, the state is a function of the appended records.
 
 #[doc(hidden)]
 pub mod fields;
-pub mod forming;
+pub mod formation;
 pub mod group;
 pub mod shard;
 pub mod transaction;
 
-/// What the cluster consists of, and the controller that decides it.
+/// The cluster metadata and the controller that changes it.
 pub use ottla_controller as metadata;

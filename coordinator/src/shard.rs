@@ -1,26 +1,26 @@
-//! What a coordinator is: a pure state machine over one partition of an internal topic.
+//! The contract between a coordinator's state machine ([`Shard`]) and the broker's runtime that drives it.
 //!
-//! Owns: the contract between a coordinator ([`Shard`]) and what drives it, the broker's runtime. Never:
-//! what any coordinator decides.
+//! A shard is a pure state machine over one partition of an internal topic. This module has no coordinator
+//! logic.
 //!
 //! ```text
 //!             Input, Now                    records (appended, then committed)
 //!   runtime ------------->  Shard::step  ------------------------------------------> log
 //!      ^                        |  deadline()                                         |
-//!      |   replies, orders      v                                                     |
+//!      |   replies, actions     v                                                     |
 //!      +-------------- held by the runtime until every record so far is committed <---+
 //! ```
 //!
-//! What the runtime promises:
-//! - A new shard is given every record and every marker of the log in their order, then
-//!   [`Shard::finish_load`], then steps and ticks. One call at a time.
-//! - Replies and orders of a step leave once all records of this and of earlier steps are committed.
-//!   (Kafka's `CoordinatorRuntime` does the same: what is read must not be undone.)
-//! - The state runs ahead of the log. Where an append fails, nobody can say which records made it: who
-//!   waits is told so, [`Shard::unload`] answers what the shard itself holds back, and a new shard is
-//!   made from the log. Orders of the lost steps never leave; [`Shard::finish_load`] gives again what the
-//!   log says is still to be done.
-//! - [`Shard::tick`] is called at [`Shard::deadline`], or a little earlier or later.
+//! The runtime guarantees:
+//! - A new shard gets all records and markers of the log in order, then [`Shard::finish_load`], then steps
+//!   and ticks. Calls are never concurrent.
+//! - A step's replies and actions are released once all records of this and earlier steps are committed.
+//!   Kafka's `CoordinatorRuntime` does the same, so that clients never see state that is rolled back.
+//! - The state runs ahead of the log. If an append fails, it is unknown which records were written. Waiting
+//!   requests then fail, [`Shard::unload`] replies to those that the shard has deferred, and a new shard is
+//!   loaded from the log. Actions of the lost steps are never dispatched; [`Shard::finish_load`] reissues
+//!   those that the log shows as unfinished.
+//! - [`Shard::tick`] is called at [`Shard::deadline`], or slightly earlier or later.
 
 mod partition;
 
@@ -33,7 +33,7 @@ use thiserror::Error;
 pub(crate) use partition::java_hash;
 pub use partition::partition_for;
 
-/// Names a request that waits for its reply. The runtime draws it; the shard only hands it back.
+/// Identifies a request that waits for its reply. The runtime issues it; the shard only returns it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReplyToken(pub u64);
 
@@ -54,29 +54,28 @@ impl ShardRecord {
     }
 }
 
-/// The outcome of one step. The records belong into one batch; no reply and no order leaves before they,
-/// and all records of earlier steps, are committed.
+/// The output of one step. The records belong in one batch. Replies and actions are held until these records
+/// and those of earlier steps are committed.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Effects<Reply, Order> {
     pub records: Vec<ShardRecord>,
-    /// Every token that was given to the shard comes back exactly once, not always in the step
-    /// that took it.
+    /// Every token gets exactly one reply, possibly in a later step than its request.
     pub replies: Vec<(ReplyToken, Reply)>,
-    /// Work for somebody outside, in its order. It may be given twice: a failover repeats what it does
-    /// not know to be done.
-    pub orders: Vec<Order>,
+    /// Work for the broker, in order. An action may be issued twice: a new coordinator repeats those that are
+    /// not known to be complete.
+    pub actions: Vec<Order>,
 }
 
 impl<Reply, Order> Default for Effects<Reply, Order> {
     fn default() -> Self {
-        Self { records: Vec::new(), replies: Vec::new(), orders: Vec::new() }
+        Self { records: Vec::new(), replies: Vec::new(), actions: Vec::new() }
     }
 }
 
 impl<Reply, Order> Effects<Reply, Order> {
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.replies.is_empty() && self.orders.is_empty()
+        self.records.is_empty() && self.replies.is_empty() && self.actions.is_empty()
     }
 
     pub fn reply(&mut self, token: ReplyToken, reply: Reply) {
@@ -108,18 +107,18 @@ pub enum TransactionResult {
     Abort,
 }
 
-/// The end of a producer's transaction on this partition, as a control batch says it.
+/// The contents of the control batch that ends a producer's transaction on this partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransactionMarker {
     pub producer: Producer,
-    /// Of the transaction coordinator that decided it.
+    /// The epoch of the transaction coordinator that decided the outcome.
     pub coordinator_epoch: i32,
     pub result: TransactionResult,
 }
 
-/// Why the runtime does not carry out a request, or cannot say that it did.
+/// The reason why the runtime did not execute a request, or cannot confirm that it did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum Unserved {
+pub enum CoordinatorError {
     #[error("this broker does not coordinate it")]
     NotCoordinator,
     #[error("the coordinator cannot answer now")]
@@ -136,46 +135,46 @@ pub enum Unserved {
     TransactionEnded,
 }
 
-/// A coordinator's state machine; see the [module](self) for what it may rely on.
+/// A coordinator's state machine. See the [module](self) for the runtime's guarantees.
 pub trait Shard: Sized + Send + fmt::Debug + 'static {
-    /// One thing that happens to the shard. Requests carry the token of the reply they expect.
+    /// An input to the shard. Requests carry the token for their reply.
     type Input: Send;
     type Reply: Send + fmt::Debug + 'static;
-    /// Work for somebody outside; [`std::convert::Infallible`] where there is none.
-    type Order: Send + fmt::Debug + 'static;
-    /// Why a record cannot be read.
-    type Damage: std::error::Error;
+    /// Work for the broker; [`std::convert::Infallible`] if there is none.
+    type Action: Send + fmt::Debug + 'static;
+    /// The error for a record that cannot be decoded.
+    type DecodeError: std::error::Error;
 
-    /// Takes over one record of the log.
+    /// Applies one record of the log.
     ///
     /// # Errors
-    /// If it cannot be read: then the partition is not served, since state with holes would be wrong
-    /// without a word.
-    fn replay(&mut self, record: ReplayRecord<'_>) -> Result<(), Self::Damage>;
+    /// The record cannot be decoded. The partition is then not served, because skipping the record would
+    /// silently produce wrong state.
+    fn replay(&mut self, record: ReplayRecord<'_>) -> Result<(), Self::DecodeError>;
 
-    /// Takes over the end of a transaction: while the log is read, and when it is written to the
-    /// partition of a running shard.
+    /// Applies a transaction marker, during the replay or when one is appended to a running shard's
+    /// partition.
     fn replay_marker(&mut self, marker: TransactionMarker);
 
-    /// The log has been read: time begins to run.
-    fn finish_load(&mut self, now: Now) -> Effects<Self::Reply, Self::Order>;
+    /// Called after the replay. Starts the timers.
+    fn finish_load(&mut self, now: Now) -> Effects<Self::Reply, Self::Action>;
 
-    /// Does what is due at `now`, then decides on the input.
-    fn step(&mut self, now: Now, input: Self::Input) -> Effects<Self::Reply, Self::Order>;
+    /// Fires the timers that are due at `now`, then handles the input.
+    fn step(&mut self, now: Now, input: Self::Input) -> Effects<Self::Reply, Self::Action>;
 
-    /// Does what is due at `now`, and leaves nothing that is: a step at the same moment is the input's alone.
-    fn tick(&mut self, now: Now) -> Effects<Self::Reply, Self::Order>;
+    /// Fires all timers that are due at `now`, so that a step at the same time has only its input's effects.
+    fn tick(&mut self, now: Now) -> Effects<Self::Reply, Self::Action>;
 
-    /// When there will be something to do, if nobody asks before.
+    /// The time at which the next timer is due.
     fn deadline(&self) -> Option<MonoTime>;
 
-    /// Answers everything that the shard holds back: the partition moves away, or its log has failed and
-    /// will be read again. Only the replies count.
-    fn unload(self) -> Effects<Self::Reply, Self::Order>;
+    /// Replies to all deferred requests, because the leader changed or the log failed and will be replayed.
+    /// Only the replies of the result are used.
+    fn unload(self) -> Effects<Self::Reply, Self::Action>;
 
-    /// Whether the answer may show what another coordinator could have changed by now, so that it has to
-    /// be sure that there is none.
-    fn shows_state(_input: &Self::Input) -> bool {
+    /// Whether the reply could expose state that a newer coordinator has changed, so that the leadership must
+    /// be confirmed first.
+    fn needs_leader_check(_input: &Self::Input) -> bool {
         false
     }
 }

@@ -1,29 +1,28 @@
-//! Transactions of producers as a pure state machine.
+//! The transaction coordinator's pure state machine, which follows Kafka's `TransactionCoordinator`.
 //!
-//! Owns: who holds a transactional id, what its open transaction has written to, and how that ends, for
-//! the ids of one partition of `__transaction_state` ([`TransactionShard`]), in Kafka's record format. The
-//! behaviour is that of Kafka's `TransactionCoordinator`.
-//! Never: appends, waits, sends, or looks at a clock.
+//! For each transactional id of one partition of `__transaction_state`, [`TransactionShard`] tracks the
+//! producer, the open transaction's partitions and its outcome, in Kafka's record format. It never appends,
+//! waits, sends or reads a clock.
 //!
 //! ```text
 //!            InitProducerId                    AddPartitionsToTxn
 //!   (none) ----------------> Empty <-------+----------------------> Ongoing
 //!                              |            \ InitProducerId           | EndTxn, or the timeout
-//!                              +-----------> Complete* <---------- Prepare*   -> order: write markers
+//!                              +-----------> Complete* <---------- Prepare*   -> action: write markers
 //!                                                     markers written
 //! ```
 //!
-//! The decision is the record of `PrepareCommit` or `PrepareAbort`: from then on there is one outcome,
-//! whoever coordinates. [`Order::WriteMarkers`] comes with it, and again when the log is read anew.
+//! The `PrepareCommit` or `PrepareAbort` record fixes the outcome, even across a failover.
+//! [`Action::WriteMarkers`] is issued with that record, and again after a reload.
 //!
-//! Transactions of version 2 (KIP-890) leave with a new epoch, so that whatever is late of one cannot
-//! reach the next. Version 1 has no such fence: a repeated EndTxn of the same epoch ends the next
+//! Transaction version 2 (KIP-890) bumps the epoch at the end of each transaction, so that late requests
+//! cannot affect the next one. Version 1 has no such fence: a repeated EndTxn of the same epoch ends the next
 //! transaction, if that has begun.
 
-mod begin;
+mod add_partitions;
 mod defects;
+mod deferred;
 mod end;
-mod entry;
 mod init;
 mod markers;
 mod queries;
@@ -32,18 +31,21 @@ mod reply;
 mod request;
 mod settings;
 mod shard;
-mod successors;
+mod state;
 
-pub use defects::Defect;
-pub use entry::{Partitions, TransactionState};
-pub use markers::{Letter, LetterId, MarkerLedger, MarkerOutcome, Place, Whereabouts};
+pub use defects::PlantedBug;
+pub use markers::{
+    MarkerBatch, MarkerBatchId, MarkerDestination, MarkerOutcome, MarkerTracker, ShardEpoch,
+};
 pub use queries::unknown_states;
 pub use reply::{
-    DescribedTransaction, Grant, ListedTransaction, Reply, TransactionDetails, TransactionError,
+    DescribedTransaction, ListedTransaction, Reply, TransactionDetails, TransactionError,
+    VerifiedPartition,
 };
 pub use request::{
-    AddPartitionsRequest, EndRequest, EndVersion, InitRequest, Input, ListRequest, MarkersOrder,
-    Order, VerifyRequest,
+    Action, AddPartitionsRequest, EndRequest, EndVersion, InitRequest, Input, ListRequest,
+    MarkersAction, VerifyRequest,
 };
 pub use settings::TransactionSettings;
 pub use shard::TransactionShard;
+pub use state::{Partitions, TransactionState};

@@ -1,7 +1,8 @@
-//! What a produced batch and a fetch answer cost: `cargo bench -p ottla-protocol --profile profiling`.
+//! Benchmarks of batch validation, request decoding and fetch response encoding: `cargo bench -p
+//! ottla-protocol --profile profiling`.
 //!
-//! Owns: times per operation and per byte. Never: judges them; a time on a shared machine is no
-//! test. Invariant: each line also counts allocations, which are the same on every machine.
+//! They print the time per operation and the throughput. They assert nothing, because timings on a shared
+//! machine are unreliable. Each line also counts allocations, which are the same on every machine.
 
 #![allow(clippy::print_stdout, reason = "a bench prints")]
 
@@ -10,9 +11,9 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_allocations::Counting;
+use ottla_allocations::CountingAllocator;
 use ottla_protocol::frame::{ResponseHead, encode_request, parse_request};
-use ottla_protocol::guard::{Admitted, check};
+use ottla_protocol::guard::{CheckedBody, check};
 use ottla_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::*;
@@ -22,10 +23,9 @@ use ottla_protocol::records::{Batch, BatchBuilder, Codec, NewRecord, TimestampTy
 use ottla_protocol::rope::Rope;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// Runs `f` for half a second; the best of many rounds is what the code costs, the rest is the
-/// machine's.
+/// Runs `f` for half a second and prints the fastest round. Slower rounds measure machine noise.
 fn bench<T>(name: &str, bytes: usize, mut f: impl FnMut() -> T) {
     for _ in 0..3 {
         black_box(f());
@@ -50,7 +50,7 @@ fn bench<T>(name: &str, bytes: usize, mut f: impl FnMut() -> T) {
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
-/// Half noise, half text: compresses to about half.
+/// A batch whose values are half random bytes and half text, so it compresses to about half.
 fn batch(codec: Codec, record: usize, total: usize) -> Bytes {
     let mut builder = BatchBuilder::new(codec.into());
     let mut state = 1u64;
@@ -104,7 +104,7 @@ fn requests() {
         bench(&format!("guard Produce {name}"), frame.len(), || check(0, 12, &body));
         bench(&format!("header, guard, decode Produce {name}"), frame.len(), || {
             let request = parse_request(&frame).expect("sound");
-            let admitted = Admitted::new(0, request.head.api_version, request.body);
+            let admitted = CheckedBody::new(0, request.head.api_version, request.body);
             admitted.expect("sound").decode::<ProduceRequest>()
         });
     }
@@ -141,7 +141,7 @@ fn fetch() {
         let total = kept.len() * size;
         bench(&format!("{name}, rope"), total, || {
             let mut rope = Rope::<Infallible>::new();
-            kept.iter().for_each(|bytes| rope.keep(bytes));
+            kept.iter().for_each(|bytes| rope.register_bytes(bytes));
             rope.encode(head, &response, 16)
         });
         bench(&format!("{name}, flat"), total, || {

@@ -1,14 +1,14 @@
-//! The error codes of Kafka's protocol, as Kafka 4.3 knows them.
+//! The error codes of Kafka's protocol, as of Kafka 4.3.
 //!
-//! Owns: every code with its wire name, whether a client may retry, whether it must refresh its
-//! metadata first, and a sentence for people. Never: maps a domain error to a code (that is the
-//! broker's `api/error.rs`). Invariant: the table is indexed by code, which the compiler checks.
+//! Each code has its protocol name and a default message, and says whether a client may retry and whether it
+//! must refresh its metadata first. Domain errors are mapped to codes in `broker/platform/src/error.rs`.
+//! Invariant: the table is indexed by code, which is checked at compile time.
 
 mod table;
 
 use std::fmt;
 
-/// An error code of the wire. The numbers are Kafka's and never change.
+/// A protocol error code. The numbers are Kafka's and never change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 #[repr(i16)]
 pub enum ErrorCode {
@@ -153,34 +153,34 @@ pub enum ErrorCode {
     ControllerIdNotRegistered = 136,
 }
 
-/// What a client does with an error.
+/// How a client recovers from an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Recovery {
-    /// The same request fails again.
+    /// A retry fails too.
     Final,
     /// The same request may succeed later.
     Retry,
-    /// As `Retry`, once the client has refreshed its metadata.
+    /// Like `Retry`, but the client must refresh its metadata first.
     Refresh,
 }
 
 impl ErrorCode {
-    /// How many codes there are.
+    /// The number of codes.
     pub const COUNT: usize = table::ROWS.len();
 
-    /// The code of a number on the wire. Numbers from a newer Kafka become
-    /// [`ErrorCode::UnknownServerError`], as Kafka's own `Errors.forCode` has it.
+    /// Converts a wire number to a code. Numbers from a newer Kafka become [`ErrorCode::UnknownServerError`],
+    /// as in Kafka's `Errors.forCode`.
     #[must_use]
     pub const fn from_code(code: i16) -> Self {
-        match Self::known(code) {
+        match Self::try_from_code(code) {
             Some(known) => known,
             None => Self::UnknownServerError,
         }
     }
 
-    /// The code of a number on the wire, `None` for a number this version does not know.
+    /// Converts a wire number to a code, or returns `None` for an unknown number.
     #[must_use]
-    pub const fn known(code: i16) -> Option<Self> {
+    pub const fn try_from_code(code: i16) -> Option<Self> {
         let index = code.wrapping_add(1);
         if index < 0 || index as usize >= Self::COUNT {
             return None;
@@ -200,19 +200,19 @@ impl ErrorCode {
         self.row().2
     }
 
-    /// A sentence for people; answers with a message field carry it when there is no better one.
+    /// The default message. Responses with a message field use it when there is no more specific one.
     #[must_use]
     pub const fn message(self) -> &'static str {
         self.row().3
     }
 
-    /// Whether a client may send the same request again and hope.
+    /// Whether a retry of the same request may succeed.
     #[must_use]
     pub const fn retriable(self) -> bool {
         !matches!(self.row().1, Recovery::Final)
     }
 
-    /// Whether a client refreshes its metadata before it tries again.
+    /// Whether a client refreshes its metadata before it retries.
     #[must_use]
     pub const fn refreshes_metadata(self) -> bool {
         matches!(self.row().1, Recovery::Refresh)
@@ -223,7 +223,7 @@ impl ErrorCode {
         matches!(self, Self::None)
     }
 
-    /// Every code, in the order of the numbers.
+    /// All codes, in numeric order.
     pub fn all() -> impl Iterator<Item = Self> {
         table::ROWS.iter().map(|row| row.0)
     }
@@ -261,7 +261,7 @@ mod tests {
     #[test]
     fn unknown_numbers_fall_back() {
         for number in [i16::MIN, -2, 137, i16::MAX] {
-            assert_eq!(ErrorCode::known(number), None);
+            assert_eq!(ErrorCode::try_from_code(number), None);
             assert_eq!(ErrorCode::from_code(number), ErrorCode::UnknownServerError);
         }
     }
@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(ErrorCode::all().filter(|code| code.refreshes_metadata()).count(), REFRESHING);
     }
 
-    /// Counted in what a Kafka 4.3.1 says of its own codes.
+    /// Counted from the flags that Kafka 4.3.1 reports for its codes.
     const RETRIABLE: usize = 32;
     const REFRESHING: usize = 15;
 }

@@ -1,8 +1,8 @@
-//! Frames: the headers of requests and responses.
+//! Parses request headers and writes response headers.
 //!
-//! Owns: taking a request's header off its frame, and writing a response's. Never: looks into a
-//! body, or decides which versions are served. Invariant: header versions follow from the shapes
-//! of the guard, with the one exception that KIP-511 makes: ApiVersions answers under header v0.
+//! This module does not inspect bodies or decide which versions are supported.
+//! Invariant: header versions follow from the guard's request shapes. The one exception is the ApiVersions
+//! response, which always has header v0 (KIP-511).
 
 use std::borrow::Cow;
 
@@ -12,10 +12,10 @@ use kafka_protocol::protocol::Request;
 use crate::guard::{self, GuardError};
 use crate::rope::EncodeError;
 
-/// The key of ApiVersions, whose rules are its own.
+/// The API key of ApiVersions, which has special rules.
 pub const API_VERSIONS: i16 = 18;
 
-/// Bytes of the size that stands before every frame.
+/// The length in bytes of the size prefix of every frame.
 pub const SIZE_PREFIX: usize = 4;
 
 /// The header of a request.
@@ -24,18 +24,18 @@ pub struct RequestHead {
     pub api_key: i16,
     pub api_version: i16,
     pub correlation_id: i32,
-    /// As sent: Kafka takes bytes that are not UTF-8, and reads any negative length as null.
+    /// The raw bytes. Kafka accepts invalid UTF-8, and reads any negative length as null.
     pub client_id: Option<Bytes>,
 }
 
-/// A request, split into its header and the rest.
+/// A request, split into header and body.
 #[derive(Clone, Debug)]
 pub struct RequestFrame {
     pub head: RequestHead,
     pub body: Bytes,
 }
 
-/// Why a frame is not a request. Kafka closes the connection for each of these.
+/// Why a request header cannot be parsed. Kafka closes the connection in each case.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FrameError {
     #[error("a frame of {0} bytes is too short for a request header")]
@@ -49,15 +49,15 @@ pub enum FrameError {
 }
 
 impl RequestHead {
-    /// The client id for people and metrics; empty when there is none.
+    /// The client id for display and metrics. Empty if the request has none.
     #[must_use]
     pub fn client_id_text(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(self.client_id.as_deref().unwrap_or_default())
     }
 
-    /// What the answer begins with.
+    /// The header of the response to this request.
     #[must_use]
-    pub fn response(&self) -> ResponseHead {
+    pub fn response_head(&self) -> ResponseHead {
         ResponseHead {
             correlation_id: self.correlation_id,
             flexible: is_response_header_flexible(self.api_key, self.api_version),
@@ -65,13 +65,13 @@ impl RequestHead {
     }
 }
 
-/// Splits a frame (without its size) into header and body.
+/// Splits a frame (without its size prefix) into header and body.
 ///
-/// An API version that does not exist is not an error here: the broker refuses it, and answers
-/// ApiVersions nevertheless. Above the known versions of an API the header is the newest one.
+/// An unknown API version is not an error here: the broker rejects it later, but still responds to
+/// ApiVersions. A version above the known ones is parsed with the API's newest header.
 ///
 /// # Errors
-/// Where the header cannot be read.
+/// The header is malformed.
 pub fn parse_request(frame: &Bytes) -> Result<RequestFrame, FrameError> {
     let Some(&[k0, k1, v0, v1, c0, c1, c2, c3, n0, n1]) = frame.first_chunk::<10>() else {
         return Err(FrameError::TooShort(frame.len()));
@@ -102,7 +102,7 @@ pub fn is_request_header_flexible(api_key: i16, version: i16) -> bool {
     guard::shape(api_key).is_some_and(|shape| shape.is_flexible(version))
 }
 
-/// Whether its response has header v1 (with tagged fields) rather than v0.
+/// Whether a response of this version has header v1 (with tagged fields) rather than v0.
 #[must_use]
 pub fn is_response_header_flexible(api_key: i16, version: i16) -> bool {
     api_key != API_VERSIONS && is_request_header_flexible(api_key, version)
@@ -116,7 +116,7 @@ pub struct ResponseHead {
 }
 
 impl ResponseHead {
-    /// Bytes that [`ResponseHead::put`] writes.
+    /// The number of bytes that [`ResponseHead::put`] writes.
     #[must_use]
     pub const fn size(&self) -> usize {
         if self.flexible { 5 } else { 4 }
@@ -130,11 +130,11 @@ impl ResponseHead {
     }
 }
 
-/// A request as clients send it: size, header, body.
+/// Encodes a request as a client sends it: size, header and body.
 ///
 /// # Errors
-/// Where the message has a value that its version cannot carry, the client id or the frame is
-/// too long for the protocol.
+/// The message has a value that its version cannot represent, or the client id or the frame is too long for
+/// the protocol.
 pub fn encode_request<R: Request>(
     version: i16,
     correlation_id: i32,
@@ -190,19 +190,19 @@ mod tests {
     }
 
     #[test]
-    fn oddities_that_kafka_takes_are_taken() {
+    fn unusual_headers_that_kafka_accepts_are_accepted() {
         let odd = parse_request(&frame(3, 1, &[0xff, 0xfe, 1])).expect("length -2 is null");
         assert_eq!((odd.head.client_id, odd.body.len()), (None, 1));
         let odd = parse_request(&frame(3, 1, &[0, 1, 0xff])).expect("no UTF-8");
         assert_eq!(odd.head.client_id_text(), "\u{fffd}");
         let odd = parse_request(&frame(API_VERSIONS, -7, &[0, 0])).expect("negative version");
-        assert_eq!(odd.head.response(), ResponseHead { correlation_id: 77, flexible: false });
+        assert_eq!(odd.head.response_head(), ResponseHead { correlation_id: 77, flexible: false });
         let odd = parse_request(&frame(API_VERSIONS, 99, &[0, 0, 0, 1])).expect("far version");
-        assert_eq!((odd.body.len(), odd.head.response().flexible), (1, false));
+        assert_eq!((odd.body.len(), odd.head.response_head().flexible), (1, false));
     }
 
     #[test]
-    fn requests_are_written_as_they_are_read() {
+    fn requests_round_trip() {
         for version in [1, 9] {
             let request = crate::messages::MetadataRequest::default();
             let frame = encode_request(version, 5, Some("me"), &request).expect("encodable");
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_headers_are_refused() {
+    fn bad_headers_are_rejected() {
         assert_eq!(parse_request(&frame(3, 1, &[0])).map(|_| ()), Err(FrameError::TooShort(9)));
         assert_eq!(
             parse_request(&frame(999, 0, &[0, 0])).map(|_| ()),

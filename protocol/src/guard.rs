@@ -1,18 +1,18 @@
-//! Walks the body of a request before anything decodes it.
+//! The guard: checks the lengths and counts of a request body before it is decoded.
 //!
-//! Owns: the proof that every count and length of a body fits the bytes that are there, and an
-//! estimate of what the body takes once decoded. Never: allocates, or knows what a field means.
-//! Invariant: a body that passes can be given to kafka-protocol, which sizes vectors from counts
-//! on the wire and would let four bytes abort the process.
+//! The check verifies that every count and length fits the remaining bytes, and estimates the memory of the
+//! decoded request. It does not allocate or interpret fields.
+//! Invariant: a body that passes is safe to decode with kafka-protocol. That crate sizes vectors from counts
+//! on the wire, so four unchecked bytes could abort the process.
 //!
-//! Kafka reads some bodies that are refused here, because kafka-protocol does not read them:
-//! lengths below -1, presence bytes of nullable structures other than 1 and below 0. Strings that
-//! are not UTF-8 pass here and fail in decoding; [`readable()`] is for them. Bytes after the body,
-//! and tags that repeat or are out of order, are normal in both.
+//! The guard rejects some bodies that Kafka accepts, because kafka-protocol cannot read them: those with a
+//! length below -1, or with a nullable struct whose presence byte is neither 1 nor negative. Strings with
+//! invalid UTF-8 pass the guard and fail to decode; [`repair_utf8()`] repairs them. Like Kafka, the guard
+//! accepts trailing bytes, and tags that repeat or are out of order.
 
-mod readable;
 pub mod sample;
 mod shape;
+mod utf8;
 #[rustfmt::skip]
 mod shapes;
 mod walk;
@@ -23,21 +23,21 @@ mod tests;
 use bytes::Bytes;
 
 pub use self::shape::Request as RequestShape;
-use self::walk::Walk;
+use self::walk::Walker;
 
-/// What a body holds.
+/// The size of a request body, on the wire and in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BodyCost {
-    /// About how many bytes of memory the decoded request takes, beyond the frame that its
-    /// strings and records stay in.
+    /// The estimated memory of the decoded request. Excludes strings and records, which remain slices of the
+    /// frame.
     pub decoded_bytes: usize,
-    /// How many bytes the body takes.
+    /// The length of the body on the wire.
     pub body_bytes: usize,
-    /// How many bytes follow it. Kafka ignores them.
+    /// The number of bytes after the body. Kafka ignores them.
     pub trailing_bytes: usize,
 }
 
-/// Why a body is refused. Kafka closes the connection for each of these.
+/// Why the guard rejects a body. Kafka closes the connection in each case.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum GuardError {
     #[error("API key {0} does not exist")]
@@ -65,30 +65,30 @@ pub enum GuardError {
     Tags { max: usize },
 }
 
-/// The shape of a request, `None` for a key that no request has.
+/// The shape of a request, or `None` for an unknown API key.
 #[must_use]
 pub fn shape(api_key: i16) -> Option<&'static RequestShape> {
     let index = shapes::REQUESTS.binary_search_by_key(&api_key, |request| request.key).ok()?;
     shapes::REQUESTS.get(index)
 }
 
-/// Every request there is, in the order of the keys.
+/// The shapes of all requests, sorted by API key.
 #[must_use]
 pub fn requests() -> &'static [RequestShape] {
     shapes::REQUESTS
 }
 
-/// Walks a body.
+/// Checks every length and count of a request body.
 ///
 /// # Errors
-/// The first thing that does not fit; nothing may decode the body then.
+/// The first violation found. The body must not be decoded then.
 pub fn check(api_key: i16, version: i16, body: &[u8]) -> Result<BodyCost, GuardError> {
     let request = shape(api_key).ok_or(GuardError::UnknownApi(api_key))?;
     let &RequestShape { key, from, to, .. } = request;
     if version < from || version > to {
         return Err(GuardError::UnknownVersion { key, version, from, to });
     }
-    let mut walk = Walk::new(body, version, request.is_flexible(version));
+    let mut walk = Walker::new(body, version, request.is_flexible(version));
     walk.structure(request.body)?;
     Ok(BodyCost {
         decoded_bytes: walk.decoded_bytes() + request.body.memory,
@@ -97,35 +97,35 @@ pub fn check(api_key: i16, version: i16, body: &[u8]) -> Result<BodyCost, GuardE
     })
 }
 
-/// A copy of a body that does not decode, with replacement characters for what is not UTF-8 in its
-/// strings, as Kafka reads them; `None` where that is not what is wrong with it.
+/// Copies a body that failed to decode, substituting replacement characters for invalid UTF-8 in its strings,
+/// as Kafka does. Returns `None` if the failure has another cause.
 #[must_use]
-pub fn readable(api_key: i16, version: i16, body: &[u8]) -> Option<Bytes> {
-    readable::readable(shape(api_key)?, version, body)
+pub fn repair_utf8(api_key: i16, version: i16, body: &[u8]) -> Option<Bytes> {
+    utf8::repair_utf8(shape(api_key)?, version, body)
 }
 
-/// Walks the tagged fields of a header; gives how many bytes they take.
+/// Checks the tagged fields of a header and returns their length in bytes.
 pub(crate) fn check_tags(bytes: &[u8]) -> Result<usize, GuardError> {
     const NONE: shape::Struct = shape::s(0, &[]);
-    let mut walk = Walk::new(bytes, 0, true);
+    let mut walk = Walker::new(bytes, 0, true);
     walk.tags(&NONE)?;
     Ok(walk.position())
 }
 
-/// A body that the guard let pass.
+/// A request body that has passed the guard.
 #[derive(Clone, Debug)]
-pub struct Admitted {
+pub struct CheckedBody {
     api_key: i16,
     version: i16,
     cost: BodyCost,
     body: Bytes,
 }
 
-impl Admitted {
-    /// Checks `body` and keeps it with the proof.
+impl CheckedBody {
+    /// Checks `body` and stores it with its cost.
     ///
     /// # Errors
-    /// As [`check`].
+    /// See [`check`].
     pub fn new(api_key: i16, version: i16, body: Bytes) -> Result<Self, GuardError> {
         let cost = check(api_key, version, &body)?;
         Ok(Self { api_key, version, cost, body })
@@ -146,7 +146,7 @@ impl Admitted {
         self.cost
     }
 
-    /// The body, with whatever follows it.
+    /// The body, including any trailing bytes.
     #[must_use]
     pub const fn body(&self) -> &Bytes {
         &self.body

@@ -1,9 +1,10 @@
-//! The wire: model newtypes, error codes, frames, guarded decoding, rope encoding, record batches.
+//! Kafka's wire protocol: model newtypes, error codes, frames, guarded decoding, rope encoding and record
+//! batches.
 //!
-//! Owns: everything that turns bytes of Kafka's protocol into values and back, and the names of
-//! those values. Never: does I/O, asks the time, knows a broker, a disk or a runtime.
-//! Invariant: bytes from outside never panic and never allocate more than a small multiple of
-//! their size.
+//! This crate defines the protocol's values and converts them to and from bytes. It does no I/O, reads no
+//! clock, and does not depend on a broker, a disk or a runtime.
+//! Invariant: untrusted bytes never cause a panic, or an allocation of more than a small multiple of their
+//! size.
 
 pub mod error_code;
 pub mod frame;

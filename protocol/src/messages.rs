@@ -1,7 +1,8 @@
-//! The messages of the protocol: kafka-protocol's, and ours where it has none.
+//! Request and response messages: re-exported from kafka-protocol, or defined here if that crate lacks a
+//! message or version.
 //!
-//! Owns: decoding an admitted body, and the names under which the other crates reach messages.
-//! Never: decodes what the guard has not seen. Invariant: `decode` neither panics nor aborts.
+//! Other crates import all messages from this module. It decodes only bodies that have passed the guard.
+//! Invariant: `decode` neither panics nor aborts.
 
 mod add_raft_voter;
 mod api_versions;
@@ -12,13 +13,13 @@ mod flexible;
 mod list_offsets;
 mod offset_commit;
 mod offset_fetch;
-mod partition_tier;
+mod primitives;
 mod share_fetch;
 mod share_state;
 mod streams_groups;
+mod tiered_status;
 mod txn_offset_commit;
 mod unregister_controller;
-mod wire;
 mod write_txn_markers;
 
 use bytes::Bytes;
@@ -27,7 +28,7 @@ pub use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
 };
 
-// These stand before the names of the same messages that kafka-protocol has.
+// These shadow kafka-protocol's messages of the same names.
 pub use self::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 pub use self::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 pub use self::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroupResult};
@@ -38,40 +39,40 @@ pub use self::directory_stall::DirectoryStall;
 pub use self::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
 pub use self::offset_commit::OffsetCommitRequest;
 pub use self::offset_fetch::OffsetFetchRequest;
-pub use self::partition_tier::PartitionTier;
 pub use self::share_fetch::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
 };
 pub use self::share_state::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
-    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, ShareWork, StateSummary,
-    WriteShareGroupStateRequest, WriteShareGroupStateResponse, WrittenState,
+    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, ShareDeliveryStats,
+    ShareStateWrite, StateSummary, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
 };
 pub use self::streams_groups::*;
+pub use self::tiered_status::TieredPartitionStatus;
 pub use self::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 pub use self::unregister_controller::{UnregisterControllerRequest, UnregisterControllerResponse};
 pub use self::write_txn_markers::{
     WritableTxnMarker, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use crate::guard::{Admitted, GuardError};
+use crate::guard::{CheckedBody, GuardError};
 
-/// Why a body is not the request it is said to be.
+/// Why a request body cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     #[error(transparent)]
     Guard(#[from] GuardError),
-    /// Most often a string that is not UTF-8.
+    /// Usually a string with invalid UTF-8.
     #[error("the request cannot be decoded: {0}")]
     Message(String),
     #[error("a request of key {admitted} was to be decoded as one of key {wanted}")]
     Key { admitted: i16, wanted: i16 },
 }
 
-impl Admitted {
-    /// Decodes the body. Strings and records stay slices of it.
+impl CheckedBody {
+    /// Decodes the body. Strings and records remain slices of the body.
     ///
     /// # Errors
-    /// A string that is not UTF-8, a version that kafka-protocol lacks, or another message's key.
+    /// A string is not UTF-8, kafka-protocol lacks the version, or `R` has a different API key.
     pub fn decode<R: Request>(&self) -> Result<R, DecodeError> {
         if self.api_key() != R::KEY {
             return Err(DecodeError::Key { admitted: self.api_key(), wanted: R::KEY });
@@ -81,13 +82,13 @@ impl Admitted {
     }
 }
 
-/// Walks a body with the guard, then decodes it. Where memory is reserved in between, use
-/// [`Admitted`] in two steps.
+/// Checks a body with the guard, then decodes it. To reserve memory between the two steps, use
+/// [`CheckedBody`].
 ///
 /// # Errors
-/// What the guard or the decoder refuses.
+/// The guard or the decoder rejects the body.
 pub fn decode_request<R: Request>(version: i16, body: Bytes) -> Result<R, DecodeError> {
-    Admitted::new(R::KEY, version, body)?.decode()
+    CheckedBody::new(R::KEY, version, body)?.decode()
 }
 
 #[cfg(test)]
@@ -110,7 +111,7 @@ mod tests {
             decode_request::<MetadataRequest>(1, not_utf8),
             Err(DecodeError::Message(_))
         ));
-        let other = Admitted::new(3, 1, Bytes::from_static(&[0xff; 4])).expect("sound");
+        let other = CheckedBody::new(3, 1, Bytes::from_static(&[0xff; 4])).expect("sound");
         assert!(matches!(other.decode::<FetchRequest>(), Err(DecodeError::Key { .. })));
     }
 }

@@ -1,7 +1,7 @@
-//! The integers of the log, each with a type of its own, so that mixing them does not compile.
+//! Newtypes for offsets, epochs, file positions, ids and times, so that mixing them up does not compile. Also
+//! defines `TopicPartition`.
 //!
-//! Owns: Offset, LeaderEpoch, Position, ProducerId, ProducerEpoch, Timestamp, MonoTime, NodeId,
-//! PartitionId, TopicPartition. Never: I/O, or rules about what values mean to one API.
+//! This module has no I/O and no API-specific rules.
 
 use std::fmt;
 use std::sync::Arc;
@@ -48,8 +48,8 @@ macro_rules! integer {
 }
 
 integer! {
-    /// The number of a record in its partition, dense from 0. Negative values are the protocol's
-    /// sentinels and never stand in a log.
+    /// The index of a record in its partition, assigned consecutively from 0. Negative values are protocol
+    /// sentinels and never occur in a log.
     Offset(i64)
 }
 integer! {
@@ -95,7 +95,7 @@ impl Offset {
         Self(self.0.saturating_add(records))
     }
 
-    /// How many records lie from `other` up to, and without, `self`.
+    /// The number of offsets from `other` (inclusive) to `self` (exclusive).
     #[must_use]
     pub const fn since(self, other: Self) -> i64 {
         self.0.saturating_sub(other.0)
@@ -132,19 +132,19 @@ impl Timestamp {
         Self(self.0.saturating_add(i64::try_from(span.as_millis()).unwrap_or(i64::MAX)))
     }
 
-    /// Milliseconds from `earlier` to `self`; negative where the clock was set back.
+    /// Milliseconds from `earlier` to `self`. Negative if the clock was set back.
     #[must_use]
     pub const fn millis_since(self, earlier: Self) -> i64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// A moment of the monotonic clock, for deadlines. It has no relation to [`Timestamp`].
+/// An instant of the monotonic clock, for deadlines. It is unrelated to [`Timestamp`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct MonoTime(Duration);
 
 impl MonoTime {
-    /// The moment `since_start` after the clock's own zero.
+    /// The instant `since_start` after the clock's origin.
     #[must_use]
     pub const fn from_start(since_start: Duration) -> Self {
         Self(since_start)
@@ -167,14 +167,14 @@ impl MonoTime {
     }
 }
 
-/// Both clocks, read once at the edge and handed down as an argument.
+/// The monotonic and the wall-clock time, read once by the caller and passed down as an argument.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Now {
     pub mono: MonoTime,
     pub wall: Timestamp,
 }
 
-/// A topic's name, shared. Cloning is a reference count.
+/// A reference-counted topic name, which is cheap to clone.
 pub type TopicName = Arc<str>;
 
 /// A partition by topic name and index.
@@ -216,7 +216,7 @@ pub fn kafka_uuid_text(id: Uuid) -> String {
         .collect()
 }
 
-/// Reads what [`kafka_uuid_text`] writes; `None` for anything else.
+/// Parses the format of [`kafka_uuid_text`]. Returns `None` for any other string.
 #[must_use]
 pub fn parse_kafka_uuid(text: &str) -> Option<Uuid> {
     if text.len() != 22 {
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_saturate() {
+    fn arithmetic_saturates() {
         assert_eq!(Offset(i64::MAX).next(), Offset(i64::MAX));
         assert_eq!(Offset(7).since(Offset(3)), 4);
         assert_eq!(

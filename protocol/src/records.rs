@@ -1,9 +1,8 @@
-//! Record batches of magic 2: headers, records, compression, building, and the broker's rules.
+//! Record batches of magic 2 (KIP-98): headers, records, compression, building and validation.
 //!
-//! Owns: the format of KIP-98 as brokers and clients exchange and store it. Never: copies a
-//! record's key or value to look at it, assigns offsets by itself, or reads batches of magic 0
-//! and 1 (Kafka 4 refuses them too, KIP-724).
-//! Invariant: every length is checked against the bytes that are there before it is used.
+//! Keys and values are read without copying. This module does not choose offsets, and does not read batches
+//! of magic 0 or 1, which Kafka 4 rejects too (KIP-724).
+//! Invariant: every length is checked against the remaining bytes before it is used.
 
 pub mod attributes;
 pub mod batch;
@@ -26,22 +25,22 @@ pub use header::{BatchError, BatchHeader};
 pub use record::{HeaderIter, MalformedRecord, Record, RecordIter};
 pub use validate::{ValidatedBatch, ValidationError, ValidationRules, validate};
 
-/// Base offset and length: what stands before the part of a batch that its length counts.
+/// The size of the base offset and length fields, which a batch's length does not include.
 pub const LOG_OVERHEAD: usize = 12;
 
-/// The bytes of a batch before its records (Kafka's `RECORD_BATCH_OVERHEAD`).
+/// The size of a batch header (Kafka's `RECORD_BATCH_OVERHEAD`).
 pub const HEADER: usize = 61;
 
-/// Where the CRC begins to count: the attributes and all that follows.
+/// The position from which the CRC covers a batch: the attributes and all later bytes.
 pub const CRC_START: usize = 21;
 
 /// The only magic this broker stores.
 pub const MAGIC: i8 = 2;
 
-/// `base_sequence` of a batch without one.
+/// The `base_sequence` of a batch without sequence numbers.
 pub const NO_SEQUENCE: i32 = -1;
 
-/// The sequence `increment` after `sequence`; sequences wrap from `i32::MAX` to 0 (KIP-98).
+/// Adds `increment` to `sequence`, wrapping from `i32::MAX` to 0 (KIP-98).
 #[must_use]
 pub const fn increment_sequence(sequence: i32, increment: i32) -> i32 {
     if sequence > i32::MAX - increment {
@@ -51,7 +50,7 @@ pub const fn increment_sequence(sequence: i32, increment: i32) -> i32 {
     }
 }
 
-/// The sequence `decrement` before `sequence`, wrapping the other way.
+/// Subtracts `decrement` from `sequence`, wrapping from 0 to `i32::MAX`.
 #[must_use]
 pub const fn decrement_sequence(sequence: i32, decrement: i32) -> i32 {
     if sequence < decrement { i32::MAX - (decrement - sequence) + 1 } else { sequence - decrement }

@@ -1,20 +1,21 @@
-//! Encoding responses without copying the records in them.
+//! Encodes a response as a rope of buffers and file ranges, without copying its records.
 //!
-//! Owns: the buffer that messages are encoded into: small fields are written to a head, large
-//! slices that were announced beforehand are kept by reference, and what comes out is a list of
-//! segments for one vectored write. Never: writes to a socket or reads a file.
-//! Invariant: the segments, one after another, are byte for byte what a flat encoding gives.
+//! Small fields are written to a head buffer. Large slices that were registered beforehand are kept by
+//! reference. The result is a list of segments for one vectored write. This module does not write to sockets
+//! or read files.
+//! Invariant: the concatenated segments equal the contiguous encoding, byte for byte.
 //!
-//! kafka-protocol encodes a message by `put_slice`, which shows the rope a slice and not the
-//! `Bytes` behind it. A slice is therefore found by its address and length among those announced
-//! with [`Rope::keep`]. Ranges of files are announced with [`Rope::keep_file`], which returns a
-//! placeholder of the right length to put into the message; its memory is never read. Each
-//! placeholder of a rope has its own address, so the message may hold them in any order. Encoding
-//! fails unless the message holds each of them exactly once, whole, and no other placeholder.
+//! kafka-protocol encodes through `put_slice`, which passes the rope a slice and not the `Bytes` that owns
+//! it. The rope therefore looks a slice up by address and length among those registered with
+//! [`Rope::register_bytes`].
+//!
+//! File ranges are registered with [`Rope::register_file`], which returns a placeholder of the right length
+//! to put into the message. A placeholder's memory is never read. Each placeholder of a rope has a unique
+//! address, so the message may contain them in any order. Encoding fails unless the message contains each of
+//! them exactly once and in full, and no other placeholder.
 
-// SAFETY of the module: `BufMut` is an unsafe trait. Its two unsafe promises (`chunk_mut` gives
-// memory that may be written, `advance_mut` counts what was written) are passed on unchanged to
-// the `BytesMut` that keeps them.
+// SAFETY of the module: `BufMut` is an unsafe trait. Its two contracts (`chunk_mut` returns writable memory,
+// `advance_mut` counts initialized bytes) are delegated unchanged to a `BytesMut`, which upholds them.
 #![allow(unsafe_code, reason = "BufMut cannot be implemented without; both halves delegate")]
 
 use std::convert::Infallible;
@@ -28,15 +29,15 @@ use kafka_protocol::protocol::buf::ByteBufMut;
 
 use crate::frame::{ResponseHead, SIZE_PREFIX};
 
-/// Slices below this are cheaper to copy than to write by reference.
-const COPIED_BELOW: usize = 1_024;
+/// Slices shorter than this are cheaper to copy than to write by reference.
+const ZERO_COPY_BYTES_MIN: usize = 1_024;
 
-/// What placeholders for file ranges point into: zeroed pages that take addresses but no memory, as
-/// nothing touches them. Not a constant, which would lie in the binary with all its zeros.
+/// The backing buffer of file range placeholders. Its zeroed pages are never touched, so they use address
+/// space but no memory. A constant would put all the zeros into the binary.
 static PLACEHOLDERS: OnceLock<Bytes> = OnceLock::new();
 const PLACEHOLDERS_LEN: usize = 64 << 20;
 
-/// A piece of an encoded response.
+/// One part of an encoded response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Segment<F = Infallible> {
     Bytes(Bytes),
@@ -49,22 +50,22 @@ pub enum Segment<F = Infallible> {
 
 /// An encoded response: size, header, body.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Encoded<F = Infallible> {
-    /// In the order of writing. The first begins with the size.
+pub struct EncodedResponse<F = Infallible> {
+    /// The segments in write order. The first starts with the size prefix.
     pub segments: Vec<Segment<F>>,
-    /// Bytes of all segments.
+    /// The total size of the segments in bytes.
     pub len: usize,
 }
 
 /// Why a response cannot be encoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EncodeError {
-    /// Most often a field with a value that the version has no room for.
+    /// Usually a field whose value the version cannot represent.
     #[error("the message cannot be encoded in version {version}: {reason}")]
     Message { version: i16, reason: String },
     #[error("a frame of {0} bytes is larger than the protocol allows")]
     TooLarge(usize),
-    /// A handler's bug. Sending the frame would deliver zeros, or leave records out.
+    /// A bug in a handler. Sending the frame would deliver zeros or omit records.
     #[error(
         "the message does not match its stored records: {unused} file ranges are not in it, \
          and {unknown} placeholders stand for no file range"
@@ -72,25 +73,26 @@ pub enum EncodeError {
     Placeholders { unused: usize, unknown: usize },
 }
 
-/// The buffer. `F` says where a file range is; without any, it cannot be made.
+/// The buffer that a response is encoded into. `F` identifies a file range; the default type rules file
+/// ranges out.
 #[derive(Debug)]
 pub struct Rope<F = Infallible> {
     head: BytesMut,
-    announced: Vec<Announced<F>>,
-    /// The first of `announced` that has not been met; messages meet them in order.
+    registered: Vec<RegisteredSlice<F>>,
+    /// The index of the first unmatched entry of `registered`. Messages normally match the entries in order.
     next: usize,
     splices: Vec<Splice<F>>,
     spliced: usize,
-    /// The addresses of [`PLACEHOLDERS`], looked up once for each encoding.
-    shared: Range<usize>,
+    /// The address range of [`PLACEHOLDERS`], looked up once per encoding.
+    placeholder_range: Range<usize>,
     /// Placeholders too long for [`PLACEHOLDERS`]; held so that no other slice gets their address.
     oversized: Vec<Bytes>,
-    /// Placeholders in the message that were repeated, cut, or made by another rope.
+    /// The number of placeholders in the message that were repeated, truncated, or created by another rope.
     unknown: usize,
 }
 
 #[derive(Debug)]
-struct Announced<F> {
+struct RegisteredSlice<F> {
     address: usize,
     len: usize,
     segment: Option<Segment<F>>,
@@ -98,7 +100,7 @@ struct Announced<F> {
 
 #[derive(Debug)]
 struct Splice<F> {
-    /// How much of the head stands before it.
+    /// The position in the head buffer at which the segment is inserted.
     at: usize,
     segment: Segment<F>,
 }
@@ -114,21 +116,21 @@ impl<F> Rope<F> {
     pub fn new() -> Self {
         Self {
             head: BytesMut::with_capacity(512),
-            announced: Vec::new(),
+            registered: Vec::new(),
             next: 0,
             splices: Vec::new(),
             spliced: 0,
-            shared: 0..0,
+            placeholder_range: 0..0,
             oversized: Vec::new(),
             unknown: 0,
         }
     }
 
-    /// Announces bytes that a field of the message holds. To be called in the order in which the
-    /// message has them; out of order they are found more slowly.
-    pub fn keep(&mut self, bytes: &Bytes) {
-        if bytes.len() >= COPIED_BELOW {
-            self.announced.push(Announced {
+    /// Registers the bytes of a message field, so that they are not copied. Call this in the message's field
+    /// order; other orders make the lookup slower.
+    pub fn register_bytes(&mut self, bytes: &Bytes) {
+        if bytes.len() >= ZERO_COPY_BYTES_MIN {
+            self.registered.push(RegisteredSlice {
                 address: bytes.as_ptr().addr(),
                 len: bytes.len(),
                 segment: Some(Segment::Bytes(bytes.clone())),
@@ -136,24 +138,24 @@ impl<F> Rope<F> {
         }
     }
 
-    /// Announces a range of a file and returns the placeholder for the message's field.
+    /// Registers a file range and returns the placeholder for the message's field.
     #[must_use]
-    pub fn keep_file(&mut self, range: F, len: usize) -> Bytes {
+    pub fn register_file(&mut self, range: F, len: usize) -> Bytes {
         if len == 0 {
             return Bytes::new();
         }
-        // The position among the announced is the placeholder's identity.
-        let start = self.announced.len();
+        // The registration index gives each placeholder a unique start address.
+        let start = self.registered.len();
         let placeholder = if start.saturating_add(len) <= PLACEHOLDERS_LEN {
             let zeros = PLACEHOLDERS.get_or_init(|| Bytes::from(vec![0; PLACEHOLDERS_LEN]));
             zeros.slice(start..start + len)
         } else {
-            // Beyond any sensible fetch; these are untouched pages as well.
+            // Larger than any realistic fetch. These pages are never touched either.
             let zeros = Bytes::from(vec![0; len]);
             self.oversized.push(zeros.clone());
             zeros
         };
-        self.announced.push(Announced {
+        self.registered.push(RegisteredSlice {
             address: placeholder.as_ptr().addr(),
             len,
             segment: Some(Segment::File { range, len }),
@@ -161,18 +163,18 @@ impl<F> Rope<F> {
         placeholder
     }
 
-    /// Encodes a response with its header and its size.
+    /// Encodes a response with its header and size prefix.
     ///
     /// # Errors
-    /// Where the message has a value that its version cannot carry, its placeholders are not those
-    /// of this rope, or the frame passes 2 GiB.
+    /// The message has a value that its version cannot represent, its placeholders do not match this rope's,
+    /// or the frame exceeds 2 GiB.
     pub fn encode(
         mut self,
         head: ResponseHead,
         message: &impl Encodable,
         version: i16,
-    ) -> Result<Encoded<F>, EncodeError> {
-        self.shared = PLACEHOLDERS.get().map_or(0..0, |zeros| addresses(zeros));
+    ) -> Result<EncodedResponse<F>, EncodeError> {
+        self.placeholder_range = PLACEHOLDERS.get().map_or(0..0, |zeros| addresses(zeros));
         self.head.put_bytes(0, SIZE_PREFIX);
         head.put(&mut self.head);
         message
@@ -181,9 +183,10 @@ impl<F> Rope<F> {
         self.finish()
     }
 
-    fn finish(mut self) -> Result<Encoded<F>, EncodeError> {
-        let unmet = self.announced.iter().skip(self.next);
-        let unused = unmet.filter(|of| matches!(of.segment, Some(Segment::File { .. }))).count();
+    fn finish(mut self) -> Result<EncodedResponse<F>, EncodeError> {
+        let pending = self.registered.iter().skip(self.next);
+        let unused =
+            pending.filter(|entry| matches!(entry.segment, Some(Segment::File { .. }))).count();
         if unused > 0 || self.unknown > 0 {
             return Err(EncodeError::Placeholders { unused, unknown: self.unknown });
         }
@@ -203,32 +206,35 @@ impl<F> Rope<F> {
         if !head.is_empty() {
             segments.push(Segment::Bytes(head));
         }
-        Ok(Encoded { segments, len })
+        Ok(EncodedResponse { segments, len })
     }
 
     fn len(&self) -> usize {
         self.head.len() + self.spliced
     }
 
-    /// Takes the announced segment that `slice` is, if it is one.
+    /// Takes the registered segment that matches `slice`, if there is one.
     #[inline]
-    fn claim(&mut self, slice: &[u8]) -> Option<Segment<F>> {
+    fn take_segment(&mut self, slice: &[u8]) -> Option<Segment<F>> {
         // Most slices are small fields, which need no search.
-        if slice.len() < COPIED_BELOW && !self.shared.contains(&slice.as_ptr().addr()) {
+        if slice.len() < ZERO_COPY_BYTES_MIN
+            && !self.placeholder_range.contains(&slice.as_ptr().addr())
+        {
             return None;
         }
         self.search(slice)
     }
 
-    /// Finds `slice` among the announced, at once where the message has them in order.
+    /// Finds `slice` among the registered slices. The first candidate matches if they were registered in
+    /// order.
     fn search(&mut self, slice: &[u8]) -> Option<Segment<F>> {
-        let mut unmet = self.announced.iter_mut().skip(self.next);
-        let Some(found) = unmet.find(|announced| announced.is(slice)) else {
+        let mut pending = self.registered.iter_mut().skip(self.next);
+        let Some(found) = pending.find(|entry| entry.matches(slice)) else {
             self.unknown += usize::from(self.is_placeholder(slice));
             return None;
         };
         let segment = found.segment.take();
-        while self.announced.get(self.next).is_some_and(|a| a.segment.is_none()) {
+        while self.registered.get(self.next).is_some_and(|a| a.segment.is_none()) {
             self.next += 1;
         }
         segment
@@ -237,12 +243,12 @@ impl<F> Rope<F> {
     fn is_placeholder(&self, slice: &[u8]) -> bool {
         let address = slice.as_ptr().addr();
         let is_oversized = self.oversized.iter().any(|zeros| addresses(zeros).contains(&address));
-        !slice.is_empty() && (self.shared.contains(&address) || is_oversized)
+        !slice.is_empty() && (self.placeholder_range.contains(&address) || is_oversized)
     }
 }
 
-impl<F> Announced<F> {
-    fn is(&self, slice: &[u8]) -> bool {
+impl<F> RegisteredSlice<F> {
+    fn matches(&self, slice: &[u8]) -> bool {
         self.address == slice.as_ptr().addr() && self.len == slice.len() && self.segment.is_some()
     }
 }
@@ -252,8 +258,8 @@ fn addresses(bytes: &[u8]) -> Range<usize> {
     range.start.addr()..range.end.addr()
 }
 
-impl<F> Encoded<F> {
-    /// The bytes in order, where there is no file among them.
+impl<F> EncodedResponse<F> {
+    /// The buffers in order, or `None` if any segment is a file range.
     #[must_use]
     pub fn into_bytes(self) -> Option<Vec<Bytes>> {
         self.segments
@@ -266,36 +272,36 @@ impl<F> Encoded<F> {
     }
 }
 
-impl Encoded<Infallible> {
-    /// One contiguous buffer; a copy unless there is only one segment.
+impl EncodedResponse<Infallible> {
+    /// Returns one contiguous buffer. Copies unless there is only one segment.
     #[must_use]
-    pub fn flat(self) -> Bytes {
+    pub fn into_contiguous(self) -> Bytes {
         let len = self.len;
-        let mut pieces = self.segments.into_iter().map(|segment| match segment {
+        let mut chunks = self.segments.into_iter().map(|segment| match segment {
             Segment::Bytes(bytes) => bytes,
             Segment::File { range, .. } => match range {},
         });
-        let first = pieces.next().unwrap_or_default();
+        let first = chunks.next().unwrap_or_default();
         if first.len() == len {
             return first;
         }
         let mut out = BytesMut::with_capacity(len);
         out.put_slice(&first);
-        pieces.for_each(|piece| out.put_slice(&piece));
+        chunks.for_each(|chunk| out.put_slice(&chunk));
         out.freeze()
     }
 }
 
-// SAFETY: `chunk_mut` and `advance_mut` are those of the head, unchanged. The head only grows
-// otherwise, by its own safe methods.
+// SAFETY: `chunk_mut` and `advance_mut` delegate to the head buffer unchanged. Apart from them, the head
+// buffer only grows through its own safe methods.
 unsafe impl<F> BufMut for Rope<F> {
     fn remaining_mut(&self) -> usize {
         usize::MAX - self.len()
     }
 
     unsafe fn advance_mut(&mut self, count: usize) {
-        // SAFETY: the caller promises what `BytesMut` asks for, about the chunk that it was given
-        // by `chunk_mut`, which is the head's.
+        // SAFETY: the caller upholds the contract of `BytesMut` for the chunk returned by `chunk_mut`, which
+        // belongs to the head buffer.
         unsafe { self.head.advance_mut(count) }
     }
 
@@ -304,7 +310,7 @@ unsafe impl<F> BufMut for Rope<F> {
     }
 
     fn put_slice(&mut self, slice: &[u8]) {
-        if let Some(segment) = self.claim(slice) {
+        if let Some(segment) = self.take_segment(slice) {
             self.spliced += slice.len();
             self.splices.push(Splice { at: self.head.len(), segment });
             return;
@@ -313,8 +319,8 @@ unsafe impl<F> BufMut for Rope<F> {
     }
 }
 
-/// kafka-protocol seeks only in record batches, which are never encoded into a rope. Positions
-/// count the head alone, so that even then nothing is written outside of it.
+/// kafka-protocol seeks only in record batches, which are never encoded into a rope. Positions refer to the
+/// head buffer alone, so even a seek cannot write outside it.
 impl<F> ByteBufMut for Rope<F> {
     fn offset(&self) -> usize {
         self.head.len()
@@ -367,7 +373,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_rope_is_what_a_flat_encoding_is(
+        fn a_rope_equals_the_contiguous_encoding(
             sizes in prop::collection::vec(0usize..5_000, 0..8),
             version in 4i16..=12,
             shuffle in any::<bool>(),
@@ -378,12 +384,12 @@ mod tests {
             let message = response(&records);
             let mut rope = Rope::<Infallible>::new();
             if shuffle {
-                records.iter().rev().for_each(|bytes| rope.keep(bytes));
+                records.iter().rev().for_each(|bytes| rope.register_bytes(bytes));
             } else {
-                records.iter().for_each(|bytes| rope.keep(bytes));
+                records.iter().for_each(|bytes| rope.register_bytes(bytes));
             }
             let encoded = rope.encode(HEAD, &message, version).expect("encodable");
-            let kept = sizes.iter().filter(|size| **size >= COPIED_BELOW).count();
+            let kept = sizes.iter().filter(|size| **size >= ZERO_COPY_BYTES_MIN).count();
             prop_assert!(encoded.segments.len() <= 2 * kept + 1);
             let by_reference = encoded
                 .segments
@@ -392,16 +398,16 @@ mod tests {
                     if block.as_ptr_range().contains(&bytes.as_ptr())))
                 .count();
             prop_assert_eq!(by_reference, kept);
-            prop_assert_eq!(&encoded.flat()[..], &flat(&message, version)[..]);
+            prop_assert_eq!(&encoded.into_contiguous()[..], &flat(&message, version)[..]);
         }
     }
 
     #[test]
-    fn file_ranges_stand_where_their_bytes_would() {
+    fn file_ranges_take_the_position_of_their_bytes() {
         let sizes = [3_000, 0, 3_000, 10];
         let mut rope = Rope::new();
         let records: Vec<Bytes> =
-            sizes.iter().enumerate().map(|(file, len)| rope.keep_file(file, *len)).collect();
+            sizes.iter().enumerate().map(|(file, len)| rope.register_file(file, *len)).collect();
         let message = response(&records);
         let encoded = rope.encode(HEAD, &message, 12).expect("encodable");
         assert_eq!(encoded.len, flat(&message, 12).len());
@@ -425,7 +431,7 @@ mod tests {
         assert!(encoded.into_bytes().is_none());
     }
 
-    fn files_of(encoded: &Encoded<usize>) -> Vec<usize> {
+    fn files_of(encoded: &EncodedResponse<usize>) -> Vec<usize> {
         let files = encoded.segments.iter().filter_map(|segment| match segment {
             Segment::File { range, .. } => Some(*range),
             Segment::Bytes(_) => None,
@@ -440,7 +446,7 @@ mod tests {
             len in prop::sample::select(vec![1, 700, 3_000, PLACEHOLDERS_LEN - 2]),
         ) {
             let mut rope = Rope::new();
-            let made: Vec<Bytes> = (0..6).map(|file| rope.keep_file(file, len)).collect();
+            let made: Vec<Bytes> = (0..6).map(|file| rope.register_file(file, len)).collect();
             let records: Vec<Bytes> = order.iter().map(|file| made[*file].clone()).collect();
             let encoded = rope.encode(HEAD, &response(&records), 12).expect("encodable");
             prop_assert_eq!(files_of(&encoded), order);
@@ -452,7 +458,7 @@ mod tests {
         for len in [10, 3_000] {
             let encode = |arrange: fn(Bytes, Bytes) -> Vec<Bytes>| {
                 let mut rope = Rope::new();
-                let (first, second) = (rope.keep_file(0, len), rope.keep_file(1, len));
+                let (first, second) = (rope.register_file(0, len), rope.register_file(1, len));
                 rope.encode(HEAD, &response(&arrange(first, second)), 12).err()
             };
             let wrong = |unused, unknown| Some(EncodeError::Placeholders { unused, unknown });
@@ -460,7 +466,7 @@ mod tests {
             assert_eq!(encode(|_, second| vec![second]), wrong(1, 0));
             assert_eq!(encode(|first, second| vec![first.clone(), second, first]), wrong(0, 1));
             assert_eq!(encode(|first, second| vec![first, second.slice(..5)]), wrong(1, 1));
-            let foreign = Rope::new().keep_file(0, len);
+            let foreign = Rope::new().register_file(0, len);
             let encoded = Rope::<usize>::new().encode(HEAD, &response(&[foreign]), 12);
             assert_eq!(encoded.err(), wrong(0, 1));
         }
@@ -474,11 +480,14 @@ mod tests {
     }
 
     #[test]
-    fn writing_piecewise_reaches_the_head() {
+    fn small_writes_go_to_the_head_buffer() {
         let mut rope = Rope::<Infallible>::new();
         rope.put_bytes(0, 4);
         rope.put(&b"abc"[..]);
         rope.put_i32(7);
-        assert_eq!(&rope.finish().expect("small").flat()[..], b"\0\0\0\x07abc\0\0\0\x07");
+        assert_eq!(
+            &rope.finish().expect("small").into_contiguous()[..],
+            b"\0\0\0\x07abc\0\0\0\x07"
+        );
     }
 }

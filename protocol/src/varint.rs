@@ -1,7 +1,7 @@
-//! Variable-length integers: unsigned and zigzag, of 32 and of 64 bits.
+//! Zigzag conversion and encoding of 32-bit and 64-bit varints.
 //!
-//! Owns: the zigzag mapping, and appending them to a buffer. Never: reads; readers bound their own
-//! input. Invariant: `len_*` says exactly what `put_*` writes.
+//! Decoding is left to the readers, which check their own bounds. Invariant: `len_*` returns exactly the
+//! number of bytes that `put_*` writes.
 
 #[inline]
 pub(crate) const fn unzigzag32(value: u32) -> i32 {
@@ -44,7 +44,7 @@ pub(crate) fn put_signed64(out: &mut Vec<u8>, value: i64) {
 }
 
 const fn len_unsigned64(value: u64) -> usize {
-    // Seven bits a byte; zero takes one.
+    // Each byte holds seven bits. Zero takes one byte.
     let bits = 64 - (value | 1).leading_zeros() as usize;
     bits.div_ceil(7)
 }

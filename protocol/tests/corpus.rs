@@ -1,15 +1,15 @@
-//! The corpus of the fuzz targets (`tests/fuzz`), replayed.
+//! Replays the corpus of the fuzz targets (`tests/fuzz`).
 //!
-//! Owns: reading the files. Never: holds the properties, which the targets share. A crash that
-//! fuzzing finds becomes a file of the corpus, and so a test.
+//! The checked properties are defined there and shared with the targets. A crashing input found by fuzzing is
+//! added to the corpus and so becomes a regression test.
 
 #[path = "../../tests/fuzz/entry.rs"]
 mod entry;
 
 fn replay(target: &str, run: fn(&[u8])) {
-    let folder =
+    let directory =
         std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus").join(target);
-    let mut files: Vec<_> = std::fs::read_dir(&folder)
+    let mut files: Vec<_> = std::fs::read_dir(&directory)
         .expect("a corpus")
         .map(|entry| entry.expect("readable").path())
         .collect();
@@ -20,7 +20,7 @@ fn replay(target: &str, run: fn(&[u8])) {
         let shown = file.display();
         let caught = std::panic::catch_unwind(|| run(&data));
         assert!(caught.is_ok(), "{shown} breaks {target}");
-        // Its neighbours too: every cut, and every byte turned over.
+        // Also run mutations of the input: truncate it at each position, and change each byte.
         for at in 0..data.len().min(160) {
             run(&data[..at]);
             let mut flipped = data.clone();

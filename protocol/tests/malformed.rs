@@ -1,12 +1,12 @@
-//! 88,000 frames and more that no client sends: the edge neither panics nor allocates beyond what
-//! the guard foresaw.
+//! Checks with at least 88,000 malformed frames that decoding neither panics nor allocates more than the
+//! guard estimated.
 //!
-//! Every key and version that kafka-protocol has gets sound bodies that were cut, flipped, spliced
-//! and given huge counts, and plain noise. What the guard lets pass is decoded under an allocator
-//! that counts. All of it follows from `SEED`; a failure prints key, version and body.
+//! For every API key and version in kafka-protocol, the inputs are random bytes and valid bodies that were
+//! truncated, bit-flipped, spliced or given huge counts. Bodies that pass the guard are decoded under a
+//! counting allocator. All input is derived from `SEED`. A failure prints the key, version and body.
 
 use bytes::Bytes;
-use ottla_allocations::{Counting, allocated};
+use ottla_allocations::{CountingAllocator, allocated};
 use ottla_protocol::frame;
 use ottla_protocol::guard::{self, sample};
 use ottla_protocol::messages::*;
@@ -17,11 +17,11 @@ use ottla_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER, NewRecor
 const SEED: u64 = 0xbad_f00d;
 const FRAMES_PER_VERSION: u64 = 340;
 
-/// What an error of kafka-protocol's takes: it may carry a backtrace.
+/// The memory allowed for a kafka-protocol error, which may carry a backtrace.
 const ERROR_BYTES: usize = 256 << 10;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 struct Random(u64);
 
@@ -38,8 +38,8 @@ impl Random {
     }
 }
 
-/// Counts and lengths as attackers like them.
-const HUGE: &[&[u8]] = &[
+/// Huge and negative counts and lengths.
+const EXTREME_LENGTHS: &[&[u8]] = &[
     &[0x7f, 0xff, 0xff, 0xff],
     &[0xff, 0xff, 0xff, 0xff],
     &[0xff, 0xff, 0xff, 0xfe],
@@ -52,7 +52,7 @@ const HUGE: &[&[u8]] = &[
     &[0, 0, 0x10, 0],
 ];
 
-fn malformed(key: i16, version: i16, random: &mut Random) -> Vec<u8> {
+fn malformed_body(key: i16, version: i16, random: &mut Random) -> Vec<u8> {
     let mut body = sample::body(key, version, &mut || random.next()).expect("a version");
     match random.below(8) {
         0 => body.truncate(random.below(body.len())),
@@ -65,7 +65,7 @@ fn malformed(key: i16, version: i16, random: &mut Random) -> Vec<u8> {
             }
         }
         3 | 4 => {
-            let huge = HUGE[random.below(HUGE.len())];
+            let huge = EXTREME_LENGTHS[random.below(EXTREME_LENGTHS.len())];
             let at = random.below(body.len());
             let end = (at + huge.len()).min(body.len());
             body.splice(at..end, huge.iter().copied());
@@ -81,7 +81,7 @@ fn malformed(key: i16, version: i16, random: &mut Random) -> Vec<u8> {
             body = (0..len).map(|_| random.next() as u8).collect();
         }
         _ => {
-            // Mostly zeros and ones, which reach deeper than noise.
+            // Mostly zeros and ones, which get further into the parser than random bytes.
             let len = random.below(200);
             body = (0..len)
                 .map(|_| match random.below(6) {
@@ -98,7 +98,7 @@ fn malformed(key: i16, version: i16, random: &mut Random) -> Vec<u8> {
 
 macro_rules! decode_by_key {
     ($($name:ident($request:ident),)*) => {
-        /// Guards and decodes a body; for every key that kafka-protocol has.
+        /// Checks and decodes a body, for any API key in kafka-protocol.
         fn decode(key: ApiKey, version: i16, body: Bytes) -> Result<(), DecodeError> {
             match key {
                 $(ApiKey::$name => decode_request::<$request>(version, body).map(drop),)*
@@ -206,7 +206,7 @@ fn malformed_bodies_neither_panic_nor_allocate() {
             for n in 0..FRAMES_PER_VERSION {
                 let seed = SEED ^ (key as u64) << 40 ^ (version as u64) << 32 ^ n;
                 let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-                let body = Bytes::from(malformed(key as i16, version, &mut random));
+                let body = Bytes::from(malformed_body(key as i16, version, &mut random));
                 frames += 1;
                 let context = || format!("{key:?} v{version}: {:02x?}", &body[..]);
                 let (cost, bytes) = allocated(|| guard::check(key as i16, version, &body));
@@ -237,14 +237,14 @@ fn malformed_bodies_neither_panic_nor_allocate() {
     println!("decoded bytes foreseen per byte of a frame, at most: {worst:.1}");
     assert!(frames >= 88_000, "{frames} frames");
     assert!(decoded_frames > 1_000 && admitted_frames < frames / 2, "the frames are malformed");
-    // A structure whose fields are nearly all empty takes this much more than its bytes.
+    // A struct whose fields are nearly all empty takes up to this multiple of its wire size.
     assert!(worst < 64.0, "{worst}");
 }
 
 #[test]
 fn malformed_headers_neither_panic_nor_allocate() {
     let mut random = Random(SEED);
-    let (mut sound, mut unsound) = (0, 0);
+    let (mut valid, mut invalid) = (0, 0);
     for _ in 0..50_000 {
         let len = random.below(40);
         let mut frame: Vec<u8> = (0..len).map(|_| random.next() as u8).collect();
@@ -261,13 +261,13 @@ fn malformed_headers_neither_panic_nor_allocate() {
         assert!(bytes <= 64, "{bytes} bytes for {:02x?}", &frame[..]);
         match parsed {
             Ok(request) => {
-                sound += 1;
+                valid += 1;
                 assert!(request.body.len() <= frame.len() - 10);
             }
-            Err(_) => unsound += 1,
+            Err(_) => invalid += 1,
         }
     }
-    assert!(sound > 1_000 && unsound > 1_000, "{sound} sound, {unsound} unsound");
+    assert!(valid > 1_000 && invalid > 1_000, "{valid} sound, {invalid} unsound");
 }
 
 fn batch(codec: Codec, records: u8) -> Bytes {
@@ -282,7 +282,7 @@ fn batch(codec: Codec, records: u8) -> Bytes {
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
 #[test]
-fn sound_batches_are_validated_without_allocating() {
+fn valid_batches_are_validated_without_allocating() {
     let rules = ValidationRules::default();
     for records in [1, 250] {
         let bytes = batch(Codec::None, records);
@@ -297,8 +297,8 @@ fn sound_batches_are_validated_without_allocating() {
         let (few, many) = (few.slice(..), many.slice(..));
         let cost = |bytes: &Bytes| allocated(|| validate(bytes, &rules, NOW).expect("valid")).1;
         let (few, many) = (cost(&few), cost(&many));
-        // snappy's block is as large as the batch, and lz4's what the bytes could give, up to the frame's
-        // bound; nothing else depends on the records.
+        // snappy's buffer is as large as the batch. lz4's is the largest possible output of the block, up to
+        // the frame's limit. No other allocation depends on the records.
         let block = match codec {
             Codec::Snappy => 250 * 70,
             Codec::Lz4 => 64 << 10,
@@ -310,7 +310,7 @@ fn sound_batches_are_validated_without_allocating() {
 
 #[test]
 fn malformed_batches_neither_panic_nor_allocate() {
-    let rules = ValidationRules { expanded_bytes_max: 1 << 20, ..ValidationRules::default() };
+    let rules = ValidationRules { decompressed_bytes_max: 1 << 20, ..ValidationRules::default() };
     let mut worst = 0;
     for codec in Codec::ALL {
         for n in 0..4_000u64 {
@@ -326,8 +326,8 @@ fn malformed_batches_neither_panic_nor_allocate() {
             let bytes = Bytes::from(bytes);
             let (_, allocated) = allocated(|| validate(&bytes, &rules, NOW));
             worst = worst.max(allocated);
-            // A decoder's state, which does not depend on the data. That of lz4 is what the frame
-            // says its blocks may have, untouched until a block has it.
+            // The decoder's state, which does not depend on the data. For lz4 it follows from the frame's
+            // maximum block size, and stays untouched until a block needs it.
             let state = if codec == Codec::Lz4 { 13 << 20 } else { 128 << 10 };
             let allowed = state + 64 * bytes.len();
             assert!(allocated <= allowed, "{codec}: {allocated} bytes for {:02x?}", &bytes[..]);

@@ -1,12 +1,12 @@
-//! Record batches that an Apache Kafka 4.3.1 wrote, read and written again.
+//! Reads and re-encodes record batches written by Apache Kafka 4.3.1.
 //!
-//! Owns: what its dump tool says of them, for comparison. Never: needs a Kafka to run.
-//! The files stand in `data/`: a partition per codec with the same ten records, one with
-//! LogAppendTime, one with transactions.
+//! The expected values come from Kafka's dump tool, so the tests need no running Kafka. The files are in
+//! `data/`: one partition per codec with the same ten records, one with LogAppendTime, and one with
+//! transactions.
 
 use bytes::Bytes;
 use ottla_protocol::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
-use ottla_protocol::records::validate::{Stored, ValidationRules};
+use ottla_protocol::records::validate::{BatchRewrite, ValidationRules};
 use ottla_protocol::records::{
     Batch, BatchBuilder, BatchIter, Codec, ControlRecord, ControlType, EndTxnMarker, HEADER,
     TimestampType, validate,
@@ -72,7 +72,7 @@ fn every_codec_holds_the_same_records() {
 }
 
 #[test]
-fn a_batch_built_of_kafkas_records_is_kafkas_batch() {
+fn rebuilding_kafkas_records_gives_an_identical_batch() {
     for batch in batches(CODECS[0].1) {
         let header = batch.header();
         let mut builder = BatchBuilder::new(Codec::None.into())
@@ -87,15 +87,15 @@ fn a_batch_built_of_kafkas_records_is_kafkas_batch() {
 }
 
 #[test]
-fn what_kafka_stored_is_valid_as_sent() {
+fn batches_stored_by_kafka_pass_validation_unchanged() {
     let now = Timestamp(1_700_000_009_000);
     for (codec, log) in CODECS {
         for batch in batches(log) {
-            let mut sent = batch.header().assign(Offset(0), LeaderEpoch(-1)).to_vec();
+            let mut sent = batch.header().encode_at(Offset(0), LeaderEpoch(-1)).to_vec();
             sent.extend_from_slice(&batch.bytes()[HEADER..]);
             let valid = validate(&Bytes::from(sent), &ValidationRules::default(), now);
             let valid = valid.unwrap_or_else(|error| panic!("{codec}: {error}"));
-            assert_eq!(valid.stored, Stored::AsSent, "{codec}");
+            assert_eq!(valid.rewrite, BatchRewrite::Unchanged, "{codec}");
             let stored = valid.to_bytes(batch.header().base_offset, batch.header().leader_epoch);
             assert_eq!(&stored[..], batch.bytes(), "{codec}");
         }
@@ -103,7 +103,7 @@ fn what_kafka_stored_is_valid_as_sent() {
 }
 
 #[test]
-fn append_time_gives_every_record_the_batchs() {
+fn append_time_gives_every_record_the_batch_timestamp() {
     let rows = rows(APPEND_TIME);
     assert_eq!(rows.len(), 5);
     assert!(rows.iter().all(|row| row.1 == 1_795_227_326_126));
@@ -139,7 +139,7 @@ fn transaction_markers_are_read_and_written_as_kafkas() {
             .batch(ProducerId(5), header.producer_epoch, header.max_timestamp)
             .expect("it builds");
         let ours = Batch::parse(&ours).expect("a batch");
-        let placed = ours.header().assign(header.base_offset, header.leader_epoch);
+        let placed = ours.header().encode_at(header.base_offset, header.leader_epoch);
         assert_eq!(placed[..], batch.bytes()[..HEADER]);
         assert_eq!(ours.payload(), batch.payload());
     }

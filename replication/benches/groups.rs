@@ -1,7 +1,8 @@
-//! What groups cost: three brokers of groups over TCP of one machine, idle and under load.
+//! Benchmarks Raft groups on three brokers over loopback TCP, idle and under load.
 //!
-//! Owns: the measurement: time until all are led, memory a replica, CPU when idle, and bytes and CPU of an
-//! append on the wire. In memory, so that no disk is measured.
+//! Measures the time until all groups have a leader, memory per replica, idle CPU, and network bytes and CPU
+//! per append. Logs are in memory, so no disk is measured.
+//!
 //! `cargo bench -p ottla-replication --bench groups -- [groups] [idle seconds] [appends]`
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
 
@@ -18,17 +19,17 @@ use ottla_protocol::model::{
     LeaderEpoch, MonoTime, NodeId, Now, PartitionId, Timestamp, TopicPartition, Uuid,
 };
 use ottla_protocol::records::{Batch, BatchBuilder, Compression, HEADER, NewRecord};
-use ottla_replication::home::Home;
+use ottla_replication::dir_handle::LogDirHandle;
 use ottla_replication::partition::{
-    Copies, Outcome, Partition, PartitionParts, SubmittedBatch, Until,
+    AckLevel, Outcome, Partition, PartitionParts, ReplicationMode, SubmittedBatch,
 };
 use ottla_replication::peer::{
-    AddressBook, ControlError, ControlKind, ControlService, Dial, Groups, PeerParts, PeerSettings,
-    PeerStream, Peers, TcpDial,
+    AddressBook, ControlError, ControlKind, ControlService, Dial, GroupRegistry, PeerParts,
+    PeerSettings, PeerStream, Peers, TcpDial,
 };
 use ottla_replication::raft::journal::Journal;
 use ottla_replication::raft::{
-    Group, GroupId, GroupParts, GroupSettings, ReplicaId, SnapshotContent, tell_driver,
+    Group, GroupId, GroupParts, GroupSettings, ReplicaId, SnapshotContent, notify_driver_of_changes,
 };
 use ottla_replication::wait::{Countdown, Waiting};
 use ottla_storage::flush::FlushCoordinator;
@@ -39,9 +40,9 @@ use ottla_storage::{
 };
 use tokio::io::AsyncReadExt;
 
-struct Book(BTreeMap<NodeId, String>);
+struct StaticAddressBook(BTreeMap<NodeId, String>);
 
-impl AddressBook for Book {
+impl AddressBook for StaticAddressBook {
     fn nodes(&self) -> Vec<NodeId> {
         self.0.keys().copied().collect()
     }
@@ -54,7 +55,7 @@ impl AddressBook for Book {
 struct NoControl;
 
 impl ControlService for NoControl {
-    fn card(&self) -> Bytes {
+    fn node_info(&self) -> Bytes {
         Bytes::new()
     }
 
@@ -69,7 +70,7 @@ impl ControlService for NoControl {
     }
 }
 
-/// Counts what is written.
+/// Counts the bytes written to its connections.
 struct CountingDial(Arc<AtomicU64>);
 
 impl Dial for CountingDial {
@@ -162,8 +163,8 @@ fn clock(start: Instant) -> Now {
     }
 }
 
-/// Process CPU so far, in seconds, of user and system.
-fn cpu() -> f64 {
+/// The user and system CPU time of the process, in seconds.
+fn cpu_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
     // Fields 14 and 15 of the line, in ticks of 10 ms.
@@ -171,13 +172,13 @@ fn cpu() -> f64 {
 }
 
 /// Resident memory in KiB.
-fn resident() -> u64 {
+fn resident_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse().unwrap()
 }
 
-async fn brokers(start: Instant, written: &Arc<AtomicU64>) -> Vec<Broker> {
+async fn start_brokers(start: Instant, written: &Arc<AtomicU64>) -> Vec<Broker> {
     let mut listeners = BTreeMap::new();
     let mut book = BTreeMap::new();
     for node in 1..=3 {
@@ -194,8 +195,8 @@ async fn brokers(start: Instant, written: &Arc<AtomicU64>) -> Vec<Broker> {
             incarnation: 1,
             seed: node as u64,
             dial: Arc::new(CountingDial(Arc::clone(written))),
-            addresses: Arc::new(Book(book.clone())),
-            groups: Arc::new(Groups::default()),
+            addresses: Arc::new(StaticAddressBook(book.clone())),
+            groups: Arc::new(GroupRegistry::default()),
             control: Arc::new(NoControl),
             starter: None,
             wall: Arc::new(move || clock(start).wall),
@@ -219,15 +220,18 @@ async fn brokers(start: Instant, written: &Arc<AtomicU64>) -> Vec<Broker> {
     brokers
 }
 
-async fn fill(broker: &mut Broker, count: i32, start: Instant) {
+async fn start_groups(broker: &mut Broker, count: i32, start: Instant) {
     let node = broker.peers.me();
     let fs: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());
     let dir = Path::new("/data");
     fs.create_dir_all(dir).unwrap();
     let flusher = FlushCoordinator::inline(Arc::clone(&fs), dir.into());
     let resources = LogResources::new(4_096, 64 << 20);
-    let home =
-        Home { flusher, health: Arc::new(DirHealth::new(dir.into())), alarm: Arc::default() };
+    let home = LogDirHandle {
+        flusher,
+        health: Arc::new(DirHealth::new(dir.into())),
+        failure_signal: Arc::default(),
+    };
     let journal = Journal::open(Arc::clone(&fs), dir, home.clone()).unwrap();
     for n in 0..count {
         let id = group_id(n);
@@ -242,9 +246,9 @@ async fn fill(broker: &mut Broker, count: i32, start: Instant) {
             node,
             log,
             epoch: LeaderEpoch(0),
-            copies: Copies::Several,
+            replication: ReplicationMode::Raft,
             durability: Durability::PageCache,
-            home: home.clone(),
+            dir_handle: home.clone(),
             flush_is_free: true,
         });
         let parts = GroupParts {
@@ -257,7 +261,7 @@ async fn fill(broker: &mut Broker, count: i32, start: Instant) {
         let network = broker.peers.network::<SnapshotContent>(id);
         let group = Group::start(parts, network).await.unwrap();
         group.set_preference((0..3).map(|at| NodeId((n + at) % 3 + 1)).collect());
-        tell_driver(&group, broker.peers.groups());
+        notify_driver_of_changes(&group, broker.peers.groups());
         group.initialize((1..=3).map(replica).collect()).await.unwrap();
         broker.groups.push(group);
     }
@@ -276,12 +280,12 @@ fn batch(bytes: usize) -> LeaderBatch {
     LeaderBatch { header, payload: bytes.slice(HEADER..) }
 }
 
-/// Appends `count` batches to each of some groups, one after another in each, at the leaders.
-async fn load(brokers: &[Broker], groups: usize, count: usize, start: Instant) {
+/// Appends `count` batches sequentially at the leader of each of the first `groups` groups.
+async fn run_load(brokers: &[Broker], groups: usize, count: usize, start: Instant) {
     let mut tasks = Vec::new();
     for n in 0..groups {
         let leading =
-            brokers.iter().map(|broker| &broker.groups[n]).find(|it| it.leadership().here);
+            brokers.iter().map(|broker| &broker.groups[n]).find(|it| it.leadership().leads_here);
         let partition = Arc::clone(leading.unwrap().partition());
         tasks.push(tokio::spawn(async move {
             let batch = batch(1_000);
@@ -290,7 +294,7 @@ async fn load(brokers: &[Broker], groups: usize, count: usize, start: Instant) {
                 let (origin, frame_bytes) = (AppendOrigin::Client, 1_100);
                 let submitted = SubmittedBatch { batch: batch.clone(), origin, frame_bytes };
                 let submission =
-                    partition.submit(submitted, clock(start), Until::Committed, Some(&wait));
+                    partition.submit(submitted, clock(start), AckLevel::Committed, Some(&wait));
                 wait.done();
                 Waiting(wait).await;
                 let outcome = submission.outcome();
@@ -310,36 +314,37 @@ async fn main() {
     let (count, idle, appends) = (number(0, 1_000), number(1, 20), number(2, 20_000));
     let start = Instant::now();
     let written = Arc::new(AtomicU64::new(0));
-    let mut brokers = brokers(start, &written).await;
+    let mut brokers = start_brokers(start, &written).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let (before, began, cpu_before) = (resident(), Instant::now(), cpu());
+    let (before, began, cpu_before) = (resident_kib(), Instant::now(), cpu_seconds());
     for broker in &mut brokers {
-        fill(broker, count as i32, start).await;
+        start_groups(broker, count as i32, start).await;
     }
     println!("{count} groups x 3 started in {:.2} s", began.elapsed().as_secs_f64());
     let led = |brokers: &[Broker]| {
         (0..count as usize)
-            .filter(|n| brokers.iter().any(|broker| broker.groups[*n].leadership().here))
+            .filter(|n| brokers.iter().any(|broker| broker.groups[*n].leadership().leads_here))
             .count()
     };
     while led(&brokers) < count as usize && began.elapsed() < Duration::from_secs(120) {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let preferred = (0..count as usize).filter(|n| brokers[n % 3].groups[*n].leadership().here);
+    let preferred =
+        (0..count as usize).filter(|n| brokers[n % 3].groups[*n].leadership().leads_here);
     println!(
         "{} of {count} led after {:.2} s and {:.2} s of CPU, {} by the preferred replica; {} KiB a \
          replica",
         led(&brokers),
         began.elapsed().as_secs_f64(),
-        cpu() - cpu_before,
+        cpu_seconds() - cpu_before,
         preferred.count(),
-        (resident() - before) / (count * 3)
+        (resident_kib() - before) / (count * 3)
     );
     tokio::time::sleep(Duration::from_secs(3)).await;
 
-    let (cpu_idle, bytes_idle) = (cpu(), written.load(Ordering::Relaxed));
+    let (cpu_idle, bytes_idle) = (cpu_seconds(), written.load(Ordering::Relaxed));
     tokio::time::sleep(Duration::from_secs(idle)).await;
-    let (spent, sent) = (cpu() - cpu_idle, written.load(Ordering::Relaxed) - bytes_idle);
+    let (spent, sent) = (cpu_seconds() - cpu_idle, written.load(Ordering::Relaxed) - bytes_idle);
     println!(
         "idle for {idle} s: {:.2} % of a core per broker, {} bytes/s on each of 6 connections",
         spent / idle as f64 / 3.0 * 100.0,
@@ -349,15 +354,15 @@ async fn main() {
     for groups in [1, 10, 100.min(count as usize)] {
         let each = appends as usize / groups;
         let (cpu_load, bytes_load, began) =
-            (cpu(), written.load(Ordering::Relaxed), Instant::now());
-        load(&brokers, groups, each, start).await;
+            (cpu_seconds(), written.load(Ordering::Relaxed), Instant::now());
+        run_load(&brokers, groups, each, start).await;
         let total = (each * groups) as f64;
         let sent = (written.load(Ordering::Relaxed) - bytes_load) as f64;
         println!(
             "{groups} groups, batches of 1 kB one after another in each: {:.0} appends/s, {:.0} us of \
              CPU an append (3 brokers), {:.0} bytes on the wire per append and follower",
             total / began.elapsed().as_secs_f64(),
-            (cpu() - cpu_load) / total * 1e6,
+            (cpu_seconds() - cpu_load) / total * 1e6,
             sent / total / 2.0
         );
     }

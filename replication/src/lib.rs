@@ -1,18 +1,19 @@
-//! A partition as clients and peers see it: one log, a high watermark, and those who wait for it.
+//! Partitions and their replication: the log, the high watermark, and the requests that wait for it.
 //!
-//! Owns: when an append counts as committed, who is told, which partitions live on this node and on
-//! which disk. Never: the wire, a client's request, the bytes of a segment.
+//! This crate decides when an append is committed, notifies waiting requests, and tracks this node's
+//! partitions and their log directories. It does not handle the Kafka protocol, client requests or the
+//! segment format.
 //!
 //! ```text
 //!   append ──> PartitionLog ──> FlushCoordinator ──> complete ──> high watermark ──> waiters
 //!              (under lock)      (group commit)       (under lock)                (after the lock)
 //! ```
 
-pub mod home;
+pub mod dir_handle;
 pub mod partition;
 pub mod peer;
 pub mod raft;
 pub mod replicas;
 
-pub use ottla_leaders::{driver, leadership, liveness};
-pub use ottla_turns::{lock, movable, turn, wait, workers};
+pub use ottla_leaders::{elections, leadership, liveness};
+pub use ottla_turns::{inline_scope, lock, movable, wait, workers};

@@ -1,22 +1,22 @@
-//! One partition on this node: its log, its high watermark, and those who wait for it.
+//! One partition on this node: its log, its high watermark, and the requests that wait for it.
 //!
-//! Owns: the lock around the log, the moment at which an append is committed where there is one
-//! replica, the queues of waiting producers and fetchers. Never: what is committed among several
-//! replicas (their Raft group says so, through `partition/group.rs`), file formats, the wire.
+//! Holds the log's lock and the queues of waiting producers and fetchers, and commits the appends of an
+//! unreplicated partition. With several replicas the Raft group decides commits, through
+//! `partition/group.rs`. File and wire formats are defined elsewhere.
 //!
-//! Invariant: log start <= last stable <= high watermark <= log end. With one replica and
-//! `ottla.durability=fsync` the high watermark is what was flushed, so nothing that a power loss can
-//! take is ever visible; with `page-cache` it is the log end. A waiter is told after the lock was
-//! released. An error of the disk ends the service of the partition and is reported to its directory.
+//! Invariants: log start <= last stable <= high watermark <= log end. With one replica and
+//! `ottla.durability=fsync` the high watermark is the flushed offset, so no record that a power loss can
+//! destroy is ever visible; with `page-cache` it is the log end. Waiters are notified after the lock is
+//! released. A disk error takes the partition offline and is reported to its log directory.
 
-mod beginning;
-mod doubts;
-mod exchange;
+mod corruption;
 mod flushing;
 pub(crate) mod group;
 pub(crate) mod relocation;
 pub mod remote;
-pub mod returns;
+pub mod rereads;
+mod restore;
+mod snapshot_swap;
 mod space;
 mod stall;
 mod submission;
@@ -29,8 +29,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use ottla_config::topic::Durability;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, TopicPartition, Uuid};
 use ottla_protocol::records::HEADER;
-use ottla_storage::flush::{FlushTarget, Left};
-use ottla_storage::known_bugs::KnownBug;
+use ottla_storage::flush::{DeferredFlush, FlushTarget};
+use ottla_storage::known_bugs::PlantedStorageBug;
 use ottla_storage::{
     AbortedTxn, AppendError, AppendInfo, AppendOrigin, CloseStep, LeaderAppend, LeaderBatch,
     LogError, LogHealth, LogRead, LogSettings, LogSlice, MinOneBatch, PartitionLog, ReadError,
@@ -38,18 +38,18 @@ use ottla_storage::{
 use ottla_turns::lock::{Mutex, MutexGuard};
 use parking_lot::RwLock;
 
-pub use remote::{RemoteMark, RemoteMarkError, RemoteRange, RemoteSource, UploadLag};
-pub use submission::{Outcome, Submission, Until};
+pub use remote::{RemoteState, RemoteStateError, UploadLag, UploadRange, UploadSource};
+pub use submission::{AckLevel, Outcome, Submission};
 pub use watches::WatchGuard;
 
 use self::flushing::{FlushRequest, LogFlush};
-use self::watches::{Watches, Woken};
-use crate::home::Home;
+use self::watches::{Wakeups, Watches};
+use crate::dir_handle::LogDirHandle;
 use crate::raft::{Group, Proposal};
-use group::Rule;
+use group::CommitRule;
 use ottla_turns::wait::{Countdown, Watch};
 
-/// Up to where a reader may see.
+/// The isolation level, which sets the upper bound of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Isolation {
     ReadUncommitted,
@@ -61,16 +61,16 @@ pub enum Isolation {
 /// The offsets of a partition at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Watermarks {
-    /// The first offset that can be read, in either tier.
+    /// The first readable offset, locally or in tiered storage.
     pub log_start: Offset,
-    /// The first one on this disk. What lies between the two is in the second tier.
+    /// The first offset on this disk. Readable records below it are in tiered storage.
     pub local_start: Offset,
     pub last_stable: Offset,
     pub high_watermark: Offset,
     pub log_end: Offset,
 }
 
-/// What an append came to.
+/// The result of an append.
 #[derive(Clone, Debug)]
 pub struct Appended {
     pub info: AppendInfo,
@@ -78,7 +78,7 @@ pub struct Appended {
     pub committed_at: Offset,
 }
 
-/// A validated batch that is given to a partition.
+/// A validated batch that is submitted to a partition.
 #[derive(Clone, Debug)]
 pub struct SubmittedBatch {
     pub batch: LeaderBatch,
@@ -87,7 +87,7 @@ pub struct SubmittedBatch {
     pub frame_bytes: usize,
 }
 
-/// One read.
+/// The parameters of a read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadPlan {
     pub from: Offset,
@@ -96,15 +96,15 @@ pub struct ReadPlan {
     pub min_one: MinOneBatch,
 }
 
-/// What a read found, with the marks it was bounded by.
+/// The result of a read, with the watermarks that bounded it.
 #[derive(Debug)]
 pub struct PartitionRead {
-    pub marks: Watermarks,
+    pub watermarks: Watermarks,
     pub read: LogRead,
     /// Set for `ReadCommitted` only.
     pub aborted: Option<Vec<AbortedTxn>>,
-    /// Whom to tell when a file cannot be read; set where the read has any.
-    pub home: Option<Home>,
+    /// The directory to report read errors to; set if the result contains file ranges.
+    pub dir_handle: Option<LogDirHandle>,
 }
 
 /// Why a partition does not serve a request.
@@ -122,10 +122,10 @@ pub enum PartitionError {
     /// `NOT_LEADER_OR_FOLLOWER` (6).
     #[error("this broker does not lead {0}")]
     NotLeader(TopicPartition),
-    #[error("leader epoch {asked} is older than {current}")]
-    FencedEpoch { asked: LeaderEpoch, current: LeaderEpoch },
-    #[error("leader epoch {asked} is newer than {current}")]
-    UnknownEpoch { asked: LeaderEpoch, current: LeaderEpoch },
+    #[error("leader epoch {requested} is older than {current}")]
+    FencedEpoch { requested: LeaderEpoch, current: LeaderEpoch },
+    #[error("leader epoch {requested} is newer than {current}")]
+    UnknownEpoch { requested: LeaderEpoch, current: LeaderEpoch },
     #[error(transparent)]
     Append(#[from] AppendError),
     #[error(transparent)]
@@ -135,11 +135,11 @@ pub enum PartitionError {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Serving {
-    Yes,
-    /// Its directory failed.
+enum ServingStatus {
+    Online,
+    /// The log directory failed.
     Offline,
-    /// The broker stops.
+    /// The broker is stopping.
     Closed,
     Deleted,
 }
@@ -148,25 +148,25 @@ struct State {
     log: PartitionLog,
     epoch: LeaderEpoch,
     high_watermark: Offset,
-    serving: Serving,
-    home: Home,
-    /// What the flush thread of `home` knows this log by.
+    serving: ServingStatus,
+    dir_handle: LogDirHandle,
+    /// Represents this log to the directory's flush thread.
     flush: Arc<LogFlush>,
     durability: Durability,
     /// Since when appended records may have been waiting for `flush.ms`.
     flush_checked: MonoTime,
-    /// Bytes appended and bytes committed, ever, for the watches.
+    /// Running totals of appended, flushing and committed bytes, for the watches.
     bytes_appended: u64,
     bytes_flushing: u64,
     bytes_committed: u64,
     /// Producers that wait for the high watermark, in offset order.
     acks: VecDeque<(Offset, Arc<Countdown>)>,
-    /// The same, by batch.
+    /// Submitted batches that wait for the high watermark, in offset order.
     submissions: VecDeque<(Offset, Arc<Submission>)>,
-    rule: Rule,
+    commit_rule: CommitRule,
     watches: Watches,
-    /// What the replicas know of the second tier.
-    remote: Option<RemoteMark>,
+    /// The remote state that the replicas agree on.
+    remote: Option<RemoteState>,
 }
 
 /// A partition of which this node has a replica.
@@ -175,26 +175,26 @@ pub struct Partition {
     topic_id: Uuid,
     node: NodeId,
     state: Mutex<State>,
-    /// Who leads, as far as is known here. Outside `state`, which a hanging disk may keep locked.
+    /// The leader as known locally. Outside `state`, which a stalled disk may keep locked.
     leader: Mutex<Option<NodeId>>,
     stall: stall::Stall,
-    /// The mark of the second tier that was saved last, where there is one replica. Held while its file is
-    /// replaced or the log moves; taken before `state`.
-    marking: Mutex<remote::SavedMark>,
+    /// The last saved remote state of an unreplicated partition. Locked while its file is replaced or the log
+    /// moves; taken before `state`.
+    saved_remote_state: Mutex<remote::SavedRemoteState>,
     /// Copies for readers that need no lock: metrics and quick checks.
     high_watermark: AtomicI64,
     log_end: AtomicI64,
     flush_is_free: bool,
     offline: AtomicBool,
-    /// The log's last flush found no room.
+    /// The log's last flush ran out of disk space.
     full: AtomicBool,
-    /// The log was exchanged for one that came from a peer, or begins anew.
-    exchanged: AtomicBool,
-    /// How many logs began to come in.
-    incoming: AtomicU64,
-    given: doubts::Given,
-    returns: returns::Returns,
-    rest: flushing::Rest,
+    /// The log was replaced by a snapshot from a peer, or was reset.
+    log_replaced: AtomicBool,
+    /// The number of snapshot transfers to this replica that have started.
+    incoming_count: AtomicU64,
+    recent_reads: corruption::RecentReads,
+    rereads: rereads::RereadTracker,
+    idle: flushing::IdleTracker,
     group: RwLock<Option<std::sync::Weak<Group>>>,
 }
 
@@ -208,17 +208,16 @@ impl std::fmt::Debug for Partition {
     }
 }
 
-/// How many replicas a partition has, which says who decides what is committed.
+/// Whether a partition is replicated, which determines how appends are committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Copies {
-    /// This one: what is durable here is committed.
-    One,
-    /// A Raft group decides. Until it runs here, and when it has stopped, nobody leads and nothing is
-    /// appended.
-    Several,
+pub enum ReplicationMode {
+    /// This is the only replica: a locally durable record is committed.
+    Single,
+    /// A Raft group decides. While it is not running here, there is no leader and nothing is appended.
+    Raft,
 }
 
-/// What a new [`Partition`] is made of.
+/// The constructor arguments of [`Partition`].
 #[derive(Debug)]
 pub struct PartitionParts {
     pub name: TopicPartition,
@@ -226,9 +225,9 @@ pub struct PartitionParts {
     pub node: NodeId,
     pub log: PartitionLog,
     pub epoch: LeaderEpoch,
-    pub copies: Copies,
+    pub replication: ReplicationMode,
     pub durability: Durability,
-    pub home: Home,
+    pub dir_handle: LogDirHandle,
     /// The file system is volatile, so that flushing changes nothing.
     pub flush_is_free: bool,
 }
@@ -237,14 +236,14 @@ impl Partition {
     #[must_use]
     pub fn new(mut parts: PartitionParts) -> Arc<Self> {
         let log_end = parts.log.log_end();
-        let (rule, leader, high_watermark) = match parts.copies {
-            Copies::One => {
-                // A leader's epoch begins where it found the log, with or without a record of its own.
+        let (commit_rule, leader, high_watermark) = match parts.replication {
+            ReplicationMode::Single => {
+                // A leader epoch starts at the current log end, even if no record is written in it.
                 parts.log.assign_epoch(parts.epoch, log_end);
-                // What recovery kept is what the disk has: all of it is committed.
-                (Rule::Solo, Some(parts.node), log_end)
+                // All records that recovery kept are on disk, and therefore committed.
+                (CommitRule::Unreplicated, Some(parts.node), log_end)
             }
-            Copies::Several => (Rule::nobody(), None, parts.log.log_start()),
+            ReplicationMode::Raft => (CommitRule::stopped_group(), None, parts.log.log_start()),
         };
         Arc::new_cyclic(|this| Self {
             name: parts.name,
@@ -256,8 +255,8 @@ impl Partition {
                 log: parts.log,
                 epoch: parts.epoch,
                 high_watermark,
-                serving: Serving::Yes,
-                home: parts.home,
+                serving: ServingStatus::Online,
+                dir_handle: parts.dir_handle,
                 flush: Arc::new(LogFlush::new(this.clone())),
                 durability: parts.durability,
                 flush_checked: MonoTime::default(),
@@ -266,21 +265,21 @@ impl Partition {
                 bytes_committed: 0,
                 acks: VecDeque::new(),
                 submissions: VecDeque::new(),
-                rule,
+                commit_rule,
                 watches: Watches::default(),
                 remote: None,
             }),
             leader: Mutex::new(leader),
             stall: stall::Stall::default(),
-            marking: Mutex::default(),
-            flush_is_free: parts.flush_is_free || KnownBug::AckBeforeFsync.is_back(),
+            saved_remote_state: Mutex::default(),
+            flush_is_free: parts.flush_is_free || PlantedStorageBug::AckBeforeFsync.is_planted(),
             offline: AtomicBool::new(false),
             full: AtomicBool::new(false),
-            exchanged: AtomicBool::new(false),
-            incoming: AtomicU64::new(0),
-            given: doubts::Given::default(),
-            returns: returns::Returns::default(),
-            rest: flushing::Rest::default(),
+            log_replaced: AtomicBool::new(false),
+            incoming_count: AtomicU64::new(0),
+            recent_reads: corruption::RecentReads::default(),
+            rereads: rereads::RereadTracker::default(),
+            idle: flushing::IdleTracker::default(),
             group: RwLock::new(None),
         })
     }
@@ -295,7 +294,7 @@ impl Partition {
         self.topic_id
     }
 
-    /// The node that leads this partition, if one does and this one knows.
+    /// The partition's leader, if this node knows one.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         *self.leader.lock()
@@ -315,7 +314,8 @@ impl Partition {
     /// Other nodes have replicas of this partition, too.
     #[must_use]
     pub fn is_replicated(&self) -> bool {
-        self.group.read().is_some() || !matches!(self.state.lock().rule, Rule::Solo)
+        self.group.read().is_some()
+            || !matches!(self.state.lock().commit_rule, CommitRule::Unreplicated)
     }
 
     /// Without the lock; may be a moment old.
@@ -338,15 +338,14 @@ impl Partition {
 
     #[must_use]
     pub fn watermarks(&self) -> Watermarks {
-        self.state.lock().marks()
+        self.state.lock().watermarks()
     }
 
-    /// Appends a validated batch. When it is not committed at once and `wait` is given, it is
-    /// told once it is, or once it never will be: compare [`Self::high_watermark`] with
-    /// [`Appended::committed_at`] then.
+    /// Appends a validated batch. If it is not committed at once, `wait` is notified when it is committed or
+    /// never will be. Compare [`Self::high_watermark`] with [`Appended::committed_at`] to find out which.
     ///
     /// # Errors
-    /// A producer's fault, a full disk, or a partition that is offline or deleted.
+    /// A producer error, a full disk, or a partition that is offline or deleted.
     pub fn append(
         self: &Arc<Self>,
         append: &LeaderAppend<'_>,
@@ -360,18 +359,18 @@ impl Partition {
         Ok(appended)
     }
 
-    /// As [`Self::append`], and the flush may be left to the caller.
+    /// As [`Self::append`], but may return the flush for the caller to run.
     ///
     /// # Errors
-    /// As there.
-    pub fn append_and_leave(
+    /// As `append`.
+    pub fn append_deferring_flush(
         self: &Arc<Self>,
         append: &LeaderAppend<'_>,
         now: Now,
         wait: Option<&Arc<Countdown>>,
-    ) -> Result<(Appended, Option<Left>), PartitionError> {
+    ) -> Result<(Appended, Option<DeferredFlush>), PartitionError> {
         let (appended, flush) = self.append_unflushed(append, now, wait)?;
-        Ok((appended, flush.and_then(|flush| flush.leave())))
+        Ok((appended, flush.and_then(|flush| flush.defer())))
     }
 
     fn append_unflushed(
@@ -382,25 +381,25 @@ impl Partition {
     ) -> Result<(Appended, Option<FlushRequest>), PartitionError> {
         let mut state = self.lock_unless_suspended()?;
         self.check_writable(&state)?;
-        self.check_solo(&state)?;
+        self.check_unreplicated(&state)?;
         let epoch = state.epoch;
         let before = state.log.log_end();
         let info = match state.log.append_as_leader(append, epoch, now) {
             Ok(info) => info,
-            Err(error) => return Err(self.failed(state, error.into())),
+            Err(error) => return Err(self.handle_error(state, error.into())),
         };
         let end = state.log.log_end();
         self.log_end.store(end.get(), Ordering::Release);
         if end > before {
-            state.bytes_appended += bytes_of(append);
+            state.bytes_appended += append_size(append);
         }
         let committed_at = info.last_offset.next();
-        let mut woken = Woken::default();
+        let mut wakeups = Wakeups::default();
         let request_flush;
         if self.flush_is_free || state.durability == Durability::PageCache {
             let bytes = state.bytes_appended;
-            woken = self.advance(&mut state, end, bytes);
-            // As Kafka after each roll: else a kill would have recovery read the whole log.
+            wakeups = self.advance_high_watermark(&mut state, end, bytes);
+            // Flush after each roll, as Kafka does. Otherwise recovery after a kill would read the whole log.
             request_flush = !self.flush_is_free && state.log.closed_needs_flush();
         } else {
             if let Some(wait) = wait.filter(|_| committed_at > state.high_watermark) {
@@ -411,49 +410,48 @@ impl Partition {
         }
         let flush = request_flush.then(|| state.flush_request());
         drop(state);
-        woken.tell();
+        wakeups.notify();
         Ok((Appended { info, committed_at }, flush))
     }
 
-    /// Gives a validated batch to the partition, whether it has one replica or more. What becomes of
-    /// it the submission says; `wait` is told once it has come as far as `until`, or no further.
-    /// Batches are appended in the order in which they are given.
+    /// Submits a validated batch, with any number of replicas. The returned submission holds the outcome.
+    /// `wait` is notified once the batch reaches `until` or fails. Batches are appended in submission order.
     #[must_use]
     pub fn submit(
         self: &Arc<Self>,
         batch: SubmittedBatch,
         now: Now,
-        until: Until,
+        until: AckLevel,
         wait: Option<&Arc<Countdown>>,
     ) -> Arc<Submission> {
         let submission = Submission::new(until, wait);
-        self.give(batch, now, &submission, None);
+        self.dispatch_batch(batch, now, &submission, None);
         submission
     }
 
-    /// Appends where this replica is the only one.
-    fn submit_alone(self: &Arc<Self>, proposal: &Proposal) {
+    /// Appends to an unreplicated partition.
+    fn submit_unreplicated(self: &Arc<Self>, proposal: &Proposal) {
         let state = self.state.lock();
-        if let Err(error) = self.check_solo(&state) {
-            return proposal.submission.refused(error);
+        if let Err(error) = self.check_unreplicated(&state) {
+            return proposal.submission.reject(error);
         }
         let (epoch, before) = (state.epoch, state.log.log_end());
-        // Under the same lock: a group may be given the log as it is then.
-        match self.append_under(state, proposal, epoch) {
+        // Check and append under one lock: a group may adopt the log at any time.
+        match self.append_locked(state, proposal, epoch) {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) | Err(error) => return proposal.submission.refused(error),
+            Ok(Err(error)) | Err(error) => return proposal.submission.reject(error),
         }
         let mut state = self.state.lock();
-        if self.check_solo(&state).is_err() {
-            // What is committed is the group's to say by now.
+        if self.check_unreplicated(&state).is_err() {
+            // A group has adopted the log and now decides commits.
             return;
         }
         let end = state.log.log_end();
         if self.flush_is_free || state.durability == Durability::PageCache {
             let bytes = state.bytes_appended;
-            let woken = self.advance(&mut state, end, bytes);
+            let wakeups = self.advance_high_watermark(&mut state, end, bytes);
             drop(state);
-            woken.tell();
+            wakeups.notify();
             self.flush_closed();
         } else {
             let request = end > state.high_watermark && end > before;
@@ -464,49 +462,48 @@ impl Partition {
         }
     }
 
-    /// Reads whole batches below the bound that `plan.isolation` names.
+    /// Reads whole batches below the bound set by `plan.isolation`.
     ///
     /// # Errors
-    /// An offset outside the log, or in the second tier ([`ReadError::Remote`]); a deleted partition, or a
+    /// An offset outside the log or in tiered storage ([`ReadError::Remote`]), a deleted partition, or a
     /// failing disk.
     pub fn read(&self, plan: ReadPlan) -> Result<PartitionRead, PartitionError> {
         let state = self.state.lock();
         self.check_readable(&state)?;
-        let marks = state.marks();
-        let bound = marks.bound(plan.isolation);
+        let watermarks = state.watermarks();
+        let bound = watermarks.bound(plan.isolation);
         let read = || {
             let read = state.log.read(plan.from, plan.bytes_max, bound, plan.min_one)?;
             let aborted = (plan.isolation == Isolation::ReadCommitted)
                 .then(|| state.log.aborted_transactions(plan.from, read.next_offset))
                 .transpose()?
                 .map(|mut aborted| {
-                    if KnownBug::ShortAbortedList.is_back() {
+                    if PlantedStorageBug::ShortAbortedList.is_planted() {
                         aborted.pop();
                     }
                     aborted
                 });
             let in_file = read.slices.iter().any(|slice| matches!(slice, LogSlice::File { .. }));
-            let home = in_file.then(|| state.home.clone());
-            Ok(PartitionRead { marks, read, aborted, home })
+            let dir_handle = in_file.then(|| state.dir_handle.clone());
+            Ok(PartitionRead { watermarks, read, aborted, dir_handle })
         };
-        read().map_err(|error| self.failed(state, error))
+        read().map_err(|error| self.handle_error(state, error))
     }
 
-    /// Runs `look` on the log under its lock: lookups by time or epoch, producer states.
+    /// Runs `read` on the log under its lock: lookups by time or epoch, producer states.
     ///
     /// # Errors
     /// When the partition is deleted.
     pub fn inspect<T>(
         &self,
-        look: impl FnOnce(&PartitionLog, Watermarks) -> T,
+        read: impl FnOnce(&PartitionLog, Watermarks) -> T,
     ) -> Result<T, PartitionError> {
         let state = self.state.lock();
         self.check_readable(&state)?;
-        Ok(look(&state.log, state.marks()))
+        Ok(read(&state.log, state.watermarks()))
     }
 
-    /// Runs `change` on the log under its lock, then moves what follows from it. For retention,
-    /// rolling and cleaning steps, never for appends.
+    /// Runs `change` on the log under its lock. For retention, rolling and cleaning steps, never for appends.
     ///
     /// # Errors
     /// When the partition is deleted.
@@ -516,58 +513,62 @@ impl Partition {
     ) -> Result<T, PartitionError> {
         let mut state = self.state.lock();
         self.check_readable(&state)?;
-        let marks = state.marks();
+        let marks = state.watermarks();
         Ok(change(&mut state.log, marks))
     }
 
-    /// DeleteRecords where there is one replica: moves the log start to `offset`, which may not pass
-    /// the high watermark. With a group, [`Group::delete_records`] does. With a second tier it waits for a
-    /// disk.
+    /// DeleteRecords for an unreplicated partition: moves the log start to `offset`, which must not exceed
+    /// the high watermark. Replicated partitions use [`Group::delete_records`]. With tiered storage this
+    /// blocks on the disk.
     ///
     /// # Errors
     /// `OffsetOutOfRange` beyond the high watermark.
     pub fn delete_records(&self, offset: Offset) -> Result<Offset, PartitionError> {
         let mut state = self.state.lock();
         self.check_writable(&state)?;
-        self.check_solo(&state)?;
-        let marks = state.marks();
+        self.check_unreplicated(&state)?;
+        let marks = state.watermarks();
         if offset > marks.high_watermark || offset < Offset::ZERO {
             let (start, end) = (marks.log_start, marks.high_watermark);
             return Err(ReadError::OutOfRange { offset, start, end }.into());
         }
         if offset <= marks.log_start {
             drop(state);
-            // Whoever deleted them may still wait for the disk.
-            self.save_remote()?;
+            // The request that deleted these records may not have saved the remote state yet.
+            self.save_remote_state()?;
             return Ok(marks.log_start);
         }
-        state.raise_remote(offset);
+        state.advance_remote_start(offset);
         if let Err(error) = state.log.advance_log_start(offset) {
-            return Err(self.failed(state, error.into()));
+            return Err(self.handle_error(state, error.into()));
         }
-        let start = state.marks().log_start;
+        let start = state.watermarks().log_start;
         drop(state);
-        // Else a start would give back what is deleted, as far as the second tier still has it.
-        self.save_remote()?;
+        // Otherwise a restart would bring back deleted records that are still in tiered storage.
+        self.save_remote_state()?;
         Ok(start)
     }
 
-    /// Checks the leader epoch that a client believes in; `NONE` is not checked (KIP-320).
+    /// Checks the leader epoch that a client sent; `NONE` is not checked (KIP-320).
     ///
     /// # Errors
-    /// `FencedEpoch` when the client is behind, `UnknownEpoch` when we are.
-    pub fn check_epoch(&self, asked: LeaderEpoch) -> Result<(), PartitionError> {
+    /// `FencedEpoch` when the client is behind, `UnknownEpoch` when this broker is.
+    pub fn check_epoch(&self, requested: LeaderEpoch) -> Result<(), PartitionError> {
         let current = self.lock_unless_suspended()?.epoch;
-        match asked {
+        match requested {
             LeaderEpoch::NONE => Ok(()),
-            asked if asked < current => Err(PartitionError::FencedEpoch { asked, current }),
-            asked if asked > current => Err(PartitionError::UnknownEpoch { asked, current }),
+            requested if requested < current => {
+                Err(PartitionError::FencedEpoch { requested, current })
+            }
+            requested if requested > current => {
+                Err(PartitionError::UnknownEpoch { requested, current })
+            }
             _ => Ok(()),
         }
     }
 
-    /// Tells `watch` of what becomes readable beyond `seen`, the bound of the caller's last read.
-    /// Fires at once when there is already more.
+    /// Registers `watch` for records that become readable beyond `seen`, the bound of the caller's last read.
+    /// Fires at once if there already are some.
     #[must_use]
     pub fn watch(
         self: &Arc<Self>,
@@ -576,12 +577,12 @@ impl Partition {
         seen: Offset,
     ) -> Option<WatchGuard> {
         let mut state = self.state.lock();
-        let is_more = state.marks().bound(isolation) > seen;
-        if state.serving == Serving::Offline && !is_more {
-            // Nothing will ever come: who is told of that would ask again at once, for ever.
+        let is_more = state.watermarks().bound(isolation) > seen;
+        if state.serving == ServingStatus::Offline && !is_more {
+            // No record will ever arrive. Firing would make the client refetch in a busy loop.
             return None;
         }
-        if state.serving != Serving::Yes || is_more {
+        if state.serving != ServingStatus::Online || is_more {
             drop(state);
             watch.fire();
             return None;
@@ -590,7 +591,7 @@ impl Partition {
         Some(WatchGuard { partition: Arc::clone(self), key })
     }
 
-    /// Applies changed topic settings, and the leader epoch that the metadata has by now.
+    /// Applies changed topic settings and the current leader epoch from the metadata.
     pub fn reconfigure(
         self: &Arc<Self>,
         settings: LogSettings,
@@ -598,8 +599,8 @@ impl Partition {
         epoch: LeaderEpoch,
     ) {
         let mut state = self.state.lock();
-        let solo = matches!(state.rule, Rule::Solo);
-        if epoch > state.epoch && solo {
+        let unreplicated = matches!(state.commit_rule, CommitRule::Unreplicated);
+        if epoch > state.epoch && unreplicated {
             state.epoch = epoch;
             let log_end = state.log.log_end();
             state.log.assign_epoch(epoch, log_end);
@@ -607,159 +608,166 @@ impl Partition {
         state.log.update_settings(settings);
         let relaxed = durability == Durability::PageCache && state.durability != durability;
         state.durability = durability;
-        let mut woken = Woken::default();
-        if relaxed && solo && state.serving == Serving::Yes {
+        let mut wakeups = Wakeups::default();
+        if relaxed && unreplicated && state.serving == ServingStatus::Online {
             let (end, bytes) = (state.log.log_end(), state.bytes_appended);
-            woken = self.advance(&mut state, end, bytes);
+            wakeups = self.advance_high_watermark(&mut state, end, bytes);
         }
         drop(state);
-        woken.tell();
+        wakeups.notify();
     }
 
-    /// Takes a step towards a closed log, to which nothing can be appended from the first one on.
+    /// Runs one step of closing the log. Appends are rejected from the first step on.
     ///
     /// # Errors
-    /// The disk's, or the log is out of service: no step is to follow.
+    /// A disk error, or the log is out of service. The caller must not run further steps.
     pub fn close_step(&self, step: CloseStep, now: Now) -> Result<(), PartitionError> {
         let mut state = self.state.lock();
         match step {
-            CloseStep::Settle => self.check_writable(&state)?,
+            CloseStep::WriteState => self.check_writable(&state)?,
             _ => self.check_readable(&state)?,
         }
         let done = state.log.close_step(step, now);
-        if step == CloseStep::Settle {
-            self.stop_serving_under(state, Serving::Closed);
+        if step == CloseStep::WriteState {
+            self.stop_serving_locked(state, ServingStatus::Closed);
         }
         Ok(done?)
     }
 
-    /// What flushes the log, if there is anything to flush.
+    /// The log's flush target, if it needs a flush.
     pub fn unflushed(&self) -> Option<Arc<dyn FlushTarget>> {
         let state = self.state.lock();
         state.log.needs_flush().then(|| state.flush_request().target)
     }
 
-    /// Ends service because the directory failed: every waiter is told, later calls answer
-    /// `Offline`.
+    /// Takes the partition offline because its directory failed. All waiters are notified, and later calls
+    /// return `Offline`.
     pub fn take_offline(&self) {
         self.offline.store(true, Ordering::Release);
-        self.stop_serving(Serving::Offline);
-        let rule = self.state.lock().rule.clone();
-        if let Rule::Group(events) = rule
+        self.stop_serving(ServingStatus::Offline);
+        let rule = self.state.lock().commit_rule.clone();
+        if let CommitRule::Group(events) = rule
             && let Some(events) = events.upgrade()
         {
-            events.failed();
+            events.on_flush_failed();
         }
     }
 
-    /// Reports what a caller of [`Self::inspect`] or [`Self::maintain`] met: when it was the disk's
-    /// failure, the partition and its directory go offline.
-    pub fn note(&self, error: &LogError) {
-        self.after(self.state.lock(), error);
+    /// Reports an error that a caller of [`Self::inspect`] or [`Self::maintain`] got from the log. A disk
+    /// fault takes the partition and its directory offline.
+    pub fn report_log_error(&self, error: &LogError) {
+        self.handle_log_error(self.state.lock(), error);
     }
 
-    /// Ends service: every waiter is told, later calls answer `Deleted`. The log's files are the
-    /// caller's to remove.
+    /// Stops serving: all waiters are notified, and later calls return `Deleted`. The caller removes the
+    /// log's files.
     pub fn mark_deleted(&self) {
-        self.stop_serving(Serving::Deleted);
+        self.stop_serving(ServingStatus::Deleted);
         self.state.lock().log.release_files();
     }
 
-    /// What an operation on the log came to: a disk's failure ends the partition's service.
-    fn failed(&self, state: MutexGuard<'_, State>, error: PartitionError) -> PartitionError {
+    /// Returns `error`, after taking the partition offline if it is a disk fault.
+    fn handle_error(&self, state: MutexGuard<'_, State>, error: PartitionError) -> PartitionError {
         if let PartitionError::Append(AppendError::Log(log))
         | PartitionError::Read(ReadError::Log(log))
         | PartitionError::Log(log) = &error
         {
-            self.after(state, log);
+            self.handle_log_error(state, log);
         }
         error
     }
 
-    fn after(&self, state: MutexGuard<'_, State>, error: &LogError) {
+    fn handle_log_error(&self, state: MutexGuard<'_, State>, error: &LogError) {
         let reason = match state.log.health() {
             LogHealth::Offline(reason) => reason.to_string(),
             LogHealth::Full => return self.full.store(true, Ordering::Release),
             _ if error.is_disk_fault() => error.to_string(),
             _ => return,
         };
-        if state.serving != Serving::Yes {
+        if state.serving != ServingStatus::Online {
             return;
         }
-        state.home.fail(&reason);
+        state.dir_handle.fail(&reason);
         drop(state);
         self.take_offline();
     }
 
-    fn stop_serving(&self, serving: Serving) {
-        self.stop_serving_under(self.state.lock(), serving);
+    fn stop_serving(&self, serving: ServingStatus) {
+        self.stop_serving_locked(self.state.lock(), serving);
     }
 
-    fn stop_serving_under(&self, mut state: MutexGuard<'_, State>, serving: Serving) {
-        if state.serving == Serving::Deleted {
+    fn stop_serving_locked(&self, mut state: MutexGuard<'_, State>, serving: ServingStatus) {
+        if state.serving == ServingStatus::Deleted {
             return;
         }
         state.serving = serving;
-        let woken = Woken {
+        let wakeups = Wakeups {
             acks: state.acks.drain(..).map(|(_, wait)| wait).collect(),
             committed: Vec::new(),
             lost: state.submissions.drain(..).map(|(_, submission)| submission).collect(),
             watches: state.watches.take(),
         };
         drop(state);
-        woken.tell();
+        wakeups.notify();
     }
 
     fn check_readable(&self, state: &State) -> Result<(), PartitionError> {
         match state.serving {
-            // The directory's other partitions learn of its failure a moment later than this.
-            _ if state.home.health.is_offline() => Err(PartitionError::Offline(self.name.clone())),
-            Serving::Yes | Serving::Closed => Ok(()),
-            Serving::Offline => Err(PartitionError::Offline(self.name.clone())),
-            Serving::Deleted => Err(PartitionError::Deleted(self.name.clone())),
+            // The partitions of a failed directory are taken offline only a moment later.
+            _ if state.dir_handle.health.is_offline() => {
+                Err(PartitionError::Offline(self.name.clone()))
+            }
+            ServingStatus::Online | ServingStatus::Closed => Ok(()),
+            ServingStatus::Offline => Err(PartitionError::Offline(self.name.clone())),
+            ServingStatus::Deleted => Err(PartitionError::Deleted(self.name.clone())),
         }
     }
 
     fn check_writable(&self, state: &State) -> Result<(), PartitionError> {
         match state.serving {
-            Serving::Closed => Err(PartitionError::Offline(self.name.clone())),
+            ServingStatus::Closed => Err(PartitionError::Offline(self.name.clone())),
             _ => self.check_readable(state),
         }
     }
 
-    fn check_solo(&self, state: &MutexGuard<'_, State>) -> Result<(), PartitionError> {
-        match state.rule {
-            Rule::Solo => Ok(()),
-            Rule::Group(_) => Err(PartitionError::NotLeader(self.name.clone())),
+    fn check_unreplicated(&self, state: &MutexGuard<'_, State>) -> Result<(), PartitionError> {
+        match state.commit_rule {
+            CommitRule::Unreplicated => Ok(()),
+            CommitRule::Group(_) => Err(PartitionError::NotLeader(self.name.clone())),
         }
     }
 
-    /// Moves the high watermark and collects who has to be told.
-    fn advance(&self, state: &mut State, to: Offset, bytes_committed: u64) -> Woken {
+    /// Advances the high watermark and collects the waiters to notify.
+    fn advance_high_watermark(
+        &self,
+        state: &mut State,
+        to: Offset,
+        bytes_committed: u64,
+    ) -> Wakeups {
         if to <= state.high_watermark {
-            return Woken::default();
+            return Wakeups::default();
         }
         state.high_watermark = to;
         state.log.on_high_watermark(to);
         self.high_watermark.store(to.get(), Ordering::Release);
-        let mut woken = Woken::default();
+        let mut wakeups = Wakeups::default();
         while state.acks.front().is_some_and(|(offset, _)| *offset <= to) {
-            woken.acks.extend(state.acks.pop_front().map(|(_, wait)| wait));
+            wakeups.acks.extend(state.acks.pop_front().map(|(_, wait)| wait));
         }
         while state.submissions.front().is_some_and(|(offset, _)| *offset <= to) {
             let front = state.submissions.pop_front();
-            woken.committed.extend(front.map(|(_, submission)| submission));
+            wakeups.committed.extend(front.map(|(_, submission)| submission));
         }
-        let fresh = bytes_committed.saturating_sub(state.bytes_committed);
+        let new_bytes = bytes_committed.saturating_sub(state.bytes_committed);
         state.bytes_committed = bytes_committed;
         let last_stable = state.log.last_stable(to);
-        state.watches.advance(fresh, last_stable, to);
-        woken
+        state.watches.advance(new_bytes, last_stable, to);
+        wakeups
     }
 }
 
 impl State {
-    fn marks(&self) -> Watermarks {
+    fn watermarks(&self) -> Watermarks {
         Watermarks {
             log_start: self.log.tiered_start(),
             local_start: self.log.log_start(),
@@ -782,6 +790,6 @@ impl Watermarks {
     }
 }
 
-fn bytes_of(append: &LeaderAppend<'_>) -> u64 {
+fn append_size(append: &LeaderAppend<'_>) -> u64 {
     append.batches.iter().map(|batch| (HEADER + batch.payload.len()) as u64).sum()
 }

@@ -1,19 +1,19 @@
-//! The brokers of a cluster among themselves.
+//! Communication between brokers: peer links, Raft transport, failure detection and the election driver.
 //!
-//! Owns: links to the other brokers, what travels on them, who is alive, and the elections that follow.
-//! Never: what a control call means, where brokers live (both are the embedder's), how a group decides.
+//! The embedding broker defines the control calls and supplies the addresses. Raft decisions are made by the
+//! groups.
 //!
 //! ```text
-//!   openraft ──> ReplicaClient ─┐                                    ┌─> Groups ──> a group
-//!   broker ────> Peers::call ───┼─> Link ──one TCP connection──> Visit ─┼─> ControlService
+//!   openraft ──> ReplicaClient ─┐                                       ┌─> GroupRegistry ──> a group
+//!   broker ────> Peers::call ───┼─> Link ──one TCP connection──> server ┼─> ControlService
 //!   heartbeats ─────────────────┘   (calls)    each way                 └─> LeadershipTable
 //! ```
 //!
-//! Of each ordered pair of brokers the first connects to the second, sends its requests there and gets
-//! the answers back; a second connection carries snapshots while there are any.
+//! Each broker connects to every other broker, and uses that connection for its requests and their responses.
+//! A second connection carries snapshots while there are any.
 //!
-//! Invariant: requests of one group from one leader arrive in the order in which they were sent. Every
-//! call ends: with an answer, at its deadline, or with its connection.
+//! Invariants: one leader's requests for one group arrive in the order in which they were sent. Every call
+//! ends: with a response, at its deadline, or with its connection.
 
 mod appends;
 mod backlog;
@@ -21,7 +21,7 @@ mod calls;
 mod connect;
 pub mod control;
 pub mod dial;
-mod driving;
+mod driver;
 pub mod groups;
 mod link;
 mod links;
@@ -40,9 +40,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::model::{NodeId, Uuid};
-use ottla_turns::crew;
+use ottla_turns::task_group;
 use ottla_wire::frame::{FrameKind, OutFrame};
-use ottla_wire::hello::Lane;
+use ottla_wire::handshake::PeerChannel;
 use ottla_wire::primitives::WireWrite;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -51,45 +51,45 @@ use tokio::task::JoinHandle;
 pub use control::{ControlError, ControlKind, ControlService};
 pub use dial::{AddressBook, Dial, PeerStream, TcpDial};
 pub use groups::{
-    GroupAnswer, GroupFault, GroupLeadership, GroupRpc, GroupStarter, Groups, IncomingSnapshot,
-    SnapshotSink, SnapshotSource,
+    GroupFault, GroupFuture, GroupLeadership, GroupRegistry, GroupRpc, GroupStarter,
+    IncomingSnapshot, SnapshotSink, SnapshotSource,
 };
 pub use network::GroupNetwork;
 pub use ottla_leaders::throttle::{Throttle, ThrottleSettings, ThrottledReplicas};
-pub use ottla_wire::error::{Fault, LinkError, PeerError, Refusal};
-pub use ottla_wire::hello::{MAGIC, PeerInfo};
+pub use ottla_wire::error::{Fault, HandshakeRejection, LinkError, PeerError};
+pub use ottla_wire::handshake::{MAGIC, PeerInfo};
 pub use ottla_wire::primitives::CodecError;
 pub use raft_codec::SnapshotMeta;
 pub use settings::PeerSettings;
 pub use shared::{PeerProblem, WallClock};
 pub use traffic::Traffic;
 
-use self::calls::Calls;
+use self::calls::PendingCalls;
 use self::connect::{Connected, FIRST_SEQUENCE, connect};
-use self::driving::Driving;
+use self::driver::ElectionDriver;
 use self::links::Links;
 use self::outbound::Outbound;
-use self::server::Visitors;
+use self::server::InboundPeers;
 use self::shared::{Shared, SharedParts};
 use crate::leadership::LeadershipTable;
 use crate::liveness::Liveness;
 use crate::raft::GroupId;
 
-/// What [`Peers`] is made of.
+/// The constructor arguments of [`Peers`].
 pub struct PeerParts {
     pub me: NodeId,
     /// None until the cluster is formed or joined.
     pub cluster: Option<String>,
     pub directories: Vec<Uuid>,
-    /// Another one for each start of the process.
+    /// Differs for each start of the process.
     pub incarnation: u64,
-    /// Of the jitter in waiting times.
+    /// Seeds the jitter of delays.
     pub seed: u64,
     pub dial: Arc<dyn Dial>,
     pub addresses: Arc<dyn AddressBook>,
-    pub groups: Arc<Groups>,
+    pub groups: Arc<GroupRegistry>,
     pub control: Arc<dyn ControlService>,
-    /// Starts stopped groups again.
+    /// Restarts stopped groups.
     pub starter: Option<Arc<dyn GroupStarter>>,
     pub wall: WallClock,
     pub settings: PeerSettings,
@@ -101,15 +101,15 @@ impl fmt::Debug for PeerParts {
     }
 }
 
-/// The other brokers, as this one sees them.
+/// This broker's links to the other brokers, and its view of them.
 pub struct Peers {
     shared: Arc<Shared>,
     runtime: Handle,
     links: Arc<Links>,
-    visitors: Visitors,
+    inbound: InboundPeers,
     /// Held while the links are matched to the address book.
     updating: Mutex<()>,
-    driving: Mutex<Option<JoinHandle<()>>>,
+    driver_task: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl fmt::Debug for Peers {
@@ -119,7 +119,7 @@ impl fmt::Debug for Peers {
 }
 
 impl Peers {
-    /// Begins to connect to all brokers of the address book, and to watch over the groups. To be called
+    /// Starts connecting to all brokers in the address book, and starts the election driver. Must be called
     /// within a tokio runtime.
     #[must_use]
     pub fn start(parts: PeerParts) -> Arc<Self> {
@@ -136,73 +136,73 @@ impl Peers {
             control: parts.control,
             wall: parts.wall,
             settings: parts.settings,
-            work: runtime.clone(),
+            runtime: runtime.clone(),
         }));
         let links = Arc::new(Links::new(Arc::clone(&shared), runtime.clone()));
-        let driving = Driving::new(Arc::clone(&links), parts.starter);
-        let task = runtime.spawn(ottla_turns::movable::movable(driving.run()));
+        let driver = ElectionDriver::new(Arc::clone(&links), parts.starter);
+        let task = runtime.spawn(ottla_turns::movable::movable(driver.run()));
         let peers = Arc::new(Self {
             shared,
             runtime,
             links,
-            visitors: Visitors::default(),
+            inbound: InboundPeers::default(),
             updating: Mutex::default(),
-            driving: Mutex::new(Some(task)),
+            driver_task: Mutex::new(Some(task)),
         });
         peers.addresses_changed();
         peers
     }
 
-    /// Where the links are served.
+    /// The runtime that serves the links.
     #[must_use]
     pub const fn runtime(&self) -> &Handle {
         &self.runtime
     }
 
-    /// Serves a connection that a peer made, of which [`MAGIC`] was read, until it ends.
+    /// Serves an inbound peer connection until it ends. The caller has already read [`MAGIC`].
     pub async fn accept(self: &Arc<Self>, stream: impl PeerStream) {
         let peers = Arc::clone(self);
         let serving = async move {
-            let met = |by: &PeerInfo| {
-                peers.shared.addresses.visited(by);
+            let on_connected = |peer: &PeerInfo| {
+                peers.shared.addresses.on_peer_connected(peer);
                 peers.addresses_changed();
-                peers.links.met(by.node);
+                peers.links.on_peer_connected(peer.node);
             };
-            server::serve(&peers.shared, &peers.visitors, stream, met).await
+            server::serve(&peers.shared, &peers.inbound, stream, on_connected).await
         };
-        let error = crew::alone(serving).await;
+        let error = task_group::run_as_group(serving).await;
         tracing::debug!(%error, "a connection from a peer ended");
     }
 
-    /// What this node has asked of others so far.
+    /// Traffic counters for this node's requests to its peers.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
-        self.shared.traffic.now()
+        self.shared.traffic.snapshot()
     }
 
-    /// Asks another broker to do something.
+    /// Sends a control request to another broker.
     ///
     /// # Errors
-    /// It is not connected, did not answer in time, or said no.
+    /// The broker is not connected, did not respond in time, or returned an error.
     pub async fn call(
         &self,
         to: NodeId,
         kind: ControlKind,
         body: Bytes,
-        allowed: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, PeerError> {
         if self.shared.addresses.address(to).is_none() {
             return Err(PeerError::NoAddress(to));
         }
-        let connection = self.links.link(to, Lane::Requests).current()?;
+        let connection = self.links.link(to, PeerChannel::Requests).current()?;
         let request = control_request(kind, body);
         let waiting =
-            connection.request(&self.shared, FrameKind::Control, request, allowed).await?;
-        link::answer(waiting).await
+            connection.request(&self.shared, FrameKind::Control, request, timeout).await?;
+        link::await_response(waiting).await
     }
 
-    /// As [`Self::call`], for a request that may be repeated: it ends early when the peer is down, so that
-    /// the caller can ask the peer's successor.
+    /// As [`Self::call`], for a retriable request. It fails early when the peer is down, so that the caller
+    /// can retry at the peer's successor.
     ///
     /// # Errors
     /// As [`Self::call`].
@@ -211,12 +211,12 @@ impl Peers {
         to: NodeId,
         kind: ControlKind,
         body: Bytes,
-        allowed: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, PeerError> {
         let began = self.shared.now();
         let down = async {
             loop {
-                tokio::time::sleep(self.shared.settings.heartbeat_every * 2).await;
+                tokio::time::sleep(self.shared.settings.heartbeat_interval * 2).await;
                 if self.is_down(to) {
                     return PeerError::Timeout(self.shared.now().since(began));
                 }
@@ -224,32 +224,32 @@ impl Peers {
         };
         tokio::select! {
             biased;
-            answer = self.call(to, kind, body, allowed) => answer,
+            response = self.call(to, kind, body, timeout) => response,
             error = down => Err(error),
         }
     }
 
-    /// Asks whoever is at `address`, whose node id need not be known.
+    /// Sends a control request to the broker at `address`, whose node id need not be known.
     ///
     /// # Errors
-    /// As [`Self::call`], and when the two do not belong together.
+    /// As [`Self::call`], or the handshake is rejected.
     pub async fn call_at(
         &self,
         address: &str,
         kind: ControlKind,
         body: Bytes,
-        allowed: Duration,
+        timeout: Duration,
     ) -> Result<(PeerInfo, Bytes), PeerError> {
-        let asking = async {
+        let request = async {
             let connected = self.connect_to(address).await?;
             let Connected { info, mut read, mut write, mut frames } = connected;
-            let (out, calls) = (Outbound::new(usize::MAX), Calls::default());
-            let (correlation, waiting) = calls.begin(self.shared.now(), allowed, None)?;
+            let (out, calls) = (Outbound::new(usize::MAX), PendingCalls::default());
+            let (correlation, waiting) = calls.begin(self.shared.now(), timeout, None)?;
             let (head, payload) = control_request(kind, body);
             out.push_bounded(OutFrame::new(FrameKind::Control, correlation, head, payload));
             let reading = async {
                 let frame = frames.next(&mut read, || {}).await?;
-                calls.end(frame)
+                calls.complete(frame)
             };
             let done = tokio::select! {
                 biased;
@@ -257,40 +257,42 @@ impl Peers {
                 end = out.write(&mut write, FIRST_SEQUENCE) => end.map_err(LinkError::Io),
             };
             done.map_err(|error| PeerError::Broken(Arc::new(error)))?;
-            Ok((info, link::answer(waiting).await?))
+            Ok((info, link::await_response(waiting).await?))
         };
-        let asked = tokio::time::timeout(allowed, asking).await;
-        asked.unwrap_or(Err(PeerError::Timeout(allowed)))
+        let result = tokio::time::timeout(timeout, request).await;
+        result.unwrap_or(Err(PeerError::Timeout(timeout)))
     }
 
-    /// Who is at `address`.
+    /// Identifies the broker at `address`.
     ///
     /// # Errors
-    /// Nobody, or somebody who does not belong here.
-    pub async fn probe(&self, address: &str, allowed: Duration) -> Result<PeerInfo, PeerError> {
-        let asked = tokio::time::timeout(allowed, self.connect_to(address)).await;
-        asked.unwrap_or(Err(PeerError::Timeout(allowed))).map(|connected| connected.info)
+    /// No broker responds, or the handshake is rejected.
+    pub async fn probe(&self, address: &str, timeout: Duration) -> Result<PeerInfo, PeerError> {
+        let result = tokio::time::timeout(timeout, self.connect_to(address)).await;
+        result.unwrap_or(Err(PeerError::Timeout(timeout))).map(|connected| connected.info)
     }
 
     async fn connect_to(&self, address: &str) -> Result<Connected, PeerError> {
-        connect(&self.shared, address, None, Lane::Probe).await.map_err(|error| match error {
-            LinkError::Refused(refusal) => PeerError::Refused(refusal),
-            error => PeerError::Broken(Arc::new(error)),
-        })
+        connect(&self.shared, address, None, PeerChannel::Probe).await.map_err(
+            |error| match error {
+                LinkError::Rejected(refusal) => PeerError::Rejected(refusal),
+                error => PeerError::Broken(Arc::new(error)),
+            },
+        )
     }
 
-    /// The address book has other nodes or other addresses than before.
+    /// Updates the links after the nodes or addresses in the address book have changed.
     pub fn addresses_changed(&self) {
         let _no_stale_list = self.updating.lock();
-        self.links.keep(&self.shared.addresses.nodes());
+        self.links.set_peers(&self.shared.addresses.nodes());
     }
 
-    /// The cluster is formed or joined.
+    /// Sets the cluster id once the cluster is formed or joined.
     pub fn set_cluster(&self, id: impl Into<String>) {
         self.shared.set_cluster(id.into());
     }
 
-    /// The log directories have other ids than before. Peers learn it with their next connection.
+    /// Sets the ids of the log directories. Peers learn them with their next connection.
     pub fn set_directories(&self, ids: Vec<Uuid>) {
         self.shared.set_directories(ids);
     }
@@ -300,7 +302,7 @@ impl Peers {
         self.shared.me
     }
 
-    /// What is known of a peer; this node itself is alive.
+    /// The liveness of a node. The local node is always alive.
     #[must_use]
     pub fn liveness(&self, node: NodeId) -> Liveness {
         if node == self.shared.me { Liveness::Alive } else { self.shared.liveness(node) }
@@ -309,8 +311,8 @@ impl Peers {
     /// For how long a peer has been silent, in either direction.
     #[must_use]
     pub fn silent_for(&self, node: NodeId) -> Duration {
-        let pulse = self.shared.pulse(node);
-        self.shared.silent_for(&pulse).max(self.shared.unanswered_for(&pulse))
+        let pulse = self.shared.contact(node);
+        self.shared.silent_for(&pulse).max(self.shared.since_last_response(&pulse))
     }
 
     /// Whether a peer has been suspected for longer than a short pause explains.
@@ -320,16 +322,16 @@ impl Peers {
         matches!(self.liveness(node), Liveness::Suspected { since } if now.since(since) >= after)
     }
 
-    /// Whether a peer has told all that it leads.
+    /// Whether all leadership claims of a peer have been received.
     #[must_use]
-    pub fn has_told(&self, node: NodeId) -> bool {
-        self.shared.has_told(node)
+    pub fn has_claims_from(&self, node: NodeId) -> bool {
+        self.shared.has_claims_from(node)
     }
 
-    /// Whether a peer has this log directory, as it says; `None` while it is not connected.
+    /// Whether a peer announced this log directory; `None` while it is not connected.
     #[must_use]
     pub fn has_directory(&self, node: NodeId, directory: Uuid) -> Option<bool> {
-        let connection = self.links.link(node, Lane::Requests).current().ok()?;
+        let connection = self.links.link(node, PeerChannel::Requests).current().ok()?;
         Some(connection.info.directories.contains(&directory))
     }
 
@@ -339,25 +341,25 @@ impl Peers {
         self.links.is_connected(node)
     }
 
-    /// Whether they go through a third node.
+    /// Whether requests to a peer are relayed by a third node.
     #[must_use]
     pub fn is_relayed(&self, node: NodeId) -> bool {
-        self.shared.pulse(node).relay().is_some()
+        self.shared.contact(node).relay().is_some()
     }
 
-    /// What replicas that catch up may cost.
+    /// The throttle for replicas that catch up.
     #[must_use]
     pub fn throttle(&self) -> &Throttle {
         &self.shared.throttle
     }
 
-    /// The time from a heartbeat to its answer, the last one of each peer.
+    /// The latest heartbeat round-trip time of each peer.
     #[must_use]
     pub fn round_trips(&self) -> Vec<(NodeId, Duration)> {
         self.shared.round_trips()
     }
 
-    /// What an operator should know of, as it is now.
+    /// The current problems that need an operator's attention.
     #[must_use]
     pub fn problems(&self) -> Vec<PeerProblem> {
         self.shared.problems()
@@ -375,20 +377,20 @@ impl Peers {
     }
 
     #[must_use]
-    pub fn groups(&self) -> &Arc<Groups> {
+    pub fn groups(&self) -> &Arc<GroupRegistry> {
         &self.shared.groups
     }
 
-    /// This node is about to stop: from now on none of its replicas stands for election.
-    pub fn retire(&self) {
-        self.shared.retire();
+    /// Prepares for shutdown: no local replica campaigns from now on.
+    pub fn stop_campaigning(&self) {
+        self.shared.begin_shutdown();
     }
 
     /// Ends all links and the driver. Connections from peers end by themselves.
     pub async fn stop(&self) {
         self.shared.stop();
-        let driving = self.driving.lock().take();
-        if let Some(task) = driving {
+        let driver = self.driver_task.lock().take();
+        if let Some(task) = driver {
             let _ended = task.await;
         }
     }

@@ -1,59 +1,58 @@
-//! A partition as a Raft group: openraft over the partition's own log.
+//! Replicates a partition as a Raft group, by running openraft over the partition's own log.
 //!
-//! Owns: what a group, a replica and an entry are; the storage, the state machine and the handle of a
-//! group. Never: sockets (those are `peer`), which groups should exist (the cluster's metadata).
+//! Defines groups, replicas and entries, and a group's storage, state machine and handle. `peer` has the
+//! sockets, and the cluster metadata decides which groups exist.
 //!
-//! Invariant: an entry that carries records is one v2 batch in the partition's log and stands nowhere
-//! else; an entry without records stands in the replica journal and takes no offset.
+//! Invariant: an entry with records is one v2 batch in the partition's log and is stored nowhere else. An
+//! entry without records is stored in the replica journal and takes no offset.
 
-mod copies;
 pub mod defects;
 pub mod entry;
 pub mod entry_map;
 mod group;
 mod group_log;
-mod handover;
 pub mod identity;
-mod installing;
 pub mod journal;
+mod leadership_transfer;
 mod log_store;
-mod members;
-mod pump;
-mod remote_marks;
+mod membership;
+mod proposer;
+mod quorum;
+pub mod reidentify;
+mod remote_state;
 mod rpc;
 mod runtime;
 mod snapshot;
+mod snapshot_install;
 pub(crate) mod space;
 mod stall;
 mod state_machine;
-pub mod succession;
 #[cfg(test)]
 mod tests;
 
-pub use entry::{Batch, Entry, Payload, Probe, Proposal, Turn};
+pub use entry::{Batch, Entry, InFlightProposal, Payload, Probe, Proposal};
 #[cfg(test)]
-pub(crate) use group::SNAPSHOT_STEP_MAX;
+pub(crate) use group::SNAPSHOT_STEP_TIMEOUT;
 pub use group::{FollowerProgress, Group, GroupError, GroupParts, GroupSettings};
 pub(crate) use group_log::GroupLog;
 pub use group_log::{Clock, Leadership, LeadershipListener};
 pub use identity::{GroupId, ReplicaId};
 pub use journal::Journal;
-pub use members::Removed;
-pub use rpc::tell_driver;
-pub(crate) use snapshot::Ships;
+pub use membership::RemovedVoters;
+pub use reidentify::{LocalLog, NewFormation};
+pub use rpc::notify_driver_of_changes;
 pub use snapshot::SnapshotContent;
+pub(crate) use snapshot::SnapshotProvider;
 pub use state_machine::StateMachine;
-pub use succession::{Formed, LocalLog};
 
 use openraft::impls::leader_id_std;
 use ottla_protocol::records::{Batch as RecordBatch, BatchHeader};
 
 openraft::declare_raft_types!(
-    /// What openraft's type parameters are here. One leader per term, so that a term is a leader
-    /// epoch.
+    /// openraft's type parameters. There is one leader per term, so a term is a leader epoch.
     pub TypeConfig:
         D = Batch,
-        // Of a second tier's mark: whether it holds.
+        // For a remote state update: whether it was accepted.
         R = bool,
         NodeId = ReplicaId,
         Node = openraft::impls::EmptyNode,
@@ -66,21 +65,22 @@ openraft::declare_raft_types!(
 );
 
 /// The leader of a term, as log ids carry it: the term alone.
-pub type Committed = openraft::alias::CommittedLeaderIdOf<TypeConfig>;
+pub type CommittedLeaderId = openraft::alias::CommittedLeaderIdOf<TypeConfig>;
 /// Term and index of an entry.
-pub type LogId = openraft::LogId<Committed>;
+pub type LogId = openraft::LogId<CommittedLeaderId>;
 pub type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub type Membership = openraft::Membership<ReplicaId, openraft::impls::EmptyNode>;
 pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotContent>;
-/// The instance of a group.
+/// The openraft instance of a group.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// The header of the one whole, undamaged batch in `bytes`, which a leader of `term` appended.
+/// Verifies that `bytes` are exactly one valid batch appended by the leader of `term`, and returns its
+/// header.
 ///
 /// # Errors
-/// It is none, or of another term.
+/// The batch is invalid or belongs to another term.
 pub(crate) fn check_batch(bytes: &[u8], term: u64) -> std::io::Result<BatchHeader> {
     let invalid = |text: String| std::io::Error::new(std::io::ErrorKind::InvalidData, text);
     let batch = RecordBatch::parse(bytes).map_err(|error| invalid(error.to_string()))?;

@@ -1,19 +1,20 @@
-//! The partitions that live on this node, and on which of its disks.
+//! The partitions on this node and their log directories, like Kafka's `LogManager`.
 //!
-//! Owns: log directories and their flush threads; opening, creating and removing partition logs; the
-//! periodic steps over all of them. Never: decides which partitions should exist. Invariants: a
-//! partition's folder is in exactly one log directory; a failed directory takes its own partitions
-//! offline and no others.
+//! Manages the log directories and their flush threads, opens, creates and removes partition logs, and
+//! provides periodic maintenance over all of them. It does not decide which partitions should exist.
+//!
+//! Invariants: a partition is in exactly one log directory. A failed log directory takes only its own
+//! partitions offline.
 
 mod compaction;
 mod directories;
 mod failures;
-mod monitored;
+mod maintenance;
+mod monitored_fs;
 mod moves;
-mod opened;
+mod recovery_flush;
 mod space;
 mod stalls;
-mod upkeep;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,13 +25,13 @@ use ottla_config::topic::Durability;
 use ottla_protocol::model::{
     LeaderEpoch, NodeId, Now, Offset, TopicPartition, Uuid, kafka_uuid_text,
 };
-use ottla_storage::activity::Condition;
+use ottla_storage::activity::DiskCondition;
 use ottla_storage::flush::FlushOptions;
 use ottla_storage::fs::FileSystem;
-use ottla_storage::log_dir::{FolderName, FolderStage, LogDirError};
+use ottla_storage::log_dir::{DirStage, LogDirError, PartitionDirName};
 use ottla_storage::{
-    AfterRecoveryPoint, LogError, LogResources, LogSettings, OpenContext, PartitionLog, Shutdown,
-    TierFile,
+    LogError, LogResources, LogSettings, OpenContext, PartitionLog, RemoteStateFile, Shutdown,
+    UnsyncedDamage,
 };
 use parking_lot::RwLock;
 
@@ -38,16 +39,16 @@ use self::directories::{Directories, Directory};
 pub use self::failures::FailedDirectory;
 use self::moves::Moves;
 pub use self::moves::{AlterDirectoryError, FutureReplica, MoveStep};
-use self::opened::Opened;
+use self::recovery_flush::RecoveryFlushes;
 pub use self::stalls::StallMonitor;
-use crate::partition::remote::{RemoteMark, known_mark};
-use crate::partition::{Copies, Partition, PartitionParts};
-use crate::raft::journal::{GroupFate, Journal, JournalError};
-use crate::raft::{GroupId, succession};
+use crate::partition::remote::{RemoteState, load_remote_state};
+use crate::partition::{Partition, PartitionParts, ReplicationMode};
+use crate::raft::journal::{Journal, JournalError, RemovalKind};
+use crate::raft::{GroupId, reidentify};
 
 /// Open files that all logs share; beyond it the least recently used are closed.
 const OPEN_FILES_MAX: usize = 4_096;
-/// Memory for readers at the tail of all logs.
+/// The maximum size of the tail cache, which all logs share.
 const TAIL_BYTES_MAX: u64 = 64 << 20;
 
 /// Why the node's storage could not be opened.
@@ -60,7 +61,7 @@ pub enum OpenError {
          folder, and copy topics from broker to broker",
         path.display()
     )]
-    OfApacheKafka { path: PathBuf },
+    KafkaDirectory { path: PathBuf },
     #[error("no log directory can be used: {0}")]
     NoDirectory(String),
     #[error("{partition} is offline: {reason}. Mend or mount that disk and restart the broker")]
@@ -70,13 +71,13 @@ pub enum OpenError {
          moved. Delete the folder in the directory that had failed, then start again",
         first.display(), second.display()
     )]
-    Doubled { partition: TopicPartition, first: PathBuf, second: PathBuf },
+    DuplicatePartition { partition: TopicPartition, first: PathBuf, second: PathBuf },
     #[error(
         "{} and {} are the same log directory by their meta.properties (directory.id {id}): one is a \
          copy of the other. Take the copy out of log.dirs, or empty it to have it as a directory of its own",
         first.display(), second.display(), id = kafka_uuid_text(*id)
     )]
-    SameDirectory { id: Uuid, first: PathBuf, second: PathBuf },
+    DuplicateDirectoryId { id: Uuid, first: PathBuf, second: PathBuf },
     #[error("the flush thread of {path} did not start: {error}")]
     FlushThread { path: PathBuf, error: io::Error },
     #[error("partition {partition}: {error}")]
@@ -84,25 +85,25 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Whether the same may succeed later in this process: the disk was full, or too many files were open.
+    /// Whether a retry may succeed without a restart: the disk was full, or too many files were open.
     #[must_use]
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         let Self::Log { error, .. } = self else { return false };
         matches!(error, LogError::Io { .. }) && !error.is_disk_fault()
     }
 }
 
-/// A partition to be opened, or created where it is not there.
+/// A partition to open, or to create if it does not exist.
 #[derive(Clone, Debug)]
 pub struct NewPartition {
     pub name: TopicPartition,
     pub topic_id: Uuid,
     pub settings: LogSettings,
     pub durability: Durability,
-    /// As the metadata says.
+    /// From the cluster metadata.
     pub epoch: LeaderEpoch,
-    /// As the metadata says: a log that had a group once has one.
-    pub copies: Copies,
+    /// From the cluster metadata. A log that once had a group keeps it regardless.
+    pub replication: ReplicationMode,
     /// The directory that the metadata names; nil where it leaves the choice to the broker.
     pub directory: Uuid,
     pub history: History,
@@ -111,30 +112,30 @@ pub struct NewPartition {
 /// Whether a partition may have a log already.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum History {
-    /// It was created just now.
+    /// The partition was just created.
     New,
-    /// Its log is somewhere, if not with a disk that is away.
+    /// The partition has a log, possibly on an unavailable disk.
     Existing,
 }
 
-/// Who the node is, and the ids that fresh directories get.
+/// The node's identity, and the ids that new directories get.
 #[derive(Debug)]
 pub struct NodeIdentity {
     pub node: NodeId,
-    /// The cluster that the node is of, where that is known before its directories are read.
+    /// The node's cluster, if it is known before the directories are read.
     pub cluster_id: Option<String>,
-    /// Marks empty directories where no directory knows its cluster.
+    /// The cluster id for empty directories, if no directory has one.
     pub new_cluster_id: Uuid,
 }
 
-/// One log directory, as DescribeLogDirs answers it.
+/// One log directory, as DescribeLogDirs reports it.
 #[derive(Clone, Debug)]
 pub struct DirectoryReport {
     pub path: PathBuf,
     pub id: Uuid,
-    /// Why it is out of use.
+    /// Why the directory is offline.
     pub offline: Option<String>,
-    pub condition: Condition,
+    pub condition: DiskCondition,
     pub space: Option<ottla_storage::fs::DiskSpace>,
     pub partitions: Vec<Arc<Partition>>,
     /// Replicas that are being moved here.
@@ -148,21 +149,21 @@ pub struct Replicas {
     node: NodeId,
     directories: Directories,
     resources: Arc<LogResources>,
-    partitions: RwLock<BTreeMap<TopicPartition, Placed>>,
+    partitions: RwLock<BTreeMap<TopicPartition, HostedPartition>>,
     moves: Moves,
-    opened: Opened,
+    recovery_flushes: RecoveryFlushes,
 }
 
-/// A partition's log before there is a partition, and what is known of its second tier.
-struct Stored {
+/// An open log and its remote state, before the partition is constructed.
+struct OpenedLog {
     directory: Arc<Directory>,
     log: PartitionLog,
-    mark: Option<RemoteMark>,
+    remote_state: Option<RemoteState>,
 }
 
 /// A partition with the directory that holds it.
 #[derive(Clone, Debug)]
-struct Placed {
+struct HostedPartition {
     partition: Arc<Partition>,
     directory: Arc<Directory>,
 }
@@ -181,7 +182,7 @@ impl Replicas {
         flush: FlushOptions,
         new_id: impl FnMut() -> Uuid,
     ) -> Result<Self, OpenError> {
-        let fs = monitored::monitored(fs, paths);
+        let fs = monitored_fs::monitored(fs, paths);
         let directories = Directories::open(&fs, identity, paths, flush, new_id)?;
         let node = identity.node;
         let resources = LogResources::new(OPEN_FILES_MAX, TAIL_BYTES_MAX);
@@ -192,13 +193,13 @@ impl Replicas {
             resources,
             partitions: RwLock::default(),
             moves: Moves::default(),
-            opened: Opened::default(),
+            recovery_flushes: RecoveryFlushes::default(),
         })
     }
 
     /// Keeps at most `bytes` of recent batches in memory. To be called before the first log is opened.
     #[must_use]
-    pub fn with_tails(self, bytes: u64) -> Self {
+    pub fn with_tail_cache(self, bytes: u64) -> Self {
         let resources = LogResources::new(OPEN_FILES_MAX, bytes.min(TAIL_BYTES_MAX));
         Self { resources, ..self }
     }
@@ -222,7 +223,7 @@ impl Replicas {
         self.directories.all().iter().all(|directory| directory.log_dir().was_new())
     }
 
-    /// The defaults that this node goes by: those of its oldest directory.
+    /// The version of the defaults that this node uses: that of its oldest directory.
     #[must_use]
     pub fn defaults(&self) -> u32 {
         let all = self.directories.all().iter();
@@ -235,8 +236,8 @@ impl Replicas {
         self.fs.is_volatile()
     }
 
-    /// Opens a partition's log where it lies, or creates it in the directory with the most room.
-    /// A folder of an older topic of the same name is put aside.
+    /// Opens a partition's log, or creates it in the log directory with the most free space. The directory of
+    /// an older topic with the same name is renamed as stray.
     ///
     /// # Errors
     /// When the log is damaged or its disk fails.
@@ -246,7 +247,7 @@ impl Replicas {
         Ok(partition)
     }
 
-    /// As [`Self::open_partition`], for many: nothing of what they give may be read before
+    /// As [`Self::open_partition`], for opening many partitions. None of them may be read before
     /// [`Self::flush_opened`].
     ///
     /// # Errors
@@ -256,27 +257,30 @@ impl Replicas {
         mut new: NewPartition,
         now: Now,
     ) -> Result<Arc<Partition>, OpenError> {
-        if let Some(placed) = self.partitions.read().get(&new.name)
-            && placed.partition.topic_id() == new.topic_id
+        if let Some(hosted) = self.partitions.read().get(&new.name)
+            && hosted.partition.topic_id() == new.topic_id
         {
-            return Ok(Arc::clone(&placed.partition));
+            return Ok(Arc::clone(&hosted.partition));
         }
         let name = new.name.clone();
         let failed = |error| OpenError::Log { partition: name.clone(), error };
         let holding = self.directories.holding(&new.name);
         let recovered = holding.is_some();
         if holding.as_ref().is_some_and(|directory| self.has_group(directory, &new)) {
-            new.copies = Copies::Several;
+            new.replication = ReplicationMode::Raft;
         }
-        let Stored { directory, mut log, mark } = self.log_of(&new, holding, now)?;
-        if matches!(log.passage(), Ok(Some(_))) {
-            // The journal does not know of it yet.
-            new.copies = Copies::Several;
+        let OpenedLog { directory, mut log, remote_state } =
+            self.open_or_create_log(&new, holding, now)?;
+        if matches!(log.read_move_state(), Ok(Some(_))) {
+            // The log moved here with Raft state that the journal has not imported yet.
+            new.replication = ReplicationMode::Raft;
         }
-        if let Some(mark) = mark.as_ref().filter(|_| new.copies == Copies::One) {
-            go_on_behind(&mut log, mark.copied, now).map_err(failed)?;
+        if let Some(remote_state) =
+            remote_state.as_ref().filter(|_| new.replication == ReplicationMode::Single)
+        {
+            skip_to_uploaded(&mut log, remote_state.uploaded, now).map_err(failed)?;
         }
-        // What a crash left in the page cache counts as committed only once it is synced.
+        // Records that a crash left in the page cache count as committed only once they are synced.
         let job = (recovered && log.needs_flush()).then(|| log.begin_flush());
         let job = job.transpose().map_err(failed)?;
         let partition = Partition::new(PartitionParts {
@@ -285,30 +289,30 @@ impl Replicas {
             node: self.node,
             epoch: log.latest_epoch().map_or(new.epoch, |latest| latest.max(new.epoch)),
             log,
-            copies: new.copies,
+            replication: new.replication,
             durability: new.durability,
-            home: directory.home().clone(),
+            dir_handle: directory.dir_handle().clone(),
             flush_is_free: self.fs.is_volatile(),
         });
-        let start = mark.as_ref().map_or(Offset::ZERO, |mark| mark.start);
-        partition.hold_remote(mark);
-        // What was deleted stays deleted, also where this disk still has it.
-        partition.trim(start).map_err(failed)?;
-        let placed = Placed { partition: Arc::clone(&partition), directory };
+        let start = remote_state.as_ref().map_or(Offset::ZERO, |remote_state| remote_state.start);
+        partition.install_remote_state(remote_state);
+        // Deleted records stay deleted, even if this disk still has them.
+        partition.advance_log_start(start).map_err(failed)?;
+        let hosted = HostedPartition { partition: Arc::clone(&partition), directory };
         if let Some(job) = job {
-            self.opened.add(placed.clone(), job);
+            self.recovery_flushes.add(hosted.clone(), job);
         }
-        self.partitions.write().insert(new.name, placed);
+        self.partitions.write().insert(new.name, hosted);
         Ok(partition)
     }
 
-    /// The log that is there, or a new one.
-    fn log_of(
+    /// Opens the existing log, or creates one.
+    fn open_or_create_log(
         &self,
         new: &NewPartition,
         holding: Option<Arc<Directory>>,
         now: Now,
-    ) -> Result<Stored, OpenError> {
+    ) -> Result<OpenedLog, OpenError> {
         let failed = |error| OpenError::Log { partition: new.name.clone(), error };
         match holding {
             Some(directory) if !directory.is_online() => {
@@ -316,73 +320,73 @@ impl Replicas {
                 Err(OpenError::Offline { partition: new.name.clone(), reason })
             }
             Some(directory) => {
-                let mark = self.mark_of(&directory, new).map_err(failed)?;
+                let remote_state = self.remote_state_of(&directory, new).map_err(failed)?;
                 let log = self
-                    .open_log(&directory, new, mark.as_ref(), now)
-                    .inspect_err(|error| directory.note(error))
+                    .open_log(&directory, new, remote_state.as_ref(), now)
+                    .inspect_err(|error| directory.report_log_error(error))
                     .map_err(failed)?;
-                Ok(Stored { directory, log, mark })
+                Ok(OpenedLog { directory, log, remote_state })
             }
             None => {
-                let directory = self.place(new)?;
+                let directory = self.choose_directory(new)?;
                 space::admit_new_log(&directory, new).map_err(failed)?;
                 let log = self
                     .create_log(&directory, new, now)
-                    .inspect_err(|error| directory.note(error))
+                    .inspect_err(|error| directory.report_log_error(error))
                     .map_err(failed)?;
                 self.moves.forget_preference(&new.name);
-                Ok(Stored { directory, log, mark: None })
+                Ok(OpenedLog { directory, log, remote_state: None })
             }
         }
     }
 
-    /// Whether the log in a directory is a group's, as the journal says: a group of which one replica is left
-    /// remains one, or else its epochs would go back, and the batches behind be none of a group that grows
-    /// again.
+    /// Whether the journal has a group for the log. A group that shrank to one replica remains a group.
+    /// Otherwise its epochs would go back, and later batches would not be valid entries when it grows again.
     fn has_group(&self, directory: &Directory, new: &NewPartition) -> bool {
         let id = GroupId { topic: new.topic_id, partition: new.name.partition };
         let journal = directory.journal_if_any(&self.fs);
         let known = journal.and_then(|journal| journal.group(id));
-        known.is_some_and(|known| !known.is_bare() && !known.away)
+        known.is_some_and(|known| !known.has_no_history() && !known.is_removed)
     }
 
-    /// What is known of a partition's second tier before its log is opened.
-    fn mark_of(
+    /// Loads a partition's remote state before its log is opened.
+    fn remote_state_of(
         &self,
         directory: &Directory,
         new: &NewPartition,
-    ) -> Result<Option<RemoteMark>, LogError> {
+    ) -> Result<Option<RemoteState>, LogError> {
         let id = GroupId { topic: new.topic_id, partition: new.name.partition };
-        let folder = directory.log_dir().partition_path(&new.name);
-        let journal = match new.copies {
-            Copies::One => None,
-            Copies::Several => directory.journal(&self.fs).ok(),
+        let dir = directory.log_dir().partition_path(&new.name);
+        let journal = match new.replication {
+            ReplicationMode::Single => None,
+            ReplicationMode::Raft => directory.journal(&self.fs).ok(),
         };
         let known = journal.and_then(|journal| journal.group(id));
-        known_mark(&TierFile::new(Arc::clone(&self.fs), &folder), id, known.as_ref())
+        load_remote_state(&RemoteStateFile::new(Arc::clone(&self.fs), &dir), id, known.as_ref())
     }
 
-    /// The directory of a partition that has no folder.
-    fn place(&self, new: &NewPartition) -> Result<Arc<Directory>, OpenError> {
+    /// Chooses the log directory for a partition that has no log here.
+    fn choose_directory(&self, new: &NewPartition) -> Result<Arc<Directory>, OpenError> {
         if new.history == History::Existing
-            && let Some(reason) = self.out_of_sight(new.directory)
+            && let Some(reason) = self.unavailable_reason(new.directory)
         {
             return Err(OpenError::Offline { partition: new.name.clone(), reason });
         }
         let wanted = self.moves.preferred(&new.name).unwrap_or(new.directory);
         match self.directories.by_id(wanted).filter(|directory| directory.is_online()) {
             Some(assigned) => Ok(assigned),
-            None => self.directories.with_most_room(),
+            None => self.directories.with_most_space(),
         }
     }
 
-    /// Why the log of a partition that has been created may be where it cannot be seen now. A new
-    /// one in its place would be taken for all there is.
-    fn out_of_sight(&self, assigned: Uuid) -> Option<String> {
-        let away = self.offline_directories();
-        if !away.is_empty() {
-            let away: Vec<String> = away.iter().map(|dir| dir.display().to_string()).collect();
-            return Some(format!("its log may be in {}, which failed", away.join(" or ")));
+    /// Why the log of an existing partition may be in an unavailable directory. A new empty log would be
+    /// mistaken for the whole partition.
+    fn unavailable_reason(&self, assigned: Uuid) -> Option<String> {
+        let offline = self.offline_directories();
+        if !offline.is_empty() {
+            let offline: Vec<String> =
+                offline.iter().map(|dir| dir.display().to_string()).collect();
+            return Some(format!("its log may be in {}, which failed", offline.join(" or ")));
         }
         let known = assigned.is_nil() || self.directories.by_id(assigned).is_some();
         let id = kafka_uuid_text(assigned);
@@ -393,28 +397,29 @@ impl Replicas {
         &self,
         directory: &Directory,
         new: &NewPartition,
-        mark: Option<&RemoteMark>,
+        remote_state: Option<&RemoteState>,
         now: Now,
     ) -> Result<PartitionLog, LogError> {
         let path = directory.log_dir().partition_path(&new.name);
         let mut recovery_point = directory.recovery_point(&new.name);
-        let mut after_recovery_point = AfterRecoveryPoint::Report;
+        let mut unsynced_damage = UnsyncedDamage::Report;
         if directory.machine_restarted() {
-            // Blocks that no flush covered are there or not, in any order: no flush, no promise.
-            after_recovery_point = AfterRecoveryPoint::Cut;
+            // Any subset of the unflushed blocks may have survived, and none was guaranteed to be durable.
+            unsynced_damage = UnsyncedDamage::Truncate;
         }
-        if new.copies == Copies::Several {
-            // What lies behind it was never acknowledged, or only moments ago; peers have the rest.
-            after_recovery_point = AfterRecoveryPoint::Cut;
+        if new.replication == ReplicationMode::Raft {
+            // Records after the recovery point were acknowledged only moments ago or never, and the peers
+            // have the rest.
+            unsynced_damage = UnsyncedDamage::Truncate;
             let group = GroupId { topic: new.topic_id, partition: new.name.partition };
             let known = directory.journal(&self.fs).ok().and_then(|journal| journal.group(group));
             recovery_point = recovery_point.max(known.map_or(Offset::ZERO, |group| group.synced));
         }
         let context = OpenContext {
             recovery_point,
-            after_recovery_point,
+            unsynced_damage,
             log_start: directory.log_start(&new.name),
-            tier: mark.map(RemoteMark::tier),
+            tiered_range: remote_state.map(RemoteState::tier),
             shutdown: if directory.was_clean() { Shutdown::Clean } else { Shutdown::Unclean },
             topic_id: new.topic_id,
             ..OpenContext::new(now, Arc::clone(&self.resources))
@@ -431,8 +436,8 @@ impl Replicas {
             Err(LogError::TopicId { found, .. }) => {
                 tracing::warn!(partition = %new.name, %found, expected = %new.topic_id,
                     "folder of an older topic of this name is put aside");
-                self.put_aside(directory, &new.name, FolderStage::Stray)?;
-                directory.forget_folder(&new.name);
+                self.rename_to_stage(directory, &new.name, DirStage::Stray)?;
+                directory.remove_partition(&new.name);
                 self.create_log(directory, new, now)
             }
             Err(error) => Err(error),
@@ -450,39 +455,39 @@ impl Replicas {
             topic_id: new.topic_id,
             ..OpenContext::new(now, Arc::clone(&self.resources))
         };
-        self.forget_namesake(directory, &new.name);
+        self.clear_stale_checkpoints(directory, &new.name);
         let fs = Arc::clone(&self.fs);
         let log = PartitionLog::create(fs, path, new.settings.clone(), &context)?;
-        directory.note_folder(&new.name);
+        directory.add_partition(&new.name);
         Ok(log)
     }
 
-    /// The journal of the log directory that holds a partition; `None` where none does. It is opened
-    /// when it is first asked for: a node without groups has none.
+    /// The journal of the log directory that holds a partition; `None` if none does. It is opened on first
+    /// use, so a node without groups has none.
     ///
     /// # Errors
-    /// It is damaged, or its disk fails: no group of that directory may start.
+    /// The journal is damaged or its disk fails. No group of that directory may start.
     pub fn journal_of(&self, name: &TopicPartition) -> Option<Result<Arc<Journal>, JournalError>> {
         let directory = Arc::clone(&self.partitions.read().get(name)?.directory);
         Some(directory.journal(&self.fs))
     }
 
-    /// Ends a partition's service and puts its folder aside for removal. Its group, if it has one, has
-    /// ended here; `fate` says whether it goes on elsewhere.
-    pub fn delete_partition(&self, partition: &Arc<Partition>, fate: GroupFate) {
-        self.leave_journal(partition, fate);
+    /// Stops serving a partition and renames its directory for removal. Its group, if any, must have stopped
+    /// here. `removal` specifies whether the group continues elsewhere.
+    pub fn delete_partition(&self, partition: &Arc<Partition>, removal: RemovalKind) {
+        self.remove_from_journal(partition, removal);
         partition.mark_deleted();
         self.cancel_move(partition.name());
-        let Some(placed) = self.partitions.write().remove(partition.name()) else { return };
-        placed.directory.forget_folder(partition.name());
-        let aside = self.put_aside(&placed.directory, partition.name(), FolderStage::Deleting);
-        if let Err(error) = aside {
+        let Some(hosted) = self.partitions.write().remove(partition.name()) else { return };
+        hosted.directory.remove_partition(partition.name());
+        let renamed = self.rename_to_stage(&hosted.directory, partition.name(), DirStage::Deleting);
+        if let Err(error) = renamed {
             tracing::warn!(partition = %partition.name(), %error,
                 "the folder of a deleted partition stays until the next start");
         }
     }
 
-    fn leave_journal(&self, partition: &Partition, fate: GroupFate) {
+    fn remove_from_journal(&self, partition: &Partition, removal: RemovalKind) {
         if !partition.is_replicated() {
             return;
         }
@@ -495,78 +500,79 @@ impl Replicas {
         let (Ok(last), Some(Ok(journal))) = (last, self.journal_of(partition.name())) else {
             return;
         };
-        if let Err(error) = journal.leave(id, fate, last) {
+        if let Err(error) = journal.remove_replica(id, removal, last) {
             tracing::warn!(group = %id, %error, "the journal goes on to speak of a replica that left");
         }
     }
 
-    /// Renames a folder so that its name is free.
-    fn put_aside(
+    /// Renames a partition's directory to free its name.
+    fn rename_to_stage(
         &self,
         directory: &Directory,
         partition: &TopicPartition,
-        stage: FolderStage,
+        stage: DirStage,
     ) -> Result<(), LogError> {
         let from = directory.log_dir().partition_path(partition);
         let io = |source| LogError::Io { action: "rename", path: from.clone(), source };
         let to = loop {
-            let name = FolderName::in_stage(partition.clone(), stage, directory.next_unique());
+            let name =
+                PartitionDirName::in_stage(partition.clone(), stage, directory.next_unique());
             let to = directory.log_dir().path().join(name.text());
-            // The last process began to count as this one does, and may have left something.
+            // The previous process used the same counter, and may have left a directory with this name.
             if !self.fs.exists(&to).map_err(io)? {
                 break to;
             }
         };
         self.fs.rename(&from, &to).map_err(io)?;
         self.fs.sync_dir(directory.log_dir().path()).map_err(io)?;
-        if stage == FolderStage::Deleting {
-            directory.note_removal(to);
+        if stage == DirStage::Deleting {
+            directory.schedule_removal(to);
         }
         Ok(())
     }
 
     #[must_use]
     pub fn partition(&self, name: &TopicPartition) -> Option<Arc<Partition>> {
-        self.partitions.read().get(name).map(|placed| Arc::clone(&placed.partition))
+        self.partitions.read().get(name).map(|hosted| Arc::clone(&hosted.partition))
     }
 
     /// Every partition, in the order of names.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Partition>> {
-        self.partitions.read().values().map(|placed| Arc::clone(&placed.partition)).collect()
+        self.partitions.read().values().map(|hosted| Arc::clone(&hosted.partition)).collect()
     }
 
     /// The directory that holds a partition.
     #[must_use]
     pub fn directory_of(&self, name: &TopicPartition) -> Option<Uuid> {
-        self.partitions.read().get(name).map(|placed| placed.directory.id())
+        self.partitions.read().get(name).map(|hosted| hosted.directory.id())
     }
 
-    /// What the replica of a partition goes by in its group, and of how many formations it knows; `None`
-    /// where it has no group, or that cannot be read.
+    /// The id and formation number of a partition's replica; `None` if it has no group or they cannot be
+    /// read.
     #[must_use]
     pub fn identity_of(&self, name: &TopicPartition) -> Option<(Uuid, u32)> {
-        let Placed { partition, directory } = self.partitions.read().get(name).cloned()?;
+        let HostedPartition { partition, directory } = self.partitions.read().get(name).cloned()?;
         if !partition.is_replicated() {
             return None;
         }
         let id = GroupId { topic: partition.topic_id(), partition: name.partition };
-        if !matches!(partition.inspect(|log, _| log.passage()), Ok(Ok(None))) {
-            // It has not been taken up yet.
+        if !matches!(partition.inspect(|log, _| log.read_move_state()), Ok(Ok(None))) {
+            // The Raft state from a move has not been imported yet.
             return None;
         }
         let journal = directory.journal(&self.fs).ok()?;
-        Some(succession::identity_of(&journal, id, directory.id()))
+        Some(reidentify::identity_of(&journal, id, directory.id()))
     }
 
-    /// What DescribeLogDirs answers.
+    /// The data for a DescribeLogDirs response.
     #[must_use]
     pub fn directories(&self) -> Vec<DirectoryReport> {
-        // A copy: the lock must not wait for a disk.
+        // Clone the map, so that its lock is not held while waiting for a disk.
         let partitions = self.partitions.read().clone();
-        let of = |id| {
-            let here = partitions.values().filter(|placed| placed.directory.id() == id);
-            here.map(|placed| Arc::clone(&placed.partition)).collect()
+        let partitions_in = |id| {
+            let here = partitions.values().filter(|hosted| hosted.directory.id() == id);
+            here.map(|hosted| Arc::clone(&hosted.partition)).collect()
         };
         let mut reports: Vec<DirectoryReport> = self
             .directories
@@ -580,15 +586,15 @@ impl Replicas {
                 space: (!directory.activity().hangs())
                     .then(|| directory.log_dir().space().ok())
                     .flatten(),
-                partitions: of(directory.id()),
-                futures: self.moves.to(directory.id()),
+                partitions: partitions_in(directory.id()),
+                futures: self.moves.moving_to(directory.id()),
             })
             .collect();
         reports.extend(self.directories.failed().iter().map(|(path, reason)| DirectoryReport {
             path: path.clone(),
             id: Uuid::nil(),
             offline: Some(reason.clone()),
-            condition: Condition::Normal,
+            condition: DiskCondition::Normal,
             space: None,
             partitions: Vec::new(),
             futures: Vec::new(),
@@ -596,7 +602,7 @@ impl Replicas {
         reports
     }
 
-    /// Directories that are out of use.
+    /// The paths of the offline log directories.
     #[must_use]
     pub fn offline_directories(&self) -> Vec<PathBuf> {
         let offline = self.directories.all().iter().filter_map(|directory| {
@@ -608,9 +614,9 @@ impl Replicas {
     }
 }
 
-/// Lets a log that lost its end begin anew where the second tier goes to: what it lacks is there, and other
-/// records must not get those offsets.
-fn go_on_behind(log: &mut PartitionLog, copied: Offset, now: Now) -> Result<(), LogError> {
+/// Restarts a log that lost its tail at the uploaded offset. The missing records are in tiered storage, and
+/// their offsets must not be reused.
+fn skip_to_uploaded(log: &mut PartitionLog, copied: Offset, now: Now) -> Result<(), LogError> {
     if copied <= log.log_end() || !log.is_writable() {
         return Ok(());
     }

@@ -1,8 +1,8 @@
-//! How fast compaction reads, decides and writes: MB of log per second, by record size and codec.
+//! Benchmarks compaction throughput in MB of log per second, by record size and codec.
 //!
-//! Owns: the measurement, beside the raw cost of reading and writing the same bytes in the same run.
-//! `cargo bench -p ottla-storage --bench cleaner`; in memory, so that the disk is not what is
-//! measured. Rates are by processor time of this thread, the best of three rounds.
+//! The same run measures a plain copy of the same bytes as a baseline. Run it with `cargo bench -p
+//! ottla-storage --bench cleaner`. Files are in memory, so the disk is not measured. Rates use this thread's
+//! CPU time and are the best of three rounds.
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
 
 use std::collections::BTreeMap;
@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use ottla_protocol::model::{Offset, Timestamp};
 use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
-use ottla_storage::cleaner::{CleanPlan, CleanRun, MapMemory, SourceSegment, Unlimited};
+use ottla_storage::cleaner::{CleanPlan, CleanRun, OffsetMapOptions, SourceSegment, Unlimited};
 use ottla_storage::fs::{FileSystem, MemoryFileSystem, OpenMode};
 
 const LOG_BYTES: usize = 128 << 20;
 const SEGMENT_BYTES: usize = 32 << 20;
 
-/// Segments of batches of about 16 KiB, with `duplicates` records for each key.
+/// Writes segments with batches of about 16 KiB and `duplicates` records per key.
 fn fill(fs: &Arc<dyn FileSystem>, record: usize, codec: Codec, duplicates: u64) -> CleanPlan {
     fs.create_dir_all(Path::new("/bench-0")).unwrap();
     let keys = (LOG_BYTES / record) as u64 / duplicates;
@@ -35,7 +35,7 @@ fn fill(fs: &Arc<dyn FileSystem>, record: usize, codec: Codec, duplicates: u64) 
                 BatchBuilder::new(Compression::new(codec, None)).with_base_offset(Offset(offset));
             let count = (16_384 / record).max(1) as i64;
             for at in offset..offset + count {
-                // Spread, so that every batch loses some of its records.
+                // Spread the keys so that every batch loses some of its records.
                 let key = (at as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20;
                 let key = format!("user-{:012}", key % keys.max(1));
                 let new = NewRecord {
@@ -80,16 +80,16 @@ fn fill(fs: &Arc<dyn FileSystem>, record: usize, codec: Codec, duplicates: u64) 
     }
 }
 
-/// Processor time of this thread so far.
-fn cpu() -> Duration {
-    // Or the kernel tells what it was at the last tick, up to 4 ms ago.
+/// The CPU time that this thread has used.
+fn thread_cpu_time() -> Duration {
+    // Without a yield the kernel reports the value of the last tick, up to 4 ms ago.
     std::thread::yield_now();
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     Duration::from_nanos(text.split(' ').next().unwrap().parse().unwrap())
 }
 
 fn copy_cost(plan: &CleanPlan) -> f64 {
-    let start = cpu();
+    let start = thread_cpu_time();
     for segment in &plan.segments {
         let to = plan.fs.open(Path::new("/bench-0/copy"), OpenMode::Create).unwrap();
         let mut at = 0;
@@ -100,23 +100,23 @@ fn copy_cost(plan: &CleanPlan) -> f64 {
         }
         plan.fs.remove_file(Path::new("/bench-0/copy")).unwrap();
     }
-    (cpu() - start).as_secs_f64()
+    (thread_cpu_time() - start).as_secs_f64()
 }
 
-/// Seconds for the copy, the map and the cleaning, and the bytes of the log.
+/// Returns the seconds spent copying, mapping and cleaning, and the log's size in bytes.
 fn round(record: usize, codec: Codec) -> ([f64; 3], u64) {
     let fs: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::new());
     let plan = fill(&fs, record, codec, 4);
     let bytes = plan.segments.iter().map(|segment| segment.log_bytes).sum();
     let copied = copy_cost(&plan);
-    let start = cpu();
-    let memory = MapMemory { bytes: 128 << 20, seeds: [3, 4] };
+    let start = thread_cpu_time();
+    let memory = OffsetMapOptions { bytes: 128 << 20, seeds: [3, 4] };
     let mut run = CleanRun::start(plan, memory, Timestamp(1), &mut Unlimited).unwrap();
-    let mapped = (cpu() - start).as_secs_f64();
+    let mapped = (thread_cpu_time() - start).as_secs_f64();
     while let Some(group) = run.next_group(&mut Unlimited).unwrap() {
         group.discard(&*fs);
     }
-    let cleaned = (cpu() - start).as_secs_f64() - mapped;
+    let cleaned = (thread_cpu_time() - start).as_secs_f64() - mapped;
     assert!(run.report().records_kept * 2 < run.report().records_read);
     ([copied, mapped, cleaned], bytes)
 }

@@ -1,8 +1,8 @@
-//! What a flush costs by number of dirty files and by way of syncing, and what a single waiter waits.
+//! Benchmarks flush cost by number of dirty files and sync method, and the latency of a single writer.
 //!
-//! Owns: the measurements behind `SyncPolicy` and `FlushOptions`. Run on the disk in question:
-//! `cargo bench -p ottla-storage --bench flush -- /path/on/that/disk [--dirty] [--ping] [--load]`. The raw calls are measured in
-//! the same run, because only ratios carry over between machines.
+//! `SyncPolicy` and `FlushOptions` are based on these measurements. Run it on the disk of interest: `cargo
+//! bench -p ottla-storage --bench flush -- /path/on/that/disk [--dirty] [--ping] [--load]`. The same run
+//! measures the raw system calls, because only ratios carry over between machines.
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
 
 use std::io::{self, IoSlice};
@@ -80,25 +80,25 @@ fn measure(rounds: usize, mut round: impl FnMut()) -> String {
     )
 }
 
-fn dirty_files(fs: &Arc<dyn FileSystem>, root: &Path) {
+fn bench_dirty_files(fs: &Arc<dyn FileSystem>, root: &Path) {
     let bytes = vec![7; APPEND_BYTES];
     println!("16 KiB appended to each of N files, then made durable (appends included):");
     for count in [1, 2, 3, 4, 8, 16, 64, 256, 1024] {
         let rounds = (4000 / count).clamp(8, 200);
-        let folder = root.join(format!("dirty-{count}"));
-        let (logs, done) = logs(&**fs, &folder, count);
+        let dir = root.join(format!("dirty-{count}"));
+        let (logs, done) = logs(&**fs, &dir, count);
         let append = || logs.iter().for_each(|log| log.append(&bytes));
-        fs.sync_disk(&folder).unwrap();
-        let singly = measure(rounds.min(60), || {
+        fs.sync_disk(&dir).unwrap();
+        let per_file = measure(rounds.min(60), || {
             append();
             logs.iter().for_each(|log| log.file.sync_data().unwrap());
         });
         let disk = measure(rounds, || {
             append();
-            fs.sync_disk(&folder).unwrap();
+            fs.sync_disk(&dir).unwrap();
         });
         let thread =
-            FlushThread::spawn(Arc::clone(fs), folder.clone(), FlushOptions::default()).unwrap();
+            FlushThread::spawn(Arc::clone(fs), dir.clone(), FlushOptions::default()).unwrap();
         let flush = thread.coordinator();
         let coordinated = measure(rounds, || {
             for log in &logs {
@@ -111,20 +111,20 @@ fn dirty_files(fs: &Arc<dyn FileSystem>, root: &Path) {
         });
         drop(thread);
         while done.try_recv().is_ok() {}
-        println!("N {count:5}  fdatasync each  {singly}");
+        println!("N {count:5}  fdatasync each  {per_file}");
         println!("         syncfs          {disk}");
         println!("         coordinator     {coordinated}");
         drop(logs);
-        fs.remove_dir_all(&folder).unwrap();
+        fs.remove_dir_all(&dir).unwrap();
     }
 }
 
-/// One waiter, one record at a time, with the pause that a network round trip leaves.
-fn ping(fs: &Arc<dyn FileSystem>, root: &Path) {
+/// One writer appends one record at a time, pausing as for a network round trip.
+fn bench_latency(fs: &Arc<dyn FileSystem>, root: &Path) {
     let record = [7; 170];
     println!("one record of 100 B at a time (170 B batch), append to durable:");
-    let folder = root.join("ping");
-    let (logs, done) = logs(&**fs, &folder, 1);
+    let dir = root.join("ping");
+    let (logs, done) = logs(&**fs, &dir, 1);
     let log = &logs[0];
     let target = Arc::clone(log) as Arc<dyn FlushTarget>;
     for pause in [Duration::ZERO, Duration::from_micros(60), Duration::from_millis(2)] {
@@ -149,17 +149,17 @@ fn ping(fs: &Arc<dyn FileSystem>, root: &Path) {
             log.file.sync_data().unwrap();
         });
         println!("  write + fdatasync         {raw}");
-        let here = FlushCoordinator::manual(Arc::clone(fs), folder.clone(), SyncPolicy::default());
-        let own = run(&mut || {
+        let manual = FlushCoordinator::manual(Arc::clone(fs), dir.clone(), SyncPolicy::default());
+        let inline = run(&mut || {
             log.append(&record);
-            here.request(&target);
-            here.flush_pending();
+            manual.request(&target);
+            manual.flush_pending();
             done.recv().unwrap();
         });
-        println!("  caller flushes            {own}");
+        println!("  caller flushes            {inline}");
         for spins in [0, 100, 1_000, 10_000] {
             let options = FlushOptions { spins, ..FlushOptions::default() };
-            let thread = FlushThread::spawn(Arc::clone(fs), folder.clone(), options).unwrap();
+            let thread = FlushThread::spawn(Arc::clone(fs), dir.clone(), options).unwrap();
             let flush = thread.coordinator();
             let times = run(&mut || {
                 log.append(&record);
@@ -171,11 +171,11 @@ fn ping(fs: &Arc<dyn FileSystem>, root: &Path) {
     }
 }
 
-/// Appends of 1 KiB from several threads, each waiting for its own: how much one flush carries.
-fn throughput(fs: &Arc<dyn FileSystem>, root: &Path) {
+/// Several threads append 1 KiB and wait for its flush. Shows how many appends one flush covers.
+fn bench_throughput(fs: &Arc<dyn FileSystem>, root: &Path) {
     println!("waiters on own logs, 1 KiB each, closed loop, 2 s:");
     for waiters in [1, 4, 16, 64] {
-        let folder = root.join(format!("load-{waiters}"));
+        let dir = root.join(format!("load-{waiters}"));
         let thread =
             FlushThread::spawn(Arc::clone(fs), root.to_owned(), FlushOptions::default()).unwrap();
         let flush = thread.coordinator();
@@ -183,9 +183,9 @@ fn throughput(fs: &Arc<dyn FileSystem>, root: &Path) {
         let start = Instant::now();
         std::thread::scope(|scope| {
             for waiter in 0..waiters {
-                let (flush, total, folder) = (flush.clone(), &total, folder.clone());
+                let (flush, total, dir) = (flush.clone(), &total, dir.clone());
                 scope.spawn(move || {
-                    let (logs, done) = logs(&**fs, &folder.join(waiter.to_string()), 1);
+                    let (logs, done) = logs(&**fs, &dir.join(waiter.to_string()), 1);
                     let target = Arc::clone(&logs[0]) as Arc<dyn FlushTarget>;
                     while start.elapsed() < Duration::from_secs(2) {
                         logs[0].append(&[7; 1024]);
@@ -212,13 +212,13 @@ fn main() {
     let runs =
         |part: &str| wanted.iter().all(|a| a == "--bench") || wanted.iter().any(|a| a == part);
     if runs("--dirty") {
-        dirty_files(&fs, &root);
+        bench_dirty_files(&fs, &root);
     }
     if runs("--ping") {
-        ping(&fs, &root);
+        bench_latency(&fs, &root);
     }
     if runs("--load") {
-        throughput(&fs, &root);
+        bench_throughput(&fs, &root);
     }
     fs.remove_dir_all(&root).unwrap();
 }

@@ -1,9 +1,9 @@
-//! What the log costs per batch, beside the raw cost of the same writes and reads in the same run.
+//! Benchmarks the log's cost per batch against raw writes and reads of the same bytes.
 //!
-//! Owns: append and read at four sizes, lookups, recovery per GB, and opening a thousand partitions.
-//! `cargo bench -p ottla-storage --bench log -- /path/on/the/disk [append|read|recover|open]`.
-//! Figures are processor time of this thread, the best of three rounds: on a busy machine the clock
-//! on the wall says more about the neighbours. Only opening is timed by the wall as well.
+//! Covers appends and reads at four batch sizes, lookups, recovery per GB, and opening 1,000 partitions:
+//! `cargo bench -p ottla-storage --bench log -- /path/on/the/disk [append|read|recover|open]`. Results are
+//! this thread's CPU time, the best of three rounds, because wall-clock time on a busy machine mostly
+//! reflects other processes. Only opening also reports wall-clock time.
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
 
 use std::fs;
@@ -45,7 +45,7 @@ fn batch(bytes: usize, producer: Option<ProducerId>) -> LeaderBatch {
     LeaderBatch { header, payload: bytes.slice(HEADER..) }
 }
 
-fn fresh(root: &Path, name: &str, tail_bytes: u64) -> PartitionLog {
+fn create_log(root: &Path, name: &str, tail_bytes: u64) -> PartitionLog {
     let dir = root.join(name);
     let _ = fs::remove_dir_all(&dir);
     let resources = LogResources::new(256, tail_bytes);
@@ -54,19 +54,19 @@ fn fresh(root: &Path, name: &str, tail_bytes: u64) -> PartitionLog {
     PartitionLog::create(Arc::new(OsFileSystem::new()), dir, settings, &ctx).unwrap()
 }
 
-fn best(mut round: impl FnMut() -> Duration) -> Duration {
+fn best_of_three(mut round: impl FnMut() -> Duration) -> Duration {
     (0..3).map(|_| round()).min().unwrap()
 }
 
-/// Processor time of this thread so far.
-fn cpu() -> Duration {
-    // Or the kernel tells what it was at the last tick, up to 4 ms ago.
+/// The CPU time that this thread has used.
+fn thread_cpu_time() -> Duration {
+    // Without a yield the kernel reports the value of the last tick, up to 4 ms ago.
     std::thread::yield_now();
     let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     Duration::from_nanos(text.split(' ').next().unwrap().parse().unwrap())
 }
 
-fn per(total: Duration, count: usize) -> f64 {
+fn micros_per(total: Duration, count: usize) -> f64 {
     total.as_secs_f64() * 1e6 / count as f64
 }
 
@@ -95,37 +95,37 @@ fn bench_append(root: &Path) {
     for size in SIZES {
         let count = (64_usize << 20).div_ceil(size).min(40_000);
         let plain = batch(size, None);
-        let raw = best(|| {
+        let raw = best_of_three(|| {
             let path = root.join("raw");
             let file = OsFileSystem::new().open(&path, OpenMode::Create).unwrap();
             file.set_len(0).unwrap();
-            let start = cpu();
+            let start = thread_cpu_time();
             let mut position = 0;
             for offset in 0..count {
-                let head = plain.header.assign(Offset(offset as i64), EPOCH);
+                let head = plain.header.encode_at(Offset(offset as i64), EPOCH);
                 let parts = [IoSlice::new(&head), IoSlice::new(&plain.payload)];
                 file.write_all_at(&parts, position).unwrap();
                 position += plain.header.size() as u64;
             }
-            cpu() - start
+            thread_cpu_time() - start
         });
         let log = |batch: &LeaderBatch, tail| {
-            best(|| {
-                let mut log = fresh(root, "append", tail);
-                let start = cpu();
+            best_of_three(|| {
+                let mut log = create_log(root, "append", tail);
+                let start = thread_cpu_time();
                 append_all(&mut log, batch, count);
-                cpu() - start
+                thread_cpu_time() - start
             })
         };
         let plain_log = log(&plain, 32 << 20);
         println!(
             "{size:>8} B x {count:<8}   {:>8.2}   {:>8.2}   {:>8.2}   {:>8.2}   {:>8.0}   {:>8.0}",
-            per(raw, count),
-            per(plain_log, count),
-            per(log(&batch(size, Some(ProducerId(1))), 32 << 20), count),
-            per(log(&plain, 0), count),
-            per(raw, count) * 1e6 / size as f64,
-            per(plain_log, count) * 1e6 / size as f64,
+            micros_per(raw, count),
+            micros_per(plain_log, count),
+            micros_per(log(&batch(size, Some(ProducerId(1))), 32 << 20), count),
+            micros_per(log(&plain, 0), count),
+            micros_per(raw, count) * 1e6 / size as f64,
+            micros_per(plain_log, count) * 1e6 / size as f64,
         );
     }
 }
@@ -134,7 +134,7 @@ fn bench_read(root: &Path) {
     println!("read of 1 MiB, us      raw pread   files   tail cache   one batch: files   tail");
     for size in SIZES {
         let count = (64_usize << 20).div_ceil(size).min(40_000);
-        let mut log = fresh(root, "read", 4 << 20);
+        let mut log = create_log(root, "read", 4 << 20);
         append_all(&mut log, &batch(size, None), count);
         let end = log.log_end();
         let in_mib = (1_usize << 20).div_ceil(size).min(count / 2) as i64;
@@ -143,74 +143,80 @@ fn bench_read(root: &Path) {
             .open(&root.join("read/00000000000000000000.log"), OpenMode::Read)
             .unwrap();
         let mut buffer = vec![0; 1 << 20];
-        let raw = best(|| {
-            let start = cpu();
+        let raw = best_of_three(|| {
+            let start = thread_cpu_time();
             for round in 0..rounds {
                 let position = (round as u64 * 65_536) % (32 << 20);
                 let _ = black_box(file.read_at(&mut buffer, position).unwrap());
             }
-            cpu() - start
+            thread_cpu_time() - start
         });
         let read = |log: &PartitionLog, from: i64, max: u32| {
             let read = log.read(Offset(from), max, end, MinOneBatch::Yes).unwrap();
             black_box(read.next_offset)
         };
         let timed = |log: &PartitionLog, first: i64, span: i64, max: u32| {
-            best(|| {
-                let start = cpu();
+            best_of_three(|| {
+                let start = thread_cpu_time();
                 for round in 0..rounds as i64 {
                     read(log, first + round * 7919 % span.max(1), max);
                 }
-                cpu() - start
+                thread_cpu_time() - start
             })
         };
         let tail_from = end.get() - (in_mib / 2).max(1);
         let tail = timed(&log, tail_from, (in_mib / 4).max(1), 1 << 20);
         let tail_one = timed(&log, tail_from, (in_mib / 4).max(1), 1);
-        log.shed_tail();
+        log.clear_tail_cache();
         let files = timed(&log, 0, count as i64 / 2, 1 << 20);
         let files_one = timed(&log, 0, count as i64 / 2, 1);
         println!(
             "{size:>8} B x {count:<8}   {:>8.2}   {:>8.2}   {:>8.2}   {:>8.2}   {:>8.2}",
-            per(raw, rounds),
-            per(files, rounds),
-            per(tail, rounds),
-            per(files_one, rounds),
-            per(tail_one, rounds),
+            micros_per(raw, rounds),
+            micros_per(files, rounds),
+            micros_per(tail, rounds),
+            micros_per(files_one, rounds),
+            micros_per(tail_one, rounds),
         );
     }
 }
 
 fn bench_recover(root: &Path) {
     let bytes = 256_usize << 20;
-    let mut log = fresh(root, "recover", 0);
+    let mut log = create_log(root, "recover", 0);
     append_all(&mut log, &batch(16 << 10, None), bytes / (16 << 10));
     let end = log.log_end();
     let lookups = 20_000;
-    let start = cpu();
+    let start = thread_cpu_time();
     for round in 0..lookups as i64 {
         let read = log.read(Offset(round * 7919 % end.get()), 1, end, MinOneBatch::Yes).unwrap();
         black_box(read.bytes);
     }
-    println!("offset lookup with its batch's place: {:.2} us", per(cpu() - start, lookups));
-    let start = cpu();
+    println!(
+        "offset lookup with its batch's place: {:.2} us",
+        micros_per(thread_cpu_time() - start, lookups)
+    );
+    let start = thread_cpu_time();
     for _ in 0..200 {
         black_box(log.offset_for_timestamp(now().wall).unwrap());
     }
-    println!("timestamp lookup with its record: {:.2} us", per(cpu() - start, 200));
+    println!(
+        "timestamp lookup with its record: {:.2} us",
+        micros_per(thread_cpu_time() - start, 200)
+    );
     log.close_clean(now()).unwrap();
     drop(log);
-    let raw = best(|| {
+    let raw = best_of_three(|| {
         let segment = root.join("recover/00000000000000000000.log");
         let file = OsFileSystem::new().open(&segment, OpenMode::Read).unwrap();
         let mut chunk = vec![0; 16 << 10];
-        let (start, mut sum) = (cpu(), 0);
+        let (start, mut sum) = (thread_cpu_time(), 0);
         for at in (0..file.len().unwrap()).step_by(chunk.len()) {
             let read = file.read_at(&mut chunk, at).unwrap();
             sum ^= crc32c::crc32c(&chunk[..read]);
         }
         black_box(sum);
-        cpu() - start
+        thread_cpu_time() - start
     });
     println!("raw read and CRC32C of 256 MiB: {:.2} ms", raw.as_secs_f64() * 1e3);
     for (name, shutdown, point) in [
@@ -218,7 +224,7 @@ fn bench_recover(root: &Path) {
         ("after a crash, all below the recovery point", Shutdown::Unclean, end),
         ("after a clean close", Shutdown::Clean, end),
     ] {
-        let took = best(|| {
+        let took = best_of_three(|| {
             let ctx = OpenContext {
                 shutdown,
                 recovery_point: point,
@@ -226,10 +232,10 @@ fn bench_recover(root: &Path) {
             };
             let fs: Arc<dyn FileSystem> = Arc::new(OsFileSystem::new());
             let settings = LogSettings::default();
-            let start = cpu();
+            let start = thread_cpu_time();
             let opened = PartitionLog::open(fs, root.join("recover"), settings, &ctx).unwrap();
             assert_eq!(opened.0.log_end(), end);
-            cpu() - start
+            thread_cpu_time() - start
         });
         let per_gb = took.as_secs_f64() * (1 << 30) as f64 / bytes as f64;
         println!("open 256 MiB {name}: {:.2} ms ({per_gb:.3} s/GiB)", took.as_secs_f64() * 1e3);
@@ -252,14 +258,14 @@ fn bench_open(root: &Path) {
     let one = batch(1 << 10, Some(ProducerId(1)));
     let dirs: Vec<PathBuf> = (0..count).map(|index| root.join(format!("many/t-{index}"))).collect();
     for (index, dir) in dirs.iter().enumerate() {
-        let mut log = fresh(root, &format!("many/t-{index}"), 0);
+        let mut log = create_log(root, &format!("many/t-{index}"), 0);
         append_all(&mut log, &one, 20);
         log.roll(now()).unwrap();
         let next = batch(1 << 10, None);
         let append =
             LeaderAppend { batches: &[next], origin: AppendOrigin::Client, frame_bytes: 0 };
         log.append_as_leader(&append, EPOCH, now()).unwrap();
-        // As after a flush, but for the syncs: a thousand of them would measure the disk.
+        // Complete flushes without their fsyncs: a thousand fsyncs would measure the disk.
         for _ in 0..2 {
             let job = log.begin_flush().unwrap();
             log.complete_flush(job.up_to).unwrap();
@@ -271,7 +277,7 @@ fn bench_open(root: &Path) {
     for (name, shutdown) in [("crash", Shutdown::Unclean), ("clean", Shutdown::Clean)] {
         let resources = LogResources::new(512, 8 << 20);
         let before = resident_kib();
-        let (wall, start) = (Instant::now(), cpu());
+        let (wall, start) = (Instant::now(), thread_cpu_time());
         let logs: Vec<PartitionLog> = dirs
             .iter()
             .map(|dir| {
@@ -291,7 +297,7 @@ fn bench_open(root: &Path) {
             "open {count} partitions, 100 GB (sparse), after a {name}: {:.0} ms ({:.0} ms of \
              processor), {:.1} KiB and {:.2} open files each",
             wall.elapsed().as_secs_f64() * 1e3,
-            (cpu() - start).as_secs_f64() * 1e3,
+            (thread_cpu_time() - start).as_secs_f64() * 1e3,
             (resident_kib() - before) as f64 / count as f64,
             open_file_count() as f64 / count as f64,
         );

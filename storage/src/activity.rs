@@ -1,7 +1,8 @@
-//! The operations in flight on a log directory, and whether they take too long.
+//! Detects a stalled disk by sampling the operations in flight on a log directory.
 //!
-//! Owns: the counters, and the rule by which a directory is slow or hangs. Never: reads a clock, or acts on
-//! the result. Time is counted in samples, so a process that was paused does not blame its disks.
+//! This module classifies a directory as normal, slow or hanging, and does not act on the result. It counts
+//! time in samples instead of reading a clock, so a paused process does not mistake the pause for a stalled
+//! disk.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::task::Waker;
@@ -10,20 +11,20 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 /// The interval between two samples of a directory that is in use.
-pub const SAMPLE_EVERY: Duration = Duration::from_millis(250);
+pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// A directory hangs once one operation has outlasted this many intervals: 4 s.
 const HANG_SAMPLES: u32 = 16;
-/// It is slow once half of this many samples found an overdue operation: 6 s.
+/// A directory is slow once half of this many samples (6 s) found an overdue operation.
 const WINDOW: u32 = 24;
 
-/// Counts operations in two generations, which shows an old one without a timestamp for each.
+/// Counts operations in two generations, which detects an old operation without timestamps.
 #[derive(Debug, Default)]
 pub struct InFlight {
     current: AtomicUsize,
     counts: [AtomicUsize; 2],
 }
 
-/// One operation, until it is dropped.
+/// Counts as one operation in flight until it is dropped.
 #[derive(Debug)]
 pub struct Operation<'a>(&'a AtomicUsize);
 
@@ -47,7 +48,8 @@ impl InFlight {
         self.counts.iter().map(|count| count.load(Ordering::SeqCst)).sum()
     }
 
-    /// Whether an operation is overdue: it began before the previous sample. There is one sampler.
+    /// Whether an operation is overdue, which means that it began before the previous sample. Only one caller
+    /// may take samples.
     pub fn sample(&self) -> bool {
         let previous = (self.current.load(Ordering::Relaxed) & 1) ^ 1;
         let is_overdue = self.counts[previous].load(Ordering::SeqCst) > 0;
@@ -60,7 +62,7 @@ impl InFlight {
 
 /// How a directory responds. Unlike a failure, every condition ends by itself.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum Condition {
+pub enum DiskCondition {
     #[default]
     Normal,
     /// Operations keep taking half a second or more.
@@ -72,24 +74,24 @@ pub enum Condition {
 /// The recent samples of one kind of operation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Samples {
-    /// One bit for each, the newest lowest.
+    /// One bit per sample. The lowest bit is the newest.
     overdue: u32,
-    condition: Condition,
+    condition: DiskCondition,
 }
 
 impl Samples {
     pub fn push(&mut self, is_overdue: bool) {
         self.overdue = (self.overdue << 1 | u32::from(is_overdue)) & ((1 << WINDOW) - 1);
         self.condition = match self.overdue {
-            0 => Condition::Normal,
-            bits if bits.trailing_ones() >= HANG_SAMPLES => Condition::Hanging,
-            bits if bits.count_ones() >= WINDOW / 2 => Condition::Slow,
-            _ => self.condition.min(Condition::Slow),
+            0 => DiskCondition::Normal,
+            bits if bits.trailing_ones() >= HANG_SAMPLES => DiskCondition::Hanging,
+            bits if bits.count_ones() >= WINDOW / 2 => DiskCondition::Slow,
+            _ => self.condition.min(DiskCondition::Slow),
         };
     }
 
     #[must_use]
-    pub const fn condition(self) -> Condition {
+    pub const fn condition(self) -> DiskCondition {
         self.condition
     }
 
@@ -128,16 +130,16 @@ pub struct DiskActivity {
 }
 
 impl DiskActivity {
-    pub fn condition(&self) -> Condition {
+    pub fn condition(&self) -> DiskCondition {
         match self.condition.load(Ordering::Relaxed) {
-            0 => Condition::Normal,
-            1 => Condition::Slow,
-            _ => Condition::Hanging,
+            0 => DiskCondition::Normal,
+            1 => DiskCondition::Slow,
+            _ => DiskCondition::Hanging,
         }
     }
 
     pub fn hangs(&self) -> bool {
-        self.condition() == Condition::Hanging
+        self.condition() == DiskCondition::Hanging
     }
 
     /// The newest sample found an overdue operation.
@@ -146,7 +148,7 @@ impl DiskActivity {
         self.overdue.load(Ordering::Relaxed)
     }
 
-    /// It is not only a sync that hangs.
+    /// Whether an operation other than a sync hangs.
     pub fn accesses_hang(&self) -> bool {
         self.accesses_hang.load(Ordering::Relaxed)
     }
@@ -160,7 +162,7 @@ impl DiskActivity {
     pub fn publish(&self, syncs: Samples, accesses: Samples) {
         self.condition.store(syncs.condition.max(accesses.condition) as u8, Ordering::Relaxed);
         self.overdue.store(syncs.is_overdue() || accesses.is_overdue(), Ordering::Relaxed);
-        self.accesses_hang.store(accesses.condition == Condition::Hanging, Ordering::Relaxed);
+        self.accesses_hang.store(accesses.condition == DiskCondition::Hanging, Ordering::Relaxed);
         self.may_block.store(!accesses.is_clear() || self.hangs(), Ordering::Relaxed);
     }
 
@@ -182,7 +184,7 @@ impl DiskActivity {
 mod tests {
     use super::*;
 
-    /// Runs overlapping operations for 10 s, of which each sees `span` samples.
+    /// Runs overlapping operations for 10 s. Each lasts `span` samples.
     fn after_operations_of(span: u32) -> Samples {
         let (flight, mut samples) = (InFlight::default(), Samples::default());
         let mut operation = flight.begin();
@@ -196,11 +198,16 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_disk_is_told_from_a_slow_and_a_hanging_one() {
+    fn busy_slow_and_hanging_disks_are_distinguished() {
         let found = [1, 2, 10, 40].map(|span| after_operations_of(span).condition());
         assert_eq!(
             found,
-            [Condition::Normal, Condition::Slow, Condition::Slow, Condition::Hanging]
+            [
+                DiskCondition::Normal,
+                DiskCondition::Slow,
+                DiskCondition::Slow,
+                DiskCondition::Hanging
+            ]
         );
     }
 
@@ -208,8 +215,8 @@ mod tests {
     fn a_hang_ends_with_its_operation() {
         let mut samples = after_operations_of(40);
         samples.push(false);
-        assert_eq!((samples.condition(), samples.is_slow_now()), (Condition::Slow, false));
+        assert_eq!((samples.condition(), samples.is_slow_now()), (DiskCondition::Slow, false));
         (1..WINDOW).for_each(|_| samples.push(false));
-        assert_eq!(samples.condition(), Condition::Normal);
+        assert_eq!(samples.condition(), DiskCondition::Normal);
     }
 }

@@ -1,11 +1,10 @@
-//! The small text files of a log directory, in Kafka's formats, written atomically.
+//! Reads and atomically writes the small text files of a log directory, in Kafka's formats: offset
+//! checkpoints, `meta.properties` and the clean-shutdown marker.
 //!
-//! Owns: offset checkpoints, `meta.properties`, the clean-shutdown marker, and replacing a small
-//! file without a moment in which neither content is there. Never: what the offsets are for, or
-//! what to do about a damaged file.
+//! Callers interpret the offsets and decide how to handle a damaged file.
 //!
-//! Invariants: parsers allocate no more than a small multiple of the text; a file that was cut or
-//! altered is an error, not a shorter answer.
+//! Invariants: a parser allocates at most a small multiple of its input. A truncated or altered file gives an
+//! error, never a partial result.
 
 mod meta_properties;
 
@@ -19,21 +18,21 @@ use thiserror::Error;
 
 use crate::fs::{FileSystem, OpenMode};
 
-pub use meta_properties::{DEFAULTS, META_PROPERTIES_FILE, MetaProperties};
+pub use meta_properties::{DEFAULTS_VERSION, META_PROPERTIES_FILE, MetaProperties};
 
-/// The largest small file that is read: 100,000 partitions with the longest names.
+/// The size limit for reading. It allows 100,000 partitions with the longest topic names.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 
 /// The offset checkpoints of a log directory (Kafka's `OffsetCheckpointFile`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum CheckpointKind {
-    /// Everything below is flushed; recovery begins here.
+    /// All records below the offset are flushed. Recovery starts there.
     RecoveryPoint,
-    /// Everything below was deleted.
+    /// All records below the offset were deleted.
     LogStart,
     /// The high watermark.
     Replication,
-    /// Everything below was compacted.
+    /// All records below the offset were compacted.
     Cleaner,
 }
 
@@ -53,12 +52,12 @@ impl CheckpointKind {
 
     /// The kind of the file with this name.
     #[must_use]
-    pub fn of(file_name: &str) -> Option<Self> {
+    pub fn from_file_name(file_name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.file_name() == file_name)
     }
 }
 
-/// An offset for each of some partitions.
+/// Offsets by partition.
 pub type PartitionOffsets = BTreeMap<TopicPartition, Offset>;
 
 /// Why a small file could not be read or written.
@@ -72,7 +71,7 @@ pub enum CheckpointError {
     Version { path: PathBuf, found: String, known: u32 },
 }
 
-/// What is wrong with a text, before it is known which file it is.
+/// A parse error without the file's path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TextError {
     Malformed { line: usize, reason: &'static str },
@@ -80,9 +79,9 @@ pub enum TextError {
 }
 
 impl TextError {
-    /// The same, of the file at `path`.
+    /// Adds the file's path to the error.
     #[must_use]
-    pub fn at(self, path: &Path) -> CheckpointError {
+    pub fn with_path(self, path: &Path) -> CheckpointError {
         let path = path.to_owned();
         match self {
             Self::Malformed { line, reason } => CheckpointError::Malformed { path, line, reason },
@@ -91,9 +90,10 @@ impl TextError {
     }
 }
 
-/// Stands for a topic in the last line, with the CRC32C of all before it: one other digit in a log start
-/// would hide or delete records. Apache Kafka writes none, and takes it for a partition that is gone.
-const CHECKSUM: &str = "#crc32c";
+/// The pseudo-topic of the last line, which holds the CRC32C of all preceding text. One wrong digit in a log
+/// start offset would hide or delete records. Apache Kafka writes no checksum, and reads this line as a
+/// deleted partition.
+const CHECKSUM_TOPIC: &str = "#crc32c";
 
 /// The text of an offset checkpoint: version, count, a line per partition.
 #[must_use]
@@ -103,13 +103,13 @@ pub fn offsets_text(offsets: &PartitionOffsets) -> String {
         let _ = writeln!(text, "{} {} {offset}", partition.topic, partition.partition);
     }
     let crc = crc32c::crc32c(text.as_bytes());
-    text + &format!("{CHECKSUM} 0 {crc}\n")
+    text + &format!("{CHECKSUM_TOPIC} 0 {crc}\n")
 }
 
-/// Reads the text of an offset checkpoint.
+/// Parses an offset checkpoint.
 ///
 /// # Errors
-/// It is damaged, or of another version.
+/// The text is damaged or has an unsupported version.
 pub fn parse_offsets(text: &str) -> Result<PartitionOffsets, TextError> {
     let fail = |line, reason| Err(TextError::Malformed { line, reason });
     let mut lines = text.lines();
@@ -135,7 +135,7 @@ pub fn parse_offsets(text: &str) -> Result<PartitionOffsets, TextError> {
         };
         if let Some(end) = topic.find('#').and_then(|_| text.rfind('#')) {
             let crc = i64::from(crc32c::crc32c(&text.as_bytes()[..end]));
-            if topic != CHECKSUM || offset != crc {
+            if topic != CHECKSUM_TOPIC || offset != crc {
                 return fail(index + 3, "the checksum does not match");
             }
         } else {
@@ -150,10 +150,10 @@ pub fn parse_offsets(text: &str) -> Result<PartitionOffsets, TextError> {
     Ok(offsets)
 }
 
-/// Reads an offset checkpoint; an absent file is an empty one.
+/// Reads an offset checkpoint. A missing file counts as empty.
 ///
 /// # Errors
-/// The disk's, and what is wrong with a damaged file.
+/// An I/O error, or the file is damaged.
 pub fn read_offsets(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -162,14 +162,14 @@ pub fn read_offsets(
     let path = dir.join(kind.file_name());
     match read_text(fs, &path)? {
         None => Ok(PartitionOffsets::new()),
-        Some(text) => parse_offsets(&text).map_err(|error| error.at(&path)),
+        Some(text) => parse_offsets(&text).map_err(|error| error.with_path(&path)),
     }
 }
 
-/// Replaces an offset checkpoint; it is durable on return.
+/// Replaces an offset checkpoint. Durable on return.
 ///
 /// # Errors
-/// The disk's. The old file is then still there, or the new one.
+/// An I/O error. The file then has either the old or the new content.
 pub fn write_offsets(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -192,7 +192,7 @@ pub(crate) fn read_text(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io(error)),
     };
-    let malformed = |reason| TextError::Malformed { line: 1, reason }.at(path);
+    let malformed = |reason| TextError::Malformed { line: 1, reason }.with_path(path);
     if file.len().map_err(io)? > FILE_BYTES_MAX {
         return Err(malformed("the file is far larger than it can be"));
     }
@@ -203,17 +203,17 @@ pub(crate) fn read_text(
     }
 }
 
-/// Replaces a small file: after a crash at any moment it holds the old bytes or the new ones. The
-/// caller keeps others from replacing the same file at the same time.
+/// Atomically replaces a small file: after a crash it holds either the old or the new bytes. The caller must
+/// prevent concurrent replacements of the same file.
 ///
 /// # Errors
-/// The disk's.
+/// An I/O error.
 pub fn replace_file(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
     let temporary = PathBuf::from(temporary);
     let file = fs.open(&temporary, OpenMode::Create)?;
-    // What an interrupted attempt left behind.
+    // Discard the content of an interrupted attempt.
     file.set_len(0)?;
     file.write_all_at(&[IoSlice::new(bytes)], 0)?;
     file.sync_data()?;
@@ -224,7 +224,7 @@ pub fn replace_file(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> io::Resul
     }
 }
 
-/// The file by which a broker says that everything was flushed when it stopped.
+/// The marker file that records that the broker flushed everything before it stopped.
 pub const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 
 /// The marker's content, as Kafka's `CleanShutdownFileHandler` writes it (KIP-966).
@@ -233,7 +233,7 @@ pub fn clean_shutdown_text(broker_epoch: i64) -> String {
     format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}")
 }
 
-/// The broker epoch in a clean-shutdown marker; `None` in one that older versions left empty.
+/// The broker epoch in a clean-shutdown marker. `None` for the empty marker of older versions.
 #[must_use]
 pub fn parse_clean_shutdown(text: &str) -> Option<i64> {
     let (_, rest) = text.split_once("\"brokerEpoch\"")?;
@@ -250,7 +250,7 @@ mod tests {
 
     #[test]
     fn reads_what_a_real_kafka_wrote() {
-        let dir = crate::oracle_records().join("data-directory");
+        let dir = crate::kafka_samples_dir().join("data-directory");
         let fs = crate::fs::OsFileSystem::new();
         let points = read_offsets(&fs, &dir, CheckpointKind::RecoveryPoint).unwrap();
         assert_eq!(points.len(), 33);
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_and_every_lie_is_noticed() {
+    fn truncated_or_altered_checkpoints_are_rejected() {
         let offsets: PartitionOffsets =
             [(TopicPartition::new("a", 0), Offset(5)), (TopicPartition::new("b.c", 12), Offset(7))]
                 .into();
@@ -304,7 +304,7 @@ mod tests {
         let offsets: PartitionOffsets = [(TopicPartition::new("t", 3), Offset(9))].into();
         write_offsets(&fs, dir, kind, &offsets).unwrap();
         assert_eq!(read_offsets(&fs, dir, kind).unwrap(), offsets);
-        assert_eq!(CheckpointKind::of(kind.file_name()), Some(kind));
+        assert_eq!(CheckpointKind::from_file_name(kind.file_name()), Some(kind));
     }
 
     #[test]
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clean_shutdown_marker_is_kafkas() {
+    fn the_clean_shutdown_marker_matches_kafka() {
         assert_eq!(clean_shutdown_text(17), "{\"version\":0,\"brokerEpoch\":17}");
         assert_eq!(parse_clean_shutdown(&clean_shutdown_text(17)), Some(17));
         assert_eq!(parse_clean_shutdown(&clean_shutdown_text(-1)), Some(-1));

@@ -1,21 +1,23 @@
-//! Compaction: keeps the last record of every key, and with it everything that readers,
-//! producers and transactions still need (Kafka's `LogCleaner`, KIP-58, KIP-354, KIP-534).
+//! Log compaction (Kafka's `LogCleaner`, KIP-58, KIP-354, KIP-534). Keeps the last record of every key, and
+//! the batches that consumers, producers and transactions still need.
 //!
-//! Owns: what is cleanable, what survives, the new segments' files. Never: a thread, the time, the
-//! log's lock while it reads and writes.
+//! The cleaner chooses the range to clean, filters its records and writes the new segment files. It has no
+//! thread or clock, and does not hold the log's lock while it reads and writes.
 //!
-//! # Drawing
+//! # Steps
 //!
 //! ```text
-//!   lock:    CleanPlan of the log                    swap the group in ──┐ (again for each group)
+//!   lock:    CleanPlan of the log                    swap the group in ──┐ (repeat for each group)
 //!   no lock:      └─> CleanRun::start ─> next_group ──────┘              └─> checkpoint
 //!                     (dirty keys)       .cleaned files      .swap, old ones .deleted, live
 //! ```
 //!
-//! Invariants: no offset is used again, so batches keep their base and last offsets; the last batch
-//! of every replaced group stays, empty if need be; nothing past the last stable offset is
-//! touched; damage stops a cleaning and changes nothing; a crash at any point leaves the old
-//! segments or the new one.
+//! Invariants:
+//! - Offsets are never reused, so batches keep their base and last offsets.
+//! - The last batch of every replaced group is kept, even if it is empty.
+//! - Records past the last stable offset are not changed.
+//! - A damaged batch stops the cleaning and changes nothing.
+//! - A crash at any point leaves either the old segments or the new one.
 
 mod filter;
 mod group;
@@ -49,42 +51,42 @@ pub use filter::LastRecord;
 pub use offset_map::{OffsetMap, SLOT_BYTES};
 pub use run::CleanRun;
 
-/// What pays for reading and writing, and says when to stop.
-pub trait CleanBudget {
-    /// Is asked before so many bytes are read or written, and may wait until they fit the rate.
-    /// `Break` ends the cleaning without a trace.
+/// Limits the cleaner's I/O rate, and can cancel a cleaning.
+pub trait CleanThrottle {
+    /// Called before `bytes` are read or written. May block to enforce the rate. `LineEnding` cancels the
+    /// cleaning and discards its unfinished files.
     fn spend(&mut self, bytes: u64) -> ControlFlow<()>;
 }
 
-impl<F: FnMut(u64) -> ControlFlow<()>> CleanBudget for F {
+impl<F: FnMut(u64) -> ControlFlow<()>> CleanThrottle for F {
     fn spend(&mut self, bytes: u64) -> ControlFlow<()> {
         self(bytes)
     }
 }
 
-/// A budget without a limit.
+/// Does not limit the rate.
 #[derive(Clone, Copy, Debug)]
 pub struct Unlimited;
 
-impl CleanBudget for Unlimited {
+impl CleanThrottle for Unlimited {
     fn spend(&mut self, _bytes: u64) -> ControlFlow<()> {
         ControlFlow::Continue(())
     }
 }
 
-fn spend(budget: &mut dyn CleanBudget, bytes: u64) -> Result<(), CleanError> {
-    match budget.spend(bytes) {
+fn spend(throttle: &mut dyn CleanThrottle, bytes: u64) -> Result<(), CleanError> {
+    match throttle.spend(bytes) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(()) => Err(CleanError::Stopped),
     }
 }
 
-/// What the map of keys may take.
+/// The memory limit and hash seeds of the offset map.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MapMemory {
+pub struct OffsetMapOptions {
     /// `log.cleaner.dedupe.buffer.size`, for this cleaning.
     pub bytes: usize,
-    /// Random, so that nobody can make keys that collide.
+    /// Random, so that a client cannot craft colliding keys.
     pub seeds: [u64; 2],
 }
 
@@ -92,7 +94,7 @@ pub struct MapMemory {
 #[derive(Clone, Debug)]
 pub struct SourceSegment {
     pub base: Offset,
-    /// Base of the segment after it.
+    /// The base offset of the next segment.
     pub next_base: Offset,
     pub log: Arc<dyn File>,
     pub log_bytes: u64,
@@ -100,12 +102,12 @@ pub struct SourceSegment {
     pub time_index_bytes: u64,
 }
 
-/// Everything a cleaning needs of a log, taken under its lock.
+/// The input of one cleaning, captured under the log's lock.
 #[derive(Clone, Debug)]
 pub struct CleanPlan {
     pub fs: Arc<dyn FileSystem>,
     pub dir: PathBuf,
-    /// How often the log had been truncated.
+    /// The log's truncation count when the plan was made.
     pub truncations: u64,
     /// All closed segments below `first_uncleanable`, clean ones as well, in order.
     pub segments: Vec<SourceSegment>,
@@ -113,7 +115,7 @@ pub struct CleanPlan {
     pub first_uncleanable: Offset,
     /// Aborted transactions of these segments.
     pub aborted: Vec<AbortedTxn>,
-    /// The producers that the log remembers.
+    /// The producers in the log's producer state.
     pub producers: BTreeMap<ProducerId, LastRecord>,
     pub delete_retention_millis: i64,
     pub segment_bytes: u64,
@@ -126,18 +128,17 @@ pub struct CleanPlan {
 #[must_use = "swap it into the log or discard it"]
 pub struct CleanedGroup {
     pub dir: PathBuf,
-    /// The segments it stands for, with their bytes when they were read: the swap is refused when
-    /// the log has other ones by now.
+    /// The base offsets and sizes of the source segments. The swap is rejected if they have changed.
     pub replaced: Vec<(Offset, u64)>,
-    /// How often the log had been truncated when the cleaning began.
+    /// The log's truncation count when the cleaning began.
     pub truncations: u64,
-    /// The files that there are.
+    /// The kinds of files that were written.
     pub kinds: Vec<FileKind>,
     pub seal: Seal,
 }
 
 impl CleanedGroup {
-    /// The new segment's base, which is that of the first it replaces.
+    /// The new segment's base offset, equal to that of the first segment it replaces.
     #[must_use]
     pub fn base(&self) -> Offset {
         self.seal.base
@@ -149,7 +150,7 @@ impl CleanedGroup {
     }
 }
 
-/// Removes whatever a cleaning has begun at `base`. What stays is removed when the log is opened.
+/// Removes the `.cleaned` files at `base`. Opening the log removes any that remain.
 fn remove_cleaned(fs: &dyn FileSystem, dir: &Path, base: Offset) {
     for kind in FileKind::ALL {
         let name = SegmentFileName { base, kind, stage: FileStage::Cleaned };
@@ -162,10 +163,10 @@ fn remove_cleaned(fs: &dyn FileSystem, dir: &Path, base: Offset) {
     }
 }
 
-/// What a cleaning did.
+/// Statistics of one cleaning.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CleanReport {
-    /// For the cleaner checkpoint, once all groups are swapped in.
+    /// The offset for the cleaner checkpoint, valid once all groups are swapped in.
     pub cleaned_up_to: Offset,
     pub keys: u64,
     /// The map was too small for the whole dirty part: another cleaning is due.
@@ -179,7 +180,7 @@ pub struct CleanReport {
     pub records_invalid: u64,
 }
 
-/// What is wrong with a batch.
+/// Why the cleaner cannot process a batch.
 #[derive(Clone, PartialEq, Debug, Error)]
 pub enum BatchFault {
     #[error(transparent)]
@@ -198,7 +199,7 @@ pub enum BatchFault {
     OffsetOrder { found: Offset },
 }
 
-/// Why a log was not cleaned. It is as it was, up to the groups that were swapped in before.
+/// Why a cleaning failed. The log is unchanged, except for groups that were already swapped in.
 #[derive(Debug, Error)]
 pub enum CleanError {
     #[error("cleaning the segment at {base}: {source}")]

@@ -1,7 +1,7 @@
-//! Why a log could not do what it was asked.
+//! The log's error types.
 //!
-//! Owns: the error enums of the log, each variant a fact with the data to answer a client.
-//! Never: wire error codes (the broker maps them; each variant names its code).
+//! Each variant carries the data needed to respond to a client, and documents its Kafka error code. The
+//! broker does the mapping to codes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,20 +13,20 @@ use thiserror::Error;
 use crate::producer_state::ProducerError;
 use crate::segment::scan::{FrameFault, ScanError};
 
-/// A place in a log where a batch should be and is not. Nothing is cut there by itself.
+/// A position in a log where a valid batch is missing. The log is not truncated there automatically.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[error("{}", sentence(file, (*position, *from, *to), fault))]
+#[error("{}", format_damage(file, (*position, *from, *to), fault))]
 pub struct Damage {
     pub file: PathBuf,
     pub position: u64,
     /// The first offset that cannot be read.
     pub from: Offset,
-    /// The first offset that can be read again, where one was found.
+    /// The first readable offset after the damage, if one was found.
     pub to: Option<Offset>,
     pub fault: DamageFault,
 }
 
-fn sentence(
+fn format_damage(
     file: &Path,
     (position, from, to): (u64, Offset, Option<Offset>),
     fault: &DamageFault,
@@ -41,7 +41,7 @@ fn sentence(
     )
 }
 
-/// What shows the damage.
+/// The check that detected the damage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum DamageFault {
     #[error(transparent)]
@@ -50,7 +50,7 @@ pub enum DamageFault {
     Shortened { sealed: u64, found: u64 },
     #[error("the segments end at {found} and were synced up to {synced}")]
     EndsEarly { synced: Offset, found: Offset },
-    /// Nothing is lost: other programs can read it.
+    /// No data is lost: other programs can read this message format.
     #[error(
         "its messages are of format {0}, from before Apache Kafka 0.11; copy the topic from a running Kafka, or \
          read the folder with `ottla log export`"
@@ -98,7 +98,7 @@ impl LogError {
         move |source| Self::Io { action, path, source }
     }
 
-    pub(crate) fn scan(error: ScanError, file: PathBuf, from: Offset) -> Self {
+    pub(crate) fn from_scan(error: ScanError, file: PathBuf, from: Offset) -> Self {
         match error {
             ScanError::Io(source) => Self::Io { action: "read", path: file, source },
             ScanError::Fault { position, fault } => Self::Damaged(Box::new(Damage {
@@ -112,7 +112,7 @@ impl LogError {
     }
 }
 
-/// Why an append was refused. Nothing was appended.
+/// Why an append was rejected. Nothing was appended.
 #[derive(Debug, Error)]
 pub enum AppendError {
     #[error(transparent)]
@@ -126,14 +126,14 @@ pub enum AppendError {
     /// `FENCED_LEADER_EPOCH` (74).
     #[error("leader epoch {epoch} is below {latest}, the latest in this log")]
     FencedEpoch { epoch: LeaderEpoch, latest: LeaderEpoch },
-    /// From a replica: the batches do not continue this log.
+    /// Replicated batches do not continue at the log end offset.
     #[error("the batches begin at {first} and the log ends at {end}")]
     OffsetMismatch { first: Offset, end: Offset },
-    /// From a replica: the bytes are no whole batches. `CORRUPT_MESSAGE` (2).
+    /// Replicated bytes are not complete, valid batches. `CORRUPT_MESSAGE` (2).
     #[error("the batches to append are damaged at byte {position}: {fault}")]
     Malformed { position: u64, fault: FrameFault },
-    /// `KAFKA_STORAGE_ERROR` (56), retriable: there was no room, the partial write is undone, and
-    /// reads go on. Appends work again once there is room.
+    /// `KAFKA_STORAGE_ERROR` (56), retriable. The partial write was undone and reads still work. Appends
+    /// resume once there is free space.
     #[error("the disk is full: free space, or lower retention; {0}")]
     DiskFull(io::Error),
     #[error(transparent)]
@@ -151,13 +151,13 @@ impl AppendError {
     }
 }
 
-/// Why a read was refused.
+/// Why a read failed.
 #[derive(Debug, Error)]
 pub enum ReadError {
     /// `OFFSET_OUT_OF_RANGE` (1).
     #[error("offset {offset} is not in the log, which has {start} up to {end}")]
     OutOfRange { offset: Offset, start: Offset, end: Offset },
-    /// `OFFSET_MOVED_TO_TIERED_STORAGE` (109) to who reads this disk only.
+    /// `OFFSET_MOVED_TO_TIERED_STORAGE` (109) for callers that read only the local log.
     #[error("offset {from} is in the second tier; this disk has the log from {local_start} on")]
     Remote { from: Offset, local_start: Offset },
     #[error(transparent)]

@@ -1,11 +1,11 @@
-//! The names of the files in a partition's folder, as Kafka's `LogFileUtils` gives them.
+//! Formats and parses the file names in a partition directory (Kafka's `LogFileUtils`).
 //!
-//! Owns: turning a name into what it is and back. Never: I/O, or the decision what to do with an
-//! orphan. A name that is not recognised is not ours to touch.
+//! This module does no I/O and does not handle orphaned files. Callers must leave files with unknown names
+//! untouched.
 
 use ottla_protocol::model::Offset;
 
-/// What a file of a segment holds.
+/// The type of a segment file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FileKind {
     Log,
@@ -36,13 +36,13 @@ impl FileKind {
     }
 }
 
-/// Where in its life a file is; Kafka writes it as a second suffix.
+/// The lifecycle stage of a file, which Kafka encodes as a second suffix.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FileStage {
     Live,
     /// Waiting for `file.delete.delay.ms`.
     Deleted,
-    /// Being written by the cleaner; worthless after a crash.
+    /// Being written by the cleaner. Removed after a crash.
     Cleaned,
     /// Complete, replacing older segments; after a crash the swap is finished.
     Swap,
@@ -60,7 +60,7 @@ impl FileStage {
     }
 }
 
-/// One file of a segment, by its name.
+/// The parsed name of a segment file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SegmentFileName {
     pub base: Offset,
@@ -72,27 +72,28 @@ pub struct SegmentFileName {
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// `partition.metadata`.
 pub const PARTITION_METADATA: &str = "partition.metadata";
-/// Our own file beside Kafka's: checksums of the sealed segments' indexes. Kafka ignores it.
+/// An Ottla-specific file with the index checksums of sealed segments. Kafka ignores it.
 pub const SEGMENT_SEALS: &str = "segment-seals";
-/// What the partition remembers of its second tier.
-pub const REMOTE_MARK: &str = "remote-mark";
-/// Of the receiver's choice, in the folder of a log that came in from another replica.
-pub const SHIPPED_LOG: &str = "shipped-log";
-/// Beside a log that moved to another directory, with what its replica remembers.
+/// Holds the partition's remote state for tiered storage.
+pub const REMOTE_STATE_FILE: &str = "remote-mark";
+/// Marks a log that arrived by snapshot transfer. The receiver chooses the content.
+pub const SNAPSHOT_MARKER_FILE: &str = "shipped-log";
+/// Holds the replica's state for a log that moved to another log directory.
 pub const MOVED_REPLICA: &str = "moved-replica";
 
-/// The name of a file that holds what recovery cut off a log at `end`; `attempt` keeps several apart.
+/// The name of the file that keeps the bytes which recovery truncated at `end`. `attempt` makes the name
+/// unique.
 #[must_use]
-pub fn aside_text(end: Offset, attempt: u32) -> String {
+pub fn aside_file_name(end: Offset, attempt: u32) -> String {
     match attempt {
         0 => format!("{:020}{ASIDE_SUFFIX}", end.get()),
         _ => format!("{:020}-{attempt}{ASIDE_SUFFIX}", end.get()),
     }
 }
 
-/// Reads what [`aside_text`] writes: where the log was cut.
+/// Parses a name from [`aside_file_name`] and returns the truncation offset.
 #[must_use]
-pub fn parse_aside(name: &str) -> Option<Offset> {
+pub fn parse_aside_file_name(name: &str) -> Option<Offset> {
     let (digits, attempt) = name.strip_suffix(ASIDE_SUFFIX)?.split_at_checked(20)?;
     let number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     let known = attempt.is_empty() || attempt.strip_prefix('-').is_some_and(number);
@@ -108,7 +109,7 @@ impl SegmentFileName {
     }
 
     #[must_use]
-    pub const fn at(self, stage: FileStage) -> Self {
+    pub const fn with_stage(self, stage: FileStage) -> Self {
         Self { stage, ..self }
     }
 
@@ -118,7 +119,7 @@ impl SegmentFileName {
         format!("{:020}{}{}", self.base.get(), self.kind.suffix(), self.stage.suffix())
     }
 
-    /// Reads what [`text`](Self::text) writes; `None` for every other name.
+    /// The inverse of [`text`](Self::text). Returns `None` for any other name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let (digits, rest) = name.split_at_checked(20)?;
@@ -161,17 +162,20 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_off_says_where() {
+    fn aside_file_names_round_trip() {
         for attempt in [0, 1, 12] {
-            assert_eq!(parse_aside(&aside_text(Offset(42), attempt)), Some(Offset(42)));
+            assert_eq!(
+                parse_aside_file_name(&aside_file_name(Offset(42), attempt)),
+                Some(Offset(42))
+            );
         }
         for name in ["42.aside", "00000000000000000042-x.aside", "00000000000000000042.log", ""] {
-            assert_eq!(parse_aside(name), None, "{name}");
+            assert_eq!(parse_aside_file_name(name), None, "{name}");
         }
     }
 
     #[test]
-    fn foreign_names_are_not_ours() {
+    fn unknown_names_are_not_parsed() {
         for name in [
             "leader-epoch-checkpoint",
             "partition.metadata",

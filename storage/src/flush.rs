@@ -1,33 +1,33 @@
-//! Group commit for all logs of one disk: gather, sync once, complete everyone.
+//! Group commit for all logs of one disk: queues flush requests, syncs them as one batch, and completes them
+//! together.
 //!
-//! Owns: which logs wait to be flushed, whether a flush syncs file by file, and the thread that does
-//! it. Never: knows what an offset means, asks the time (a clock may be given), retries a sync.
+//! This module contains the queue, the choice between `fdatasync` and `syncfs`, and the flush thread. It does
+//! not interpret offsets, retry a sync, or read any clock but the optional one passed in.
 //!
-//! # Drawing
+//! # Flow
 //!
 //! ```text
-//!   append ─ request(log) ──┐             ┌─ fdatasync each   (few files)
-//!   append ─ request(log) ──┼─> queue ──> batch ─ begin() ─┤                         ├─> complete()
-//!   append ─ request(log) ──┘   while the batch before    └─ one syncfs (many files)
-//!                               is being synced
+//!   append ─ request(log) ──┐                              ┌─ fdatasync each (few files) ─┐
+//!   append ─ request(log) ──┼─> queue ──> batch ─ begin() ─┤                              ├─> complete()
+//!   append ─ request(log) ──┘                              └─ one syncfs (many files) ────┘
 //! ```
 //!
-//! The queue fills for exactly as long as the flush before it takes, so there is no timer, and the
-//! busier the disk the larger the batch. `begin` is asked at the latest moment: all that was
-//! appended by then rides along.
+//! The queue fills while the previous batch is synced, so there is no timer, and a busier disk gets larger
+//! batches. `begin` is called as late as possible, so the job covers all appends up to that moment.
 //!
-//! A thread that has just appended may flush by itself ([`Left`]): on a quiet broker the
-//! two changes of thread cost more than the sync of a fast disk. Where a disk that was fast stands still all
-//! at once, the flush thread notices, and has others take over what that thread is kept from
-//! ([`FlushOptions::relief`]).
+//! The appending thread may run the flush inline ([`DeferredFlush`]), because on an idle broker two thread
+//! switches cost more than the fsync of a fast disk. If the disk stalls during an inline flush, the flush
+//! thread detects it and has other threads take over the blocked thread's work ([`FlushOptions::on_stall`]).
 //!
-//! Invariants: a log is in at most one batch at a time and waits in the queue at most once; what
-//! was requested before a `begin` is covered by its job or requested again; every job that was
-//! begun is completed exactly once; a handle whose sync failed is never synced again from here.
+//! Invariants:
+//! - A log is in at most one batch at a time, and in the queue at most once.
+//! - A request made before `begin` is covered by that job or is queued again.
+//! - Every started job is completed exactly once.
+//! - This module never syncs a handle again after its sync failed.
 
 mod batch;
-mod choice;
 mod queue;
+mod strategy;
 #[cfg(test)]
 mod tests;
 mod thread;
@@ -43,24 +43,24 @@ use ottla_protocol::model::Offset;
 use crate::fs::{File, FileSystem};
 
 pub use batch::SyncReport;
-pub use choice::SyncPolicy;
 pub use queue::FlushQueue;
+pub use strategy::SyncPolicy;
 pub use thread::{FlushOptions, FlushThread};
 
-/// From this size on a flush is the flush thread's, whatever the disk's last one took. To read and check so
-/// much takes longer than to wake that thread, and the next is read while the disk works; and a segment that
-/// the page cache has gathered would keep a client's thread for as long as the disk needs for all of it.
-const LARGE_BYTES: u64 = 64 << 10;
+/// Flushes of at least this size always run on the flush thread. Reading and validating this much takes
+/// longer than waking that thread, and the next request can be read during the sync. Also, a whole segment of
+/// dirty pages would block a client's thread until all of it is written.
+const INLINE_BYTES_LIMIT: u64 = 64 << 10;
 
 /// A log that can be flushed.
 pub trait FlushTarget: Send + Sync + fmt::Debug {
-    /// The mark by which the queue knows that this log waits already. One per log, made with it.
+    /// The flag that shows whether this log is already queued. Each log has exactly one.
     fn ticket(&self) -> &FlushTicket;
-    /// What is to be synced now. Called by the thread that flushes, once per batch that the log is
-    /// in. A log with nothing to sync returns an empty job and is completed at once.
+    /// Returns the files and directories to sync. The flushing thread calls this once per batch that includes
+    /// the log. A log with nothing to sync returns an empty job and is completed at once.
     fn begin(&self) -> FlushJob;
-    /// The job is durable, or its sync failed: then everything past the last flushed offset is
-    /// unknown and the log is dead.
+    /// Reports the job's result. After a failed sync, the data past the last flushed offset is unknown and
+    /// the log must not be written.
     fn complete(&self, job: FlushJob, result: io::Result<()>);
 }
 
@@ -74,25 +74,25 @@ impl FlushTicket {
         Self(AtomicBool::new(false))
     }
 
-    /// Marks the log as waiting; false when it did already.
-    fn take(&self) -> bool {
+    /// Marks the log as queued. Returns false if it already was.
+    fn try_acquire(&self) -> bool {
         !self.0.swap(true, Ordering::AcqRel)
     }
 
-    /// From now on a request queues the log again.
-    fn give_back(&self) {
+    /// Lets the next request queue the log again.
+    fn release(&self) {
         self.0.store(false, Ordering::Release);
     }
 }
 
-/// What one log needs to have synced.
+/// The files and directories to sync for one log.
 #[derive(Clone, Debug, Default)]
 pub struct FlushJob {
     /// Everything below this offset is durable once the job is.
     pub up_to: Offset,
     /// Files with unsynced bytes, through the handles they were written with.
     pub files: Vec<Arc<dyn File>>,
-    /// Folders with names that are not durable yet: new segments, renames, removals.
+    /// Directories with unsynced entries: new segments, renames and removals.
     pub dirs: Vec<PathBuf>,
 }
 
@@ -103,7 +103,7 @@ impl FlushJob {
     }
 }
 
-/// A place in the queue. It is dropped once all jobs before it are complete, which closes its channel.
+/// A queue entry that is dropped once all earlier jobs are complete. The drop closes its channel.
 #[derive(Debug)]
 struct Barrier {
     ticket: FlushTicket,
@@ -122,38 +122,38 @@ impl FlushTarget for Barrier {
     fn complete(&self, _: FlushJob, _: io::Result<()>) {}
 }
 
-/// A flush that nobody else sees to.
+/// A queued flush that the caller must trigger, because the flush thread was not woken.
 #[derive(Debug)]
 #[must_use = "it flushes when it is dropped"]
-pub struct Left {
+pub struct DeferredFlush {
     shared: Arc<thread::Shared>,
-    may_wait: bool,
+    may_block: bool,
 }
 
-impl Left {
-    /// Flushes on the caller's thread where little of a single log waits on a disk that is quick and at
-    /// rest, else on the flush thread.
+impl DeferredFlush {
+    /// Flushes on the caller's thread if only one log is queued, the flush is small, and the disk is fast and
+    /// idle. Otherwise wakes the flush thread.
     pub fn flush(self) {
         drop(self);
     }
 
-    /// Leaves it to the flush thread.
+    /// Passes the flush to the flush thread.
     pub fn hand_off(mut self) {
-        self.may_wait = false;
+        self.may_block = false;
     }
 }
 
-impl Drop for Left {
-    /// Whatever becomes of the caller: nobody else would.
+impl Drop for DeferredFlush {
+    /// Triggers the flush however the caller ends, because no other thread would.
     fn drop(&mut self) {
-        self.shared.flush_left(self.may_wait);
+        self.shared.flush_deferred(self.may_block);
     }
 }
 
-/// Where logs ask to be flushed. One per disk; clones are the same.
+/// Accepts the flush requests for one disk. Clones share the same queue.
 ///
-/// `request` may run `begin` and `complete` of the log before it returns (see
-/// [`FlushCoordinator::inline`]): a caller holds no lock that those take.
+/// `request` may call the log's `begin` and `complete` before it returns (see [`FlushCoordinator::inline`]),
+/// so the caller must not hold a lock that they take.
 #[derive(Clone, Debug)]
 pub struct FlushCoordinator {
     mode: Mode,
@@ -161,33 +161,33 @@ pub struct FlushCoordinator {
 
 #[derive(Clone, Debug)]
 enum Mode {
-    Inline(Arc<queue::Runner>),
-    Manual(Arc<queue::Runner>),
+    Inline(Arc<queue::InlineRunner>),
+    Manual(Arc<queue::InlineRunner>),
     Thread(Arc<thread::Shared>),
 }
 
 impl FlushCoordinator {
-    /// Flushes on the caller's thread, within `request`: for file systems on which a sync costs
-    /// nothing, and for simulations, where it makes the order of calls the caller's.
+    /// Flushes on the caller's thread, inside `request`. For file systems with free syncs, and for
+    /// simulations, which need a deterministic order of calls.
     #[must_use]
     pub fn inline(fs: Arc<dyn FileSystem>, disk: PathBuf) -> Self {
-        let runner = queue::Runner::new(fs, disk, SyncPolicy::default());
+        let runner = queue::InlineRunner::new(fs, disk, SyncPolicy::default());
         Self { mode: Mode::Inline(Arc::new(runner)) }
     }
 
     /// Flushes only in [`Self::flush_pending`], for tests that choose the moment.
     #[must_use]
     pub fn manual(fs: Arc<dyn FileSystem>, disk: PathBuf, policy: SyncPolicy) -> Self {
-        Self { mode: Mode::Manual(Arc::new(queue::Runner::new(fs, disk, policy))) }
+        Self { mode: Mode::Manual(Arc::new(queue::InlineRunner::new(fs, disk, policy))) }
     }
 
     fn threaded(shared: Arc<thread::Shared>) -> Self {
         Self { mode: Mode::Thread(shared) }
     }
 
-    /// Asks for a flush of everything that the log holds by now. Cheap while the log waits already.
+    /// Requests a flush of everything appended to the log so far. Cheap if the log is already queued.
     pub fn request(&self, target: &Arc<dyn FlushTarget>) {
-        if !target.ticket().take() {
+        if !target.ticket().try_acquire() {
             return;
         }
         match &self.mode {
@@ -200,22 +200,29 @@ impl FlushCoordinator {
         }
     }
 
-    /// As [`Self::request`], by a caller who sees to the flush where one is left to it: soon, after what
-    /// others wait for more urgently. `bytes` were appended since the log's last flush began.
-    pub fn leave(&self, target: &Arc<dyn FlushTarget>, bytes: u64) -> Option<Left> {
+    /// Like [`Self::request`], but may return the flush for the caller to trigger soon, after its more urgent
+    /// work. `bytes` is the amount appended since the log's last flush began.
+    pub fn request_deferred(
+        &self,
+        target: &Arc<dyn FlushTarget>,
+        bytes: u64,
+    ) -> Option<DeferredFlush> {
         let Mode::Thread(shared) = &self.mode else {
             self.request(target);
             return None;
         };
-        let left = target.ticket().take() && shared.leave(Arc::clone(target));
-        left.then(|| Left { shared: Arc::clone(shared), may_wait: bytes < LARGE_BYTES })
+        let deferred = target.ticket().try_acquire() && shared.enqueue_deferred(Arc::clone(target));
+        deferred.then(|| DeferredFlush {
+            shared: Arc::clone(shared),
+            may_block: bytes < INLINE_BYTES_LIMIT,
+        })
     }
 
-    /// Flushes these logs as few batches, and whatever else waits, and returns when that is done.
+    /// Flushes these logs in few batches, and blocks until the queue is empty.
     pub fn flush_all(&self, targets: impl IntoIterator<Item = Arc<dyn FlushTarget>>) {
-        // Before any lock: whoever names the targets may look at logs.
+        // Collect before taking any lock, because the iterator may access logs.
         let mut targets: Vec<Arc<dyn FlushTarget>> = targets.into_iter().collect();
-        targets.retain(|target| target.ticket().take());
+        targets.retain(|target| target.ticket().try_acquire());
         match &self.mode {
             Mode::Inline(runner) | Mode::Manual(runner) => {
                 targets.into_iter().for_each(|target| runner.enqueue(target));
@@ -225,38 +232,38 @@ impl FlushCoordinator {
         }
     }
 
-    /// Flushes these logs as few batches. Unlike [`Self::flush_all`] it does not wait for later requests, so
-    /// it returns on a busy disk too.
+    /// Flushes these logs in few batches. Unlike [`Self::flush_all`] it does not wait for later requests, so
+    /// it also returns on a busy disk.
     pub fn flush_together(&self, targets: Vec<Arc<dyn FlushTarget>>) {
         let Mode::Thread(shared) = &self.mode else { return self.flush_all(targets) };
         targets.iter().for_each(|target| self.request(target));
         let (reached, wait) = mpsc::channel();
         shared.enqueue(Arc::new(Barrier { ticket: FlushTicket::new(), _reached: reached }));
-        shared.flush_here();
+        shared.flush_inline();
         let _dropped = wait.recv();
     }
 
-    /// Flushes whatever waits on the caller's thread, unless another thread is at it; says whether
-    /// anything was flushed here. For a caller that may block and wants no change of thread.
+    /// Flushes the queued logs on the caller's thread, unless another thread is flushing. Returns whether
+    /// this call flushed anything. For callers that may block and want to avoid a thread switch.
     pub fn flush_pending(&self) -> bool {
         match &self.mode {
             Mode::Inline(runner) | Mode::Manual(runner) => runner.run(),
-            Mode::Thread(shared) => shared.flush_here(),
+            Mode::Thread(shared) => shared.flush_inline(),
         }
     }
 
-    /// The number of the batch that logs wait for, if flushes are manual. A simulated sync hangs by not
-    /// being run, so it is never seen in flight.
+    /// In manual mode, the number of the batch that logs are waiting for. A simulation makes a sync hang by
+    /// not running it, so the sync never counts as in flight.
     #[must_use]
-    pub fn owed_batch(&self) -> Option<u64> {
+    pub fn pending_batch(&self) -> Option<u64> {
         let Mode::Manual(runner) = &self.mode else { return None };
-        runner.owed_batch()
+        runner.pending_batch()
     }
 
-    /// Has the flush thread take over flushes that were left to callers.
+    /// Makes the flush thread take over deferred flushes.
     pub fn wake(&self) {
         if let Mode::Thread(shared) = &self.mode {
-            shared.flush_left(false);
+            shared.flush_deferred(false);
         }
     }
 

@@ -1,26 +1,26 @@
-//! The file-system seam: everything the log asks of a disk, so that a test can be the disk.
+//! The file system abstraction. All of the log's I/O goes through the [`FileSystem`] and [`File`] traits, so
+//! that tests can replace the disk.
 //!
-//! Owns: the [`FileSystem`] and [`File`] traits and their contract. Never: paths' meaning, formats,
-//! retries. Implementations live in `fs/`: the operating system, memory, and a simulated disk that
-//! loses what was not synced; `fs::conformance` executes the contract on each.
+//! This layer does not interpret paths or formats, and does not retry. `fs/` has three implementations: the
+//! operating system, memory, and a simulated disk that loses unsynced data. `fs::conformance` tests each
+//! against the contract.
 //!
 //! # Contract
 //!
-//! - A write is visible to every later read through any handle at once, and is durable only after
-//!   `sync_data` on that file, or `sync_disk` on its disk, returned `Ok`.
-//! - A file's *name* (creation, rename, removal) is durable only after `sync_dir` of its folder, or
-//!   `sync_disk`.
-//! - A removed or renamed file stays readable through handles that were open (as on POSIX). Where
-//!   descriptors are scarce, reading a removed one may fail with `InvalidData` instead.
-//! - Callers may hold any number of handles: a handle is not a file descriptor.
-//! - After any sync returned an error, what that file holds past its last good sync is unknown: the
-//!   caller must not retry on the same handle: the operating system marks pages clean whose
-//!   write-back failed, so a second sync succeeds without having written them. A process that
-//!   begins on what another one left calls `forget_cached` before it believes a read.
-//! - An error of write-back is told to the handles that were open when it happened, once to each.
-//!   Whoever wrote to a file keeps that handle open until its sync returned.
-//! - An error of `sync_disk` may concern any file of the disk, also one of another program. The files that
-//!   it was for are then synced one by one, and each says whether it is whole.
+//! - A write is immediately visible to later reads through any handle. It is durable only after `sync_data`
+//!   on the file, or `sync_disk` on its disk, returned `Ok`.
+//! - Creating, renaming or removing a file is durable only after `sync_dir` on its directory, or `sync_disk`.
+//! - A removed or renamed file stays readable through open handles, as in POSIX. If descriptors are scarce,
+//!   reading a removed file may fail with `InvalidData` instead.
+//! - Callers may hold any number of handles. A handle is not a file descriptor.
+//! - After a failed sync, the file's content past its last successful sync is unknown. The caller must not
+//!   retry on the same handle: the operating system marks pages clean when their write-back fails, so a
+//!   second sync succeeds without writing them. A process that opens an earlier process's files calls
+//!   `drop_page_cache` before it trusts a read.
+//! - A write-back error is reported once to each handle that was open when it happened. A writer keeps its
+//!   handle open until its sync returns.
+//! - A `sync_disk` error may concern any file on the disk, including another program's. The caller then syncs
+//!   its files individually to learn which are intact.
 
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
@@ -51,10 +51,10 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// How [`FileSystem::open`] treats a file that is there or is not.
+/// How [`FileSystem::open`] treats an existing or missing file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OpenMode {
-    /// Must exist; writes are refused.
+    /// Must exist; writes are rejected.
     Read,
     /// Must exist.
     ReadWrite,
@@ -64,12 +64,12 @@ pub enum OpenMode {
     CreateNew,
 }
 
-/// What [`FileSystem::list`] says of one entry.
+/// One entry returned by [`FileSystem::list`].
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct DirEntry {
     pub name: String,
     pub kind: EntryKind,
-    /// Length in bytes; 0 for a folder.
+    /// Length in bytes; 0 for a directory.
     pub len: u64,
 }
 
@@ -79,55 +79,55 @@ pub enum EntryKind {
     Directory,
 }
 
-/// Room on the disk that holds a path, in bytes.
+/// The total and free space of a disk, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DiskSpace {
     pub total: u64,
     pub available: u64,
 }
 
-/// Identity of a disk among those that one [`FileSystem`] reaches. It means nothing after a restart.
+/// Identifies a disk within one [`FileSystem`]. Not stable across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct DiskId(pub u64);
 
-/// A disk, or a part of one, under one root.
+/// Operations on a tree of files and directories.
 pub trait FileSystem: Send + Sync + fmt::Debug {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
-    /// Creates a folder and its parents; one that is there is no error.
+    /// Creates a directory and its parents. An existing directory is not an error.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Replaces `to` atomically when it is there. Works on files and folders.
+    /// Renames a file or directory, atomically replacing `to` if it exists.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a folder with all it holds.
+    /// Removes a directory recursively.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// The entries of a folder, sorted by name.
+    /// The entries of a directory, sorted by name.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
     fn exists(&self, path: &Path) -> io::Result<bool>;
-    /// Makes the names in this folder durable.
+    /// Makes the directory's entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Makes everything on the disk that holds `path` durable: data and names (`syncfs`). An error
-    /// of kind `Unsupported` means that nothing was tried and every file is to be synced by itself.
+    /// Makes all data and directory entries on the disk of `path` durable (`syncfs`). `Unsupported` means
+    /// that nothing was attempted, and the caller must sync each file.
     fn sync_disk(&self, path: &Path) -> io::Result<()>;
-    /// Names the disk that holds `path` (which exists): equal for folders that one `sync_disk`
-    /// covers, so that log directories of one disk share one flush thread.
+    /// Identifies the disk of the existing `path`. Directories that one `sync_disk` covers have the same id,
+    /// so that log directories on one disk share a flush thread.
     fn disk_id(&self, path: &Path) -> io::Result<DiskId>;
     fn space(&self, path: &Path) -> io::Result<DiskSpace>;
-    /// Whether data here outlives the process at all. Where it does not (memory), flushing is
-    /// free and callers may complete a flush inline instead of through the flush thread.
+    /// Whether data is lost when the process exits, as in memory. Flushing is then free, and callers may
+    /// flush inline instead of on the flush thread.
     fn is_volatile(&self) -> bool {
         false
     }
-    /// A coordinator of this file system's own for the disk that holds `path`, for simulations,
-    /// which have no threads. `None`: logs are flushed by a thread per disk.
-    fn flusher(&self, _path: &Path) -> Option<FlushCoordinator> {
+    /// The file system's own flush coordinator for the disk of `path`, for simulations, which have no
+    /// threads. With `None`, each disk gets a flush thread.
+    fn flush_coordinator(&self, _path: &Path) -> Option<FlushCoordinator> {
         None
     }
     /// The operations in flight on the log directory that holds `path`, if they are counted.
     fn activity(&self, _path: &Path) -> Option<Arc<DiskActivity>> {
         None
     }
-    /// A text that is another one after the machine was off or restarted; `None` where that cannot
-    /// be known. What a process left in the page cache is there as long as it stays the same.
+    /// An id that changes when the machine reboots, or `None` if unavailable. While it is unchanged, the page
+    /// cache still has the writes of earlier processes.
     fn boot_id(&self) -> Option<String> {
         None
     }
@@ -136,7 +136,7 @@ pub trait FileSystem: Send + Sync + fmt::Debug {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>>;
 }
 
-/// Held for as long as the lock is.
+/// Releases the lock when dropped.
 pub trait LockGuard: Send + Sync + fmt::Debug {}
 
 /// An open file. Positions are explicit: a handle has no cursor and may be shared.
@@ -150,35 +150,35 @@ pub trait File: Send + Sync + fmt::Debug {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Cuts or extends (with zeros) to `len` bytes.
+    /// Truncates the file, or extends it with zeros, to `len` bytes.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Makes the file's data and length durable (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
-    /// Lets go of what is cached of the file from `position` on and need not be written any more,
-    /// so that the next read asks the disk: after a failed sync the cache may hold, as clean, what
-    /// the disk never got. A hint: where nothing is cached, or nobody can say so, nothing happens.
+    /// Evicts the file's clean pages from `position` on, so that the next read goes to the disk. After a
+    /// failed sync the page cache may hold clean pages that were never written. This is a hint, and does
+    /// nothing where it is unsupported.
     ///
     /// # Errors
     ///
-    /// The handle's.
-    fn forget_cached(&self, position: u64) -> io::Result<()> {
+    /// An I/O error on the handle.
+    fn drop_page_cache(&self, position: u64) -> io::Result<()> {
         let _ = position;
         Ok(())
     }
-    /// Takes room on the disk for the first `len` bytes, without a change of length: writing them then costs
-    /// a quarter less. A hint: where nobody can, nothing happens.
+    /// Allocates disk space for the first `len` bytes without changing the length, which makes writing them a
+    /// quarter cheaper. This is a hint, and does nothing where it is unsupported.
     ///
     /// # Errors
     ///
-    /// There is no room.
-    fn reserve(&self, len: u64) -> io::Result<()> {
+    /// The disk is full.
+    fn preallocate(&self, len: u64) -> io::Result<()> {
         let _ = len;
         Ok(())
     }
-    /// The bytes from `position` on: `len` of them, fewer only at the end of the file. Memory files
-    /// hand out slices of what they hold; the others read into a new buffer.
+    /// Reads `len` bytes at `position`, or fewer at the end of the file. Memory files return slices of their
+    /// content. Other files read into a new buffer.
     fn read_bytes_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
-        // A length that a damaged index suggested must not decide how much is allocated.
+        // Bound the allocation by the file's size, because the length may come from a damaged index.
         let left = self.len()?.saturating_sub(position);
         let len = len.min(usize::try_from(left).unwrap_or(usize::MAX));
         let mut buf = vec![0; len];
@@ -194,7 +194,7 @@ pub trait File: Send + Sync + fmt::Debug {
         buf.truncate(filled);
         Ok(buf.into())
     }
-    /// The operating system's file, where there is one: for `sendfile`. Holding it takes a file descriptor.
+    /// The underlying OS file, if any, for `sendfile`. Holding it keeps a file descriptor open.
     fn os_file(&self) -> Option<Arc<std::fs::File>> {
         None
     }

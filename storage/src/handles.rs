@@ -1,7 +1,7 @@
-//! Open files, bounded by number and not by how many segments there are.
+//! An LRU cache of open file handles, and access to the files of a partition directory.
 //!
-//! Owns: which files stay open. Never: what is in them. A caller's `Arc` keeps a file open for as
-//! long as it is held, whatever is evicted here.
+//! The cache bounds the number of open files regardless of the number of segments. It does not interpret
+//! their content. A caller's `Arc` keeps a file open even after eviction.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use crate::file_name::SegmentFileName;
 use crate::fs::{File, FileSystem, OpenMode};
 
-/// Identity of one file for as long as the process lives; never used again.
+/// Identifies one file within the process. Keys are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct HandleKey(u64);
 
@@ -36,7 +36,7 @@ struct OpenFiles {
 #[derive(Debug)]
 struct Slot {
     file: Arc<dyn File>,
-    used: u64,
+    last_used: u64,
 }
 
 impl HandleCache {
@@ -65,59 +65,60 @@ impl HandleCache {
         open.clock += 1;
         let clock = open.clock;
         let slot = open.files.get_mut(&key)?;
-        slot.used = clock;
+        slot.last_used = clock;
         Some(Arc::clone(&slot.file))
     }
 
     fn put(&self, key: HandleKey, file: &Arc<dyn File>) {
         let mut open = self.open.lock();
         open.clock += 1;
-        let used = open.clock;
+        let last_used = open.clock;
         if open.files.len() >= self.capacity {
-            // A quarter at once, so that the scan is paid for by the opens that follow.
-            let mut ages: Vec<u64> = open.files.values().map(|slot| slot.used).collect();
+            // Evict a quarter at once to amortize the scan.
+            let mut ages: Vec<u64> = open.files.values().map(|slot| slot.last_used).collect();
             let cut = ages.len() / 4;
             let (_, oldest_kept, _) = ages.select_nth_unstable(cut);
             let oldest_kept = *oldest_kept;
-            open.files.retain(|_, slot| slot.used >= oldest_kept);
+            open.files.retain(|_, slot| slot.last_used >= oldest_kept);
         }
-        open.files.insert(key, Slot { file: Arc::clone(file), used });
+        open.files.insert(key, Slot { file: Arc::clone(file), last_used });
     }
 
-    pub(crate) fn forget(&self, key: HandleKey) {
+    pub(crate) fn evict(&self, key: HandleKey) {
         self.open.lock().files.remove(&key);
     }
 }
 
-/// Whether what the page cache holds of small files may be believed.
+/// Whether small files may be read from the page cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum CacheTrust {
+pub(crate) enum PageCacheTrust {
     Trusted,
-    /// A process before this one may have had a sync that failed: the disk is asked.
-    Doubtful,
+    /// A sync of an earlier process may have failed, so read from the disk.
+    Untrusted,
 }
 
-/// One partition's folder: where its parts find their files.
+/// A partition's directory, through which the log's components open their files.
 #[derive(Clone)]
-pub(crate) struct Folder {
-    pub(crate) cache: CacheTrust,
+pub(crate) struct PartitionDir {
+    pub(crate) cache: PageCacheTrust,
     pub(crate) fs: Arc<dyn FileSystem>,
-    pub(crate) dir: Arc<Path>,
+    pub(crate) root: Arc<Path>,
     pub(crate) handles: Arc<HandleCache>,
 }
 
-impl fmt::Debug for Folder {
+impl fmt::Debug for PartitionDir {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.dir.fmt(f)
+        self.root.fmt(f)
     }
 }
 
-impl Folder {
+impl PartitionDir {
     pub(crate) fn path(&self, name: SegmentFileName) -> PathBuf {
-        self.dir.join(name.text())
+        self.root.join(name.text())
     }
 
-    /// The file, opened for reading and writing, created if `mode` says so.
+    /// Opens the file for reading and writing, or returns the cached handle. `mode` decides whether to create
+    /// it.
     pub(crate) fn open(
         &self,
         key: HandleKey,
@@ -128,35 +129,36 @@ impl Folder {
             return Ok(file);
         }
         let path = self.path(name);
-        let file = self.fs.open(&path, mode).map_err(|error| denied(error, &path))?;
+        let file = self.fs.open(&path, mode).map_err(|error| explain_denied(error, &path))?;
         self.handles.put(key, &file);
         Ok(file)
     }
 
-    /// Reads a small file whole, at most `max` bytes of it; `None` when it is not there.
+    /// Reads a small file, up to `max` bytes. Returns `None` if it is missing.
     pub(crate) fn read_small(&self, path: &Path, max: u64) -> io::Result<Option<Vec<u8>>> {
         let file = match self.fs.open(path, OpenMode::Read) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(denied(error, path)),
+            Err(error) => return Err(explain_denied(error, path)),
         };
-        if self.cache == CacheTrust::Doubtful {
-            file.forget_cached(0)?;
+        if self.cache == PageCacheTrust::Untrusted {
+            file.drop_page_cache(0)?;
         }
         let mut bytes = vec![0; file.len()?.min(max) as usize];
         file.read_exact_at(&mut bytes, 0)?;
         Ok(Some(bytes))
     }
 
-    /// Writes a small file whole; the caller makes it durable.
+    /// Overwrites a small file. The caller syncs it.
     pub(crate) fn write_small(&self, path: &Path, bytes: &[u8]) -> io::Result<Arc<dyn File>> {
-        let file = self.fs.open(path, OpenMode::Create).map_err(|error| denied(error, path))?;
+        let file =
+            self.fs.open(path, OpenMode::Create).map_err(|error| explain_denied(error, path))?;
         file.set_len(0)?;
         file.write_all_at(&[io::IoSlice::new(bytes)], 0)?;
         Ok(file)
     }
 
-    /// Removes a file; one that is not there is no error.
+    /// Removes a file. A missing file is not an error.
     pub(crate) fn remove(&self, path: &Path) -> io::Result<()> {
         match self.fs.remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -165,9 +167,9 @@ impl Folder {
     }
 }
 
-/// Names a file that may not be opened: who asked for it says which log it was for, and an index of another
-/// owner would pass for trouble with the disk.
-fn denied(error: io::Error, path: &Path) -> io::Error {
+/// Adds the path to a permission error. Callers name only the log, so an index owned by another user would
+/// look like a disk problem.
+fn explain_denied(error: io::Error, path: &Path) -> io::Error {
     if error.kind() != io::ErrorKind::PermissionDenied {
         return error;
     }

@@ -1,14 +1,13 @@
-//! The three index files of a segment: offsets, timestamps, aborted transactions.
+//! The entry formats and searches of a segment's offset, time and transaction indexes.
 //!
-//! Owns: their entries and searches. Never: decides whether an index can be trusted (the segment
-//! does), or maps a file.
+//! Index files are not memory-mapped. The segment decides whether an index can be trusted.
 
 pub mod entries;
 pub mod offset;
 pub mod time;
 pub mod transaction;
 
-pub(crate) use entries::EntryFile;
+pub(crate) use entries::IndexFile;
 pub use offset::OffsetEntry;
 pub use time::TimeEntry;
 pub use transaction::AbortedTxn;

@@ -1,23 +1,23 @@
-//! Bugs that a simulation puts back, to show that it finds them.
+//! Planted bugs, which the simulation enables to prove that it detects them.
 //!
-//! Owns: their names and whether one is back. Never: back without the feature `known-bugs`, which only
-//! `tests/simulation` asks for: without it every question is a constant `false`.
+//! A bug can be enabled only with the feature `known-bugs`, which only `tests/simulation` uses. Without it
+//! every check is a constant `false`.
 
-/// A bug that systems like this one had.
+/// A bug that similar systems have had.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub enum KnownBug {
-    /// What was appended counts as durable at once.
+pub enum PlantedStorageBug {
+    /// Appended records count as durable before the fsync.
     AckBeforeFsync = 1,
-    /// A batch that is sent again is appended again.
+    /// A retried batch is appended twice.
     NoDedup = 2,
-    /// Damage within what was synced is cut off, as if it were an unfinished end.
+    /// Damage in synced data is truncated like a torn tail.
     TruncateOnBadChecksum = 3,
     /// The end of a transaction is acknowledged before it is durable.
     EarlyMarker = 4,
-    /// A reader is not told of the last aborted transaction in what it reads.
+    /// A read omits the last aborted transaction of its range.
     ShortAbortedList = 5,
-    /// A disk lets go of records that the second tier does not have yet.
+    /// Local retention deletes records that are not yet uploaded to tiered storage.
     EarlyEviction = 6,
     /// A restore does not abort the transactions that are open where the uploaded records end.
     RestoreLeavesOpen = 7,
@@ -25,8 +25,8 @@ pub enum KnownBug {
     RestoreReusesOffsets = 8,
 }
 
-impl KnownBug {
-    /// Every one of them, with its name on a command line.
+impl PlantedStorageBug {
+    /// All bugs, with their command-line names.
     pub const ALL: [(&'static str, Self); 8] = [
         ("ack-before-fsync", Self::AckBeforeFsync),
         ("no-dedup", Self::NoDedup),
@@ -38,12 +38,12 @@ impl KnownBug {
         ("restore-reuses-offsets", Self::RestoreReusesOffsets),
     ];
 
-    /// Whether the bug is back in this process.
+    /// Whether the bug is enabled in this process.
     #[must_use]
     #[inline]
-    pub fn is_back(self) -> bool {
+    pub fn is_planted(self) -> bool {
         #[cfg(feature = "known-bugs")]
-        return switch::PUT_BACK.load(std::sync::atomic::Ordering::Relaxed) == self as u8;
+        return switch::PLANTED.load(std::sync::atomic::Ordering::Relaxed) == self as u8;
         #[cfg(not(feature = "known-bugs"))]
         false
     }
@@ -53,30 +53,30 @@ impl KnownBug {
 mod switch {
     use std::sync::atomic::{AtomicU8, Ordering};
 
-    use super::KnownBug;
+    use super::PlantedStorageBug;
 
-    pub(super) static PUT_BACK: AtomicU8 = AtomicU8::new(0);
+    pub(super) static PLANTED: AtomicU8 = AtomicU8::new(0);
 
-    impl KnownBug {
+    impl PlantedStorageBug {
         /// The bug of this name.
         #[must_use]
         pub fn by_name(name: &str) -> Option<Self> {
             Self::ALL.iter().find(|(known, _)| *known == name).map(|(_, bug)| *bug)
         }
 
-        /// Puts it back, for the whole process.
-        pub fn put_back(self) {
-            PUT_BACK.store(self as u8, Ordering::Relaxed);
+        /// Enables the bug for the whole process.
+        pub fn plant(self) {
+            PLANTED.store(self as u8, Ordering::Relaxed);
         }
     }
 }
 
 #[cfg(all(test, not(feature = "known-bugs")))]
 mod tests {
-    use super::KnownBug;
+    use super::PlantedStorageBug;
 
     #[test]
     fn no_bug_is_back_in_the_product() {
-        assert!(KnownBug::ALL.iter().all(|(_, bug)| !bug.is_back()));
+        assert!(PlantedStorageBug::ALL.iter().all(|(_, bug)| !bug.is_planted()));
     }
 }

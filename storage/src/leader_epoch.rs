@@ -1,8 +1,9 @@
-//! Which leader epoch began at which offset: `leader-epoch-checkpoint` (Kafka's
+//! The start offset of each leader epoch, and the format of `leader-epoch-checkpoint` (Kafka's
 //! `LeaderEpochFileCache`, KIP-101, KIP-279).
 //!
-//! Owns: the entries, the questions about them, the file's text. Never: I/O.
-//! Invariant: epochs and start offsets both ascend strictly.
+//! This module does no I/O.
+//!
+//! Invariant: epochs and start offsets both increase strictly.
 
 use std::fmt::Write as _;
 
@@ -42,9 +43,8 @@ impl LeaderEpochCache {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// Notes that `epoch` begins at `start`. Older knowledge that contradicts it (the same or a
-    /// later epoch, or an epoch that starts at or after it) is forgotten, as Kafka does.
-    /// Answers whether anything changed.
+    /// Records that `epoch` begins at `start`. Like Kafka, removes conflicting entries: those with the same
+    /// or a later epoch, or starting at or after `start`. Returns whether anything changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch < LeaderEpoch::ZERO || start < Offset::ZERO {
             return false;
@@ -62,9 +62,8 @@ impl LeaderEpochCache {
         true
     }
 
-    /// The end of `epoch`, as OffsetForLeaderEpoch answers it: the largest epoch not above the
-    /// asked one, and the start of the one after it (or `log_end` for the newest).
-    /// (`NONE`, `NONE`) where the log cannot know.
+    /// The OffsetForLeaderEpoch result for `epoch`: the largest epoch not above it, and the start of the next
+    /// epoch (`log_end` for the newest). Returns (`NONE`, `NONE`) if unknown.
     #[must_use]
     pub fn end_offset(&self, epoch: LeaderEpoch, log_end: Offset) -> (LeaderEpoch, Offset) {
         const UNKNOWN: (LeaderEpoch, Offset) = (LeaderEpoch::NONE, Offset::NONE);
@@ -77,7 +76,7 @@ impl LeaderEpochCache {
         }
         let next = self.entries.partition_point(|entry| entry.epoch <= epoch);
         let end = self.entries.get(next).map_or(log_end, |entry| entry.start);
-        // Before the first known epoch: the asked one may have existed, and has no records here.
+        // An epoch before the first entry may have existed, but has no records in this log.
         let floor = next.checked_sub(1).map_or(epoch, |floor| self.entries[floor].epoch);
         (floor, end)
     }
@@ -89,7 +88,7 @@ impl LeaderEpochCache {
         next.checked_sub(1).map(|index| self.entries[index].epoch)
     }
 
-    /// Forgets epochs that start at or after `end`, the log's new end. Answers whether any did.
+    /// Removes epochs that start at or after the new log end offset `end`. Returns whether there were any.
     pub fn truncate_from_end(&mut self, end: Offset) -> bool {
         let keep = self.entries.partition_point(|entry| entry.start < end);
         let changed = keep < self.entries.len();
@@ -97,8 +96,8 @@ impl LeaderEpochCache {
         changed
     }
 
-    /// Forgets epochs that end at or before `start`, the log's new start; the one that contains it
-    /// now begins there. Answers whether anything changed.
+    /// Removes epochs that end at or before the new log start offset `start`, and makes the epoch that
+    /// contains it begin there. Returns whether anything changed.
     pub fn truncate_from_start(&mut self, start: Offset) -> bool {
         let passed = self.entries.partition_point(|entry| entry.start <= start);
         let Some(floor) = passed.checked_sub(1) else { return false };
@@ -124,11 +123,11 @@ impl LeaderEpochCache {
         text
     }
 
-    /// Reads what Kafka or [`to_text`](Self::to_text) wrote.
+    /// Parses text written by Kafka or [`to_text`](Self::to_text).
     ///
     /// # Errors
     ///
-    /// Where the text is damaged in any way, the line and what is wrong with it.
+    /// The text is damaged. The error has the line and the reason.
     pub fn parse(text: &str) -> Result<Self, EpochFileError> {
         let fail = |line, reason| Err(EpochFileError { line, reason });
         let mut lines = text.lines();
@@ -179,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn end_offset_answers_as_kafka() {
+    fn end_offset_matches_kafka() {
         let cache = cache(&[(2, 10), (4, 20), (7, 30)]);
         let end = |epoch| cache.end_offset(LeaderEpoch(epoch), Offset(40));
         assert_eq!(end(-1), (LeaderEpoch(-1), Offset(-1)));
@@ -196,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn assigning_removes_what_contradicts() {
+    fn assigning_removes_conflicting_entries() {
         let mut epochs = cache(&[(1, 0), (3, 10), (5, 20)]);
         assert!(!epochs.assign(LeaderEpoch(5), Offset(25)));
         assert!(epochs.assign(LeaderEpoch(6), Offset(10)));
@@ -218,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_kafkas_and_every_cut_is_noticed() {
+    fn the_text_matches_kafka_and_truncation_is_detected() {
         let epochs = cache(&[(0, 0), (12, 345)]);
         let text = epochs.to_text();
         assert_eq!(text, "0\n2\n0 0\n12 345\n");

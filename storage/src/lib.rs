@@ -1,7 +1,7 @@
-//! One partition's log on disk, synchronous, over a [`fs::FileSystem`].
+//! The on-disk log of one partition, with a synchronous API over a [`fs::FileSystem`].
 //!
-//! Owns: segments, indexes, producer state, recovery, retention, compaction, flushing.
-//! Never: knows replication, topics of a cluster, a runtime, a socket, or asks the time.
+//! The crate implements segments, indexes, producer state, recovery, retention, compaction and flushing. It
+//! knows nothing of replication or a cluster's topics, and uses no async runtime, socket or clock.
 
 pub mod activity;
 pub mod checkpoint;
@@ -18,28 +18,30 @@ pub mod log;
 pub mod log_dir;
 pub mod partition_metadata;
 pub mod producer_state;
+mod remote_state_file;
 pub mod seal;
 pub mod segment;
 mod settings;
 mod tail_cache;
-mod tier_file;
 
 pub use error::{AppendError, Damage, DamageFault, LogError, ReadError};
 pub use handles::HandleCache;
 pub use index::AbortedTxn;
-pub use log::shipping::{ExchangeError, IncomingLog, Manifest, ShipError, Shipment};
-pub use log::{
-    AfterRecoveryPoint, AppendInfo, CloseStep, ClosedRange, DeletedSegment, DeletionReason,
-    LeaderAppend, LeaderBatch, LogHealth, LogRead, LogResources, LogSlice, MinOneBatch,
-    OpenContext, PartitionLog, RecoveryReport, Shutdown, Tier, TimestampedOffset, TornTail,
+pub use log::snapshot_transfer::{
+    IncomingLog, IncomingLogError, LogManifest, OutgoingLog, ReplaceLogError,
 };
-pub use producer_state::{AppendOrigin, ProducerError, Question, VerificationGuard};
+pub use log::{
+    AppendInfo, CloseStep, ClosedRange, DeletedSegment, DeletionReason, LeaderAppend, LeaderBatch,
+    LogHealth, LogRead, LogResources, LogSlice, MinOneBatch, OpenContext, PartitionLog,
+    RecoveryReport, Shutdown, TieredRange, TimestampedOffset, TornTail, UnsyncedDamage,
+};
+pub use producer_state::{AppendOrigin, ProducerError, VerificationGuard, VerificationMode};
+pub use remote_state_file::RemoteStateFile;
 pub use settings::{CleanupPolicy, LogSettings, Retention};
 pub use tail_cache::TailBudget;
-pub use tier_file::TierFile;
 
-/// Files that a real Kafka wrote.
+/// The directory of sample files written by Apache Kafka.
 #[cfg(test)]
-pub(crate) fn oracle_records() -> std::path::PathBuf {
+pub(crate) fn kafka_samples_dir() -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/records")
 }

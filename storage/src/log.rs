@@ -1,10 +1,10 @@
-//! The log of one partition: segments in order, and everything derived from them.
+//! `PartitionLog`: the segments of one partition, and the state derived from them.
 //!
-//! Owns: the order of offsets, which segment is active, health, the public operations (one file
-//! each under `log/`). Never: locks itself, asks the time, syncs on the append path (but for a
-//! roll whose segment no flush has seen), or knows the high watermark: callers pass bounds.
+//! This file defines the log's offsets, segments and health. Each operation has a file under `log/`. The log
+//! takes no lock on itself, reads no clock, and does not know the high watermark: callers pass bounds.
+//! Appends do not sync, except when they roll a segment that was never flushed.
 //!
-//! # Drawing
+//! # Layout
 //!
 //! ```text
 //!   log start          flushed (durable)      log end
@@ -13,9 +13,10 @@
 //!         sealed: files are never written again  tail cache
 //! ```
 //!
-//! Invariants ([`PartitionLog::validate`]): log start <= log end, flushed <= log end; segments
-//! ascend and the last one is active; producer state and epochs end where the log ends.
-//! A failed sync kills the log: appends are refused for good, reads go on below `flushed`.
+//! Invariants ([`PartitionLog::validate`]): log start <= log end and flushed <= log end. Segments are sorted
+//! and the last one is active. Producer state and leader epochs end at the log end offset.
+//!
+//! After a failed sync the log rejects all appends, and serves reads only below `flushed`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -28,9 +29,9 @@ use ottla_protocol::records::BatchHeader;
 
 use crate::error::{Damage, LogError};
 use crate::fs::File;
-use crate::handles::{Folder, HandleCache};
+use crate::handles::{HandleCache, PartitionDir};
 use crate::leader_epoch::LeaderEpochCache;
-use crate::producer_state::{ProducerState, Question, VerificationGuard, Verifications};
+use crate::producer_state::{ProducerState, VerificationGuard, VerificationMode, Verifications};
 use crate::segment::Segment;
 use crate::settings::LogSettings;
 use crate::tail_cache::{TailBudget, TailCache};
@@ -45,9 +46,9 @@ mod orphans;
 mod read;
 mod recovery;
 mod retention;
-mod seals;
-pub mod shipping;
-mod tier;
+mod seal_file;
+pub mod snapshot_transfer;
+mod tiered;
 mod truncate;
 
 #[cfg(test)]
@@ -56,16 +57,16 @@ mod tests;
 pub use append::{AppendInfo, LeaderAppend, LeaderBatch};
 pub use close::CloseStep;
 pub use lookup::TimestampedOffset;
-pub use open::{AfterRecoveryPoint, OpenContext, Shutdown};
+pub use open::{OpenContext, Shutdown, UnsyncedDamage};
 pub use recovery::{RecoveryReport, TornTail};
 pub use retention::{DeletedSegment, DeletionReason};
-pub use tier::{ClosedRange, Tier};
+pub use tiered::{ClosedRange, TieredRange};
 
 use durability::Durability;
-use retention::Doomed;
-use seals::SealFile;
+use retention::PendingDelete;
+use seal_file::SealFile;
 
-/// What logs share: open files and the memory for readers at the tail.
+/// Resources shared by all logs: the file handle cache and the tail cache budget.
 #[derive(Debug)]
 pub struct LogResources {
     pub(crate) handles: Arc<HandleCache>,
@@ -94,42 +95,41 @@ impl LogResources {
     }
 }
 
-/// What may be done with a log.
+/// Determines which operations a log allows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LogHealth {
     Healthy,
-    /// Damage was found: reads go up to it, nothing can be appended. `truncate_to` below it, by
-    /// whoever has the records elsewhere or accepts their loss, makes the log healthy.
+    /// Reads stop at the damage and appends are rejected. `truncate_to` below the damage makes the log
+    /// healthy. The caller must have the records elsewhere or accept their loss.
     Damaged(Box<Damage>),
-    /// Writing or syncing failed: what lies past `flushed` is unknown. Only reopening helps.
+    /// A write or sync failed, so the data past `flushed` is unknown. The log must be reopened.
     Offline(Arc<str>),
-    /// The same, because there was no room when it came to syncing: some file systems say so only then.
-    /// [`PartitionLog::reopen`] helps once there is. Also after a change that ran out of file descriptors.
+    /// Like `Offline`, but a sync found the disk full (some file systems report it only then), or a change
+    /// ran out of file descriptors. [`PartitionLog::reopen`] recovers once the shortage ends.
     Full,
 }
 
 impl LogHealth {
-    /// Whether what lies past `flushed` is unknown.
+    /// Whether the data past `flushed` is unknown.
     #[must_use]
-    pub const fn is_unsure(&self) -> bool {
+    pub const fn needs_reopen(&self) -> bool {
         matches!(self, Self::Offline(_) | Self::Full)
     }
 }
 
-/// Whether a read answers at least one batch, even one above its byte limit.
+/// Whether a read returns the first batch even if it exceeds the byte limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MinOneBatch {
     Yes,
     No,
 }
 
-/// A part of what was read; in order they are whole batches.
+/// One part of a read. The parts concatenate to complete batches.
 #[derive(Clone, Debug)]
 pub enum LogSlice {
     /// From the tail cache.
     Memory(Bytes),
-    /// To be read from the file, by whom and when it suits: the file stays readable through this
-    /// handle even when the segment is deleted.
+    /// A file range that the caller can read later. The handle stays readable even if the segment is deleted.
     File { file: Arc<dyn File>, position: u64, len: u32 },
 }
 
@@ -164,13 +164,13 @@ impl LogSlice {
     }
 }
 
-/// Whole batches, the first of which contains the offset that was asked for.
+/// Complete batches, starting with the one that contains the requested offset.
 #[derive(Clone, Debug)]
 pub struct LogRead {
     pub slices: Vec<LogSlice>,
-    /// Base offset of the first batch, or the offset asked for when nothing was read.
+    /// The base offset of the first batch, or the requested offset if nothing was read.
     pub first_offset: Offset,
-    /// Where to go on reading.
+    /// The offset for the next read.
     pub next_offset: Offset,
     /// The sum of the slices' lengths.
     pub bytes: u32,
@@ -202,13 +202,13 @@ impl LogRead {
 
 /// One partition's log. Its owner serialises access: `&mut` to change, `&` to read.
 pub struct PartitionLog {
-    folder: Folder,
+    dir: PartitionDir,
     settings: LogSettings,
     topic_id: Uuid,
     /// Ascending, never empty; the last one is active.
     segments: Vec<Segment>,
-    /// Segments behind damage: left as they are, and not part of the log.
-    stranded: Vec<Segment>,
+    /// Segments after a damaged position. They stay on disk but are not part of the log.
+    detached: Vec<Segment>,
     log_start: Offset,
     log_end: Offset,
     epochs: LeaderEpochCache,
@@ -219,17 +219,17 @@ pub struct PartitionLog {
     tail: TailCache,
     durability: Durability,
     seals: SealFile,
-    doomed: Vec<Doomed>,
-    /// How often this process cut the log's end.
+    pending_deletes: Vec<PendingDelete>,
+    /// How many times this process has truncated the log.
     truncations: u64,
-    tier: Option<Tier>,
+    tiered_range: Option<TieredRange>,
     health: LogHealth,
 }
 
 impl fmt::Debug for PartitionLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PartitionLog")
-            .field("dir", &self.folder.dir)
+            .field("dir", &self.dir.root)
             .field("log_start", &self.log_start)
             .field("flushed", &self.flushed())
             .field("log_end", &self.log_end)
@@ -245,10 +245,10 @@ impl fmt::Debug for PartitionLog {
 impl PartitionLog {
     #[must_use]
     pub fn dir(&self) -> &Path {
-        &self.folder.dir
+        &self.dir.root
     }
 
-    /// The topic's id, nil where none was ever given.
+    /// The topic id, or nil if none was ever assigned.
     #[must_use]
     pub const fn topic_id(&self) -> Uuid {
         self.topic_id
@@ -269,7 +269,7 @@ impl PartitionLog {
         &self.health
     }
 
-    /// The first offset that can be read here.
+    /// The local log start offset.
     #[must_use]
     pub const fn log_start(&self) -> Offset {
         self.log_start
@@ -295,7 +295,7 @@ impl PartitionLog {
         self.producers.last_stable(high_watermark).max(self.log_start.min(high_watermark))
     }
 
-    /// Lets go of what was kept for transactions decided below the high watermark.
+    /// Drops the state of transactions that completed below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         self.producers.on_high_watermark(high_watermark);
     }
@@ -323,16 +323,16 @@ impl PartitionLog {
         self.verifications.expire(now, self.settings.producer_id_expiration);
     }
 
-    /// Begins to ask the coordinator about the transaction of a batch. `None` where it is open here, so that
-    /// there is nothing to ask.
+    /// Starts verifying a batch's transaction with the coordinator. Returns `None` if the transaction is
+    /// already open in this log and needs no verification.
     pub fn verify_transaction(
         &mut self,
         batch: &BatchHeader,
-        question: Question,
+        mode: VerificationMode,
         now: Timestamp,
     ) -> Option<VerificationGuard> {
         let is_open = self.producers.is_open(batch.producer_id, batch.producer_epoch);
-        (!is_open).then(|| self.verifications.begin(batch, question, now))
+        (!is_open).then(|| self.verifications.begin(batch, mode, now))
     }
 
     /// Bytes in all `.log` files.
@@ -351,8 +351,8 @@ impl PartitionLog {
         self.segments.iter().map(|segment| (segment.base(), segment.size()))
     }
 
-    /// Gives back the memory held for readers at the tail; they read files until the next append.
-    pub fn shed_tail(&self) {
+    /// Frees this log's tail cache. Reads use the files until the next append.
+    pub fn clear_tail_cache(&self) {
         self.tail.clear();
     }
 
@@ -360,10 +360,10 @@ impl PartitionLog {
     ///
     /// # Errors
     ///
-    /// The sentence that is not true.
+    /// A description of the violated invariant.
     pub fn validate(&self) -> Result<(), String> {
-        let check = |holds: bool, sentence: &str| {
-            if holds { Ok(()) } else { Err(format!("not true that {sentence}: {self:?}")) }
+        let check = |holds: bool, invariant: &str| {
+            if holds { Ok(()) } else { Err(format!("not true that {invariant}: {self:?}")) }
         };
         let first = self.segments.first().map(Segment::base);
         check(first.is_some(), "there is a segment")?;
@@ -382,17 +382,17 @@ impl PartitionLog {
         check(last_epoch <= Some(self.log_end), "epochs begin at or before log end")
     }
 
-    fn check_step(&self) {
+    fn debug_validate(&self) {
         if cfg!(debug_assertions)
-            && let Err(sentence) = self.validate()
+            && let Err(invariant) = self.validate()
         {
-            // Our own fault, and in debug builds only: an invariant that callers rely on.
-            unreachable!("{sentence}");
+            // A violated invariant is a bug in this crate. Only debug builds check.
+            unreachable!("{invariant}");
         }
     }
 
     fn path_of(&self, name: &str) -> PathBuf {
-        self.folder.dir.join(name)
+        self.dir.root.join(name)
     }
 
     /// The index of the segment that contains `offset`, or of the first one.
@@ -400,7 +400,7 @@ impl PartitionLog {
         self.segments.partition_point(|segment| segment.base() <= offset).saturating_sub(1)
     }
 
-    /// The offset after the last of a segment, at the most: where the next one begins.
+    /// The exclusive upper bound of a segment's offsets: the next base offset, or the log end offset.
     fn segment_end(&self, index: usize) -> Offset {
         self.segments.get(index + 1).map_or(self.log_end, Segment::base)
     }
@@ -414,41 +414,41 @@ impl PartitionLog {
         &mut self.segments[last]
     }
 
-    /// Refuses what changes a log that must not be changed.
-    fn writable(&self) -> Result<(), LogError> {
+    /// Fails unless the log is healthy.
+    fn check_writable(&self) -> Result<(), LogError> {
         match &self.health {
             LogHealth::Healthy => Ok(()),
             LogHealth::Damaged(damage) => Err(LogError::Damaged(damage.clone())),
             LogHealth::Offline(reason) => Err(LogError::Offline {
-                dir: self.folder.dir.to_path_buf(),
+                dir: self.dir.root.to_path_buf(),
                 reason: Arc::clone(reason),
             }),
-            LogHealth::Full => Err(LogError::io("write to", &self.folder.dir)(
+            LogHealth::Full => Err(LogError::io("write to", &self.dir.root)(
                 std::io::ErrorKind::StorageFull.into(),
             )),
         }
     }
 
-    /// A change of files stopped half way. Where it only lacked a file descriptor the disk is sound, and the
-    /// log is recovered as after a crash, by [`Self::reopen`].
+    /// Handles a file change that failed partway. If it only ran out of file descriptors, the disk is healthy
+    /// and [`Self::reopen`] recovers the log as after a crash. Otherwise the log goes offline.
     fn abort_change(&mut self, out_of_descriptors: bool, reason: String) {
         if !out_of_descriptors {
             self.go_offline(reason);
-        } else if !self.health.is_unsure() {
-            tracing::warn!(dir = %self.folder.dir.display(), %reason,
+        } else if !self.health.needs_reopen() {
+            tracing::warn!(dir = %self.dir.root.display(), %reason,
                 "too many open files; the log is reopened once there are descriptors");
             self.health = LogHealth::Full;
             self.tail.clear();
         }
     }
 
-    /// From now on nothing is written.
+    /// Takes the log offline, which stops all writes.
     fn go_offline(&mut self, reason: String) {
         if !matches!(self.health, LogHealth::Offline(_)) {
-            tracing::error!(dir = %self.folder.dir.display(), %reason, "the log is offline");
+            tracing::error!(dir = %self.dir.root.display(), %reason, "the log is offline");
             self.health = LogHealth::Offline(reason.into());
         }
-        // What was appended and not synced is not to be served any more.
+        // Unsynced batches must no longer be served.
         self.tail.clear();
     }
 }

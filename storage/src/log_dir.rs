@@ -1,15 +1,15 @@
-//! A log directory: one of the folders in `log.dirs` that hold partitions' folders.
+//! A log directory: one entry of `log.dirs`, which contains partition directories.
 //!
-//! Owns: who may use it (lock, `meta.properties`), what partitions it holds, its checkpoints, the
-//! clean-shutdown marker, whether it is online, and which of several takes a new partition.
-//! Never: opens logs, or removes a folder that it does not recognise.
+//! This module handles the directory's lock, `meta.properties`, partition listing, checkpoints,
+//! clean-shutdown marker and health, and the placement of new partitions. It does not open logs or remove
+//! unknown directories.
 //!
-//! Invariants: a directory of another cluster or node is refused before anything in it is changed;
-//! an offline directory stays offline until it is opened anew.
+//! Invariants: a directory of another cluster or node is rejected before anything in it changes. An offline
+//! directory stays offline until it is reopened.
 
-mod boot;
-mod folder_name;
+mod boot_id;
 mod health;
+mod partition_dir_name;
 mod placement;
 mod space;
 #[cfg(test)]
@@ -25,29 +25,29 @@ use parking_lot::Mutex;
 use thiserror::Error;
 
 use crate::checkpoint::{
-    self, CLEAN_SHUTDOWN_FILE, CheckpointError, CheckpointKind, DEFAULTS, META_PROPERTIES_FILE,
-    MetaProperties, PartitionOffsets,
+    self, CLEAN_SHUTDOWN_FILE, CheckpointError, CheckpointKind, DEFAULTS_VERSION,
+    META_PROPERTIES_FILE, MetaProperties, PartitionOffsets,
 };
 use crate::fs::{DiskSpace, EntryKind, FileSystem, LockGuard};
 
-pub use boot::{BOOT_FILE, is_noted};
-pub use folder_name::{FolderName, FolderStage};
+pub use boot_id::{BOOT_ID_FILE, is_same_boot};
 pub use health::{DirHealth, is_disk_fault};
-pub use placement::{Candidate, place};
-pub use space::{SpaceGuard, SpaceLevel, Writer};
+pub use partition_dir_name::{DirStage, PartitionDirName};
+pub use placement::{LogDirCandidate, choose_log_dir};
+pub use space::{SpaceGuard, SpaceLevel, WriterKind};
 
-/// The file whose lock says that a process uses the directory, as Kafka's `LogManager` names it.
+/// The file that a process locks while it uses the directory, as in Kafka's `LogManager`.
 pub const LOCK_FILE: &str = ".lock";
 
-/// Who opens a directory.
+/// The identity of the node that opens a directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DirIdentity {
-    /// `None` while the node does not know its cluster: it then takes the directory's word.
+    /// `None` if the node does not know its cluster yet. It then adopts the directory's cluster id.
     pub cluster_id: Option<String>,
     pub node_id: NodeId,
-    /// What a directory without an id gets: a value that no other directory has.
+    /// A unique id, assigned if the directory has none.
     pub new_directory_id: Uuid,
-    /// The cluster id that an empty directory is marked with where `cluster_id` is `None`.
+    /// The cluster id written to an empty directory if `cluster_id` is `None`.
     pub new_cluster_id: String,
 }
 
@@ -83,7 +83,7 @@ pub enum LogDirError {
 }
 
 impl LogDirError {
-    /// Whether the directory's disk failed, as opposed to a directory that is not this node's.
+    /// Whether the disk failed, as opposed to the directory belonging to another node.
     #[must_use]
     pub fn is_disk_fault(&self) -> bool {
         match self {
@@ -96,18 +96,18 @@ impl LogDirError {
     }
 }
 
-/// A folder of a partition.
+/// A partition directory found by a scan.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct PartitionFolder {
-    pub name: FolderName,
+pub struct PartitionDirEntry {
+    pub name: PartitionDirName,
     pub path: PathBuf,
 }
 
-/// What lies in a log directory.
+/// The subdirectories of a log directory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DirContents {
-    pub folders: Vec<PartitionFolder>,
-    /// Folders that are no partition's; left alone.
+    pub partition_dirs: Vec<PartitionDirEntry>,
+    /// Directories that are not named after a partition. They are left untouched.
     pub unknown: Vec<String>,
 }
 
@@ -121,7 +121,7 @@ pub struct LogDir {
     was_clean: Option<CleanShutdown>,
     was_new: bool,
     machine_restarted: bool,
-    /// Said once after such a restart.
+    /// Set once recovery after a machine restart has finished.
     recovered: AtomicBool,
     health: Arc<DirHealth>,
     /// One writer of checkpoints at a time: they share their temporary files.
@@ -132,17 +132,16 @@ pub struct LogDir {
 /// The last process that used the directory flushed everything before it ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CleanShutdown {
-    /// Its broker epoch, where it said so (KIP-966).
+    /// That process's broker epoch, if the marker has one (KIP-966).
     pub broker_epoch: Option<i64>,
 }
 
 impl LogDir {
-    /// Locks the directory, checks whose it is, and marks it as `identity`'s when it is empty.
-    /// The clean-shutdown marker is taken away: until [`Self::mark_clean_shutdown`] a crash counts
-    /// as one.
+    /// Locks the directory and verifies its identity, or writes `identity` if it is empty. Removes the
+    /// clean-shutdown marker, so any stop before [`Self::mark_clean_shutdown`] counts as a crash.
     ///
     /// # Errors
-    /// See [`LogDirError`]; nothing was changed in a directory that is refused.
+    /// See [`LogDirError`]. A rejected directory is not changed.
     pub fn open(
         fs: Arc<dyn FileSystem>,
         path: PathBuf,
@@ -155,14 +154,14 @@ impl LogDir {
             _ => io(source),
         })?;
         let was_new = MetaProperties::read(&*fs, &path)?.is_none();
-        let (meta, directory_id) = identify(&*fs, &path, identity)?;
-        let health = Arc::new(DirHealth::noting(path.clone(), Arc::clone(&fs)));
-        health.space().make_room(0);
-        let machine_restarted = boot::is_another(&*fs, &path).map_err(io)?;
+        let (meta, directory_id) = load_or_create_identity(&*fs, &path, identity)?;
+        let health = Arc::new(DirHealth::with_file_system(path.clone(), Arc::clone(&fs)));
+        health.space().ensure_space(0);
+        let machine_restarted = boot_id::has_changed(&*fs, &path).map_err(io)?;
         let was_clean = take_clean_shutdown(&*fs, &path)?;
         if was_clean.is_none() {
-            // Folders that a killed process made: their names may be in the cache only, and logs
-            // sync no more than what is in their own.
+            // A killed process may have created partition directories without syncing their parent, and an
+            // opened log syncs only its own directory.
             fs.sync_dir(&path).map_err(io)?;
         }
         Ok(Self {
@@ -200,50 +199,50 @@ impl LogDir {
         self.directory_id
     }
 
-    /// How the process before this one ended; `None` after a crash.
+    /// The previous process's clean shutdown, or `None` after a crash.
     #[must_use]
     pub fn was_clean(&self) -> Option<CleanShutdown> {
         self.was_clean
     }
 
-    /// The machine was off, or restarted, since the directory was last in use, or a sync failed: blocks
-    /// that no flush covered may be missing from its logs, in any order.
+    /// Whether the machine rebooted or a sync failed since the directory was last used. Any unflushed block
+    /// of its logs may then be missing.
     #[must_use]
     pub fn machine_restarted(&self) -> bool {
         self.machine_restarted
     }
 
-    /// The logs here are recovered, and their recovery points are on the disk: from now on only another
-    /// restart of the machine counts.
+    /// Records the current boot id. Call this once all logs are recovered and their recovery points are
+    /// checkpointed.
     ///
     /// # Errors
-    /// The disk's.
-    pub fn note_recovered(&self) -> Result<(), LogDirError> {
+    /// An I/O error.
+    pub fn mark_recovered(&self) -> Result<(), LogDirError> {
         if !self.machine_restarted || self.recovered.swap(true, Ordering::AcqRel) {
             return Ok(());
         }
-        let noted = boot::note(&*self.fs, &self.path);
-        noted.map_err(|source| LogDirError::Io { path: self.path.clone(), source })
+        let recorded = boot_id::record(&*self.fs, &self.path);
+        recorded.map_err(|source| LogDirError::Io { path: self.path.clone(), source })
     }
 
-    /// The folder of a partition that lives here.
+    /// The path of a partition's directory.
     #[must_use]
     pub fn partition_path(&self, partition: &TopicPartition) -> PathBuf {
         self.path.join(partition.to_string())
     }
 
-    /// The folders in here.
+    /// Lists the subdirectories.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub fn scan(&self) -> Result<DirContents, LogDirError> {
         scan(&*self.fs, &self.path)
     }
 
-    /// Room on the directory's disk.
+    /// The total and free space of the directory's disk.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub fn space(&self) -> Result<DiskSpace, LogDirError> {
         let io = |source| LogDirError::Io { path: self.path.clone(), source };
         self.fs.space(&self.path).map_err(io)
@@ -255,17 +254,17 @@ impl LogDir {
         self.was_new
     }
 
-    /// Whether the directory is in use.
+    /// The directory's shared health state.
     #[must_use]
     pub fn health(&self) -> &Arc<DirHealth> {
         &self.health
     }
 
-    /// Looks whether the directory is there and answers, for faults that no log meets: a folder
-    /// that was removed keeps its open files.
+    /// Checks that the directory exists and responds. This finds failures that logs do not notice: open files
+    /// keep working after their directory is removed.
     ///
     /// # Errors
-    /// The disk's; `NotFound` when the directory is gone.
+    /// An I/O error, or `NotFound` if the directory is missing.
     pub fn probe(&self) -> io::Result<()> {
         match self.fs.exists(&self.path.join(META_PROPERTIES_FILE))? {
             true => Ok(()),
@@ -286,14 +285,14 @@ impl LogDir {
     }
 
     /// # Errors
-    /// The disk's, and a damaged file's. A checkpoint that cannot be read may be treated as empty:
-    /// recovery then scans more than it had to.
+    /// An I/O error, or the file is damaged. The caller may treat an unreadable checkpoint as empty, which
+    /// makes recovery scan more.
     pub fn read_checkpoint(&self, kind: CheckpointKind) -> Result<PartitionOffsets, LogDirError> {
         Ok(checkpoint::read_offsets(&*self.fs, &self.path, kind)?)
     }
 
     /// # Errors
-    /// The disk's; an offline directory refuses.
+    /// An I/O error, or the directory is offline.
     pub fn write_checkpoint(
         &self,
         kind: CheckpointKind,
@@ -304,10 +303,11 @@ impl LogDir {
         Ok(checkpoint::write_offsets(&*self.fs, &self.path, kind, offsets)?)
     }
 
-    /// Says that everything in here is flushed and closed. Nothing is written afterwards.
+    /// Writes the clean-shutdown marker. All logs must be flushed and closed, and nothing may be written
+    /// afterwards.
     ///
     /// # Errors
-    /// The disk's; an offline directory refuses, because what it holds is unknown.
+    /// An I/O error, or the directory is offline, so that its state is unknown.
     pub fn mark_clean_shutdown(&self, broker_epoch: i64) -> Result<(), LogDirError> {
         self.check_online()?;
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
@@ -317,18 +317,20 @@ impl LogDir {
     }
 }
 
-/// The folders in a log directory that need not be open.
+/// Lists the subdirectories of a log directory without opening it.
 ///
 /// # Errors
-/// The disk's.
+/// An I/O error.
 pub fn scan(fs: &dyn FileSystem, path: &Path) -> Result<DirContents, LogDirError> {
     let entries =
         fs.list(path).map_err(|source| LogDirError::Io { path: path.to_owned(), source })?;
     let mut contents = DirContents::default();
     for entry in entries.into_iter().filter(|entry| entry.kind == EntryKind::Directory) {
-        match FolderName::parse(&entry.name) {
+        match PartitionDirName::parse(&entry.name) {
             Some(name) => {
-                contents.folders.push(PartitionFolder { name, path: path.join(&entry.name) });
+                contents
+                    .partition_dirs
+                    .push(PartitionDirEntry { name, path: path.join(&entry.name) });
             }
             None => contents.unknown.push(entry.name),
         }
@@ -336,22 +338,22 @@ pub fn scan(fs: &dyn FileSystem, path: &Path) -> Result<DirContents, LogDirError
     Ok(contents)
 }
 
-/// Whether a directory was marked with a cluster's id, as Kafka's format step does it, and never used: no
-/// node has given it an id, and nothing lies in it.
+/// Whether a directory was formatted with a cluster id, as by Kafka's format step, but never used: it has no
+/// directory id and no partitions.
 #[must_use]
 pub fn is_blank(fs: &dyn FileSystem, path: &Path, meta: &MetaProperties) -> bool {
-    meta.directory_id.is_none() && scan(fs, path).is_ok_and(|found| found.folders.is_empty())
+    meta.directory_id.is_none() && scan(fs, path).is_ok_and(|found| found.partition_dirs.is_empty())
 }
 
-/// Finds or gives the directory its identity.
-fn identify(
+/// Reads and verifies `meta.properties`, or creates it.
+fn load_or_create_identity(
     fs: &dyn FileSystem,
     path: &Path,
     identity: &DirIdentity,
 ) -> Result<(MetaProperties, Uuid), LogDirError> {
     let Some(mut meta) = MetaProperties::read(fs, path)? else {
-        if let Some(folder) = scan(fs, path)?.folders.first() {
-            let example = folder.name.text();
+        if let Some(entry) = scan(fs, path)?.partition_dirs.first() {
+            let example = entry.name.text();
             return Err(LogDirError::NoIdentity { path: path.to_owned(), example });
         }
         let cluster_id = identity.cluster_id.as_ref().unwrap_or(&identity.new_cluster_id).clone();
@@ -360,9 +362,9 @@ fn identify(
             cluster_id,
             node_id: identity.node_id,
             directory_id: Some(directory_id),
-            defaults: DEFAULTS,
+            defaults: DEFAULTS_VERSION,
         };
-        create_durably(fs, path)?;
+        sync_ancestors(fs, path)?;
         meta.write(fs, path)?;
         return Ok((meta, directory_id));
     };
@@ -390,14 +392,14 @@ fn identify(
     Ok((meta, directory_id))
 }
 
-/// Makes the directory's own name durable, and the names of folders that were made on the way.
-fn create_durably(fs: &dyn FileSystem, path: &Path) -> Result<(), LogDirError> {
-    for above in path.ancestors().skip(1).filter(|above| !above.as_os_str().is_empty()) {
-        match fs.sync_dir(above) {
+/// Syncs all ancestors, so that the directory and any newly created parents are durable.
+fn sync_ancestors(fs: &dyn FileSystem, path: &Path) -> Result<(), LogDirError> {
+    for ancestor in path.ancestors().skip(1).filter(|ancestor| !ancestor.as_os_str().is_empty()) {
+        match fs.sync_dir(ancestor) {
             Ok(()) => {}
-            // Folders of others, up to the root: what we may not open we did not make.
+            // The broker did not create an ancestor that it may not open, nor any above it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
-            Err(source) => return Err(LogDirError::Io { path: above.to_owned(), source }),
+            Err(source) => return Err(LogDirError::Io { path: ancestor.to_owned(), source }),
         }
     }
     Ok(())
@@ -412,18 +414,18 @@ fn take_clean_shutdown(
     let broker_epoch = checkpoint::parse_clean_shutdown(&text);
     let io = |source| LogDirError::Io { path: path.clone(), source };
     fs.remove_file(&path).map_err(io)?;
-    // Or a crash brings the marker back, and the next start believes it.
+    // Otherwise a crash could restore the marker, and the next start would trust it.
     fs.sync_dir(dir).map_err(io)?;
     Ok(Some(CleanShutdown { broker_epoch }))
 }
 
-/// Whether a name in a log directory is a file of the directory itself.
+/// Whether this is the name of one of the log directory's own metadata files.
 #[must_use]
 pub fn is_directory_file(name: &str) -> bool {
     name == META_PROPERTIES_FILE
         || name == LOCK_FILE
         || name == CLEAN_SHUTDOWN_FILE
-        || name == boot::BOOT_FILE
+        || name == boot_id::BOOT_ID_FILE
         || name == space::RESERVE_FILE
-        || CheckpointKind::of(name).is_some()
+        || CheckpointKind::from_file_name(name).is_some()
 }

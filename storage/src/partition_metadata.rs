@@ -1,16 +1,16 @@
-//! `partition.metadata`: the topic's id, beside the log (KIP-516).
+//! Formats and parses `partition.metadata`, which stores the topic id in a partition directory (KIP-516).
 //!
-//! Owns: the file's text. Never: I/O, or what to do when two ids differ.
+//! The caller does the I/O and handles mismatched ids.
 
 use ottla_protocol::model::{Uuid, kafka_uuid_text, parse_kafka_uuid};
 
-/// The file's text for `topic_id`, byte for byte Kafka's (it has no newline at its end).
+/// The file's text for `topic_id`, identical to Kafka's. It has no trailing newline.
 #[must_use]
 pub fn to_text(topic_id: Uuid) -> String {
     format!("version: 0\ntopic_id: {}", kafka_uuid_text(topic_id))
 }
 
-/// Reads what Kafka or [`to_text`] wrote; `None` where it is damaged.
+/// Parses text written by Kafka or [`to_text`]. Returns `None` if it is damaged.
 #[must_use]
 pub fn parse(text: &str) -> Option<Uuid> {
     let mut version = None;

@@ -1,9 +1,11 @@
-//! What a log remembers of its idempotent and transactional producers (Kafka's
-//! `ProducerStateManager`, KIP-98, KIP-360).
+//! The state of a log's idempotent and transactional producers (Kafka's `ProducerStateManager`, KIP-98,
+//! KIP-360).
 //!
-//! Owns: the last five batches per producer, sequence and epoch rules, open transactions, expiry.
-//! Never: I/O (the snapshot's bytes are in [`snapshot`]), or the transaction index.
-//! Invariant: it follows from the batches of the log in order, so replaying them gives it again.
+//! Tracks each producer's last five batches, epoch and open transaction, validates sequences, and expires
+//! idle producers. This module does no I/O and does not maintain the transaction index. The snapshot format
+//! is in [`snapshot`].
+//!
+//! Invariant: replaying the log's batches in order reproduces the state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,39 +14,39 @@ use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{BatchHeader, NO_SEQUENCE, decrement_sequence};
 use thiserror::Error;
 
-use crate::known_bugs::KnownBug;
+use crate::known_bugs::PlantedStorageBug;
 
 pub mod snapshot;
 mod stage;
 mod verification;
 
-pub use stage::Staged;
-pub use verification::{Question, VerificationGuard, Verifications};
+pub use stage::StagedChanges;
+pub use verification::{VerificationGuard, VerificationMode, Verifications};
 
-/// How many batches of one producer can be recognised when they come again (KIP-98).
+/// The number of batches per producer that are kept for duplicate detection (KIP-98).
 pub const RECENT_BATCHES: usize = 5;
 
-/// Who appends; it decides which rules hold.
+/// The source of an append, which determines the checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AppendOrigin {
     /// A produce request: epochs and sequences are checked.
     Client,
-    /// The same within a transaction that its coordinator was asked about: it is open here, or begins with
+    /// A produce request in a verified transaction. The transaction must be open in this log, or begin with
     /// this guard (KIP-890).
     Transaction(VerificationGuard),
     /// A group or transaction coordinator of this broker: epochs are checked, sequences are not.
     Coordinator,
-    /// The same for what a group's coordinator writes within such a transaction.
+    /// A group coordinator's write in a verified transaction.
     CoordinatorTransaction(VerificationGuard),
-    /// A marker of `transaction.version` 2, whose epoch is above that of the transaction that it ends: one
-    /// that comes late ends no later transaction (KIP-1228).
-    MarkerAbove,
-    /// Another replica's log, or this log at start: it was decided elsewhere and is taken as is.
+    /// A marker of `transaction.version` 2. Its epoch is higher than that of the transaction it ends, so a
+    /// late marker cannot end a later transaction (KIP-1228).
+    BumpedEpochMarker,
+    /// Replication, or replay at startup. The batches were already validated and are not checked.
     Replication,
 }
 
 impl AppendOrigin {
-    /// A producer sent it, who counts batches.
+    /// Whether a producer sent the batch, so that sequence numbers apply.
     const fn is_client(self) -> bool {
         matches!(self, Self::Client | Self::Transaction(_))
     }
@@ -79,14 +81,14 @@ impl RecentBatch {
     }
 }
 
-/// What is known of one producer id.
+/// The state of one producer id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProducerEntry {
     pub epoch: ProducerEpoch,
     /// The coordinator epoch of the last marker, -1 before the first.
     pub coordinator_epoch: i32,
     pub last_timestamp: Timestamp,
-    /// Where the open transaction began.
+    /// The first offset of the open transaction.
     pub txn_first: Option<Offset>,
     batches: [Option<RecentBatch>; RECENT_BATCHES],
 }
@@ -100,7 +102,7 @@ impl ProducerEntry {
         batches: [None; RECENT_BATCHES],
     };
 
-    /// The remembered batches, oldest first.
+    /// The most recent batches, oldest first.
     pub fn batches(&self) -> impl DoubleEndedIterator<Item = &RecentBatch> {
         self.batches.iter().flatten()
     }
@@ -122,7 +124,7 @@ impl ProducerEntry {
         }
     }
 
-    fn remember(&mut self, batch: RecentBatch) {
+    fn push_batch(&mut self, batch: RecentBatch) {
         if self.batches[RECENT_BATCHES - 1].is_some() {
             self.batches.rotate_left(1);
             self.batches[RECENT_BATCHES - 1] = Some(batch);
@@ -158,7 +160,7 @@ pub enum TxnOutcome {
     Aborted,
 }
 
-/// The end of a transaction as a control batch says it.
+/// The content of a commit or abort marker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EndMarker {
     pub outcome: TxnOutcome,
@@ -166,7 +168,7 @@ pub struct EndMarker {
     pub timestamp: Timestamp,
 }
 
-/// Why a producer's batch is refused. Each maps to one error code of Kafka.
+/// Why a producer's batch is rejected. Each variant maps to one Kafka error code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ProducerError {
     /// `OUT_OF_ORDER_SEQUENCE_NUMBER` (45), also for duplicates older than five batches.
@@ -200,10 +202,10 @@ pub enum ProducerError {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ProducerState {
     producers: BTreeMap<ProducerId, ProducerEntry>,
-    /// Open transactions by where they began.
+    /// Open transactions by first offset.
     ongoing: BTreeMap<Offset, ProducerId>,
-    /// Completed ones whose marker may still lie at or above the high watermark, by first offset.
-    undecided: BTreeMap<Offset, CompletedTxn>,
+    /// Completed transactions whose marker may still be at or above the high watermark, by first offset.
+    unreplicated: BTreeMap<Offset, CompletedTxn>,
     end: Offset,
 }
 
@@ -213,13 +215,13 @@ impl ProducerState {
         Self { end, ..Self::default() }
     }
 
-    /// The offset up to which the log was taken into account.
+    /// The offset up to which the state reflects the log.
     #[must_use]
     pub const fn end(&self) -> Offset {
         self.end
     }
 
-    /// Says that the log goes on to `end`, with nothing in it for this state.
+    /// Sets the end offset without changing any producer.
     pub fn set_end(&mut self, end: Offset) {
         self.end = end;
     }
@@ -257,15 +259,14 @@ impl ProducerState {
         self.get(id).is_some_and(|entry| entry.txn_first.is_some() && entry.epoch == epoch)
     }
 
-    /// Checks one batch that is to stand at `offset` and stages what it changes.
-    /// Nothing is changed before [`commit`](Self::commit).
+    /// Validates one batch and stages its changes. The state is unchanged until [`commit`](Self::commit).
     ///
     /// # Errors
     ///
-    /// The batch breaks a rule; the staged changes are to be dropped.
+    /// The batch violates a rule. The caller must discard the staged changes.
     pub fn stage(
         &self,
-        staged: &mut Staged,
+        staged: &mut StagedChanges,
         batch: StagedBatch<'_>,
         origin: AppendOrigin,
         verifications: &Verifications,
@@ -275,7 +276,7 @@ impl ProducerState {
             return Ok(Verdict::Append);
         }
         let known = self.producers.get(&header.producer_id);
-        if KnownBug::NoDedup.is_back() {
+        if PlantedStorageBug::NoDedup.is_planted() {
             let known = known.unwrap_or(&ProducerEntry::UNKNOWN);
             staged.append(known, batch, AppendOrigin::Replication)?;
             return Ok(Verdict::Append);
@@ -296,21 +297,21 @@ impl ProducerState {
         Ok(Verdict::Append)
     }
 
-    /// Takes one batch that is in the log into account, as it is. Answers what it completed.
+    /// Applies a batch from the log without validation. Returns the transactions that it completed.
     pub fn replay(&mut self, batch: StagedBatch<'_>) -> Vec<(CompletedTxn, Offset)> {
-        let mut staged = Staged::default();
+        let mut staged = StagedChanges::default();
         let end = batch.last_offset().next();
-        // What was appended is taken as is: of this origin nothing is refused.
+        // Batches with this origin are never rejected.
         match self.stage(&mut staged, batch, AppendOrigin::Replication, &Verifications::default()) {
             Ok(_) => self.commit(staged, end),
             Err(_) => Vec::new(),
         }
     }
 
-    /// Takes over what was staged, once the batches are in the log, which now ends at `end`.
-    /// Answers the transactions that were completed and, for each, the last stable offset after it.
-    pub fn commit(&mut self, staged: Staged, end: Offset) -> Vec<(CompletedTxn, Offset)> {
-        let Staged { producers, started, completed } = staged;
+    /// Applies the staged changes once the batches are in the log, which now ends at `end`. Returns each
+    /// completed transaction with the last stable offset after it.
+    pub fn commit(&mut self, staged: StagedChanges, end: Offset) -> Vec<(CompletedTxn, Offset)> {
+        let StagedChanges { producers, started, completed } = staged;
         for (id, entry) in producers {
             self.producers.insert(id, entry);
         }
@@ -323,8 +324,8 @@ impl ProducerState {
 
     fn complete(&mut self, txn: CompletedTxn) -> Offset {
         self.ongoing.remove(&txn.first_offset);
-        self.undecided.insert(txn.first_offset, txn);
-        // As Kafka: of *open* transactions only; those complete but not replicated do not count.
+        self.unreplicated.insert(txn.first_offset, txn);
+        // As in Kafka, only open transactions count here, not completed but unreplicated ones.
         self.ongoing.keys().next().copied().unwrap_or_else(|| txn.last_offset.next())
     }
 
@@ -332,36 +333,38 @@ impl ProducerState {
     #[must_use]
     pub fn last_stable(&self, high_watermark: Offset) -> Offset {
         let open = self.ongoing.keys().next().copied();
-        let undecided = self
-            .undecided
+        let unreplicated = self
+            .unreplicated
             .values()
             .find(|txn| txn.last_offset >= high_watermark)
             .map(|txn| txn.first_offset);
-        [open, undecided].into_iter().flatten().fold(high_watermark, Offset::min)
+        [open, unreplicated].into_iter().flatten().fold(high_watermark, Offset::min)
     }
 
-    /// Whether there ever was a transaction, as far as is known.
+    /// Whether any known producer has used a transaction.
     pub(crate) fn has_transactions(&self) -> bool {
-        self.producers.values().any(|of| of.txn_first.is_some() || of.coordinator_epoch >= 0)
+        self.producers
+            .values()
+            .any(|entry| entry.txn_first.is_some() || entry.coordinator_epoch >= 0)
     }
 
-    /// Takes over which transactions are complete but may not be committed, from a state of the same log.
-    pub(crate) fn keep_undecided(&mut self, other: &Self) {
+    /// Copies the completed but possibly unreplicated transactions from another state of the same log.
+    pub(crate) fn merge_unreplicated(&mut self, other: &Self) {
         let end = self.end;
-        let within = other.undecided.iter().filter(|(_, txn)| txn.last_offset < end);
-        self.undecided.extend(within.map(|(first, txn)| (*first, *txn)));
+        let within = other.unreplicated.iter().filter(|(_, txn)| txn.last_offset < end);
+        self.unreplicated.extend(within.map(|(first, txn)| (*first, *txn)));
     }
 
     /// Forgets completed transactions whose marker lies below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
-        if !self.undecided.is_empty() {
-            self.undecided.retain(|_, txn| txn.last_offset >= high_watermark);
+        if !self.unreplicated.is_empty() {
+            self.unreplicated.retain(|_, txn| txn.last_offset >= high_watermark);
         }
     }
 
-    /// The log now begins at `start`.
+    /// Applies a new log start offset.
     pub fn on_log_start(&mut self, start: Offset) {
-        self.undecided.retain(|_, txn| txn.last_offset >= start);
+        self.unreplicated.retain(|_, txn| txn.last_offset >= start);
         self.end = self.end.max(start);
     }
 
@@ -387,10 +390,10 @@ fn is_expired(entry: &ProducerEntry, now: Timestamp, expiration: Duration) -> bo
 #[derive(Clone, Copy, Debug)]
 pub struct StagedBatch<'a> {
     pub header: &'a BatchHeader,
-    /// Where it will stand; the header's own base offset may be the producer's.
+    /// The assigned base offset. The header may still have the producer's value.
     pub first_offset: Offset,
-    /// For a control batch: what it ends. `None` where the cleaner emptied it, or it is not about
-    /// a transaction.
+    /// The marker of a control batch. `None` if the cleaner emptied the batch or it does not end a
+    /// transaction.
     pub marker: Option<EndMarker>,
 }
 
@@ -404,6 +407,6 @@ impl StagedBatch<'_> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     Append,
-    /// It is in the log already; the answer is where.
+    /// The batch is already in the log, at these offsets.
     Duplicate(RecentBatch),
 }

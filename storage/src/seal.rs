@@ -1,16 +1,17 @@
-//! `segment-seals`: what was true of each segment when it was closed. Our own file beside Kafka's.
+//! The format of `segment-seals`, an Ottla-specific file with a summary (seal) of each closed segment. This
+//! module does no I/O.
 //!
-//! Owns: the record and the file's bytes. Never: I/O.
-//! Kafka's indexes have no checksums: a flipped bit in one would answer a wrong offset for a
-//! timestamp. With a seal an index is compared once, when first used; without one (a folder of
-//! Kafka's, or the active segment after a crash) it is rebuilt from the log instead.
-//! Records are appended; the last one for a base offset counts.
+//! Kafka's indexes have no checksums, so a flipped bit could return a wrong offset for a timestamp. An index
+//! is verified against its seal once, on first use. An index without a seal, in a Kafka directory or in the
+//! active segment after a crash, is rebuilt from the log.
+//!
+//! Records are appended, and the last record for a base offset wins.
 
 use std::collections::BTreeMap;
 
 use ottla_protocol::model::{Offset, Timestamp};
 
-/// A segment's latest timestamp, and the last offset of the batch that brought it.
+/// A segment's largest timestamp, and the last offset of the batch that has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MaxTimestamp {
     pub timestamp: Timestamp,
@@ -29,7 +30,7 @@ pub struct IndexSeal {
     pub crc: u32,
 }
 
-/// What was true of a segment when it was closed.
+/// The summary of a segment at the time it was closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Seal {
     pub base: Offset,
@@ -43,16 +44,16 @@ pub struct Seal {
 
 const MAGIC: [u8; 8] = *b"OTLSEAL1";
 pub(crate) const RECORD_BYTES: usize = 68;
-/// `log_bytes` of a record that takes an older one back: the segment is about to be cut.
-const VOID: u64 = u64::MAX;
+/// The `log_bytes` of a record that invalidates a seal before its segment is truncated.
+const INVALIDATED: u64 = u64::MAX;
 
-/// What every file begins with.
+/// The magic bytes at the start of the file.
 #[must_use]
-pub fn file_head() -> [u8; 8] {
+pub fn file_header() -> [u8; 8] {
     MAGIC
 }
 
-/// The bytes of a record that says `seal`.
+/// Encodes a seal as a record.
 #[must_use]
 pub fn encode(seal: &Seal) -> [u8; RECORD_BYTES] {
     let mut words = Vec::with_capacity(RECORD_BYTES);
@@ -75,94 +76,92 @@ pub fn encode(seal: &Seal) -> [u8; RECORD_BYTES] {
     record
 }
 
-/// The bytes of a record that takes back what was said of the segment at `base`, because the log is
-/// about to be cut at `cut`.
+/// Encodes a record that invalidates the seal at `base`, before the log is truncated to the given offset.
 #[must_use]
-pub fn encode_void(base: Offset, cut: Offset) -> [u8; RECORD_BYTES] {
-    encode(&Seal { next_offset: cut, log_bytes: VOID, ..note(base, Offset::NONE) })
+pub fn encode_truncation(base: Offset, cut: Offset) -> [u8; RECORD_BYTES] {
+    encode(&Seal { next_offset: cut, log_bytes: INVALIDATED, ..tagged_record(base, Offset::NONE) })
 }
 
-/// The bytes of a record that ends what records of cuts say: all is durable that was before.
+/// Encodes a record that ends all earlier truncations: the log is durable up to its old recovery point again.
 #[must_use]
-pub fn encode_regrown() -> [u8; RECORD_BYTES] {
-    encode(&note(NOTE_REGROWN, Offset::NONE))
+pub fn encode_truncation_end() -> [u8; RECORD_BYTES] {
+    encode(&tagged_record(TAG_TRUNCATION_END, Offset::NONE))
 }
 
-/// The bytes of a record with the CRC32C of the epoch checkpoint's text and of the one that is to take
-/// its place, and the first offset whose epoch differs in them; `Offset::NONE` where that is not known.
+/// Encodes the CRC32Cs of the current epoch checkpoint and its replacement. `from` is the first offset whose
+/// epoch differs between them, or `Offset::NONE` if unknown.
 #[must_use]
-pub fn encode_epochs(texts: [Option<u32>; 2], from: Offset) -> [u8; RECORD_BYTES] {
-    let [offset_index, time_index] = texts
+pub fn encode_epochs(crcs: [Option<u32>; 2], from: Offset) -> [u8; RECORD_BYTES] {
+    let [offset_index, time_index] = crcs
         .map(|crc| IndexSeal { entries: u32::from(crc.is_some()), crc: crc.unwrap_or_default() });
-    encode(&Seal { offset_index, time_index, ..note(NOTE_EPOCHS, from) })
+    encode(&Seal { offset_index, time_index, ..tagged_record(TAG_EPOCHS, from) })
 }
 
-/// Where compaction may have taken whole batches, whatever the topic's policy is now.
+/// Where compaction may have left offset gaps, regardless of the current cleanup policy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Thinned {
-    /// In segments that begin below this offset.
+pub struct CompactedBounds {
+    /// Segments that start below this offset may contain gaps.
     pub within: Offset,
-    /// Where a segment begins up to this offset, the end of the one before it may be gone, too: Apache
-    /// Kafka's cleaner does not keep a segment's last batch.
+    /// A gap may also precede a segment that starts at or below this offset, because Apache Kafka's cleaner
+    /// does not keep a segment's last batch.
     pub between: Offset,
 }
 
-impl Thinned {
-    /// The log was cut at `end`; what comes there now is whole.
-    pub fn cut(&mut self, end: Offset) {
+impl CompactedBounds {
+    /// Lowers the bounds after a truncation to `end`. New appends have no gaps.
+    pub fn truncate(&mut self, end: Offset) {
         self.within = self.within.min(end);
         self.between = self.between.min(end);
     }
 }
 
-/// The bytes of a record that says how far compaction has thinned the log.
+/// Encodes a record with the compacted bounds.
 #[must_use]
-pub fn encode_thinned(thinned: Thinned) -> [u8; RECORD_BYTES] {
-    encode(&Seal { next_offset: thinned.within, ..note(NOTE_THINNED, thinned.between) })
+pub fn encode_compacted(bounds: CompactedBounds) -> [u8; RECORD_BYTES] {
+    encode(&Seal { next_offset: bounds.within, ..tagged_record(TAG_COMPACTED, bounds.between) })
 }
 
-/// Records that are not about a segment have a base that no segment has.
-const NOTE_REGROWN: Offset = Offset(-1);
-const NOTE_EPOCHS: Offset = Offset(-2);
-/// In [`encode_void`]: the log was cut, whatever became of its segments.
-pub(crate) const NOTE_CUT: Offset = Offset(-3);
-const NOTE_THINNED: Offset = Offset(-4);
+/// Log-wide records use a negative base offset as their tag.
+const TAG_TRUNCATION_END: Offset = Offset(-1);
+const TAG_EPOCHS: Offset = Offset(-2);
+/// The base for [`encode_truncation`] that records a truncation without naming a segment.
+pub(crate) const TAG_TRUNCATION: Offset = Offset(-3);
+const TAG_COMPACTED: Offset = Offset(-4);
 
-const fn note(kind: Offset, offset: Offset) -> Seal {
-    let nothing = IndexSeal { entries: 0, crc: 0 };
+const fn tagged_record(kind: Offset, offset: Offset) -> Seal {
+    let empty = IndexSeal { entries: 0, crc: 0 };
     Seal {
         base: kind,
         next_offset: kind,
         log_bytes: 0,
         max_timestamp: MaxTimestamp { timestamp: Timestamp::NONE, offset },
-        offset_index: nothing,
-        time_index: nothing,
-        transaction_index: nothing,
+        offset_index: empty,
+        time_index: empty,
+        transaction_index: empty,
     }
 }
 
-/// What a file says.
+/// The parsed content of a seal file.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Seals {
     pub by_base: BTreeMap<Offset, Seal>,
-    /// The lowest offset at which the log was cut on purpose, until it had grown again and was
-    /// durable: a recovery point above it says nothing.
-    pub cut: Option<Offset>,
-    /// Checksums of the epoch checkpoint's text and of the one that is to take its place: a crash leaves
-    /// either.
-    pub epochs: [Option<u32>; 2],
-    /// Where the second begins to differ from the first.
+    /// The lowest offset of a deliberate truncation, until the log is durable up to its old recovery point
+    /// again. A recovery point above this offset is invalid.
+    pub truncated_at: Option<Offset>,
+    /// The checksums of the current epoch checkpoint and its replacement. A crash may leave either.
+    pub epoch_crcs: [Option<u32>; 2],
+    /// The first offset at which the two checkpoints differ.
     pub epochs_from: Option<Offset>,
-    pub thinned: Thinned,
+    pub compacted: CompactedBounds,
 }
 
 impl Seals {
-    /// Whether a text of the epoch checkpoint with this checksum can be what stands there. The first
-    /// cannot where a recovery point passed their difference: none does before the second is durable.
-    /// Then it is rot that looks like it: one bit makes an epoch another.
+    /// Whether an epoch checkpoint with this checksum is valid. The old checksum is invalid once the recovery
+    /// point has passed the first difference, which happens only after the new checkpoint is durable. A match
+    /// is then corruption: one flipped bit can turn the new epoch into the old one.
     #[must_use]
-    pub fn knows_epochs(&self, crc: u32, recovery_point: Offset) -> bool {
-        let [before, last] = self.epochs;
+    pub fn is_valid_epoch_crc(&self, crc: u32, recovery_point: Offset) -> bool {
+        let [before, last] = self.epoch_crcs;
         match (before, last) {
             (None, None) => true,
             (_, last) if last == Some(crc) => true,
@@ -173,27 +172,28 @@ impl Seals {
     }
 }
 
-/// Reads a file. A damaged record ends it: what follows is not used.
+/// Parses a seal file up to its first damaged record.
 #[must_use]
 pub fn parse(bytes: &[u8]) -> Seals {
     let mut seals = Seals::default();
     let Some(records) = bytes.strip_prefix(&MAGIC) else { return seals };
     for record in records.chunks_exact(RECORD_BYTES) {
         let Some(seal) = decode(record) else { break };
-        if seal.base == NOTE_REGROWN {
-            seals.cut = None;
-        } else if seal.base == NOTE_EPOCHS {
-            seals.epochs = [seal.offset_index, seal.time_index]
+        if seal.base == TAG_TRUNCATION_END {
+            seals.truncated_at = None;
+        } else if seal.base == TAG_EPOCHS {
+            seals.epoch_crcs = [seal.offset_index, seal.time_index]
                 .map(|text| (text.entries > 0).then_some(text.crc));
             seals.epochs_from =
                 Some(seal.max_timestamp.offset).filter(|from| *from >= Offset::ZERO);
-        } else if seal.base == NOTE_THINNED {
+        } else if seal.base == TAG_COMPACTED {
             let (within, between) = (seal.next_offset, seal.max_timestamp.offset);
-            seals.thinned = Thinned { within, between };
-        } else if seal.log_bytes == VOID {
-            seals.thinned.cut(seal.next_offset);
+            seals.compacted = CompactedBounds { within, between };
+        } else if seal.log_bytes == INVALIDATED {
+            seals.compacted.truncate(seal.next_offset);
             seals.by_base.remove(&seal.base);
-            seals.cut = Some(seals.cut.map_or(seal.next_offset, |cut| cut.min(seal.next_offset)));
+            seals.truncated_at =
+                Some(seals.truncated_at.map_or(seal.next_offset, |cut| cut.min(seal.next_offset)));
         } else {
             seals.by_base.insert(seal.base, seal);
         }
@@ -201,7 +201,7 @@ pub fn parse(bytes: &[u8]) -> Seals {
     seals
 }
 
-/// How many bytes at the front of a file are whole records: where the next one goes.
+/// The length of the file's valid prefix, where the next record is appended.
 #[must_use]
 pub fn valid_bytes(bytes: &[u8]) -> usize {
     let Some(records) = bytes.strip_prefix(&MAGIC) else { return 0 };
@@ -248,29 +248,29 @@ mod tests {
     }
 
     #[test]
-    fn epochs_that_are_to_be_replaced_are_known_below_the_difference() {
-        let mut bytes = file_head().to_vec();
-        assert!(parse(&bytes).knows_epochs(9, Offset(50)), "nothing is known");
+    fn the_old_epoch_checkpoint_is_valid_only_below_the_first_change() {
+        let mut bytes = file_header().to_vec();
+        assert!(parse(&bytes).is_valid_epoch_crc(9, Offset(50)), "nothing is known");
         bytes.extend_from_slice(&encode_epochs([None, Some(1)], Offset(0)));
         bytes.extend_from_slice(&encode_epochs([Some(1), Some(2)], Offset(10)));
         let seals = parse(&bytes);
         for point in [Offset(10), Offset(11)] {
-            assert!(seals.knows_epochs(2, point) && !seals.knows_epochs(9, point));
-            assert_eq!(seals.knows_epochs(1, point), point == Offset(10));
+            assert!(seals.is_valid_epoch_crc(2, point) && !seals.is_valid_epoch_crc(9, point));
+            assert_eq!(seals.is_valid_epoch_crc(1, point), point == Offset(10));
         }
         bytes.extend_from_slice(&encode_epochs([Some(2), Some(3)], Offset::NONE));
-        assert!(parse(&bytes).knows_epochs(2, Offset(99)), "nobody said where they differ");
+        assert!(parse(&bytes).is_valid_epoch_crc(2, Offset(99)), "nobody said where they differ");
     }
 
     #[test]
     fn the_last_record_counts_and_damage_ends_the_file() {
-        let mut bytes = file_head().to_vec();
+        let mut bytes = file_header().to_vec();
         bytes.extend_from_slice(&encode(&seal(0)));
         bytes.extend_from_slice(&encode(&seal(10)));
-        bytes.extend_from_slice(&encode_void(Offset(0), Offset(4)));
+        bytes.extend_from_slice(&encode_truncation(Offset(0), Offset(4)));
         let seals = parse(&bytes);
         assert_eq!(seals.by_base.into_values().collect::<Vec<_>>(), [seal(10)]);
-        assert_eq!(seals.cut, Some(Offset(4)));
+        assert_eq!(seals.truncated_at, Some(Offset(4)));
         assert_eq!(valid_bytes(&bytes), bytes.len());
         for at in 0..bytes.len() {
             let mut flipped = bytes.clone();

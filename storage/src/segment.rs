@@ -1,9 +1,10 @@
-//! One segment: a `.log` file of batches and its indexes.
+//! A log segment: a `.log` file of batches and its indexes.
 //!
-//! Owns: appending, finding an offset or a timestamp, cutting, rebuilding indexes. Never: producer
-//! state, other segments, or when to roll.
-//! Invariant: an index answers only where to begin looking. The batch it names is compared with
-//! the entry before it is believed, so that a damaged index costs time and changes no answer.
+//! A segment appends, finds offsets and timestamps, truncates, and rebuilds its indexes. It knows nothing of
+//! producer state or other segments, and does not decide when to roll.
+//!
+//! Invariant: an index only gives the start of a scan. Each entry is checked against its batch before use, so
+//! a damaged index costs time but never changes a result.
 
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ use parking_lot::Mutex;
 use crate::error::LogError;
 use crate::file_name::{FileKind, SegmentFileName};
 use crate::fs::{File, OpenMode};
-use crate::handles::{Folder, HandleKey};
+use crate::handles::{HandleKey, PartitionDir};
 use crate::index::AbortedTxn;
 use crate::seal::{MaxTimestamp, Seal};
 
@@ -28,11 +29,11 @@ pub mod old_format;
 pub mod scan;
 
 use indexes::Indexes;
-pub(crate) use indexes::{Closed, Trust};
-pub(crate) use locate::{Limit, Stretch, is_cut};
+pub(crate) use indexes::{ClosedIndexes, Trust};
+pub(crate) use locate::{BatchRange, ReadLimit, is_truncated};
 use scan::{BatchScan, Frame};
 
-/// How long the files of a segment were when the folder was listed; `None` where one is missing.
+/// The sizes of a segment's files in the directory listing. `None` for a missing file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct FileLengths {
     pub(crate) log: Option<u64>,
@@ -44,10 +45,10 @@ pub(crate) struct FileLengths {
 #[derive(Debug)]
 pub(crate) struct Segment {
     base: Offset,
-    /// Bytes of the `.log` that are batches.
+    /// The size of the valid batches in the `.log` file.
     size: u64,
     key: HandleKey,
-    /// Held open while it has bytes that are not synced: another handle might miss the error.
+    /// Kept open while the file has unsynced bytes, because a new handle might miss a write-back error.
     pinned: Option<Arc<dyn File>>,
     created: Timestamp,
     /// When the first batch was appended; `None` where an earlier process appended it.
@@ -55,34 +56,34 @@ pub(crate) struct Segment {
     since_index: u64,
     seal: Option<Seal>,
     indexes: Mutex<Indexes>,
-    /// Readers come back to a damaged place again and again.
-    damage_told: AtomicBool,
+    /// Damage is logged only once, because consumers keep retrying the same read.
+    damage_logged: AtomicBool,
 }
 
 impl Segment {
-    /// A new, empty segment on disk. The folder is to be synced by the caller.
-    pub(crate) fn create(folder: &Folder, base: Offset, now: Timestamp) -> io::Result<Self> {
-        let mut segment = Self::over(folder, base, FileLengths::default(), now);
+    /// Creates an empty segment on disk. The caller syncs the directory.
+    pub(crate) fn create(dir: &PartitionDir, base: Offset, now: Timestamp) -> io::Result<Self> {
+        let mut segment = Self::new(dir, base, FileLengths::default(), now);
         segment.indexes.get_mut().trust_all(MaxTimestamp::NONE);
         let name = segment.name(FileKind::Log);
-        let file = folder.open(segment.key, name, OpenMode::Create)?;
-        // A file of this name can only be one that was being removed when the process died.
+        let file = dir.open(segment.key, name, OpenMode::Create)?;
+        // An existing file can only be left from a removal that a crash interrupted.
         file.set_len(0)?;
         segment.pinned = Some(file);
-        segment.indexes.get_mut().clear_lookup(folder)?;
+        segment.indexes.get_mut().clear_lookup(dir)?;
         Ok(segment)
     }
 
     /// A segment that was found on disk. Nothing is read.
     pub(crate) fn load(
-        folder: &Folder,
+        dir: &PartitionDir,
         base: Offset,
         lengths: FileLengths,
         seal: Option<Seal>,
         now: Timestamp,
     ) -> Self {
-        let mut segment = Self::over(folder, base, lengths, now);
-        // Anything else is rebuilt before an answer depends on it.
+        let mut segment = Self::new(dir, base, lengths, now);
+        // Without a matching seal, the indexes are rebuilt before a result depends on them.
         if let Some(seal) = seal.filter(|seal| seal.log_bytes == segment.size && segment.size > 0) {
             segment.indexes.get_mut().trust_until_checked(&seal);
             segment.seal = Some(seal);
@@ -90,18 +91,18 @@ impl Segment {
         segment
     }
 
-    fn over(folder: &Folder, base: Offset, lengths: FileLengths, now: Timestamp) -> Self {
+    fn new(dir: &PartitionDir, base: Offset, lengths: FileLengths, now: Timestamp) -> Self {
         Self {
             base,
             size: lengths.log.unwrap_or(0),
-            key: folder.handles.new_key(),
+            key: dir.handles.new_key(),
             pinned: None,
             created: now,
             first_append: None,
             since_index: 0,
             seal: None,
-            indexes: Mutex::new(Indexes::over(folder, base, lengths)),
-            damage_told: AtomicBool::new(false),
+            indexes: Mutex::new(Indexes::new(dir, base, lengths)),
+            damage_logged: AtomicBool::new(false),
         }
     }
 
@@ -118,7 +119,7 @@ impl Segment {
     }
 
     /// Records the time of an append that is about to happen, if it is the segment's first.
-    pub(crate) const fn note_append(&mut self, now: MonoTime) {
+    pub(crate) const fn record_append_time(&mut self, now: MonoTime) {
         if self.size == 0 {
             self.first_append = Some(now);
         }
@@ -126,11 +127,11 @@ impl Segment {
 
     /// How long the first batch has been in the segment. Producers choose their timestamps, so those count
     /// only for a segment that was found on disk, and only where they are older than its opening.
-    pub(crate) fn age(&self, folder: &Folder, now: Now) -> Result<Duration, LogError> {
+    pub(crate) fn age(&self, dir: &PartitionDir, now: Now) -> Result<Duration, LogError> {
         if let Some(first) = self.first_append {
             return Ok(now.mono.since(first));
         }
-        let first = self.first_timestamp(folder)?.filter(|first| *first >= Timestamp(0));
+        let first = self.first_timestamp(dir)?.filter(|first| *first >= Timestamp(0));
         let since = first.map_or(self.created, |first| first.min(self.created));
         Ok(Duration::from_millis(now.wall.millis_since(since).max(0).unsigned_abs()))
     }
@@ -143,14 +144,14 @@ impl Segment {
         SegmentFileName::live(self.base, kind)
     }
 
-    pub(crate) fn log_path(&self, folder: &Folder) -> PathBuf {
-        folder.path(self.name(FileKind::Log))
+    pub(crate) fn log_path(&self, dir: &PartitionDir) -> PathBuf {
+        dir.path(self.name(FileKind::Log))
     }
 
-    pub(crate) fn file(&self, folder: &Folder) -> io::Result<Arc<dyn File>> {
+    pub(crate) fn file(&self, dir: &PartitionDir) -> io::Result<Arc<dyn File>> {
         match &self.pinned {
             Some(file) => Ok(Arc::clone(file)),
-            None => folder.open(self.key, self.name(FileKind::Log), OpenMode::ReadWrite),
+            None => dir.open(self.key, self.name(FileKind::Log), OpenMode::ReadWrite),
         }
     }
 
@@ -158,43 +159,48 @@ impl Segment {
         self.pinned.as_ref()
     }
 
-    /// Everything is synced: the file need not stay open.
+    /// Releases the pinned handle once everything is synced.
     pub(crate) fn unpin(&mut self) {
         self.pinned = None;
     }
 
-    /// Writes `parts`, which are `headers`' batches one after the other.
-    /// An error of an index is not one of the append: the entries wait in memory.
+    /// Writes `parts`, the concatenated batches of `headers`. An index write error does not fail the append:
+    /// the entries stay in memory.
     ///
     /// # Errors
     ///
-    /// The log file could not be written; what was written of it is behind `size` and is to be
-    /// cut with [`undo`](Self::undo).
+    /// The log file could not be written. The caller must remove any bytes past `size` with
+    /// [`undo_append`](Self::undo_append).
     pub(crate) fn append(
         &mut self,
-        folder: &Folder,
+        dir: &PartitionDir,
         headers: &[BatchHeader],
         parts: &[IoSlice<'_>],
         index_interval: u32,
     ) -> io::Result<()> {
         if self.pinned.is_none() {
-            self.pinned = Some(self.file(folder)?);
+            self.pinned = Some(self.file(dir)?);
         }
         let Some(file) = &self.pinned else { return Err(io::ErrorKind::NotFound.into()) };
         file.write_all_at(parts, self.size)?;
         self.seal = None;
         for header in headers {
-            self.note(folder, header, index_interval);
+            self.index_batch(dir, header, index_interval);
         }
         Ok(())
     }
 
-    /// Takes a batch into account that stands at the end.
-    pub(crate) fn note(&mut self, folder: &Folder, header: &BatchHeader, index_interval: u32) {
+    /// Updates the size and indexes for a batch at the end of the segment.
+    pub(crate) fn index_batch(
+        &mut self,
+        dir: &PartitionDir,
+        header: &BatchHeader,
+        index_interval: u32,
+    ) {
         let indexes = self.indexes.get_mut();
-        indexes.see(self.base, self.size, header);
+        indexes.update_timestamps(self.base, self.size, header);
         if self.since_index > u64::from(index_interval) {
-            if let Err(error) = indexes.push(folder, self.base, self.size, header) {
+            if let Err(error) = indexes.push(dir, self.base, self.size, header) {
                 tracing::debug!(%error, base = %self.base, "index entries wait to be written");
             }
             self.since_index = 0;
@@ -203,85 +209,93 @@ impl Segment {
         self.since_index += header.size() as u64;
     }
 
-    /// Cuts what a failed write left behind the last whole batch.
-    pub(crate) fn undo(&self, folder: &Folder) -> io::Result<()> {
-        self.file(folder)?.set_len(self.size)
+    /// Truncates the bytes that a failed write left after the last complete batch.
+    pub(crate) fn undo_append(&self, dir: &PartitionDir) -> io::Result<()> {
+        self.file(dir)?.set_len(self.size)
     }
 
-    /// A walk over the batches from `position` to the end.
-    pub(crate) fn scan(&self, folder: &Folder, position: u64) -> io::Result<BatchScan> {
-        Ok(BatchScan::new(self.file(folder)?, position..self.size, self.base))
+    /// Scans the batches from `position` to the end.
+    pub(crate) fn scan(&self, dir: &PartitionDir, position: u64) -> io::Result<BatchScan> {
+        Ok(BatchScan::new(self.file(dir)?, position..self.size, self.base))
     }
 
     /// The first batch's latest timestamp, from which `segment.ms` counts.
-    pub(crate) fn first_timestamp(&self, folder: &Folder) -> Result<Option<Timestamp>, LogError> {
+    pub(crate) fn first_timestamp(
+        &self,
+        dir: &PartitionDir,
+    ) -> Result<Option<Timestamp>, LogError> {
         if self.size == 0 {
             return Ok(None);
         }
         if let Some(first) = self.indexes.lock().first_timestamp {
             return Ok(Some(first));
         }
-        let first = self.frame_at(folder, 0)?.map(|frame| frame.header.max_timestamp);
+        let first = self.frame_at(dir, 0)?.map(|frame| frame.header.max_timestamp);
         self.indexes.lock().first_timestamp = first;
         Ok(first)
     }
 
     pub(crate) fn frame_at(
         &self,
-        folder: &Folder,
+        dir: &PartitionDir,
         position: u64,
     ) -> Result<Option<Frame>, LogError> {
-        let mut scan = self.scan(folder, position).map_err(self.io("read", folder))?;
-        scan.advance().map_err(|error| LogError::scan(error, self.log_path(folder), self.base))
+        let mut scan = self.scan(dir, position).map_err(self.io_error("read", dir))?;
+        scan.advance().map_err(|error| LogError::from_scan(error, self.log_path(dir), self.base))
     }
 
-    /// Every read passes here, so that the path is made where there is an error only.
-    pub(crate) fn io<'f>(
+    /// Returns an error mapper. Every read calls this, so the path is built only on error.
+    pub(crate) fn io_error<'f>(
         &self,
         action: &'static str,
-        folder: &'f Folder,
+        dir: &'f PartitionDir,
     ) -> impl FnOnce(io::Error) -> LogError + use<'f> {
         let name = self.name(FileKind::Log);
-        move |source| LogError::Io { action, path: folder.path(name), source }
+        move |source| LogError::Io { action, path: dir.path(name), source }
     }
 
-    /// Cuts the log at `position`, where the batch at `offset` began, and the indexes with it.
-    /// Durable on return: what was cut must not come back under what is written next.
-    pub(crate) fn cut(&mut self, folder: &Folder, position: u64, offset: Offset) -> io::Result<()> {
-        let file = self.file(folder)?;
+    /// Truncates the log file and indexes at `position`, the start of the batch at `offset`. Durable on
+    /// return, so that the removed bytes cannot reappear among later writes.
+    pub(crate) fn truncate(
+        &mut self,
+        dir: &PartitionDir,
+        position: u64,
+        offset: Offset,
+    ) -> io::Result<()> {
+        let file = self.file(dir)?;
         file.set_len(position)?;
         file.sync_data()?;
-        self.forget_aborted(folder, offset)?;
-        self.rewind(folder, position, offset)
+        self.truncate_txn_index(dir, offset)?;
+        self.rewind(dir, position, offset)
     }
 
-    /// Drops what is said of aborted transactions that end at or behind `end`, where the log does.
-    pub(crate) fn forget_aborted(&mut self, folder: &Folder, end: Offset) -> io::Result<()> {
+    /// Drops the entries of aborted transactions whose marker is at or after `end`, the log end offset.
+    pub(crate) fn truncate_txn_index(&mut self, dir: &PartitionDir, end: Offset) -> io::Result<()> {
         let transactions = &mut self.indexes.get_mut().transactions;
-        let keep = transactions.partition_point(folder, |txn| txn.last_offset < end)?;
-        transactions.cut(folder, keep)
+        let keep = transactions.partition_point(dir, |txn| txn.last_offset < end)?;
+        transactions.truncate(dir, keep)
     }
 
     pub(crate) fn indexes(&self) -> parking_lot::MutexGuard<'_, Indexes> {
         self.indexes.lock()
     }
 
-    /// Notes an aborted transaction whose marker was appended here.
-    pub(crate) fn push_aborted(&mut self, folder: &Folder, entry: AbortedTxn) {
+    /// Indexes an aborted transaction whose marker was appended to this segment.
+    pub(crate) fn push_aborted(&mut self, dir: &PartitionDir, entry: AbortedTxn) {
         let transactions = &mut self.indexes.get_mut().transactions;
-        // At once, as Kafka does: whoever reads the files of a broker that was killed takes what no
-        // entry names for committed. Kept in memory where it cannot be written yet.
-        let pushed = transactions.push(folder, entry).and_then(|()| transactions.write(folder));
+        // Write immediately, as Kafka does: a reader of a killed broker's files treats a transaction without
+        // an entry as committed. If the write fails, the entry stays in memory.
+        let pushed = transactions.push(dir, entry).and_then(|()| transactions.write(dir));
         if let Err(error) = pushed {
             tracing::debug!(%error, base = %self.base, "a transaction index entry waits");
         }
     }
 
-    /// Takes the segment back to `position`, where the batch at `offset` begins: recovery will see
-    /// what follows again. The log file is not touched, nor what is said of aborted transactions.
+    /// Resets the size and the offset and time indexes to `position`, the start of the batch at `offset`, so
+    /// that recovery can rescan the rest. The log file and the transaction index are not changed.
     pub(crate) fn rewind(
         &mut self,
-        folder: &Folder,
+        dir: &PartitionDir,
         position: u64,
         offset: Offset,
     ) -> io::Result<()> {
@@ -289,42 +303,41 @@ impl Segment {
         self.since_index = 0;
         self.seal = None;
         let indexes = self.indexes.get_mut();
-        indexes.cut(folder, position, offset)?;
-        // Which transactions were aborted shows only a replay of producers.
-        indexes.transaction_trust = Trust::Doubtful;
+        indexes.truncate(dir, position, offset)?;
+        // Only a replay of producer state can find the aborted transactions.
+        indexes.transaction_trust = Trust::Untrusted;
         Ok(())
     }
 
     /// Ends the segment at `position`, where damage begins. No file is touched.
-    pub(crate) fn confine(&mut self, position: u64) {
+    pub(crate) fn end_at_damage(&mut self, position: u64) {
         self.size = position;
         self.seal = None;
-        self.indexes.get_mut().doubt();
+        self.indexes.get_mut().distrust();
     }
 
-    /// Whether an index has no room for another entry.
+    /// Whether the offset or time index is full.
     pub(crate) fn index_full(&mut self, index_bytes_max: u32) -> bool {
-        self.indexes.get_mut().full(index_bytes_max)
+        self.indexes.get_mut().is_full(index_bytes_max)
     }
 
-    /// Brings the indexes to disk at their real length, as Kafka does when a segment is rolled or
-    /// closed.
+    /// Writes the indexes at their exact length, as Kafka does when it rolls or closes a segment.
     pub(crate) fn close_indexes(
         &mut self,
-        folder: &Folder,
+        dir: &PartitionDir,
         next_offset: Offset,
-    ) -> Result<Closed, LogError> {
+    ) -> Result<ClosedIndexes, LogError> {
         let (base, size) = (self.base, self.size);
-        let fail = self.io("write the indexes of", folder);
-        let closed = self.indexes.get_mut().close(folder, base, size, next_offset).map_err(fail)?;
+        let fail = self.io_error("write the indexes of", dir);
+        let closed = self.indexes.get_mut().close(dir, base, size, next_offset).map_err(fail)?;
         self.seal = closed.seal;
         Ok(closed)
     }
 
-    /// Forgets every handle, before the files are removed or replaced.
-    pub(crate) fn forget_handles(&mut self, folder: &Folder) {
-        folder.handles.forget(self.key);
-        self.indexes.get_mut().forget_handles(folder);
+    /// Drops all cached handles, before the files are removed or replaced.
+    pub(crate) fn close_handles(&mut self, dir: &PartitionDir) {
+        dir.handles.evict(self.key);
+        self.indexes.get_mut().close_handles(dir);
         self.pinned = None;
     }
 }

@@ -1,6 +1,6 @@
-//! What a log needs to know of its topic's configuration.
+//! The topic configuration that a log uses, as typed values with Kafka's defaults.
 //!
-//! Owns: the typed values. Never: parsing or defaults' provenance beyond Kafka's own.
+//! The config crate parses and resolves the values.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub enum CleanupPolicy {
     Delete,
     Compact,
     CompactAndDelete,
-    /// `cleanup.policy=` (empty): nothing is removed but below the log start.
+    /// `cleanup.policy=` (empty): only segments below the log start offset are deleted.
     Nothing,
 }
 
@@ -36,7 +36,7 @@ pub struct Retention {
     pub bytes: Option<u64>,
 }
 
-/// Plain values of one topic. `None` is "no limit" (-1 in Kafka).
+/// The log settings of one topic. `None` means no limit (-1 in Kafka).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogSettings {
     /// `segment.bytes`; at most 2 GiB - 1, as positions in indexes are 32 bits.
@@ -53,14 +53,14 @@ pub struct LogSettings {
     pub retention_age: Option<Duration>,
     /// `retention.bytes`
     pub retention_bytes: Option<u64>,
-    /// `local.retention.ms` and `local.retention.bytes`, with `retention.*` in the place of -2. Set for
-    /// topics with a second tier (`remote.storage.enable`) and for no others: then the disk lets go of
-    /// nothing that is not copied there.
+    /// `local.retention.ms` and `local.retention.bytes`, with -2 resolved to `retention.*`. Set only for
+    /// topics with tiered storage (`remote.storage.enable`). Local retention then deletes only uploaded
+    /// segments.
     pub local_retention: Option<Retention>,
-    /// `follower.fetch.last.tiered.offset.enable`, of the broker: a replica that lacks what a second tier has
-    /// gets none of that, and begins behind it (KIP-1023).
-    pub replicas_begin_copied: bool,
-    /// An append above `segment_bytes` gets a segment of its own, where Kafka refuses it.
+    /// The broker's `follower.fetch.last.tiered.offset.enable`: a new replica skips the records in tiered
+    /// storage and starts after them (KIP-1023).
+    pub replicas_skip_uploaded: bool,
+    /// Gives an append larger than `segment_bytes` its own segment. Kafka rejects such an append.
     pub oversized_appends: bool,
     /// `file.delete.delay.ms`
     pub file_delete_delay: Duration,
@@ -68,22 +68,22 @@ pub struct LogSettings {
     pub cleanup: CleanupPolicy,
     /// `max.message.bytes`, of one batch.
     pub max_message_bytes: u32,
-    /// `flush.messages`: the driver asks [`crate::PartitionLog::flush_due`].
+    /// `flush.messages`. The caller polls [`crate::PartitionLog::flush_due`].
     pub flush_messages: Option<u64>,
     /// `flush.ms`
     pub flush_age: Option<Duration>,
-    /// `producer.id.expiration.ms`, of the broker.
+    /// The broker's `producer.id.expiration.ms`.
     pub producer_id_expiration: Duration,
 }
 
 impl LogSettings {
-    /// `retention.ms` and `retention.bytes`, which count both tiers.
+    /// `retention.ms` and `retention.bytes`, which cover local and remote data together.
     #[must_use]
     pub const fn retention(&self) -> Retention {
         Retention { age: self.retention_age, bytes: self.retention_bytes }
     }
 
-    /// What holds for this disk.
+    /// The retention that applies to local segments.
     pub(crate) fn disk_retention(&self) -> Retention {
         self.local_retention.unwrap_or_else(|| self.retention())
     }
@@ -102,7 +102,7 @@ impl Default for LogSettings {
             retention_age: Some(7 * DAY),
             retention_bytes: None,
             local_retention: None,
-            replicas_begin_copied: false,
+            replicas_skip_uploaded: false,
             oversized_appends: false,
             file_delete_delay: Duration::from_secs(60),
             cleanup: CleanupPolicy::Delete,
@@ -115,7 +115,7 @@ impl Default for LogSettings {
 }
 
 impl From<&TopicConfig> for LogSettings {
-    /// All but what is the broker's and stays at its default: `producer.id.expiration.ms` and
+    /// The broker-level settings keep their defaults: `producer.id.expiration.ms` and
     /// `follower.fetch.last.tiered.offset.enable`.
     fn from(topic: &TopicConfig) -> Self {
         let bytes = |size: ByteSize| u32::try_from(size.bytes()).unwrap_or(u32::MAX);
@@ -132,7 +132,7 @@ impl From<&TopicConfig> for LogSettings {
                 age: tier.local_retention,
                 bytes: tier.local_retention_bytes.map(|size| size.bytes()),
             }),
-            replicas_begin_copied: false,
+            replicas_skip_uploaded: false,
             oversized_appends: false,
             file_delete_delay: topic.file_delete_delay,
             cleanup: match (policy.delete, policy.compact) {

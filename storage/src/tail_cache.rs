@@ -1,11 +1,11 @@
-//! The end of a log in memory, so that readers at the tail never touch a file.
+//! The tail cache: keeps a log's most recent batches in memory, so that readers at the tail need no file I/O.
 //!
-//! Owns: which of the last batches are kept, and as what. Never: offsets' meaning, or the files.
-//! A large batch is kept as the very buffer that was produced. A small one, or one whose request
-//! frame is much larger than itself, is copied into a shared chunk: a slice pins its whole frame,
-//! and a reader of a hundred small batches gets one slice instead of two hundred.
-//! Invariants: the batches kept are the last ones without a gap; what is charged to the budget is
-//! at least what is pinned.
+//! A large batch shares the buffer of its produce request. A batch that is small, or much smaller than its
+//! request frame, is copied into a shared chunk. This avoids pinning the whole frame, and a read of 100 small
+//! batches gets one slice instead of 200. The cache does not interpret offsets or access files.
+//!
+//! Invariants: the cached batches are a contiguous suffix of the log. The budget is charged at least the
+//! pinned memory.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,18 +20,18 @@ use crate::log::{LogRead, LogSlice, MinOneBatch};
 
 /// Batches below this size are copied.
 const COPY_BELOW: usize = 4 * 1024;
-/// A batch that has less than this part of its frame is copied, too.
+/// A batch is also copied if its frame is more than this many times its size.
 const PINNED_PER_BYTE: usize = 4;
 const CHUNK_MIN: usize = 2 * 1024;
 const CHUNK_MAX: usize = 64 * 1024;
 
-/// The memory that all logs of a process keep for readers at the tail.
+/// The memory budget shared by the tail caches of all logs.
 #[derive(Debug)]
 pub struct TailBudget {
     total: u64,
     per_log: u64,
     used: AtomicU64,
-    /// Caches that hold something, those filled longest ago first.
+    /// The non-empty caches, in the order in which they were filled.
     holders: Mutex<VecDeque<Weak<Mutex<Tail>>>>,
 }
 
@@ -48,9 +48,9 @@ impl TailBudget {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Empties caches of other logs until there is room.
-    fn make_room(&self, own: &Arc<Mutex<Tail>>) {
-        // Busy caches are passed over, so a bounded number of tries.
+    /// Clears the caches of other logs until usage is within the budget.
+    fn evict_others(&self, own: &Arc<Mutex<Tail>>) {
+        // Locked caches are skipped, so limit the attempts.
         for _ in 0..8 {
             if self.used() <= self.total {
                 return;
@@ -69,7 +69,7 @@ impl TailBudget {
     }
 }
 
-/// One log's share.
+/// The tail cache of one log.
 #[derive(Debug)]
 pub(crate) struct TailCache {
     budget: Arc<TailBudget>,
@@ -106,7 +106,7 @@ enum Body {
 /// A batch just appended: its header as written, its payload, and how much memory a slice of the
 /// payload keeps alive.
 #[derive(Debug)]
-pub(crate) struct Appended<'a> {
+pub(crate) struct AppendedBatch<'a> {
     pub(crate) header: &'a BatchHeader,
     pub(crate) head: &'a [u8],
     pub(crate) payload: &'a Bytes,
@@ -118,8 +118,8 @@ impl TailCache {
         Self { budget, tail: Arc::default() }
     }
 
-    /// Keeps a batch that follows all that were kept before it.
-    pub(crate) fn push(&self, batch: &Appended<'_>) {
+    /// Adds a batch, which must follow all cached batches.
+    pub(crate) fn push(&self, batch: &AppendedBatch<'_>) {
         let mut tail = self.tail.lock();
         let before = tail.charged;
         tail.push(batch);
@@ -135,7 +135,7 @@ impl TailCache {
             self.budget.holders.lock().push_back(Arc::downgrade(&self.tail));
         }
         if self.budget.used() > self.budget.total {
-            self.budget.make_room(&self.tail);
+            self.budget.evict_others(&self.tail);
         }
     }
 
@@ -147,7 +147,7 @@ impl TailCache {
         self.tail.lock().clear(&self.budget);
     }
 
-    /// Answers a read that begins in what is kept; `None` when it begins before.
+    /// Serves a read from the cache. Returns `None` if `from` is not cached.
     pub(crate) fn read(
         &self,
         from: Offset,
@@ -185,7 +185,7 @@ impl Drop for TailCache {
 }
 
 impl Tail {
-    fn push(&mut self, batch: &Appended<'_>) {
+    fn push(&mut self, batch: &AppendedBatch<'_>) {
         let size = batch.head.len() + batch.payload.len();
         let copied = size < COPY_BELOW || size.saturating_mul(PINNED_PER_BYTE) < batch.pinned;
         let (charge, body) = if copied {
@@ -205,10 +205,10 @@ impl Tail {
         });
     }
 
-    fn copy(&mut self, batch: &Appended<'_>, size: usize) -> Body {
+    fn copy(&mut self, batch: &AppendedBatch<'_>, size: usize) -> Body {
         if self.open.capacity() - self.open.len() < size {
             self.freeze();
-            // Chunks grow with the log's activity: a quiet one costs little.
+            // Chunk size grows with the cached bytes, so an idle log uses little memory.
             let grown = (self.charged as usize).clamp(CHUNK_MIN, CHUNK_MAX);
             self.open = BytesMut::with_capacity(grown.max(size));
         }
@@ -218,7 +218,7 @@ impl Tail {
         Body::Copied { chunk: self.first_chunk + self.chunks.len() as u64, start }
     }
 
-    /// Makes what was copied so far readable.
+    /// Freezes the open chunk so that it can be sliced.
     fn freeze(&mut self) {
         if !self.open.is_empty() {
             self.chunks.push_back(self.open.split().freeze());
@@ -245,7 +245,7 @@ impl Tail {
 
     fn clear(&mut self, budget: &TailBudget) {
         budget.used.fetch_sub(self.charged, Ordering::Relaxed);
-        // Chunk numbers are never used again: one that is missing is simply not there.
+        // Chunk numbers are never reused, so a stale number finds no chunk.
         let next_chunk = self.first_chunk + self.chunks.len() as u64 + 1;
         let listed = self.listed;
         *self = Self { first_chunk: next_chunk, listed, ..Self::default() };

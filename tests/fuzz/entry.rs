@@ -1,10 +1,10 @@
-//! What must hold of any bytes: the properties that the fuzz targets and the corpus test share.
+//! The properties that the fuzz targets and the corpus test check.
 //!
-//! Owns: the properties. Never: needs a fuzzer to run. Invariant: total; any slice is an input.
+//! They accept any byte slice as input, and run without a fuzzer.
 
 use bytes::Bytes;
 use ottla_protocol::frame;
-use ottla_protocol::guard::Admitted;
+use ottla_protocol::guard::CheckedBody;
 use ottla_protocol::messages::*;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::records::validate::{AppendOrigin, KeyRule, TopicCompression, ValidationRules};
@@ -12,14 +12,15 @@ use ottla_protocol::records::{
     Batch, BatchHeader, BatchIter, Codec, ControlRecord, HEADER, TimestampType, validate,
 };
 
-/// A frame without its size. What the guard lets pass decodes or is refused.
+/// The input is a frame without its length prefix. A request that passes the guard must decode or be
+/// rejected.
 pub(crate) fn guard(data: &[u8]) {
     let Ok(request) = frame::parse_request(&Bytes::copy_from_slice(data)) else { return };
     let (key, version) = (request.head.api_key, request.head.api_version);
-    let Ok(admitted) = Admitted::new(key, version, request.body) else { return };
+    let Ok(admitted) = CheckedBody::new(key, version, request.body) else { return };
     let cost = admitted.cost();
     assert_eq!(cost.body_bytes + cost.trailing_bytes, admitted.body().len());
-    // Those whose bodies are the deepest, or the most frequent.
+    // The most deeply nested and the most frequent requests.
     match key {
         0 => decode::<ProduceRequest>(&admitted),
         1 => decode::<FetchRequest>(&admitted),
@@ -47,19 +48,20 @@ pub(crate) fn guard(data: &[u8]) {
     }
 }
 
-fn decode<R: Request>(admitted: &Admitted) {
+fn decode<R: Request>(admitted: &CheckedBody) {
     let Ok(request) = admitted.decode::<R>() else { return };
-    // kafka-protocol drops unknown tags above `i32::MAX` but counts them, so that what it encodes
-    // need not be sound; it need only not panic.
+    // kafka-protocol drops unknown tags above `i32::MAX` but counts them, so its output may be invalid. It
+    // only must not panic.
     let _ = request.encode(&mut bytes::BytesMut::new(), admitted.version());
 }
 
-/// The first byte picks the rules, the rest is what a producer sent for a partition.
+/// The first byte selects the validation rules. The rest is the records of one partition in a Produce
+/// request.
 pub(crate) fn records(data: &[u8]) {
     let Some((&choice, sent)) = data.split_first() else { return };
     read(sent);
     check(choice, &Bytes::copy_from_slice(sent));
-    // Again with the checksum and the base offset right, or nothing gets past them.
+    // Repeats with a correct checksum and base offset, because random input never passes those checks.
     if let Ok(batch) = Batch::parse(sent) {
         let mut header = *batch.header();
         header.base_offset = Offset(0);
@@ -73,7 +75,7 @@ pub(crate) fn records(data: &[u8]) {
 
 const EXPANDED_MAX: usize = 1 << 20;
 
-/// As the log's readers do, who trust nothing either.
+/// Parses the batches as the log's readers do, which also treat them as untrusted.
 fn read(bytes: &[u8]) {
     let mut batches = BatchIter::new(bytes);
     for batch in batches.by_ref() {
@@ -110,7 +112,7 @@ fn check(choice: u8, sent: &Bytes) {
             Some(codec) => TopicCompression::Fixed(codec.into()),
             None => TopicCompression::Producer,
         },
-        expanded_bytes_max: EXPANDED_MAX,
+        decompressed_bytes_max: EXPANDED_MAX,
         timestamp_after_max_ms: i64::MAX,
         ..ValidationRules::default()
     };
@@ -128,17 +130,17 @@ fn check(choice: u8, sent: &Bytes) {
     }
     assert_eq!(count, batch.header().records_count, "as many as its header says");
     assert_eq!(BatchHeader::parse(&stored).map(|header| header.size()), Ok(stored.len()));
-    // Kafka takes a producer's append time with topics of CreateTime, and keeps it as the greatest
-    // timestamp when it drops the flag; stored again, that would be put right.
+    // On a CreateTime topic, Kafka accepts a batch flagged as LogAppendTime, clears the flag and keeps that
+    // time as the max timestamp. A second validation would correct the timestamp.
     let created = BatchHeader::parse(sent)
         .is_ok_and(|header| header.attributes.timestamp_type() == TimestampType::CreateTime);
     if created
         && rules.timestamp_type == TimestampType::CreateTime
         && stored.len() <= rules.batch_bytes_max
     {
-        // Storing is idempotent: what was stored once would be stored as it is.
+        // Validation is idempotent: a stored batch passes it unchanged.
         let again = validate(&stored, &rules, now).expect("what is stored is valid");
         assert_eq!(again.to_bytes(Offset(0), LeaderEpoch(0)), stored);
-        assert_eq!(again.head(Offset(0), LeaderEpoch(0)), stored[..HEADER]);
+        assert_eq!(again.encode_header(Offset(0), LeaderEpoch(0)), stored[..HEADER]);
     }
 }

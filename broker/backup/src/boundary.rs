@@ -1,4 +1,4 @@
-//! Where a restored partition's old history ends and its new one begins.
+//! Decides at which offset a restored partition continues, and which open transactions are aborted.
 //!
 //! ```text
 //!   uploaded                     lost, or never used                  new records
@@ -6,28 +6,28 @@
 //!         └─ a transaction that is open here ─────────────┘ aborted
 //! ```
 //!
-//! Owns: that decision, and the small segment of abort markers that carries it out. As an ordinary segment
-//! it is read like any other, also by older releases and by the next restore. Never: reads or writes the
-//! object store (`stored::markers` does).
+//! Also builds the small segment of abort markers. It is an ordinary segment, so older releases and the next
+//! restore read it like any other. This module does not access the object store (`remote_partition::markers`
+//! does).
 //! Invariants: no transaction is open at `next`; `next` is not below any offset that is known to be used.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_coordinator::metadata::EpochBegan;
+use ottla_coordinator::metadata::RestoredEpoch;
 use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, Uuid,
 };
 use ottla_protocol::records::{Batch, ControlType, EndTxnMarker, HEADER};
-use ottla_remote::indexes::{Aborted, Indexer, join};
-use ottla_remote::manifest::{IndexSpans, SegmentFacts};
+use ottla_remote::indexes::{AbortedEntry, Indexer, concat_indexes};
+use ottla_remote::manifest::{IndexSpans, RemoteSegmentMetadata};
 use ottla_remote::names::SegmentName;
 use ottla_remote::{ChunkIndex, Manifest, ObjectKind, Segment};
-use ottla_storage::known_bugs::KnownBug;
+use ottla_storage::known_bugs::PlantedStorageBug;
 use ottla_storage::leader_epoch::LeaderEpochCache;
 use ottla_storage::producer_state::{ProducerState, snapshot};
 
-use crate::node::End;
+use crate::node_backup::PartitionPosition;
 
 /// Offsets that are skipped beyond the last recorded high watermark, which is some minutes old: enough for
 /// almost three hours at 100,000 records a second in one partition.
@@ -37,24 +37,25 @@ pub(crate) const EPOCHS_UNSEEN_MAX: i32 = 1_000;
 
 /// The first half of the id of every marker segment.
 const MARKER_SEGMENT: u64 = u64::from_be_bytes(*b"restored");
-/// A fetch in the gap needs a batch behind it to move on. Where there is nothing to abort, that is a marker
-/// of this producer id, which is never given out.
+/// A fetch in the gap needs a later batch to advance. If there is nothing to abort, that batch is a marker
+/// with this producer id, which is never allocated.
 const NO_PRODUCER: ProducerId = ProducerId(i64::MAX);
 /// The chunk size in the manifest, as in uploaded segments.
-const CHUNK: u32 = 4 << 20;
+const CHUNK_BYTES: u32 = 4 << 20;
 
 /// How many offsets are skipped beyond the last recorded high watermark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Gap {
-    Of(i64),
-    /// The end was recorded at a clean shutdown: none for a partition that has lost nothing.
-    WhereRecordsAreLost,
+pub(crate) enum OffsetGap {
+    Fixed(i64),
+    /// The end was recorded at a clean shutdown, so a partition that lost no records skips no offsets.
+    OnlyIfRecordsLost,
 }
 
-impl Default for Gap {
-    /// For a bucket of Apache Kafka, whose remaining records are to follow at their offsets.
+impl Default for OffsetGap {
+    /// No gap, for a bucket written by Apache Kafka: its remaining records are to be appended at their
+    /// original offsets.
     fn default() -> Self {
-        Self::Of(0)
+        Self::Fixed(0)
     }
 }
 
@@ -66,19 +67,19 @@ pub(crate) struct OpenTransaction {
     pub first_offset: Offset,
 }
 
-/// The end of what the object store has of a partition.
+/// The state of a partition at the end of its remote segments.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Tail {
+pub(crate) struct RemoteTail {
     pub start: Offset,
-    /// After the last segment that the lost cluster knew.
+    /// The end offset of the last segment that the lost cluster knew.
     pub uploaded: Offset,
-    /// After the last segment of all: later, where an interrupted restore has left markers.
+    /// The end offset of the last segment. It is higher if an interrupted restore left markers.
     pub end: Offset,
     pub last_epoch: LeaderEpoch,
     /// The newest timestamp, without those of markers from a restore.
     pub newest: Option<Timestamp>,
     pub open: Vec<OpenTransaction>,
-    /// What an interrupted restore has aborted already: producer and first offset.
+    /// Producer and first offset of each transaction that an interrupted restore has already aborted.
     pub aborted_before: Vec<(ProducerId, Offset)>,
     /// Every transactional producer that has written here.
     pub producers: Vec<ProducerId>,
@@ -87,14 +88,15 @@ pub(crate) struct Tail {
 /// How a partition continues.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Boundary {
-    pub tail: Tail,
+    pub tail: RemoteTail,
     /// The first offset that can be read.
     pub start: Offset,
     /// The offset of the first new record.
     pub next: Offset,
     /// How many offsets are skipped beyond the last one that is known to be used.
     pub gap: i64,
-    /// Of the markers: later than any of the lost cluster, so that clients detect the truncation.
+    /// The leader epoch of the markers. It is higher than any of the lost cluster, so that clients detect the
+    /// truncation.
     epoch: LeaderEpoch,
 }
 
@@ -111,23 +113,23 @@ pub(crate) fn is_marker_segment(id: Uuid) -> bool {
 }
 
 /// The first marker's offset, the batches, and the transaction index.
-type Markers = (Offset, Vec<u8>, Vec<Aborted>);
+type Markers = (Offset, Vec<u8>, Vec<AbortedEntry>);
 
 impl Boundary {
-    /// `known` is what the lost cluster last recorded of the partition.
-    pub(crate) fn decide(mut tail: Tail, known: End, gap: Gap) -> Self {
-        if KnownBug::RestoreLeavesOpen.is_back() {
+    /// `known` is the partition's position as the lost cluster last recorded it.
+    pub(crate) fn decide(mut tail: RemoteTail, known: PartitionPosition, gap: OffsetGap) -> Self {
+        if PlantedStorageBug::RestoreLeavesOpen.is_planted() {
             tail.open.clear();
         }
         // Deleted records stay deleted.
         let start = tail.start.max(known.start);
         let end = tail.end.max(start);
         let gap = match gap {
-            Gap::Of(offsets) => offsets,
-            Gap::WhereRecordsAreLost if known.high_watermark <= end => 0,
-            Gap::WhereRecordsAreLost => OFFSET_GAP,
+            OffsetGap::Fixed(offsets) => offsets,
+            OffsetGap::OnlyIfRecordsLost if known.high_watermark <= end => 0,
+            OffsetGap::OnlyIfRecordsLost => OFFSET_GAP,
         };
-        let unused = match KnownBug::RestoreReusesOffsets.is_back() {
+        let unused = match PlantedStorageBug::RestoreReusesOffsets.is_planted() {
             true => end,
             false => end.max(known.high_watermark).plus(gap),
         };
@@ -142,7 +144,7 @@ impl Boundary {
         }
     }
 
-    /// After the last record that comes back.
+    /// The offset after the last restored record.
     pub(crate) fn restored_end(&self) -> Offset {
         self.tail.uploaded.max(self.start)
     }
@@ -158,7 +160,7 @@ impl Boundary {
     pub(crate) fn marker_segment(
         &self,
         (topic, topic_id, partition): (&str, Uuid, PartitionId),
-        epochs: &[EpochBegan],
+        epochs: &[RestoredEpoch],
         (random, now): (u64, Timestamp),
     ) -> Result<Option<MarkerSegment>, Box<dyn std::error::Error>> {
         let end = self.tail.end.max(self.start);
@@ -167,22 +169,26 @@ impl Boundary {
         }
         let (base, log, aborted) = self.markers(now)?;
         let mut indexer = Indexer::new(base);
-        indexer.pass(&log)?;
+        indexer.feed(&log)?;
         let mut all_epochs = LeaderEpochCache::default();
         for began in epochs {
             all_epochs.assign(began.epoch, began.start);
         }
         all_epochs.assign(self.epoch, end);
         let producers = snapshot::encode(&ProducerState::starting_at(self.next));
-        let (indexes, sizes) =
-            join(&indexer.finish()?, &producers, all_epochs.to_text().as_bytes(), &aborted)?;
+        let (indexes, sizes) = concat_indexes(
+            &indexer.finish()?,
+            &producers,
+            all_epochs.to_text().as_bytes(),
+            &aborted,
+        )?;
         let id = Uuid::from_u64_pair(MARKER_SEGMENT, random);
         let manifest = Manifest {
-            chunks: ChunkIndex::plain(u32::try_from(log.len())?, CHUNK)?,
-            indexes: IndexSpans::of(&sizes),
+            chunks: ChunkIndex::plain(u32::try_from(log.len())?, CHUNK_BYTES)?,
+            indexes: IndexSpans::from_sizes(&sizes),
             compressed: false,
             encryption: None,
-            segment: Some(SegmentFacts {
+            segment: Some(RemoteSegmentMetadata {
                 topic: topic.to_owned(),
                 topic_id,
                 partition,
@@ -191,7 +197,7 @@ impl Boundary {
                 to: self.next,
                 max_timestamp: now,
                 broker: NodeId(0),
-                copied_at: now,
+                uploaded_at: now,
                 epochs: BTreeMap::from([(self.epoch.get(), base.get())]),
             }),
         };
@@ -202,7 +208,7 @@ impl Boundary {
             (ObjectKind::Indexes, indexes.into()),
             (ObjectKind::Manifest, manifest.encode()?.into()),
         ];
-        Ok(Some(MarkerSegment { segment: Segment::found(&name, &manifest)?, objects }))
+        Ok(Some(MarkerSegment { segment: Segment::from_manifest(&name, &manifest)?, objects }))
     }
 
     fn markers(&self, now: Timestamp) -> Result<Markers, Box<dyn std::error::Error>> {
@@ -212,7 +218,7 @@ impl Boundary {
         let mut put = |offset, producer_id, producer_epoch| {
             let marker = EndTxnMarker { kind: ControlType::Abort, coordinator_epoch: 0 };
             let batch = marker.batch(producer_id, producer_epoch, now)?;
-            log.extend_from_slice(&Batch::parse(&batch)?.header().assign(offset, self.epoch));
+            log.extend_from_slice(&Batch::parse(&batch)?.header().encode_at(offset, self.epoch));
             log.extend_from_slice(&batch[HEADER..]);
             Ok::<_, Box<dyn std::error::Error>>(())
         };
@@ -224,7 +230,7 @@ impl Boundary {
             let last_offset = base.plus(i64::try_from(index)?);
             put(last_offset, txn.producer_id, txn.producer_epoch)?;
             let still_open = open[index + 1..].iter().map(|later| later.first_offset).min();
-            aborted.push(Aborted {
+            aborted.push(AbortedEntry {
                 producer_id: txn.producer_id,
                 first_offset: txn.first_offset,
                 last_offset,
@@ -242,18 +248,22 @@ pub(crate) mod tests {
 
     use super::*;
 
-    pub(crate) fn tail(start: i64, end: i64, open: &[(i64, i64)]) -> Tail {
+    pub(crate) fn tail(start: i64, end: i64, open: &[(i64, i64)]) -> RemoteTail {
         let open = open.iter().map(|(producer, first)| OpenTransaction {
             producer_id: ProducerId(*producer),
             producer_epoch: ProducerEpoch(3),
             first_offset: Offset(*first),
         });
         let (start, end) = (Offset(start), Offset(end));
-        Tail { start, uploaded: end, end, open: open.collect(), ..Tail::default() }
+        RemoteTail { start, uploaded: end, end, open: open.collect(), ..RemoteTail::default() }
     }
 
-    pub(crate) fn known(start: i64, high_watermark: i64) -> End {
-        End { start: Offset(start), high_watermark: Offset(high_watermark), epoch: LeaderEpoch(9) }
+    pub(crate) fn known(start: i64, high_watermark: i64) -> PartitionPosition {
+        PartitionPosition {
+            start: Offset(start),
+            high_watermark: Offset(high_watermark),
+            epoch: LeaderEpoch(9),
+        }
     }
 
     fn segment(boundary: &Boundary) -> Option<MarkerSegment> {
@@ -264,7 +274,7 @@ pub(crate) mod tests {
     #[test]
     fn new_records_get_offsets_that_no_record_had() {
         let decided = |tail, known, gap| {
-            let boundary = Boundary::decide(tail, known, Gap::Of(gap));
+            let boundary = Boundary::decide(tail, known, OffsetGap::Fixed(gap));
             (boundary.start.0, boundary.next.0, segment(&boundary).is_some())
         };
         assert_eq!(decided(tail(0, 0, &[]), known(350, 350), 0), (350, 350, false), "all expired");
@@ -276,15 +286,18 @@ pub(crate) mod tests {
         assert_eq!(decided(tail(0, 0, &[]), known(0, 0), 100), (0, 100, true), "nothing is known");
         assert_eq!(decided(tail(0, 90, &[(1, 5), (2, 7)]), known(0, 0), 0), (0, 92, true));
         let after_shutdown = |end| {
-            Boundary::decide(tail(0, 90, &[]), known(0, end), Gap::WhereRecordsAreLost).next.0
+            Boundary::decide(tail(0, 90, &[]), known(0, end), OffsetGap::OnlyIfRecordsLost).next.0
         };
         assert_eq!((after_shutdown(90), after_shutdown(99)), (90, 99 + OFFSET_GAP));
     }
 
     #[test]
     fn each_open_transaction_gets_an_abort_marker() {
-        let boundary =
-            Boundary::decide(tail(0, 90, &[(1, 70), (2, 50)]), known(0, 100), Gap::Of(100));
+        let boundary = Boundary::decide(
+            tail(0, 90, &[(1, 70), (2, 50)]),
+            known(0, 100),
+            OffsetGap::Fixed(100),
+        );
         let MarkerSegment { segment, objects: [(_, log), (_, indexes), _] } =
             segment(&boundary).unwrap();
         assert!(is_marker_segment(segment.id));

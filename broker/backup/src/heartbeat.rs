@@ -1,19 +1,19 @@
-//! The cluster's heartbeat in the object store.
+//! Reads and writes the cluster's heartbeat in the object store.
 //!
-//! Owns: reading and writing it: as the object `alive`, or as numbered objects `alive-N` in a write-once
-//! bucket, which refuses to replace an object. Never: decides which broker writes it (`speaker` does).
+//! The heartbeat is the object "alive", or numbered objects "alive-N" in a write-once bucket, which rejects
+//! overwrites. `crate::lease_renewer` decides which broker writes it.
 
 use bytes::Bytes;
-use ottla_objects::{FOUND_MAX, ObjectStore, StoreError};
+use ottla_objects::{LIST_PAGE_MAX, ObjectStore, StoreError};
 use ottla_protocol::model::Timestamp;
 
 use crate::listing::list_all;
-use crate::places::{self, Place};
+use crate::paths::{self, BackupObject};
 
 /// One broker's access to the heartbeat.
 #[derive(Debug, Default)]
 pub(crate) struct Heartbeat {
-    /// The highest number seen; `None` until the store has refused to replace `alive`.
+    /// The highest number seen; `None` until the store has rejected an overwrite of the heartbeat.
     number: Option<u64>,
 }
 
@@ -31,10 +31,10 @@ impl Heartbeat {
         if let Some(known) = self.number {
             self.number = Some(highest_number(store, cluster, known).await?);
         }
-        let place = self.number.map_or(Place::Alive, Place::NumberedAlive);
-        match store.get_small(&places::name(cluster, place)).await {
+        let kind = self.number.map_or(BackupObject::Heartbeat, BackupObject::NumberedHeartbeat);
+        match store.get_small(&paths::name(cluster, kind)).await {
             Ok(text) => Ok(Some(text)),
-            Err(error) if error.is_absent() => Ok(None),
+            Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -47,15 +47,19 @@ impl Heartbeat {
     ) -> Result<(), StoreError> {
         let highest = match self.number {
             Some(highest) => highest,
-            None => match store.put_small(&places::name(cluster, Place::Alive), text.clone()).await
+            None => match store
+                .put_small(&paths::name(cluster, BackupObject::Heartbeat), text.clone())
+                .await
             {
-                Err(error) if error.is_refused() => highest_number(store, cluster, 0).await?,
+                Err(error) if error.is_rejected() => highest_number(store, cluster, 0).await?,
                 done => return done,
             },
         };
         // Using the time keeps two brokers from choosing the same number.
         let number = highest.saturating_add(1).max(now.0.max(0).unsigned_abs());
-        store.put_small(&places::name(cluster, Place::NumberedAlive(number)), text).await?;
+        store
+            .put_small(&paths::name(cluster, BackupObject::NumberedHeartbeat(number)), text)
+            .await?;
         self.number = Some(number);
         Ok(())
     }
@@ -66,17 +70,17 @@ async fn highest_number(
     cluster: &str,
     mut highest: u64,
 ) -> Result<u64, StoreError> {
-    let prefix = places::series(cluster, Place::NumberedAlive(0));
-    let mut after = places::name(cluster, Place::NumberedAlive(highest));
+    let prefix = paths::series_prefix(cluster, BackupObject::NumberedHeartbeat(0));
+    let mut after = paths::name(cluster, BackupObject::NumberedHeartbeat(highest));
     loop {
         let page = store.list(&prefix, Some(&after)).await?;
         for found in &page {
-            if let Some((_, Place::NumberedAlive(number))) = places::parse(&found.name) {
+            if let Some((_, BackupObject::NumberedHeartbeat(number))) = paths::parse(&found.name) {
                 highest = highest.max(number);
             }
         }
         match page.last() {
-            Some(last) if page.len() >= FOUND_MAX => after.clone_from(&last.name),
+            Some(last) if page.len() >= LIST_PAGE_MAX => after.clone_from(&last.name),
             _ => return Ok(highest),
         }
     }
@@ -87,6 +91,10 @@ pub(crate) async fn last_written(
     store: &dyn ObjectStore,
     cluster: &str,
 ) -> Result<Option<Timestamp>, StoreError> {
-    let all = list_all(store, &places::name(cluster, Place::Alive)).await?;
-    Ok(all.iter().filter(|found| places::parse(&found.name).is_some()).map(|of| of.written).max())
+    let all = list_all(store, &paths::name(cluster, BackupObject::Heartbeat)).await?;
+    Ok(all
+        .iter()
+        .filter(|found| paths::parse(&found.name).is_some())
+        .map(|object| object.written)
+        .max())
 }

@@ -1,8 +1,8 @@
-//! A bucket that a Kafka with Aiven's plugin wrote, as a lost cluster.
+//! Treats a bucket written by Apache Kafka with Aiven's plugin as a lost cluster to restore.
 //!
-//! Owns: the topics that follow from what lies there, with the settings that let them be read. Never: users,
-//! rights or offsets: the plugin keeps none. Invariant: a Kafka that wrote lately is taken for one that
-//! lives.
+//! Derives the topics from the object names, with the configs needed to read them. Users, ACLs and offsets
+//! are not restored, because the plugin stores none.
+//! Invariant: a Kafka cluster that wrote recently is assumed to be running.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,31 +11,32 @@ use ottla_coordinator::metadata::{MetadataImage, MetadataRecord, ResourceType};
 use ottla_objects::ObjectStore;
 use ottla_protocol::model::{MonoTime, NodeId, PartitionId, Uuid};
 
+use crate::error::{RestoreError, RestoreRejection};
 use crate::probe::StoreTime;
-use crate::refusal::{Refusal, Stopped};
-use crate::stored::{Partition, of_kafka};
+use crate::remote_partition::{RemotePartition, list_kafka_partitions};
 
-/// Under this name it has a successor. No cluster is called so: an id has no space.
+/// The name under which the Kafka cluster's successor is recorded. It cannot clash: cluster ids have no
+/// spaces.
 pub(crate) const ID: &str = "a Kafka";
-/// Busy topics are copied more often.
-const SILENT_AFTER: Duration = Duration::from_secs(600);
-/// No Kafka has so many partitions, and memory has no room for as many as a folder's name may tell of.
+/// Kafka counts as stopped after this time without writes. Busy topics are uploaded more often.
+const INACTIVE_AFTER: Duration = Duration::from_secs(600);
+/// More partitions than any Kafka cluster has. A directory name could claim more than fit in memory.
 const PARTITIONS_MAX: usize = 1 << 20;
 
-/// The partitions that a Kafka left, and what a person should know of them.
+/// Returns the partitions that Kafka left in the store, and notes for the operator.
 pub(crate) async fn read(
     store: &dyn ObjectStore,
     (time, now): (StoreTime, MonoTime),
     dry_run: bool,
-) -> Result<(Vec<Partition>, Vec<String>), Stopped> {
-    let (partitions, newest) = of_kafka(store).await?;
+) -> Result<(Vec<RemotePartition>, Vec<String>), RestoreError> {
+    let (partitions, newest) = list_kafka_partitions(store).await?;
     let Some((name, written)) = newest.filter(|_| !partitions.is_empty()) else {
-        return Err(Refusal::Nothing.into());
+        return Err(RestoreRejection::NoBackup.into());
     };
-    let silent = time.since(written, now);
-    let in_use = Refusal::InUse { name, seconds: silent.as_secs() };
+    let idle = time.since(written, now);
+    let in_use = RestoreRejection::InUse { name, seconds: idle.as_secs() };
     let mut notes = Vec::new();
-    if silent < SILENT_AFTER {
+    if idle < INACTIVE_AFTER {
         if !dry_run {
             return Err(in_use.into());
         }
@@ -49,53 +50,55 @@ pub(crate) async fn read(
     Ok((partitions, notes))
 }
 
-/// What is set for topics whose settings nobody knows. The default retention would delete a history of years.
-const SETTINGS: [(&str, &str); 3] =
+/// Configs for topics whose original configs are unknown. The default retention would delete years of
+/// history.
+const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("remote.storage.enable", "true"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 
-/// The topics of these partitions.
-pub(crate) fn image(partitions: &[Partition]) -> Result<MetadataImage, Stopped> {
+/// Builds a metadata image with the topics of these partitions.
+pub(crate) fn image(partitions: &[RemotePartition]) -> Result<MetadataImage, RestoreError> {
     let mut topics: BTreeMap<&str, BTreeMap<Uuid, Vec<PartitionId>>> = BTreeMap::new();
-    for Partition { topic, id, partition } in partitions {
+    for RemotePartition { topic, id, partition } in partitions {
         topics.entry(topic).or_default().entry(*id).or_default().push(*partition);
     }
-    let (mut records, mut room) = (Vec::new(), PARTITIONS_MAX);
+    let (mut records, mut budget) = (Vec::new(), PARTITIONS_MAX);
     for (name, by_id) in topics {
         if by_id.len() > 1 {
             let ids = by_id.len();
             let cause = format!("the store has {ids} topics that are called {name}");
-            let cure = "delete the folder of the one that Kafka has deleted, and say this again";
-            return Err(Stopped::new(cause, cure));
+            let hint = "delete the folder of the one that Kafka has deleted, and say this again";
+            return Err(RestoreError::new(cause, hint));
         }
         for (id, partitions) in by_id {
-            // Those that never had a whole segment have no folder.
+            // A partition that never completed a segment has no directory.
             let last = partitions.iter().map(|of| of.0).max().unwrap_or(0);
             let count = usize::try_from(last).unwrap_or(0).saturating_add(1);
-            room = room.checked_sub(count).ok_or_else(|| too_many(name, last))?;
+            budget = budget.checked_sub(count).ok_or_else(|| too_many_partitions(name, last))?;
             records.push(MetadataRecord::Topic { name: name.into(), id });
-            records.extend(SETTINGS.map(|(key, value)| MetadataRecord::Config {
+            records.extend(TOPIC_CONFIGS.map(|(key, value)| MetadataRecord::Config {
                 resource: ResourceType::Topic,
                 name: name.to_owned(),
                 key: key.to_owned(),
                 value: Some(value.to_owned()),
             }));
-            records.extend((0..=last).map(|partition| of_partition(id, PartitionId(partition))));
+            records
+                .extend((0..=last).map(|partition| partition_record(id, PartitionId(partition))));
         }
     }
     let mut image = MetadataImage::default();
     let applied = image.apply_all(&records);
-    applied.map_err(|error| Stopped::new(error.to_string(), "report this as a bug"))?;
+    applied.map_err(|error| RestoreError::new(error.to_string(), "report this as a bug"))?;
     Ok(image)
 }
 
-fn too_many(topic: &str, last: i32) -> Stopped {
+fn too_many_partitions(topic: &str, last: i32) -> RestoreError {
     let cause = format!(
         "with partition {last} of topic {topic} there would be more than {PARTITIONS_MAX} partitions"
     );
-    Stopped::new(cause, "delete its folder if that is none of Kafka's, and say this again")
+    RestoreError::new(cause, "delete its folder if that is none of Kafka's, and say this again")
 }
 
-fn of_partition(topic_id: Uuid, partition: PartitionId) -> MetadataRecord {
+fn partition_record(topic_id: Uuid, partition: PartitionId) -> MetadataRecord {
     let (node, directories) = (NodeId(0), vec![Uuid::nil()]);
     let leads = (vec![node], node);
     MetadataRecord::new_partition((topic_id, partition), vec![node], directories, leads)
@@ -106,8 +109,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_follow_from_their_folders_and_keep_everything() {
-        let partition = |topic: &str, id, partition| Partition {
+    fn topics_are_derived_from_directories_with_unlimited_retention() {
+        let partition = |topic: &str, id, partition| RemotePartition {
             topic: topic.to_owned(),
             id: Uuid::from_u128(id),
             partition: PartitionId(partition),

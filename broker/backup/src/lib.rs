@@ -1,40 +1,40 @@
-//! The cluster's own copy in the object store, and the way back from it.
+//! Backs up cluster metadata and group offsets to the object store, and restores a lost cluster from them.
 //!
 //! ```text
-//!   one broker for all ─> backup-TIME   topics, settings, users, rights, quotas
-//!   each broker ────────> node-ID       offsets of groups, how far partitions are
-//!                            │ ottla/cluster/CLUSTERID_INCARNATION/
-//!   ottla cluster restore ─> active controller: found ─> stored ─> plan ─> offsets ─> topics
+//!   lease renewer ─> backup-TIME   topics, configs, users, ACLs, quotas
+//!   each broker ───> node-ID       group offsets, partition start and end offsets
+//!                       │ ottla/cluster/CLUSTERID_INCARNATION/
+//!   ottla cluster restore ─> active controller: discovery ─> segments ─> plan ─> offsets ─> topics
 //! ```
 //!
-//! Owns: what is written there and when, and what an empty cluster makes of it. Never: records: they are in
-//! the second tier (`ottla-tiering`), whose lists are read here. Invariant: one cluster at a time goes on
-//! with what another one left.
+//! Records are not part of the backup. They are in tiered storage (`ottla-tiering`), whose segment lists a
+//! restore reads.
+//! Invariant: only one cluster at a time takes over the objects of a lost cluster.
 
 mod boundary;
-mod desk;
-mod found;
+mod compression;
+mod discovery;
+mod error;
 mod heartbeat;
+mod jobs;
 mod kafka;
-mod keeper;
+mod lease_renewer;
 mod listing;
-mod marker;
-mod node;
+pub mod messages;
+mod node_backup;
 mod offsets;
-mod packed;
-mod places;
+mod paths;
 mod plan;
 mod probe;
-mod refusal;
+mod remote_partition;
 mod renewal;
-pub mod report;
 mod restorer;
-mod speaker;
 pub mod status;
-mod stored;
+mod store_marker;
 mod succession;
 mod versions;
+mod writer;
 
-pub use keeper::{Keeper, Standing};
 pub use listing::list_all;
-pub use restorer::{Means, Restorer};
+pub use restorer::{Restorer, RestorerParts};
+pub use writer::{BackupState, BackupWriter};

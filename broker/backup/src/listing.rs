@@ -1,20 +1,21 @@
-//! Lists a prefix of the object store, page after page.
-//!
-//! Owns: the paging. Never: what the objects are.
+//! Lists all objects under a prefix of the object store, page by page, without interpreting them.
 
-use ottla_objects::{FOUND_MAX, Found, ObjectStore, StoreError};
+use ottla_objects::{LIST_PAGE_MAX, ObjectInfo, ObjectStore, StoreError};
 
-/// Every object below a prefix.
+/// Lists every object under a prefix.
 ///
 /// # Errors
-/// The store's.
-pub async fn list_all(store: &dyn ObjectStore, prefix: &str) -> Result<Vec<Found>, StoreError> {
-    let mut all: Vec<Found> = Vec::new();
+/// A store request fails.
+pub async fn list_all(
+    store: &dyn ObjectStore,
+    prefix: &str,
+) -> Result<Vec<ObjectInfo>, StoreError> {
+    let mut all: Vec<ObjectInfo> = Vec::new();
     loop {
         let after = all.last().map(|last| last.name.clone());
-        let some = store.list(prefix, after.as_deref()).await?;
-        let is_last = some.len() < FOUND_MAX;
-        all.extend(some);
+        let page = store.list(prefix, after.as_deref()).await?;
+        let is_last = page.len() < LIST_PAGE_MAX;
+        all.extend(page);
         if is_last {
             return Ok(all);
         }

@@ -1,8 +1,7 @@
-//! Gives groups back where they were.
+//! Restores committed group offsets by sending them to each group's coordinator, with retries.
 //!
-//! Owns: the way of each group's offsets to its coordinator, as often as it takes. Never: which offsets those
-//! are (`plan`). Invariant: it is done before there are topics to read, so that no consumer begins anywhere
-//! else.
+//! `crate::plan` decides which offsets are restored. Invariant: offsets are restored before the topics exist,
+//! so that no consumer starts at another position.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +15,8 @@ use kafka_protocol::messages::{
     FindCoordinatorRequest, GroupId, OffsetCommitRequest as KafkaOffsetCommitRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use ottla_broker_cluster::broker_client::BrokerClient;
 use ottla_broker_cluster::leaders::Leaders;
-use ottla_broker_cluster::requests::BrokerRequests;
 use ottla_broker_coordinators::groups::{GroupService, OFFSETS_TOPIC};
 use ottla_broker_metadata::service::MetadataService;
 use ottla_platform::clock::Clock;
@@ -25,48 +24,53 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::OffsetCommitRequest;
 use ottla_protocol::model::{MonoTime, NodeId};
 
-use crate::node::{Committed, Reader};
-use crate::refusal::Stopped;
+use crate::error::RestoreError;
+use crate::node_backup::{OffsetKey, SavedOffset};
 
-/// Of FindCoordinator, which has a list of groups.
+/// The FindCoordinator version, which takes a list of groups.
 const FIND_VERSION: i16 = 4;
-/// Of OffsetCommit, the last one that names topics.
+/// The last OffsetCommit version that identifies topics by name.
 const COMMIT_VERSION: i16 = 9;
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// A coordinator may have to be elected, and to read its log.
-const GROUP_WITHIN: Duration = Duration::from_secs(60);
-const AT_ONCE: usize = 16;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+/// A coordinator may first have to be elected and load its log.
+const GROUP_TIMEOUT: Duration = Duration::from_secs(60);
+const CONCURRENCY: usize = 16;
 
-/// Who commits, and how.
+/// Commits restored offsets.
 #[derive(Clone, Debug)]
-pub(crate) struct Commits {
+pub(crate) struct OffsetRestorer {
     pub(crate) me: NodeId,
-    pub(crate) requests: Arc<BrokerRequests>,
+    pub(crate) requests: Arc<BrokerClient>,
     pub(crate) metadata: Arc<MetadataService>,
     pub(crate) leaders: Arc<Leaders>,
     pub(crate) groups: Arc<GroupService>,
     pub(crate) clock: Clock,
 }
 
-impl Commits {
-    /// Commits all of them, and tells `done` of each group; answers those that never can be, with the reason.
+impl OffsetRestorer {
+    /// Commits all offsets, and calls `on_done` after each group. Returns the groups that failed permanently,
+    /// with the reason.
     ///
     /// # Errors
-    /// Some may be later. Until then there must be no topics: their members would begin anywhere, and keep
-    /// that.
+    /// A group failed with a retriable error. The topics must not be created yet: its members would start at
+    /// another position and commit it.
     pub(crate) async fn restore(
         &self,
-        offsets: BTreeMap<Reader, Committed>,
-        done: &(dyn Fn() + Sync),
-    ) -> Result<Vec<(String, String)>, Stopped> {
+        offsets: BTreeMap<OffsetKey, SavedOffset>,
+        on_done: &(dyn Fn() + Sync),
+    ) -> Result<Vec<(String, String)>, RestoreError> {
         let groups = stream::iter(requests(offsets)).map(|request| async move {
             let group = request.group_id.0.to_string();
             let result = self.restore_group(&group, &request).await;
-            done();
-            result.err().map(|(cause, is_for_now)| (format!("group {group}"), cause, is_for_now))
+            on_done();
+            result
+                .err()
+                .map(|(cause, is_retriable)| (format!("group {group}"), cause, is_retriable))
         });
-        judge(groups.buffer_unordered(AT_ONCE).filter_map(std::future::ready).collect().await)
+        permanent_failures(
+            groups.buffer_unordered(CONCURRENCY).filter_map(std::future::ready).collect().await,
+        )
     }
 
     async fn restore_group(
@@ -74,16 +78,16 @@ impl Commits {
         group: &str,
         request: &OffsetCommitRequest,
     ) -> Result<(), (String, bool)> {
-        let deadline = self.clock.now().mono.plus(GROUP_WITHIN);
+        let deadline = self.clock.now().mono.plus(GROUP_TIMEOUT);
         loop {
-            match self.attempt(group, request).await {
+            match self.try_commit(group, request).await {
                 Ok(()) => return Ok(()),
                 Err((cause, true)) if self.clock.now().mono < deadline => {
                     tracing::debug!(group, cause, "its offsets are not restored yet");
                 }
-                Err(refused) => return Err(refused),
+                Err(rejected) => return Err(rejected),
             }
-            self.pause().await;
+            self.back_off().await;
         }
     }
 
@@ -98,54 +102,56 @@ impl Commits {
         }
     }
 
-    async fn pause(&self) {
-        let until: MonoTime = self.clock.now().mono.plus(AGAIN_AFTER);
+    async fn back_off(&self) {
+        let until: MonoTime = self.clock.now().mono.plus(RETRY_BACKOFF);
         self.clock.sleep_until(until).await;
     }
 
-    /// An error says whether it may go by itself.
-    async fn attempt(
+    /// An error includes whether it is retriable.
+    async fn try_commit(
         &self,
         group: &str,
         request: &OffsetCommitRequest,
     ) -> Result<(), (String, bool)> {
         let Some(node) = self.coordinator(group) else {
-            // Whoever asks for it has the topic of the coordinators made.
+            // FindCoordinator triggers the creation of `__consumer_offsets`.
             let keys = vec![StrBytes::from_string(group.to_owned())];
             let find = FindCoordinatorRequest::default().with_coordinator_keys(keys);
-            let found = self.requests.ask(self.me, FIND_VERSION, &find, ANSWER_WITHIN).await;
+            let found = self.requests.send(self.me, FIND_VERSION, &find, REQUEST_TIMEOUT).await;
             found.map_err(|error| (error.to_string(), error.may_retry()))?;
             return Err((ErrorCode::CoordinatorNotAvailable.message().to_owned(), true));
         };
-        let answer = self.requests.ask(node, COMMIT_VERSION, request, ANSWER_WITHIN).await;
-        let answer = answer.map_err(|error| (error.to_string(), error.may_retry()))?;
-        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.map(|of| of.error_code).try_for_each(check)
+        let response = self.requests.send(node, COMMIT_VERSION, request, REQUEST_TIMEOUT).await;
+        let response = response.map_err(|error| (error.to_string(), error.may_retry()))?;
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|partition| partition.error_code).try_for_each(check_error_code)
     }
 }
 
-/// What comes of groups that were refused, with the reason and whether it may go by itself.
-fn judge(refused: Vec<(String, String, bool)>) -> Result<Vec<(String, String)>, Stopped> {
-    if let Some((group, cause, _)) = refused.iter().find(|(_, _, is_for_now)| *is_for_now) {
+/// Returns the rejected groups with the reasons, or an error if any failure is retriable.
+fn permanent_failures(
+    rejected: Vec<(String, String, bool)>,
+) -> Result<Vec<(String, String)>, RestoreError> {
+    if let Some((group, cause, _)) = rejected.iter().find(|(_, _, is_retriable)| *is_retriable) {
         let cause = format!("{group} does not get its offsets back: {cause}");
-        return Err(Stopped::new(
+        return Err(RestoreError::new(
             cause,
             "say this again; there are no topics yet that it could miss",
         ));
     }
-    Ok(refused.into_iter().map(|(group, cause, _)| (group, cause)).collect())
+    Ok(rejected.into_iter().map(|(group, cause, _)| (group, cause)).collect())
 }
 
-fn check(code: i16) -> Result<(), (String, bool)> {
+fn check_error_code(code: i16) -> Result<(), (String, bool)> {
     let code = ErrorCode::from_code(code);
     if code.is_none() { Ok(()) } else { Err((code.message().to_owned(), code.retriable())) }
 }
 
 /// One request for each group.
-fn requests(offsets: BTreeMap<Reader, Committed>) -> Vec<OffsetCommitRequest> {
+fn requests(offsets: BTreeMap<OffsetKey, SavedOffset>) -> Vec<OffsetCommitRequest> {
     let mut requests: Vec<KafkaOffsetCommitRequest> = Vec::new();
-    for (reader, committed) in offsets {
-        let Reader { group, topic, partition } = reader;
+    for (key, committed) in offsets {
+        let OffsetKey { group, topic, partition } = key;
         if requests.last().is_none_or(|last| *last.group_id.0 != *group) {
             let request = KafkaOffsetCommitRequest::default()
                 .with_group_id(GroupId(StrBytes::from_string(group)))
@@ -173,29 +179,32 @@ fn requests(offsets: BTreeMap<Reader, Committed>) -> Vec<OffsetCommitRequest> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::tests::{committed, reader};
+    use crate::node_backup::tests::{committed, offset_key};
 
     #[test]
-    fn no_group_is_left_behind_that_may_have_its_offsets_later() {
-        let refused = |group: &str, is_for_now| (group.to_owned(), "no".to_owned(), is_for_now);
-        let never = judge(vec![refused("group a", false)]).unwrap();
+    fn a_retriable_commit_failure_stops_the_restore() {
+        let rejected =
+            |group: &str, is_retriable| (group.to_owned(), "no".to_owned(), is_retriable);
+        let never = permanent_failures(vec![rejected("group a", false)]).unwrap();
         assert_eq!(never, [("group a".to_owned(), "no".to_owned())]);
-        let later = judge(vec![refused("group a", false), refused("group b", true)]).unwrap_err();
+        let later = permanent_failures(vec![rejected("group a", false), rejected("group b", true)])
+            .unwrap_err();
         assert!(later.cause.starts_with("group b "), "{}", later.cause);
     }
 
     #[test]
     fn a_group_has_one_request() {
         let all = [
-            (reader("g", "a", 0), committed(1, 0)),
-            (reader("g", "a", 1), committed(2, 0)),
-            (reader("g", "b", 0), committed(3, 0)),
-            (reader("h", "b", 0), committed(4, 0)),
+            (offset_key("g", "a", 0), committed(1, 0)),
+            (offset_key("g", "a", 1), committed(2, 0)),
+            (offset_key("g", "b", 0), committed(3, 0)),
+            (offset_key("h", "b", 0), committed(4, 0)),
         ];
         let requests = requests(all.into());
         let shape = |request: &OffsetCommitRequest| {
             let topics = request.topics.iter();
-            let topics = topics.map(|of| (of.name.0.to_string(), of.partitions.len()));
+            let topics =
+                topics.map(|partition| (partition.name.0.to_string(), partition.partitions.len()));
             (request.group_id.0.to_string(), topics.collect::<Vec<_>>())
         };
         let expected = [

@@ -1,68 +1,67 @@
-//! What comes back of a cluster, from what is left of it.
+//! Plans a restore: one controller command, the group offsets to commit, and the report for the operator.
 //!
-//! Owns: the decision, as one command to the controller and the offsets that go with it, and what a person is
-//! told. Never: reads the store or changes anything. Invariants: no group is beyond the end of a partition,
-//! or before its start; a leader of the new partition has a later epoch than any of the old one.
+//! It does not read the store or change anything. Invariants: no group offset is beyond the end of a
+//! partition or before its start; a restored partition's leader epoch is higher than any in the lost cluster.
 
 use std::collections::BTreeMap;
 
 use ottla_config::topic::has_tier;
 use ottla_coordinator::metadata::{
-    Beginning, LostPartition, LostTopic, MetadataImage, RestoreCluster, TopicImage, Validation,
+    LostPartition, LostTopic, MetadataImage, RestoreCluster, RestorePoint, TopicImage, Validation,
     topic_name,
 };
 use ottla_protocol::model::{LeaderEpoch, Offset, PartitionId, ProducerId, Timestamp, Uuid};
 
-use crate::boundary::{Boundary, EPOCHS_UNSEEN_MAX, Gap};
-use crate::node::{Committed, End, Known, Reader};
-use crate::report::{AbortedTransaction, ProducerReport, Report, TopicReport};
+use crate::boundary::{Boundary, EPOCHS_UNSEEN_MAX, OffsetGap};
+use crate::messages::{AbortedTransaction, ProducerReport, RestoreReport, TopicReport};
+use crate::node_backup::{NodeBackup, OffsetKey, PartitionPosition, SavedOffset};
 
-/// Marks of the lost cluster that the newest list does not show.
+/// How many remote state generations the lost cluster may have had after its newest segment list.
 const GENERATIONS_UNSEEN_MAX: u64 = 1_000;
 
-/// What is left of a cluster, but for its records.
+/// The backed-up state of a lost cluster, without its records.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Lost {
-    /// `None` for a Kafka.
+pub(crate) struct LostCluster {
+    /// `None` for a bucket written by Apache Kafka.
     pub cluster: Option<String>,
     pub taken: Option<Timestamp>,
     pub image: MetadataImage,
-    pub known: Known,
-    /// How many offsets are skipped beyond the ends that are `known`.
-    pub gap: Gap,
+    pub node_backup: NodeBackup,
+    /// How many offsets are skipped beyond the recorded ends.
+    pub gap: OffsetGap,
     /// How each tiered partition continues.
     pub boundaries: BTreeMap<(Uuid, PartitionId), Boundary>,
-    /// What was found out on the way.
+    /// Notes for the operator, collected while reading the store.
     pub notes: Vec<String>,
 }
 
-impl Lost {
-    /// What the cluster last recorded of a partition; all zero where it recorded nothing.
-    pub(crate) fn last_known(&self, topic: Uuid, partition: PartitionId) -> End {
+impl LostCluster {
+    /// The last recorded position of a partition; all zero if none was recorded.
+    pub(crate) fn last_known(&self, topic: Uuid, partition: PartitionId) -> PartitionPosition {
         let state = self.image.topic_by_id(topic).and_then(|topic| topic.partition(partition));
         let epoch = state.map_or(LeaderEpoch::ZERO, |state| state.leader_epoch);
-        let nothing = End { start: Offset::ZERO, high_watermark: Offset::ZERO, epoch };
-        let end = self.known.ends.get(&(topic, partition)).copied().unwrap_or(nothing);
-        End { epoch: end.epoch.max(epoch), ..end }
+        let empty = PartitionPosition { start: Offset::ZERO, high_watermark: Offset::ZERO, epoch };
+        let end = self.node_backup.ends.get(&(topic, partition)).copied().unwrap_or(empty);
+        PartitionPosition { epoch: end.epoch.max(epoch), ..end }
     }
 }
 
-/// What the store has of a partition.
+/// A summary of a partition's remote segments.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Stored {
-    pub begins: Beginning,
+pub(crate) struct StoredPartition {
+    pub begins: RestorePoint,
     pub bytes: u64,
 }
 
-/// What the store has, by partition. One that is missing has nothing there.
-pub(crate) type AllStored = BTreeMap<(Uuid, PartitionId), Stored>;
+/// The summaries by partition. A missing partition has no remote segments.
+pub(crate) type StoredPartitions = BTreeMap<(Uuid, PartitionId), StoredPartition>;
 
-/// What is to be done.
+/// The changes that a restore makes, and its report.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct RestorePlan {
     pub command: RestoreCluster,
-    pub offsets: BTreeMap<Reader, Committed>,
-    pub report: Report,
+    pub offsets: BTreeMap<OffsetKey, SavedOffset>,
+    pub report: RestoreReport,
 }
 
 /// Whether the records of a topic are in the store.
@@ -71,16 +70,17 @@ pub(crate) fn is_tiered(image: &MetadataImage, topic: &TopicImage) -> bool {
     image.topic_configs(&topic.name).is_some_and(|configs| has_tier(configs))
 }
 
-/// Decides what comes back.
+/// Decides what is restored.
 #[must_use]
-pub(crate) fn plan(lost: Lost, stored: &AllStored, now: Timestamp) -> Plan {
-    let Lost { cluster, taken, image, known, boundaries, notes, .. } = lost;
+pub(crate) fn plan(lost: LostCluster, stored: &StoredPartitions, now: Timestamp) -> RestorePlan {
+    let LostCluster { cluster, taken, image, node_backup, boundaries, notes, .. } = lost;
     let offset_gap = boundaries.values().map(|boundary| boundary.gap).max().unwrap_or(0);
-    // Nobody knows how many replicas the topics of a Kafka had.
+    // A Kafka bucket does not record replication factors.
     let knows_factor = cluster.is_some();
     let (taken, aborted) = (taken.map(|taken| taken.0), aborted(&image, &boundaries));
-    let mut report = Report { cluster, taken, offset_gap, aborted, notes, ..Report::default() };
-    let (mut topics, mut there, empty) = (Vec::new(), BTreeMap::new(), Boundary::default());
+    let mut report =
+        RestoreReport { cluster, taken, offset_gap, aborted, notes, ..RestoreReport::default() };
+    let (mut topics, mut restored, empty) = (Vec::new(), BTreeMap::new(), Boundary::default());
     for topic in image.topics().filter(|topic| !topic_name::is_internal(&topic.name)) {
         let tiered = is_tiered(&image, topic);
         let mut row = TopicReport {
@@ -91,7 +91,7 @@ pub(crate) fn plan(lost: Lost, stored: &AllStored, now: Timestamp) -> Plan {
         };
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (partition, state) in topic.iter() {
-            let end = known.ends.get(&(topic.id, partition));
+            let end = node_backup.ends.get(&(topic.id, partition));
             let stored = stored.get(&(topic.id, partition)).filter(|_| tiered);
             let boundary = boundaries.get(&(topic.id, partition)).unwrap_or(&empty);
             let begins = stored.map(|of| of.begins.clone()).unwrap_or_default();
@@ -103,10 +103,10 @@ pub(crate) fn plan(lost: Lost, stored: &AllStored, now: Timestamp) -> Plan {
             let last = begins.epochs.last().map(|last| last.epoch);
             let epochs = [Some(state.leader_epoch), end.map(|end| end.epoch), last];
             let epoch = epochs.into_iter().flatten().max().unwrap_or(LeaderEpoch::ZERO);
-            there.insert((row.topic.clone(), partition), boundary);
+            restored.insert((row.topic.clone(), partition), boundary);
             partitions.push(LostPartition {
                 epoch: LeaderEpoch(epoch.0.max(0).saturating_add(EPOCHS_UNSEEN_MAX)),
-                begins: tiered.then(|| Beginning {
+                restore_point: tiered.then(|| RestorePoint {
                     generation: begins.generation + GENERATIONS_UNSEEN_MAX,
                     start: boundary.start,
                     end: boundary.next,
@@ -117,7 +117,8 @@ pub(crate) fn plan(lost: Lost, stored: &AllStored, now: Timestamp) -> Plan {
         report.topics.push(row);
         topics.push(LostTopic {
             name: topic.name.clone(),
-            // One without records to go on with begins anew, and clients can see that it is another one.
+            // A topic whose records are not restored gets a new id, so that clients see that it was
+            // recreated.
             id: tiered.then_some(topic.id),
             replication_factor: match i16::try_from(topic.replication_factor()) {
                 Ok(factor) if knows_factor => factor,
@@ -127,10 +128,10 @@ pub(crate) fn plan(lost: Lost, stored: &AllStored, now: Timestamp) -> Plan {
             partitions,
         });
     }
-    let offsets = cut(known.offsets, &there, &mut report);
+    let offsets = clamp_offsets(node_backup.offsets, &restored, &mut report);
     let validation = Validation::AndApply;
     let command = RestoreCluster { topics, lost: image, now, validation };
-    Plan { command, offsets, report }
+    RestorePlan { command, offsets, report }
 }
 
 /// The transactions that the restore aborts, by producer.
@@ -160,51 +161,51 @@ fn aborted(
     reports.into_values().collect()
 }
 
-/// Offsets of groups within what is there. A group that has read all of it continues at the first new
-/// record: the skipped offsets are not its lag.
-fn cut(
-    offsets: BTreeMap<Reader, Committed>,
-    there: &BTreeMap<(String, PartitionId), &Boundary>,
-    report: &mut Report,
-) -> BTreeMap<Reader, Committed> {
+/// Clamps group offsets to the restored range. A group that has read all of it continues at the first new
+/// record, so that the skipped offsets do not count as lag.
+fn clamp_offsets(
+    offsets: BTreeMap<OffsetKey, SavedOffset>,
+    restored: &BTreeMap<(String, PartitionId), &Boundary>,
+    report: &mut RestoreReport,
+) -> BTreeMap<OffsetKey, SavedOffset> {
     let mut kept = BTreeMap::new();
     let mut last = None;
-    for (reader, committed) in offsets {
-        // Of a topic that was deleted meanwhile.
-        let Some(boundary) = there.get(&(reader.topic.clone(), reader.partition)) else {
+    for (key, committed) in offsets {
+        // The topic has been deleted since the commit.
+        let Some(boundary) = restored.get(&(key.topic.clone(), key.partition)) else {
             continue;
         };
-        let within = committed.offset.clamp(boundary.start, boundary.restored_end());
-        report.offsets_cut += usize::from(within != committed.offset);
-        let offset = if within == boundary.restored_end() { boundary.next } else { within };
+        let clamped = committed.offset.clamp(boundary.start, boundary.restored_end());
+        report.offsets_cut += usize::from(clamped != committed.offset);
+        let offset = if clamped == boundary.restored_end() { boundary.next } else { clamped };
         let committed = if offset == committed.offset {
             committed
         } else {
-            Committed { offset, epoch: LeaderEpoch::NONE, ..committed }
+            SavedOffset { offset, epoch: LeaderEpoch::NONE, ..committed }
         };
-        if last.as_ref() != Some(&reader.group) {
+        if last.as_ref() != Some(&key.group) {
             report.groups += 1;
-            last = Some(reader.group.clone());
+            last = Some(key.group.clone());
         }
-        kept.insert(reader, committed);
+        kept.insert(key, committed);
     }
     kept
 }
 
 #[cfg(test)]
 mod tests {
-    use ottla_coordinator::metadata::{EpochBegan, MetadataRecord, ResourceType};
+    use ottla_coordinator::metadata::{MetadataRecord, ResourceType, RestoredEpoch};
     use ottla_protocol::model::NodeId;
 
     use super::*;
-    use crate::boundary::Tail;
+    use crate::boundary::RemoteTail;
     use crate::boundary::tests::{known, tail};
-    use crate::node::tests::{committed, reader};
+    use crate::node_backup::tests::{committed, offset_key};
 
     const TIERED: Uuid = Uuid::from_u128(7 << 64);
     const PLAIN: Uuid = Uuid::from_u128(8 << 64);
 
-    fn lost() -> Lost {
+    fn lost() -> LostCluster {
         let partition = |topic_id, partition| MetadataRecord::Partition {
             topic_id,
             partition: PartitionId(partition),
@@ -240,46 +241,58 @@ mod tests {
         ];
         let mut image = MetadataImage::default();
         image.apply_all(&records).unwrap();
-        let end =
-            |at| End { start: Offset(200), high_watermark: Offset(at), epoch: LeaderEpoch(9) };
+        let end = |at| PartitionPosition {
+            start: Offset(200),
+            high_watermark: Offset(at),
+            epoch: LeaderEpoch(9),
+        };
         let offsets = [
-            (reader("g", "orders", 0), committed(950, 0)),
-            (reader("g", "orders", 1), committed(30, 0)),
-            (reader("g", "plain", 0), committed(44, 0)),
-            (reader("h", "gone", 0), committed(1, 0)),
-            (reader("i", "orders", 0), committed(500, 0)),
+            (offset_key("g", "orders", 0), committed(950, 0)),
+            (offset_key("g", "orders", 1), committed(30, 0)),
+            (offset_key("g", "plain", 0), committed(44, 0)),
+            (offset_key("h", "gone", 0), committed(1, 0)),
+            (offset_key("i", "orders", 0), committed(500, 0)),
         ];
         let ends = [((TIERED, PartitionId(0)), end(1_000)), ((PLAIN, PartitionId(0)), end(50))];
-        let first = Boundary::decide(tail(100, 900, &[(7, 880)]), end(1_000), Gap::Of(500));
-        let second = Tail { producers: vec![ProducerId(7), ProducerId(8)], ..tail(0, 0, &[]) };
-        let second = Boundary::decide(second, known(0, 0), Gap::Of(500));
+        let first =
+            Boundary::decide(tail(100, 900, &[(7, 880)]), end(1_000), OffsetGap::Fixed(500));
+        let second =
+            RemoteTail { producers: vec![ProducerId(7), ProducerId(8)], ..tail(0, 0, &[]) };
+        let second = Boundary::decide(second, known(0, 0), OffsetGap::Fixed(500));
         let boundaries = [((TIERED, PartitionId(0)), first), ((TIERED, PartitionId(1)), second)];
-        let known = Known { offsets: offsets.into(), ends: ends.into() };
+        let node_backup = NodeBackup { offsets: offsets.into(), ends: ends.into() };
         let (cluster, taken) = (Some("old".to_owned()), Some(Timestamp(5)));
-        Lost { cluster, taken, image, known, boundaries: boundaries.into(), ..Lost::default() }
+        LostCluster {
+            cluster,
+            taken,
+            image,
+            node_backup,
+            boundaries: boundaries.into(),
+            ..LostCluster::default()
+        }
     }
 
-    fn stored() -> AllStored {
-        let begins = Beginning {
+    fn stored() -> StoredPartitions {
+        let begins = RestorePoint {
             generation: 40,
             start: Offset(100),
             end: Offset(900),
-            epochs: vec![EpochBegan { epoch: LeaderEpoch(12), start: Offset(100) }],
+            epochs: vec![RestoredEpoch { epoch: LeaderEpoch(12), start: Offset(100) }],
             note: vec![1].into(),
         };
-        let stored = Stored { begins, bytes: 77 };
+        let stored = StoredPartition { begins, bytes: 77 };
         [((TIERED, PartitionId(0)), stored)].into()
     }
 
     #[test]
-    fn what_is_in_the_store_comes_back_and_the_rest_is_named() {
-        let Plan { command, offsets, report } = plan(lost(), &stored(), Timestamp(6));
+    fn uploaded_records_are_restored_and_lost_ones_reported() {
+        let RestorePlan { command, offsets, report } = plan(lost(), &stored(), Timestamp(6));
         let rows: Vec<_> =
             report.topics.iter().map(|of| (&*of.topic, of.records, of.gone)).collect();
         assert_eq!(rows, [("orders", 700, 100), ("plain", 0, 50)]);
         assert_eq!((report.groups, report.offsets_cut), (2, 3));
         let at = |group: &str, topic: &str, partition| {
-            let of = &offsets[&reader(group, topic, partition)];
+            let of = &offsets[&offset_key(group, topic, partition)];
             (of.offset.0, of.epoch.0)
         };
         assert_eq!(at("g", "orders", 0), (1_500, -1), "at the first new record");
@@ -291,15 +304,15 @@ mod tests {
         assert_eq!((orders.id, plain.id), (Some(TIERED), None));
         let [first, second] = orders.partitions.as_slice() else { panic!("{orders:?}") };
         assert!(first.epoch > LeaderEpoch(12) && second.epoch > LeaderEpoch(3));
-        let begins = first.begins.as_ref().unwrap();
+        let begins = first.restore_point.as_ref().unwrap();
         assert!(
             begins.generation > 40 && (begins.start, begins.end) == (Offset(200), Offset(1_500))
         );
         assert_eq!(
-            second.begins.as_ref().map(|of| (of.start, of.end)),
+            second.restore_point.as_ref().map(|of| (of.start, of.end)),
             Some((Offset(0), Offset(500)))
         );
-        assert_eq!(plain.partitions[0].begins, None);
+        assert_eq!(plain.partitions[0].restore_point, None);
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! What time it is in the store, and whether it does what a broker asks of it.
+//! Probes the object store by writing, reading, listing and deleting one object, and reads the store's clock
+//! from it.
 //!
-//! Owns: an object of its own that is written, read, found and deleted. Never: touches another one, so that
-//! any number of these may go on at once. Invariant: the store's time is never later than it really is:
-//! whoever was silent for long enough by it was so indeed.
+//! Each probe touches only its own object, so any number can run concurrently. Invariant: the store's time is
+//! never overestimated, so a heartbeat is at least as old as it is measured to be.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use ottla_platform::clock::Clock;
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{MonoTime, Timestamp};
 
-use crate::places::{self, Place};
-use crate::refusal::Stopped;
+use crate::error::RestoreError;
+use crate::paths::{self, BackupObject};
 
-/// The store's clock, as it was read once. The brokers' own may go wrong by hours.
+/// One reading of the store's clock. The brokers' clocks may be off by hours.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StoreTime {
     read: Timestamp,
@@ -23,46 +23,47 @@ pub(crate) struct StoreTime {
 }
 
 impl StoreTime {
-    /// Has the store do once what a broker asks of it, and sees when it did.
+    /// Probes the store, and takes the time from the probe object.
     ///
     /// # Errors
-    /// The store's; or it does not show what was written.
+    /// A store request fails, or the store does not return the written object.
     pub(crate) async fn read(
         store: &dyn ObjectStore,
-        means: (&Clock, &RandomSource),
+        sources: (&Clock, &RandomSource),
         cluster: &str,
-    ) -> Result<Self, Stopped> {
-        Self::probe(store, means, cluster).await.map(|(time, _)| time)
+    ) -> Result<Self, RestoreError> {
+        Self::probe(store, sources, cluster).await.map(|(time, _)| time)
     }
 
-    /// As [`Self::read`], with the store's refusal to delete, if any: a restore deletes nothing.
+    /// As [`Self::read`], and also returns the error if the store rejects the delete: a restore deletes
+    /// nothing.
     pub(crate) async fn probe(
         store: &dyn ObjectStore,
         (clock, random): (&Clock, &RandomSource),
         cluster: &str,
-    ) -> Result<(Self, Option<StoreError>), Stopped> {
-        let name = places::name(cluster, Place::Check(random.next_u64()));
+    ) -> Result<(Self, Option<StoreError>), RestoreError> {
+        let name = paths::name(cluster, BackupObject::Probe(random.next_u64()));
         let text = Bytes::from(format!("{{\"at\":{}}}\n", clock.now().wall));
         store.put_small(&name, text.clone()).await?;
         let at = clock.now().mono;
         let read = store.get_small(&name).await;
         let found = store.list(&name, None).await;
-        // Whatever came of it, nothing is to stay.
-        let refusal = match store.delete(&name).await {
-            Err(error) if !error.is_refused() => return Err(error.into()),
+        // Delete the probe object whatever the results are.
+        let delete_error = match store.delete(&name).await {
+            Err(error) if !error.is_rejected() => return Err(error.into()),
             deleted => deleted.err(),
         };
         let found = found?.into_iter().find(|found| found.name == name);
         match found {
-            Some(found) if read? == text => Ok((Self { read: found.written, at }, refusal)),
+            Some(found) if read? == text => Ok((Self { read: found.written, at }, delete_error)),
             _ => {
-                let cure = "use a store that shows an object as soon as it is written";
-                Err(Stopped::new("the object store does not give back what was written", cure))
+                let hint = "use a store that shows an object as soon as it is written";
+                Err(RestoreError::new("the object store does not give back what was written", hint))
             }
         }
     }
 
-    /// How long ago something was written there, at `now`.
+    /// The age at `now` of an object with the store timestamp `written`.
     #[must_use]
     pub(crate) fn since(&self, written: Timestamp, now: MonoTime) -> Duration {
         let since_read = i64::try_from(now.since(self.at).as_millis()).unwrap_or(i64::MAX);
@@ -80,16 +81,16 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A store whose clock is an hour ahead of the broker's, which is the second one.
-    pub(crate) fn ahead() -> (MemoryStore, Clock) {
-        let there = Arc::new(ManualClock::default());
-        there.advance(Duration::from_secs(3_600));
-        (MemoryStore::new(there, 1), Arc::new(ManualClock::default()))
+    /// Returns a store and a broker clock. The store's clock is an hour ahead.
+    pub(crate) fn store_with_clock_ahead() -> (MemoryStore, Clock) {
+        let store_clock = Arc::new(ManualClock::default());
+        store_clock.advance(Duration::from_secs(3_600));
+        (MemoryStore::new(store_clock, 1), Arc::new(ManualClock::default()))
     }
 
     #[tokio::test]
-    async fn an_age_is_told_by_the_clock_that_wrote() {
-        let (store, clock) = ahead();
+    async fn an_age_is_measured_by_the_store_clock() {
+        let (store, clock) = store_with_clock_ahead();
         store.put_small("x", "x".into()).await.unwrap();
         let written = store.list("x", None).await.unwrap()[0].written;
         let random = RandomSource::seeded(1);
@@ -102,10 +103,10 @@ pub(crate) mod tests {
         assert_eq!(time.since(after, later), Duration::from_secs(2), "of one that is younger");
 
         store.set_faults(Faults { write_once: true, ..Faults::default() });
-        let (_, refusal) = StoreTime::probe(&store, (&clock, &random), "me").await.unwrap();
-        assert!(refusal.is_some(), "a store that refuses to delete still tells the time");
+        let (_, delete_error) = StoreTime::probe(&store, (&clock, &random), "me").await.unwrap();
+        assert!(delete_error.is_some(), "a store that refuses to delete still tells the time");
 
-        store.set_faults(Faults { late: Duration::from_secs(1), ..Faults::default() });
+        store.set_faults(Faults { visibility_delay: Duration::from_secs(1), ..Faults::default() });
         let refused = StoreTime::read(&store, (&clock, &random), "me").await.unwrap_err();
         assert!(refused.cause.contains("does not give back"), "{}", refused.cause);
     }

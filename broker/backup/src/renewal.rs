@@ -1,21 +1,20 @@
 //! Renews a broker's lease on the object store.
 //!
-//! Owns: the order of the requests that make the lease safe. A broker first makes sure of a recent heartbeat
-//! and then looks for a successor; a restore first writes the successor and then waits until the heartbeat is
-//! older than any lease. So at least one of them sees the other. Never: checks the lease at a write
-//! (`LeasedStore` does).
+//! The order of requests makes the lease safe. A broker first ensures a recent heartbeat and then checks for
+//! a successor; a restore first writes the successor and then waits until the heartbeat is older than any
+//! lease. So at least one of them sees the other. `LeasedStore` checks the lease at each write.
 
-use ottla_objects::{LeasedStore, ObjectStore, StoreError, Trouble};
+use ottla_objects::{LeasedStore, ObjectStore, StoreError, StoreErrorKind};
 use ottla_protocol::model::{NodeId, Now};
 
-use crate::speaker::Listener;
+use crate::lease_renewer::RenewerElection;
 use crate::succession::Successor;
 
 /// The result of a renewal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Renewal {
     Granted {
-        speaks: bool,
+        is_renewer: bool,
     },
     /// Another cluster was restored from this one.
     Replaced {
@@ -26,7 +25,7 @@ pub(crate) enum Renewal {
 /// Renews the lease on the store in which `marker` was just seen.
 pub(crate) async fn renew(
     (leased, marker): (&LeasedStore, String),
-    listener: &mut Listener,
+    election: &mut RenewerElection,
     (cluster, me): (&str, NodeId),
     now: Now,
 ) -> Result<Renewal, StoreError> {
@@ -37,21 +36,24 @@ pub(crate) async fn renew(
     {
         return Ok(replaced(leased, by));
     }
-    let turn = listener.turn(store, (cluster, me), now).await?;
+    let outcome = election.tick(store, (cluster, me), now).await?;
     if let Some(by) = successor(store, cluster).await? {
         return Ok(replaced(leased, by));
     }
-    leased.grant(turn.heartbeat_since, marker);
-    Ok(Renewal::Granted { speaks: turn.speaks })
+    leased.grant(outcome.heartbeat_since, marker);
+    Ok(Renewal::Granted { is_renewer: outcome.is_renewer })
 }
 
 async fn successor(store: &dyn ObjectStore, cluster: &str) -> Result<Option<String>, StoreError> {
-    Ok(Successor::read(store, cluster).await?.map(|of| of.cluster).filter(|by| by != cluster))
+    Ok(Successor::read(store, cluster)
+        .await?
+        .map(|successor| successor.cluster)
+        .filter(|by| by != cluster))
 }
 
 fn replaced(leased: &LeasedStore, by: String) -> Renewal {
     let cause = format!("cluster {by} was restored from this one and has replaced it");
-    leased.revoke(StoreError::new(Trouble::Away, cause, "stop these brokers"));
+    leased.revoke(StoreError::new(StoreErrorKind::Unavailable, cause, "stop these brokers"));
     Renewal::Replaced { by }
 }
 
@@ -67,30 +69,30 @@ mod tests {
     use ottla_platform::random::RandomSource;
 
     use super::*;
+    use crate::lease_renewer::{self, HEARTBEAT_TIMEOUT};
     use crate::probe::StoreTime;
-    use crate::speaker::{self, SILENT_AFTER};
-    use crate::succession::take_place;
+    use crate::succession::become_successor;
 
     /// A cluster that was cut off renews its lease between any two requests of the restore that replaces it.
     #[tokio::test]
-    async fn no_lease_is_valid_once_a_restore_may_go_on() {
+    async fn no_lease_is_valid_once_a_restore_may_proceed() {
         let mut replaced = 0;
         for steps in 0..16 {
             let manual = Arc::new(ManualClock::default());
             let clock: Clock = manual.clone();
             let store = MemoryStore::new(Arc::clone(&clock), 1);
-            let old = LeasedStore::new(Arc::new(store.another(2)), Arc::clone(&clock), false);
-            speaker::say_for_all(&store, "old", clock.now().wall).await.unwrap();
-            manual.advance(SILENT_AFTER);
+            let old = LeasedStore::new(Arc::new(store.new_client(2)), Arc::clone(&clock), false);
+            lease_renewer::write_unowned_heartbeat(&store, "old", clock.now().wall).await.unwrap();
+            manual.advance(HEARTBEAT_TIMEOUT);
             let random = RandomSource::seeded(1);
             let time = StoreTime::read(&store, (&clock, &random), "new").await.unwrap();
 
-            store.stand_still_after(store.steps() + steps);
-            let mut restore = Box::pin(take_place(&store, (&clock, time), ("old", "new")));
+            store.pause_after(store.steps() + steps);
+            let mut restore = Box::pin(become_successor(&store, (&clock, time), ("old", "new")));
             let mut result = poll!(&mut restore);
-            let (leased, listener) = ((&old, String::new()), &mut Listener::default());
-            renew(leased, listener, ("old", NodeId(1)), clock.now()).await.unwrap();
-            store.go_on();
+            let (leased, election) = ((&old, String::new()), &mut RenewerElection::default());
+            renew(leased, election, ("old", NodeId(1)), clock.now()).await.unwrap();
+            store.resume();
             while result.is_pending() {
                 tokio::task::yield_now().await;
                 manual.advance(Duration::from_secs(1));

@@ -1,7 +1,8 @@
 //! The state of one broker's backup and lease, for metrics, `cluster health` and `doctor`.
 //!
-//! Owns: [`Status`], when it is a problem, and its place in Kafka's protocol: a tagged field of
-//! DescribeCluster, which every broker answers itself and other brokers ignore. Never: accesses the store.
+//! Defines [`BackupStatus`] and when it is a problem. The status is sent in a tagged field of
+//! DescribeCluster, which each broker handles locally and other implementations ignore. This module does not
+//! access the store.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use serde::{Deserialize, Serialize};
 
-/// The field's number: "os". Kafka counts its own from 0.
+/// The field's tag: "os". Kafka numbers its own tags from 0.
 const TAG: i32 = 0x6f73;
 
 /// Offsets are saved every five minutes, so a backup of this age has missed two rounds.
@@ -18,7 +19,7 @@ pub const BACKUP_AGE_MAX: Duration = Duration::from_secs(900);
 /// See the [module](self).
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Status {
+pub struct BackupStatus {
     /// Seconds since the store last had everything that this broker backs up, or since the broker started.
     pub backup_age_seconds: u64,
     /// Whether the broker may upload and delete.
@@ -31,18 +32,18 @@ pub struct Status {
     pub is_wrong_store: bool,
 }
 
-/// What is wrong, in words.
+/// A backup or lease problem, described for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
-    /// False for a failure that is recent and may pass.
+    /// False for a failure that is recent and may be temporary.
     pub is_error: bool,
     pub cause: String,
-    pub cure: String,
+    pub hint: String,
 }
 
-impl Status {
-    /// The request that asks a broker for its status. The answer needs the permission to describe the
-    /// cluster, which is checked together with the authorized operations.
+impl BackupStatus {
+    /// The request for a broker's status. It requires permission to describe the cluster, which is checked
+    /// together with the authorized operations.
     #[must_use]
     pub fn request() -> DescribeClusterRequest {
         DescribeClusterRequest::default()
@@ -57,14 +58,14 @@ impl Status {
     }
 
     pub fn add_to(&self, response: &mut DescribeClusterResponse) {
-        // Strings and numbers are always JSON.
+        // Serializing strings and numbers cannot fail.
         let text = serde_json::to_vec(self).unwrap_or_default();
         response.unknown_tagged_fields.insert(TAG, text.into());
     }
 
-    /// `None` if the broker has no object store, does not know the field, or may not tell.
+    /// `None` if the broker has no object store or does not know the field, or the client is not authorized.
     #[must_use]
-    pub fn of(response: &DescribeClusterResponse) -> Option<Self> {
+    pub fn from_response(response: &DescribeClusterResponse) -> Option<Self> {
         serde_json::from_slice(response.unknown_tagged_fields.get(&TAG)?).ok()
     }
 
@@ -75,12 +76,12 @@ impl Status {
                 "this cluster was replaced: cluster {by} was restored from its object store, and nothing is \
                  uploaded or backed up here any more"
             );
-            let cure = "move the clients to that cluster, and stop these brokers".to_owned();
-            return Some(Problem { is_error: true, cause, cure });
+            let hint = "move the clients to that cluster, and stop these brokers".to_owned();
+            return Some(Problem { is_error: true, cause, hint });
         }
         let is_old = self.backup_age_seconds > BACKUP_AGE_MAX.as_secs();
-        let (why, cure) = match &self.failure {
-            Some((cause, cure)) => (cause.as_str(), cure.as_str()),
+        let (why, hint) = match &self.failure {
+            Some((cause, hint)) => (cause.as_str(), hint.as_str()),
             None if is_old => ("the object store does not answer", "see the broker's log"),
             None => return None,
         };
@@ -89,7 +90,7 @@ impl Status {
             if self.has_lease { "" } else { ", and nothing is uploaded" },
         );
         let cause = format!("the metadata backup is {age} s old{uploads}: {why}");
-        Some(Problem { is_error: is_old || self.is_wrong_store, cause, cure: cure.to_owned() })
+        Some(Problem { is_error: is_old || self.is_wrong_store, cause, hint: hint.to_owned() })
     }
 }
 
@@ -99,13 +100,21 @@ mod tests {
 
     #[test]
     fn a_recent_failure_is_a_warning_and_an_old_backup_an_error() {
-        let is_error = |status: &Status| status.problem().map(|problem| problem.is_error);
-        let well = Status { backup_age_seconds: 300, has_lease: true, ..Status::default() };
-        assert_eq!(is_error(&well), None);
-        let failing = Status { failure: Some(("no".into(), "wait".into())), ..well.clone() };
+        let is_error = |status: &BackupStatus| status.problem().map(|problem| problem.is_error);
+        let healthy =
+            BackupStatus { backup_age_seconds: 300, has_lease: true, ..BackupStatus::default() };
+        assert_eq!(is_error(&healthy), None);
+        let failing =
+            BackupStatus { failure: Some(("no".into(), "wait".into())), ..healthy.clone() };
         assert_eq!(is_error(&failing), Some(false));
-        assert_eq!(is_error(&Status { is_wrong_store: true, ..failing }), Some(true));
-        assert_eq!(is_error(&Status { backup_age_seconds: 901, ..well.clone() }), Some(true));
-        assert_eq!(is_error(&Status { replaced_by: Some("b".into()), ..well }), Some(true));
+        assert_eq!(is_error(&BackupStatus { is_wrong_store: true, ..failing }), Some(true));
+        assert_eq!(
+            is_error(&BackupStatus { backup_age_seconds: 901, ..healthy.clone() }),
+            Some(true)
+        );
+        assert_eq!(
+            is_error(&BackupStatus { replaced_by: Some("b".into()), ..healthy }),
+            Some(true)
+        );
     }
 }

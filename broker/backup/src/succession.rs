@@ -1,33 +1,33 @@
-//! Which cluster a backup, and the objects that go with it, belong to.
+//! Reads and writes successor objects, which decide which cluster owns a backup and its segments.
 //!
-//! Owns: the notes by which a restored cluster takes a lost one's place, and what the lost one makes of them
-//! should it come back. Never: decides whether a cluster is lost (`speaker` does).
+//! A restored cluster writes one to replace a lost cluster, and the lost cluster reads it if it returns.
+//! `crate::lease_renewer` decides whether a cluster is lost.
 //!
 //! ```text
-//!   lost ──successor──> restored it, and was lost with nothing ──successor──> goes on now
+//!   lost ──successor──> lost during its restore ──successor──> current owner
 //! ```
 //!
-//! Invariant: a note is written once and never replaced, so that each cluster has one successor at most, and
-//! one cluster at a time stands at the end of the line.
+//! Invariant: a successor object is written once and never replaced. So each cluster has at most one
+//! successor, and only one cluster is at the end of the chain.
 
-use ottla_objects::{ObjectStore, StoreError, Trouble};
+use ottla_objects::{ObjectStore, StoreError, StoreErrorKind};
 use ottla_platform::clock::Clock;
 use ottla_protocol::model::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::places::{self, Place};
+use crate::error::RestoreRejection;
+use crate::lease_renewer;
+use crate::paths::{self, BackupObject};
 use crate::probe::StoreTime;
-use crate::refusal::Refusal;
-use crate::speaker;
 
-/// Nobody loses so many clusters in a row before one of them has a topic.
-const LINE_MAX: usize = 64;
+/// The maximum length of a chain. In practice, far fewer clusters are lost in a row before one has a topic.
+const CHAIN_MAX: usize = 64;
 
-/// Who took a cluster's place.
+/// The cluster that replaced another.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Successor {
     pub cluster: String,
-    /// Since when, by the clock of its controller.
+    /// When it took over, by its controller's clock.
     pub at: i64,
 }
 
@@ -37,91 +37,97 @@ impl Successor {
         Self { cluster: cluster.to_owned(), at: at.0 }
     }
 
-    /// Who took the place of `cluster`; `None` while nobody did.
+    /// Reads the successor of `cluster`, if it has one.
     ///
     /// # Errors
-    /// The store's; or the note cannot be read.
+    /// A store request fails, or the object cannot be parsed.
     pub(crate) async fn read(
         store: &dyn ObjectStore,
         cluster: &str,
     ) -> Result<Option<Self>, StoreError> {
-        let name = places::name(cluster, Place::Successor);
+        let name = paths::name(cluster, BackupObject::Successor);
         let bytes = match store.get_small(&name).await {
             Ok(bytes) => bytes,
-            Err(error) if error.is_absent() => return Ok(None),
+            Err(error) if error.is_not_found() => return Ok(None),
             Err(error) => return Err(error),
         };
         serde_json::from_slice(&bytes).map(Some).map_err(|error| {
-            let cure = "read it, and delete it if no other cluster goes on with this one's topics";
-            StoreError::new(Trouble::Broken, format!("{name} cannot be read: {error}"), cure)
+            let hint = "read it, and delete it if no other cluster goes on with this one's topics";
+            StoreError::new(
+                StoreErrorKind::BadResponse,
+                format!("{name} cannot be read: {error}"),
+                hint,
+            )
         })
     }
 
-    /// Notes that this one takes the place of `cluster`; `false` where another one has.
+    /// Records this cluster as the successor of `cluster`. Returns `false` if another cluster already is.
     ///
     /// # Errors
-    /// The store's.
+    /// A store request fails.
     pub(crate) async fn claim(
         &self,
         store: &dyn ObjectStore,
         cluster: &str,
     ) -> Result<bool, StoreError> {
         let text = serde_json::to_vec(self).unwrap_or_default();
-        store.create(&places::name(cluster, Place::Successor), text.into()).await
+        store.create(&paths::name(cluster, BackupObject::Successor), text.into()).await
     }
 }
 
-/// Who stands at the end of the line that begins with `cluster`: that one itself while nobody took its place.
+/// Follows the chain of successors from `cluster` to its end. Returns `cluster` itself if it has no
+/// successor.
 ///
 /// # Errors
-/// The store's; or the line has no end.
-pub(crate) async fn last_in_line(
+/// A store request fails, or the chain does not end.
+pub(crate) async fn last_successor(
     store: &dyn ObjectStore,
     cluster: &str,
 ) -> Result<String, StoreError> {
     let mut last = cluster.to_owned();
-    for _ in 0..LINE_MAX {
+    for _ in 0..CHAIN_MAX {
         match Successor::read(store, &last).await? {
             Some(next) => last = next.cluster,
             None => return Ok(last),
         }
     }
-    let name = places::name(cluster, Place::Successor);
+    let name = paths::name(cluster, BackupObject::Successor);
     let cause = format!("nobody is the last that took the place of cluster {cluster}");
-    let cure = format!("read {name} and what it leads to, and delete the note that is wrong");
-    Err(StoreError::new(Trouble::Broken, cause, cure))
+    let hint = format!("read {name} and what it leads to, and delete the note that is wrong");
+    Err(StoreError::new(StoreErrorKind::BadResponse, cause, hint))
 }
 
-/// Has cluster `me` go on with the objects of another one, as soon as it is certain that nobody else does.
+/// Makes cluster `me` the owner of another cluster's objects, once it is certain that no other cluster uses
+/// them.
 ///
 /// # Errors
-/// The store's; within, who does.
-pub(crate) async fn take_place(
+/// A store request fails. The inner error names the cluster that uses them.
+pub(crate) async fn become_successor(
     store: &dyn ObjectStore,
     (clock, time): (&Clock, StoreTime),
     (cluster, me): (&str, &str),
-) -> Result<Result<(), Refusal>, StoreError> {
-    let by = last_in_line(store, me).await?;
+) -> Result<Result<(), RestoreRejection>, StoreError> {
+    let by = last_successor(store, me).await?;
     if by != me {
-        return Ok(Err(Refusal::Replaced { by }));
+        return Ok(Err(RestoreRejection::Replaced { by }));
     }
-    for _ in 0..LINE_MAX {
-        let last = last_in_line(store, cluster).await?;
+    for _ in 0..CHAIN_MAX {
+        let last = last_successor(store, cluster).await?;
         if last == me {
             return await_leases(store, (clock, time), (cluster, me)).await;
         }
-        if let Err(refusal) = speaker::is_lost(store, (clock, time), &last).await? {
-            return Ok(Err(refusal));
+        if let Err(rejection) = lease_renewer::wait_until_lost(store, (clock, time), &last).await? {
+            return Ok(Err(rejection));
         }
-        // Whoever comes next has to find this cluster alive, though it has no topic yet.
+        // A later restore must find this cluster alive, although it has no topic yet.
         let now = clock.now().wall;
-        speaker::say_for_all(store, me, now).await?;
+        lease_renewer::write_unowned_heartbeat(store, me, now).await?;
         if Successor::new(me, now).claim(store, &last).await? {
             return await_leases(store, (clock, time), (cluster, me)).await;
         }
-        // Somebody else was faster, and is the last one now.
+        // Another cluster won the race, and is now the end of the chain.
     }
-    Ok(Err(Refusal::Alive(cluster.to_owned())))
+    Ok(Err(RestoreRejection::Alive(cluster.to_owned())))
 }
 
 /// Waits until no predecessor of `me` can hold a lease: one may have renewed it just before its successor was
@@ -130,11 +136,13 @@ async fn await_leases(
     store: &dyn ObjectStore,
     (clock, time): (&Clock, StoreTime),
     (cluster, me): (&str, &str),
-) -> Result<Result<(), Refusal>, StoreError> {
-    let deadline = clock.now().mono.plus(2 * speaker::SILENT_AFTER);
+) -> Result<Result<(), RestoreRejection>, StoreError> {
+    let deadline = clock.now().mono.plus(2 * lease_renewer::HEARTBEAT_TIMEOUT);
     let mut predecessor = cluster.to_owned();
-    for _ in 0..LINE_MAX {
-        while let Err(alive) = speaker::is_lost(store, (clock, time), &predecessor).await? {
+    for _ in 0..CHAIN_MAX {
+        while let Err(alive) =
+            lease_renewer::wait_until_lost(store, (clock, time), &predecessor).await?
+        {
             if clock.now().mono >= deadline {
                 return Ok(Err(alive));
             }
@@ -147,19 +155,19 @@ async fn await_leases(
     Ok(Ok(()))
 }
 
-/// Makes sure that `me` still has the place of `cluster`: it may have stood still for so long that it was
-/// taken for lost.
+/// Confirms that `me` is still the last successor of `cluster`: it may have paused long enough to be
+/// considered lost.
 ///
 /// # Errors
-/// The store's; within, who has the place now.
+/// A store request fails. The inner error names the current owner.
 pub(crate) async fn confirm(
     store: &dyn ObjectStore,
     clock: &Clock,
     (cluster, me): (&str, &str),
-) -> Result<Result<(), Refusal>, StoreError> {
-    speaker::say_for_all(store, me, clock.now().wall).await?;
-    let by = last_in_line(store, cluster).await?;
-    Ok(if by == me { Ok(()) } else { Err(Refusal::Replaced { by }) })
+) -> Result<Result<(), RestoreRejection>, StoreError> {
+    lease_renewer::write_unowned_heartbeat(store, me, clock.now().wall).await?;
+    let by = last_successor(store, cluster).await?;
+    Ok(if by == me { Ok(()) } else { Err(RestoreRejection::Replaced { by }) })
 }
 
 #[cfg(test)]
@@ -173,35 +181,35 @@ mod tests {
 
     use super::*;
 
-    struct Bench {
+    struct Fixture {
         manual: Arc<ManualClock>,
         store: MemoryStore,
     }
 
-    impl Bench {
+    impl Fixture {
         fn clock(&self) -> Clock {
             self.manual.clone()
         }
 
-        /// What comes of it, while time goes on and the brokers of another cluster speak.
-        async fn take(&self, me: &str, speaks: Option<&str>) -> Result<(), Refusal> {
+        /// Runs a takeover while time advances and, optionally, another cluster writes heartbeats.
+        async fn take_over(&self, me: &str, running: Option<&str>) -> Result<(), RestoreRejection> {
             let (clock, random) = (self.clock(), RandomSource::seeded(1));
             let time = StoreTime::read(&self.store, (&clock, &random), me).await.unwrap();
-            let mut taken = Box::pin(take_place(&self.store, (&clock, time), ("a", me)));
+            let mut taken = Box::pin(become_successor(&self.store, (&clock, time), ("a", me)));
             loop {
                 if let std::task::Poll::Ready(taken) = futures_util::poll!(&mut taken) {
                     return taken.unwrap();
                 }
                 tokio::task::yield_now().await;
                 self.manual.advance(Duration::from_secs(5));
-                if let Some(other) = speaks {
+                if let Some(other) = running {
                     let now = self.clock().now().wall;
-                    speaker::say_for_all(&self.store, other, now).await.unwrap();
+                    lease_renewer::write_unowned_heartbeat(&self.store, other, now).await.unwrap();
                 }
             }
         }
 
-        async fn confirm(&self, me: &str) -> Result<(), Refusal> {
+        async fn confirm(&self, me: &str) -> Result<(), RestoreRejection> {
             confirm(&self.store, &self.clock(), ("a", me)).await.unwrap()
         }
     }
@@ -210,31 +218,31 @@ mod tests {
     async fn a_lost_cluster_has_one_successor() {
         let manual = Arc::new(ManualClock::default());
         let store = MemoryStore::new(manual.clone(), 1);
-        let bench = Bench { manual, store };
-        assert_eq!(bench.take("b", None).await, Ok(()));
-        assert_eq!(bench.take("b", None).await, Ok(()), "it goes on after an interruption");
-        // It looks through the store, and has no topic yet.
-        let lives = Err(Refusal::Alive("b".to_owned()));
-        assert_eq!(bench.take("c", Some("b")).await, lives);
-        assert_eq!(bench.confirm("b").await, Ok(()));
+        let fixture = Fixture { manual, store };
+        assert_eq!(fixture.take_over("b", None).await, Ok(()));
+        assert_eq!(fixture.take_over("b", None).await, Ok(()), "it goes on after an interruption");
+        // Cluster b is scanning the store, and has no topic yet.
+        let lives = Err(RestoreRejection::Alive("b".to_owned()));
+        assert_eq!(fixture.take_over("c", Some("b")).await, lives);
+        assert_eq!(fixture.confirm("b").await, Ok(()));
 
-        // Now b stands still, and is taken for lost.
-        bench.manual.advance(speaker::SILENT_AFTER);
-        assert_eq!(bench.take("c", None).await, Ok(()));
-        let replaced = Err(Refusal::Replaced { by: "c".to_owned() });
-        assert_eq!(bench.confirm("b").await, replaced, "it wakes before it creates the topics");
-        assert_eq!(bench.take("b", None).await, replaced);
-        assert_eq!(bench.confirm("c").await, Ok(()));
-        assert_eq!(last_in_line(&bench.store, "a").await.unwrap(), "c");
+        // Now b pauses, and is considered lost.
+        fixture.manual.advance(lease_renewer::HEARTBEAT_TIMEOUT);
+        assert_eq!(fixture.take_over("c", None).await, Ok(()));
+        let replaced = Err(RestoreRejection::Replaced { by: "c".to_owned() });
+        assert_eq!(fixture.confirm("b").await, replaced, "it wakes before it creates the topics");
+        assert_eq!(fixture.take_over("b", None).await, replaced);
+        assert_eq!(fixture.confirm("c").await, Ok(()));
+        assert_eq!(last_successor(&fixture.store, "a").await.unwrap(), "c");
     }
 
     #[tokio::test]
-    async fn notes_that_lead_in_a_circle_say_so() {
+    async fn a_cycle_of_successors_is_reported() {
         let store = MemoryStore::new(Arc::new(ManualClock::default()), 1);
         for (of, by) in [("a", "b"), ("b", "a")] {
             assert!(Successor::new(by, Timestamp(0)).claim(&store, of).await.unwrap());
         }
-        let error = last_in_line(&store, "a").await.unwrap_err();
-        assert!(error.cure.contains("ottla/cluster/a/successor"), "{error:?}");
+        let error = last_successor(&store, "a").await.unwrap_err();
+        assert!(error.hint.contains("ottla/cluster/a/successor"), "{error:?}");
     }
 }

@@ -1,22 +1,22 @@
-//! Objects of the backup that exist in several versions.
+//! Prunes old versions of backup objects, and writes and finds a broker's `node-` object.
 //!
-//! Owns: deleting old versions, and a broker's `node-` object, which gets numbered versions in a write-once
-//! bucket. Never: what the objects hold. Invariant: a store that refuses to delete stops nothing.
+//! That object gets numbered versions in a write-once bucket. This module does not interpret the contents.
+//! Invariant: backups continue if the store rejects deletes.
 
 use bytes::Bytes;
 use ottla_objects::{ObjectStore, StoreError};
 use ottla_protocol::model::{NodeId, Timestamp};
 
-use crate::found::Left;
+use crate::discovery::ClusterObjects;
 use crate::listing::list_all;
-use crate::places::{self, Place};
+use crate::paths::{self, BackupObject};
 
 /// Another broker, or a restore, may be reading the version before the newest.
 pub(crate) const SPARE_VERSIONS: usize = 3;
 
-/// Deletes the oldest objects of the series that `place` belongs to, and keeps at least `keep`.
-pub(crate) async fn prune(store: &dyn ObjectStore, cluster: &str, place: Place, keep: usize) {
-    let prefix = places::series(cluster, place);
+/// Deletes the oldest objects of the series that `kind` belongs to, and keeps at least `keep`.
+pub(crate) async fn prune(store: &dyn ObjectStore, cluster: &str, kind: BackupObject, keep: usize) {
+    let prefix = paths::series_prefix(cluster, kind);
     let pruned = async {
         let found = store.list(&prefix, None).await?;
         for old in &found[..found.len().saturating_sub(keep)] {
@@ -35,13 +35,13 @@ pub(crate) async fn write_node(
     bytes: Bytes,
     now: Timestamp,
 ) -> Result<(), StoreError> {
-    match store.put_small(&places::name(cluster, Place::Node(node)), bytes.clone()).await {
-        Err(error) if error.is_refused() => {}
+    match store.put_small(&paths::name(cluster, BackupObject::Node(node)), bytes.clone()).await {
+        Err(error) if error.is_rejected() => {}
         done => return done,
     }
-    let place = Place::NumberedNode(node, now);
-    store.put_small(&places::name(cluster, place), bytes).await?;
-    prune(store, cluster, place, SPARE_VERSIONS).await;
+    let kind = BackupObject::NumberedNode(node, now);
+    store.put_small(&paths::name(cluster, kind), bytes).await?;
+    prune(store, cluster, kind, SPARE_VERSIONS).await;
     Ok(())
 }
 
@@ -50,13 +50,13 @@ pub(crate) async fn newest_node(
     store: &dyn ObjectStore,
     (cluster, node): (&str, NodeId),
 ) -> Result<Option<String>, StoreError> {
-    let mut left = Left::default();
-    for found in list_all(store, &places::name(cluster, Place::Node(node))).await? {
-        if let Some((_, place)) = places::parse(&found.name) {
-            left.add(place, found);
+    let mut objects = ClusterObjects::default();
+    for found in list_all(store, &paths::name(cluster, BackupObject::Node(node))).await? {
+        if let Some((_, kind)) = paths::parse(&found.name) {
+            objects.add(kind, found);
         }
     }
-    Ok(left.nodes.remove(&node).map(|found| found.name))
+    Ok(objects.nodes.remove(&node).map(|found| found.name))
 }
 
 #[cfg(test)]
@@ -80,7 +80,7 @@ mod tests {
                 write_node(&store, ("c", node), text, clock.now().wall).await.unwrap();
             }
             let name = newest_node(&store, ("c", NodeId(1))).await.unwrap().unwrap();
-            assert_eq!(store.held(&name).unwrap(), format!("1 {version}"));
+            assert_eq!(store.peek(&name).unwrap(), format!("1 {version}"));
             clock.advance(Duration::from_millis(1));
         }
     }

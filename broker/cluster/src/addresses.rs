@@ -1,30 +1,30 @@
-//! Where the other brokers are, for the links between brokers.
+//! The address book for peer links.
 //!
-//! Owns: which of several sources counts. Never: resolves a name or dials.
+//! Picks each node's address from several sources by priority. It does not resolve names or connect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use ottla_config::quorum::QuorumConfig;
-use ottla_coordinator::forming::{Answer, Formation};
+use ottla_coordinator::formation::{Formation, FormationStatus};
 use ottla_coordinator::metadata::{Endpoint, MetadataImage};
 use ottla_protocol::model::NodeId;
 use ottla_replication::peer::{AddressBook, PeerInfo};
 use parking_lot::RwLock;
 
-/// Addresses by source; in the order in which they are believed.
+/// Addresses by source, highest priority first.
 #[derive(Debug, Default)]
 struct Sources {
-    /// `controller.quorum.voters`: what the operator says now.
+    /// From the current `controller.quorum.voters`.
     configured: BTreeMap<NodeId, String>,
     /// Where a probe found a node that does not respond at its recorded address.
     discovered: BTreeMap<NodeId, String>,
-    /// Brokers that registered.
+    /// From broker registrations.
     registered: BTreeMap<NodeId, String>,
     /// The nodes that formed the cluster.
     formed: BTreeMap<NodeId, String>,
-    /// Nodes that asked to be let in, or connected, and are not registered yet.
+    /// Nodes that requested to join, or connected, and are not registered yet.
     introduced: BTreeMap<NodeId, String>,
 }
 
@@ -38,11 +38,11 @@ impl Sources {
     }
 }
 
-/// The broker's book of addresses.
+/// The addresses of this broker's peers.
 #[derive(Debug)]
 pub struct Addresses {
     me: NodeId,
-    /// Listeners that peers may use, the better ones first.
+    /// Listeners that peers may use, in order of preference.
     listeners: Vec<String>,
     sources: RwLock<Sources>,
 }
@@ -55,7 +55,7 @@ impl Addresses {
         Arc::new(Self { me, listeners, sources: RwLock::new(sources) })
     }
 
-    pub(crate) fn formed(&self, formation: &Formation) {
+    pub(crate) fn set_formation(&self, formation: &Formation) {
         let voters = formation.voters.iter();
         let voters = voters.map(|voter| (NodeId(voter.node), voter.address.clone()));
         self.sources.write().formed = voters.collect();
@@ -72,8 +72,8 @@ impl Addresses {
         all.filter(|(node, _)| nodes.contains(node)).map(|(_, address)| address.clone()).collect()
     }
 
-    /// Notes at which addresses a node responded, if at any; says whether its address changed.
-    pub(crate) fn discovered(&self, node: NodeId, mut found: Vec<String>) -> bool {
+    /// Records the addresses at which a node responded, if any. Returns whether its address changed.
+    pub(crate) fn set_discovered(&self, node: NodeId, mut found: Vec<String>) -> bool {
         let mut sources = self.sources.write();
         let before = sources.best(node).cloned();
         sources.discovered.remove(&node);
@@ -87,18 +87,18 @@ impl Addresses {
         changed
     }
 
-    /// Takes over what brokers registered; says whether anything changed.
-    pub(crate) fn registered(&self, image: &MetadataImage) -> bool {
+    /// Loads the addresses from the broker registrations. Returns whether any changed.
+    pub(crate) fn update_registered(&self, image: &MetadataImage) -> bool {
         let mut registered = BTreeMap::new();
         for broker in image.brokers() {
-            let of = &broker.registration;
-            let end = preferred(&self.listeners, &of.endpoints);
-            let usable = end.filter(|end| !is_every_interface(&end.host));
-            if let Some(end) = usable {
-                let host = &end.host;
+            let registration = &broker.registration;
+            let endpoint = preferred_endpoint(&self.listeners, &registration.endpoints);
+            let usable = endpoint.filter(|endpoint| !is_wildcard_host(&endpoint.host));
+            if let Some(endpoint) = usable {
+                let host = &endpoint.host;
                 let bracket = host.contains(':') && !host.starts_with('[');
                 let host = if bracket { format!("[{host}]") } else { host.clone() };
-                registered.insert(of.id, format!("{host}:{}", end.port));
+                registered.insert(registration.id, format!("{host}:{}", endpoint.port));
             }
         }
         let mut sources = self.sources.write();
@@ -108,14 +108,17 @@ impl Addresses {
     }
 }
 
-/// Whether a host stands for every interface of its machine, which says nothing to other machines.
-pub fn is_every_interface(host: &str) -> bool {
+/// Whether the host is a wildcard address such as `0.0.0.0`, which other machines cannot connect to.
+pub fn is_wildcard_host(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
 }
 
-/// Where peers reach a broker: its endpoint of the first of `listeners` that it has.
-pub fn preferred<'a>(listeners: &[String], endpoints: &'a [Endpoint]) -> Option<&'a Endpoint> {
-    listeners.iter().find_map(|name| endpoints.iter().find(|end| end.listener == *name))
+/// The endpoint at which peers reach a broker: that of the first of `listeners` that the broker has.
+pub fn preferred_endpoint<'a>(
+    listeners: &[String],
+    endpoints: &'a [Endpoint],
+) -> Option<&'a Endpoint> {
+    listeners.iter().find_map(|name| endpoints.iter().find(|endpoint| endpoint.listener == *name))
 }
 
 impl AddressBook for Addresses {
@@ -130,12 +133,13 @@ impl AddressBook for Addresses {
         self.sources.read().best(node).cloned()
     }
 
-    /// Who came to vote lately may be known to nobody who starts anew: without an election there is no
-    /// metadata to read its address from, and without its vote perhaps no election.
-    fn visited(&self, by: &PeerInfo) {
-        let said = serde_json::from_slice::<Answer>(&by.card).map(|card| card.address);
-        if let Some(address) = said.ok().filter(|address| !address.is_empty()) {
-            self.introduce(by.node, address);
+    /// Records the address of a peer that connected. A restarted node may not know a recently added voter: it
+    /// cannot read the address from the metadata before an election, and the election may need that vote.
+    fn on_peer_connected(&self, peer: &PeerInfo) {
+        let announced =
+            serde_json::from_slice::<FormationStatus>(&peer.node_info).map(|info| info.address);
+        if let Some(address) = announced.ok().filter(|address| !address.is_empty()) {
+            self.introduce(peer.node, address);
         }
     }
 }

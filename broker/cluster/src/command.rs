@@ -1,44 +1,44 @@
-//! What brokers ask of the active controller, beside the requests of clients.
+//! The commands that brokers send to the active controller, and their responses.
 //!
-//! Owns: orders and what became of them, their text on the wire (JSON: they are rare and small). Never: the
-//! bytes of a link, or who asks. Registration and heartbeats are Kafka's BrokerRegistration and
+//! They are encoded as JSON, because they are rare and small. Forwarded client requests, framing and sending
+//! are handled elsewhere. Registration and heartbeats correspond to Kafka's BrokerRegistration and
 //! BrokerHeartbeat.
 
 use ottla_coordinator::metadata::BrokerRecord;
 use serde::{Deserialize, Serialize};
 
-/// What a broker asks for.
+/// A broker's request to the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Order {
-    /// A process started. Its epoch is decided by the controller.
+pub(crate) enum ControllerCommand {
+    /// Registers a broker process that has started. The controller assigns its epoch.
     Register(BrokerRecord),
-    /// A registered broker is there.
+    /// The heartbeat of a registered broker.
     Beat(Beat),
-    /// A node wants to follow the metadata log.
-    Follow(Follower),
-    /// Topics that a client named are to be created with defaults.
+    /// Adds a node as a learner of the metadata log.
+    Follow(MetadataFollower),
+    /// Auto-creates, with defaults, topics that a client named.
     CreateMissing { names: Vec<String> },
-    /// Topics that an application needs for itself.
-    CreateTopics { topics: Vec<WantedTopic> },
-    /// A block of producer ids.
+    /// Creates an application's internal topics.
+    CreateTopics { topics: Vec<TopicSpec> },
+    /// Allocates a block of producer ids.
     ProducerIds,
-    /// A partition's group has its wanted replicas.
+    /// Completes a reassignment: the partition's Raft group has its target replicas.
     Reassigned { topic: String, partition: i32, partition_epoch: i32 },
-    /// Where replicas of the broker that says so are (AssignReplicasToDirs).
-    AssignDirectories { replicas: Vec<Whereabouts> },
-    /// An unclean election: the group of a partition begins anew with the replica of `leader`.
+    /// Reports the log directories of the sender's replicas (AssignReplicasToDirs).
+    AssignDirectories { replicas: Vec<ReplicaLocation> },
+    /// An unclean election: starts a new formation of the partition's group from the replica on `leader`.
     FormAnew { topic: u128, partition: i32, partition_epoch: i32, leader: i32, epoch: i32 },
-    /// The objects of topics that are gone are deleted from the second tier.
+    /// Reports that the objects of these deleted topics were removed from tiered storage.
     ForgetTiers { topics: Vec<u128> },
     /// A broker wrote the marker object that identifies the object store.
     SetStoreMarker { marker: u64, replaces: Option<u64> },
-    /// Log directories of the broker that says so have failed (BrokerHeartbeat's `offlineLogDirs`).
+    /// Reports the sender's failed log directories (BrokerHeartbeat's `offlineLogDirs`).
     DirectoriesFailed { directories: Vec<u128> },
 }
 
-/// A topic as its owner wants it.
+/// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WantedTopic {
+pub struct TopicSpec {
     pub name: String,
     pub partitions: i32,
     /// -1 is the broker's default.
@@ -46,9 +46,9 @@ pub struct WantedTopic {
     pub configs: Vec<(String, String)>,
 }
 
-/// Where a replica is, and what it goes by: `coordinator::metadata::DirectoryAssignment`.
+/// A replica's log directory and key: the wire form of `coordinator::metadata::DirectoryAssignment`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Whereabouts {
+pub(crate) struct ReplicaLocation {
     pub(crate) topic: u128,
     pub(crate) partition: i32,
     pub(crate) directory: u128,
@@ -61,41 +61,41 @@ pub(crate) struct Whereabouts {
 pub(crate) struct Beat {
     pub(crate) node: i32,
     pub(crate) epoch: i64,
-    /// The offset up to which it has applied the metadata log.
+    /// The offset up to which the broker has applied the metadata log.
     pub(crate) applied: i64,
-    pub(crate) intent: Going,
-    /// A log directory refuses producers. Earlier releases neither send nor read it.
+    pub(crate) intent: HeartbeatIntent,
+    /// A log directory rejects producers. Earlier releases neither send nor read this field.
     #[serde(default)]
     pub(crate) disk_full: bool,
 }
 
-/// What a broker is about to do: [`ottla_coordinator::metadata::Intent`] on the wire.
+/// The broker's shutdown state: the wire form of [`ottla_coordinator::metadata::Intent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Going {
+pub(crate) enum HeartbeatIntent {
     On,
-    /// It hands over what it leads, and then stops.
+    /// Controlled shutdown: the broker transfers its leaderships and then stops.
     Away,
-    /// It leads no more.
+    /// The broker no longer leads any partition.
     Gone,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Follower {
+pub struct MetadataFollower {
     pub(crate) node: i32,
     pub(crate) directory: u128,
     pub(crate) address: String,
 }
 
-/// What became of an order.
+/// The result of a controller command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Done {
-    /// The metadata log's end that shows it.
+pub(crate) struct CommandResult {
+    /// The metadata log's end offset after the command.
     pub(crate) offset: i64,
-    pub(crate) answer: OrderAnswer,
+    pub(crate) answer: CommandResponse,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum OrderAnswer {
+pub(crate) enum CommandResponse {
     Registered {
         epoch: i64,
     },
@@ -105,7 +105,7 @@ pub(crate) enum OrderAnswer {
     Created {
         failed: Vec<(String, i16)>,
     },
-    /// What the controller said of each topic that is not there.
+    /// The controller's error message for each topic that it could not create.
     CreatedTopics {
         failed: Vec<(String, String)>,
     },
@@ -114,7 +114,7 @@ pub(crate) enum OrderAnswer {
         count: i64,
     },
     Accepted,
-    /// Kafka's code, with the cause and the cure.
+    /// The command was rejected: a Kafka error code, and a message with the cause and the fix.
     Refused {
         code: i16,
         message: String,

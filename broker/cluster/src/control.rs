@@ -1,59 +1,62 @@
-//! Calls from other brokers.
+//! Routes control calls from other brokers to their handlers, and serves this node's node info.
 //!
-//! Owns: the card that says who this node is, and which call goes where. Never: what a call does.
+//! The calls themselves are implemented elsewhere.
 
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use ottla_coordinator::forming::Answer;
+use ottla_coordinator::formation::FormationStatus;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
 use ottla_replication::peer::{ControlError, ControlKind, ControlService};
 use parking_lot::RwLock;
 
 use crate::controller::ControllerService;
-use crate::edge::{Answering, Edge, refused};
 use crate::leaders::Leaders;
-use crate::{ASK, Cluster, FORWARD, MOVE, ORDER, STANDING, groups, unclean};
+use crate::request_handler::{RequestHandler, ResponseFuture, control_error};
+use crate::{
+    BROKER_REQUEST, COMMAND, Cluster, FORWARD, REPLICA_STATUS, TRANSFER, groups, unclean_election,
+};
 
-/// Who carries out calls. The links, which hold them, must not keep the broker.
+/// The handlers of control calls. The references are weak, because the peer links hold them and must not keep
+/// the broker alive.
 #[derive(Clone, Debug)]
-pub struct Callees {
+pub struct ControlHandlers {
     pub cluster: Weak<Cluster>,
     pub leaders: Weak<Leaders>,
     pub controller: Weak<ControllerService>,
-    pub edge: Weak<dyn Edge>,
+    pub requests: Weak<dyn RequestHandler>,
 }
 
-/// The broker as its peers call it.
+/// The control service that peers call.
 #[derive(Debug)]
-pub struct Control {
-    card: RwLock<Answer>,
-    /// Set once the broker can carry out calls.
-    callees: OnceLock<Callees>,
+pub struct ControlRouter {
+    node_info: RwLock<FormationStatus>,
+    /// Set once the broker can handle calls.
+    handlers: OnceLock<ControlHandlers>,
 }
 
-impl Control {
-    pub(crate) fn new(card: Answer) -> Arc<Self> {
-        Arc::new(Self { card: RwLock::new(card), callees: OnceLock::new() })
+impl ControlRouter {
+    pub(crate) fn new(node_info: FormationStatus) -> Arc<Self> {
+        Arc::new(Self { node_info: RwLock::new(node_info), handlers: OnceLock::new() })
     }
 
-    /// Changes what the node says of itself.
-    pub(crate) fn say(&self, change: impl FnOnce(&mut Answer)) {
-        change(&mut self.card.write());
+    /// Updates the node info that peers receive.
+    pub(crate) fn update_node_info(&self, change: impl FnOnce(&mut FormationStatus)) {
+        change(&mut self.node_info.write());
     }
 
-    /// From now on calls are carried out.
-    pub fn serve(&self, callees: Callees) {
-        // Only the first counts, and there is one.
-        let _first = self.callees.set(callees);
+    /// Starts handling calls.
+    pub fn set_handlers(&self, handlers: ControlHandlers) {
+        // Called only once; a second call would be ignored.
+        let _first = self.handlers.set(handlers);
     }
 }
 
-impl ControlService for Control {
-    fn card(&self) -> Bytes {
-        serde_json::to_vec(&*self.card.read()).unwrap_or_default().into()
+impl ControlService for ControlRouter {
+    fn node_info(&self) -> Bytes {
+        serde_json::to_vec(&*self.node_info.read()).unwrap_or_default().into()
     }
 
     fn handle(
@@ -62,29 +65,29 @@ impl ControlService for Control {
         kind: ControlKind,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, ControlError>> {
-        let carried_out = self.callees.get().and_then(|callees| callees.call(from, kind, body));
-        carried_out.unwrap_or_else(|| {
-            let starts = refused(ErrorCode::NotController, "this broker still starts");
-            Box::pin(std::future::ready(Err(starts)))
+        let response = self.handlers.get().and_then(|handlers| handlers.dispatch(from, kind, body));
+        response.unwrap_or_else(|| {
+            let error = control_error(ErrorCode::NotController, "this broker still starts");
+            Box::pin(std::future::ready(Err(error)))
         })
     }
 }
 
-impl Callees {
-    /// `None` where the broker is gone.
-    fn call(&self, from: NodeId, kind: ControlKind, body: Bytes) -> Option<Answering> {
+impl ControlHandlers {
+    /// Returns `None` if the broker has shut down.
+    fn dispatch(&self, from: NodeId, kind: ControlKind, body: Bytes) -> Option<ResponseFuture> {
         let (cluster, leaders) = (self.cluster.upgrade()?, self.leaders.upgrade()?);
-        let (controller, edge) = (self.controller.upgrade()?, self.edge.upgrade()?);
+        let (controller, requests) = (self.controller.upgrade()?, self.requests.upgrade()?);
         Some(Box::pin(async move {
             match kind {
-                ASK => edge.answer(from, body).await,
-                FORWARD => edge.answer_forwarded(body).await,
-                ORDER => controller.serve(from, &body).await,
-                MOVE => groups::serve_move(&cluster, &body).await,
-                STANDING => unclean::serve(&cluster, &leaders.image(), &body),
+                BROKER_REQUEST => requests.handle_request(from, body).await,
+                FORWARD => requests.handle_forwarded(body).await,
+                COMMAND => controller.serve(from, &body).await,
+                TRANSFER => groups::serve_move(&cluster, &body).await,
+                REPLICA_STATUS => unclean_election::serve(&cluster, &leaders.image(), &body),
                 ControlKind(other) => {
                     let text = format!("a call of kind {other} is not known to this version");
-                    Err(refused(ErrorCode::UnsupportedVersion, text))
+                    Err(control_error(ErrorCode::UnsupportedVersion, text))
                 }
             }
         }))

@@ -1,8 +1,9 @@
-//! What the active controller does beside deciding: it carries out orders of brokers, fences those that
-//! fall silent, and lets new nodes follow its log.
+//! The active controller's runtime: executes broker commands, fences brokers whose heartbeats stop, and adds
+//! new nodes as learners of the metadata log.
 //!
-//! Owns: sessions of brokers while this node is the controller. Never: a rule of a command.
-//! Invariant: sessions begin anew with each term, so that nobody is fenced for silence towards another.
+//! It keeps the broker sessions while this node is the controller. The rules of the commands are elsewhere.
+//! Invariant: sessions restart with each term, so no broker is fenced for heartbeats that another controller
+//! missed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,13 +13,13 @@ use bytes::Bytes;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{
     AllocateProducerIds, AssignDirectories, BrokerRecord, BrokerSessions, BrokerState,
-    ChangeBrokerState, CompleteReassignment, ControllerError, CreateTopics, DirectoryAssignment,
-    ForgetTiers, FormAnew, FormCluster, Heartbeat, Intent, NewTopic, RecoverCluster,
-    RegisterBroker, SetDiskFull, SetStoreMarker, TakeDirectoriesOffline, Validation,
+    ChangeBrokerState, CompleteReassignment, CompleteRemoteDeletion, ControllerError, CreateTopics,
+    DirectoryAssignment, FormCluster, Heartbeat, Intent, NewTopic, RecoverCluster, RegisterBroker,
+    SetDiskFull, SetStoreMarker, StartFormation, TakeDirectoriesOffline, Validation,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 use ottla_replication::peer::ControlError;
@@ -26,26 +27,30 @@ use ottla_replication::raft::{Group, ReplicaId};
 use parking_lot::Mutex;
 
 use crate::Cluster;
-use crate::command::{Beat, Done, Follower, Going, Order, OrderAnswer, WantedTopic, Whereabouts};
-use crate::edge::refused;
+use crate::command::{
+    Beat, CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, MetadataFollower,
+    ReplicaLocation, TopicSpec,
+};
+use crate::request_handler::control_error;
 
-/// Between two looks at the sessions.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A process of the same id that was heard within this time is alive: it beats several times in it.
-const ALIVE_WITHIN: Duration = Duration::from_millis(2_000);
+/// The interval between checks for expired sessions.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A process with the same node id is alive if its last heartbeat is this recent. A live process sends
+/// several in this time.
+const LIVENESS_WINDOW: Duration = Duration::from_millis(2_000);
 
-/// The controller's work on this node, done while it is the active one.
+/// Does the controller's work while this node is the active controller.
 #[derive(Debug)]
 pub struct ControllerService {
     me: NodeId,
-    /// Of this node's log directories.
+    /// The cluster id in this node's log directories.
     cluster_id: String,
     metadata: Arc<MetadataService>,
-    /// Set where there are other brokers.
+    /// `None` on a standalone node.
     cluster: Option<Arc<Cluster>>,
     config: Arc<LiveConfig>,
     clock: Clock,
-    /// The state of a term.
+    /// The current term and its broker sessions.
     term: Mutex<Option<(LeaderEpoch, BrokerSessions)>>,
 }
 
@@ -74,32 +79,32 @@ impl ControllerService {
         self.me
     }
 
-    /// Does the controller's duties whenever this node is the one.
-    pub async fn run(self: Arc<Self>, mut stopping: Stopping) {
+    /// Runs the controller's periodic work whenever this node is the active controller.
+    pub async fn run(self: Arc<Self>, mut stopping: StopSignal) {
         let Some(cluster) = &self.cluster else { return };
         let mut changes = cluster.controller_changes();
         loop {
             let controller = *changes.borrow_and_update();
-            // Whoever votes may stand, in this order.
+            // Every voter may campaign, in this order.
             let voters =
                 cluster.metadata.membership().voter_ids().map(|voter| voter.node).collect();
             cluster.metadata.set_preference(voters);
-            if controller.here {
-                self.begin(controller.epoch).await;
-                self.fence_silent().await;
+            if controller.is_local {
+                self.begin_term(controller.epoch).await;
+                self.fence_expired().await;
             } else {
                 *self.term.lock() = None;
             }
             tokio::select! {
                 biased;
                 changed = changes.changed() => if changed.is_err() { return },
-                flow = stopping.pause(&self.clock, LOOK_EVERY) => if flow.is_break() { return },
+                flow = stopping.pause(&self.clock, SESSION_CHECK_INTERVAL) => if flow.is_break() { return },
             }
         }
     }
 
-    /// Takes over: a cluster without an id gets the one it was formed with.
-    async fn begin(&self, epoch: LeaderEpoch) {
+    /// Takes over as the active controller. If the metadata has no cluster id yet, writes the formation's.
+    async fn begin_term(&self, epoch: LeaderEpoch) {
         let known = self.term.lock().as_ref().map(|(epoch, _)| *epoch);
         if known == Some(epoch) {
             return;
@@ -118,7 +123,7 @@ impl ControllerService {
         }
         let (image, now) = (self.metadata.image(), self.clock.now().mono);
         let timeout = self.config.get().broker.node.session_timeout;
-        let sessions = BrokerSessions::begin(timeout, &image, now);
+        let sessions = BrokerSessions::new(timeout, &image, now);
         tracing::info!(%epoch, "this node is the active controller");
         *self.term.lock() = Some((epoch, sessions));
     }
@@ -132,7 +137,7 @@ impl ControllerService {
         })
     }
 
-    async fn fence_silent(&self) {
+    async fn fence_expired(&self) {
         let now = self.clock.now().mono;
         let me = self.me;
         let expired = {
@@ -148,80 +153,84 @@ impl ControllerService {
         }
     }
 
-    /// An order that came over a link.
+    /// Handles a command received over a peer link.
     pub(crate) async fn serve(&self, from: NodeId, body: &[u8]) -> Result<Bytes, ControlError> {
-        let order: Order = serde_json::from_slice(body)
-            .map_err(|error| refused(ErrorCode::InvalidRequest, error.to_string()))?;
-        match self.carry_out(from, order).await {
-            Ok(done) => Ok(serde_json::to_vec(&done).unwrap_or_default().into()),
-            Err(code) => Err(refused(code, code.message())),
+        let command: ControllerCommand = serde_json::from_slice(body)
+            .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
+        match self.execute(from, command).await {
+            Ok(result) => Ok(serde_json::to_vec(&result).unwrap_or_default().into()),
+            Err(code) => Err(control_error(code, code.message())),
         }
     }
 
-    async fn create_topics(&self, topics: Vec<WantedTopic>) -> Result<OrderAnswer, ErrorCode> {
-        let topic = |of: WantedTopic| NewTopic {
-            name: of.name,
-            partitions: of.partitions,
-            replication_factor: of.replication_factor,
+    async fn create_topics(&self, topics: Vec<TopicSpec>) -> Result<CommandResponse, ErrorCode> {
+        let topic = |spec: TopicSpec| NewTopic {
+            name: spec.name,
+            partitions: spec.partitions,
+            replication_factor: spec.replication_factor,
             assignments: Vec::new(),
-            configs: of.configs.into_iter().map(|(key, value)| (key, Some(value))).collect(),
+            configs: spec.configs.into_iter().map(|(key, value)| (key, Some(value))).collect(),
         };
         let topics = topics.into_iter().map(topic).collect();
         let command = CreateTopics { topics, validation: Validation::AndApply };
         let created = self.metadata.submit(command).await?;
         let failed = created.topics.into_iter().filter_map(|(name, topic)| {
             let error = topic.err()?;
-            let words = || error.code().message().to_owned();
-            // Somebody else was faster.
-            let is_there = error.code() == ErrorCode::TopicAlreadyExists;
-            (!is_there).then(|| (name, error.message().unwrap_or_else(words)))
+            let default_message = || error.code().message().to_owned();
+            // Another request created the topic first.
+            let exists = error.code() == ErrorCode::TopicAlreadyExists;
+            (!exists).then(|| (name, error.message().unwrap_or_else(default_message)))
         });
-        Ok(OrderAnswer::CreatedTopics { failed: failed.collect() })
+        Ok(CommandResponse::CreatedTopics { failed: failed.collect() })
     }
 
-    /// Carries an order out, if this node is the active controller.
+    /// Executes a command, if this node is the active controller.
     ///
     /// # Errors
-    /// `NotController`, or what the log has.
-    pub(crate) async fn carry_out(&self, from: NodeId, order: Order) -> Result<Done, ErrorCode> {
+    /// `NotController`, or an error of the metadata log.
+    pub(crate) async fn execute(
+        &self,
+        from: NodeId,
+        request: ControllerCommand,
+    ) -> Result<CommandResult, ErrorCode> {
         if self.pending_recovery().is_some() {
             return Err(ErrorCode::NotController);
         }
-        let answer = match order {
-            Order::Register(record) => self.register(record).await?,
-            Order::Beat(beat) => self.beaten(beat).await?,
-            Order::Follow(follower) => self.follow(follower).await?,
-            Order::CreateMissing { names } => {
+        let answer = match request {
+            ControllerCommand::Register(record) => self.register(record).await?,
+            ControllerCommand::Beat(beat) => self.handle_heartbeat(beat).await?,
+            ControllerCommand::Follow(follower) => self.add_follower(follower).await?,
+            ControllerCommand::CreateMissing { names } => {
                 let failed = self.metadata.create_missing(names).await?;
                 let failed = failed.into_iter().map(|(name, code)| (name, code.code())).collect();
-                OrderAnswer::Created { failed }
+                CommandResponse::Created { failed }
             }
-            Order::CreateTopics { topics } => self.create_topics(topics).await?,
-            Order::ProducerIds => {
+            ControllerCommand::CreateTopics { topics } => self.create_topics(topics).await?,
+            ControllerCommand::ProducerIds => {
                 let block = self.metadata.submit(AllocateProducerIds).await?;
                 let block = block.ok_or(ErrorCode::UnknownServerError)?;
-                OrderAnswer::ProducerIds { first: block.first.get(), count: block.size }
+                CommandResponse::ProducerIds { first: block.first.get(), count: block.size }
             }
-            Order::Reassigned { topic, partition, partition_epoch } => {
+            ControllerCommand::Reassigned { topic, partition, partition_epoch } => {
                 self.complete_reassignment(&topic, PartitionId(partition), partition_epoch).await?
             }
-            Order::ForgetTiers { topics } => {
+            ControllerCommand::ForgetTiers { topics } => {
                 let topics = topics.into_iter().map(Uuid::from_u128).collect();
-                self.metadata.submit(ForgetTiers { topics }).await?;
-                OrderAnswer::Accepted
+                self.metadata.submit(CompleteRemoteDeletion { topics }).await?;
+                CommandResponse::Accepted
             }
-            Order::SetStoreMarker { marker, replaces } => {
+            ControllerCommand::SetStoreMarker { marker, replaces } => {
                 self.metadata.submit(SetStoreMarker { marker, replaces }).await?;
-                OrderAnswer::Accepted
+                CommandResponse::Accepted
             }
-            Order::AssignDirectories { replicas } => {
+            ControllerCommand::AssignDirectories { replicas } => {
                 let assignments = replicas.into_iter().map(assignment).collect();
                 let command = AssignDirectories { broker: from, assignments };
                 self.metadata.submit(command).await?;
-                OrderAnswer::Accepted
+                CommandResponse::Accepted
             }
-            Order::FormAnew { topic, partition, partition_epoch, leader, epoch } => {
-                let command = FormAnew {
+            ControllerCommand::FormAnew { topic, partition, partition_epoch, leader, epoch } => {
+                let command = StartFormation {
                     topic_id: Uuid::from_u128(topic),
                     partition: PartitionId(partition),
                     partition_epoch,
@@ -232,21 +241,21 @@ impl ControllerService {
                     Ok(formation) => {
                         tracing::error!(topic = %command.topic_id, partition, leader,
                             asked_by = %from, number = formation.number, "UNCLEAN ELECTION: a partition's group begins anew");
-                        OrderAnswer::Accepted
+                        CommandResponse::Accepted
                     }
-                    Err(error) => refusal(&error),
+                    Err(error) => error_response(&error),
                 }
             }
-            Order::DirectoriesFailed { directories } => {
+            ControllerCommand::DirectoriesFailed { directories } => {
                 let directories = directories.into_iter().map(Uuid::from_u128).collect();
                 let command = TakeDirectoriesOffline { broker: from, directories };
                 match self.metadata.submit(command).await? {
-                    Ok(()) => OrderAnswer::Accepted,
-                    Err(error) => refusal(&error),
+                    Ok(()) => CommandResponse::Accepted,
+                    Err(error) => error_response(&error),
                 }
             }
         };
-        Ok(Done { offset: self.metadata.image().end().0, answer })
+        Ok(CommandResult { offset: self.metadata.image().end().0, answer })
     }
 
     async fn complete_reassignment(
@@ -254,37 +263,37 @@ impl ControllerService {
         topic: &str,
         partition: PartitionId,
         partition_epoch: i32,
-    ) -> Result<OrderAnswer, ErrorCode> {
+    ) -> Result<CommandResponse, ErrorCode> {
         if let Some(topic_id) = self.metadata.image().topic(topic).map(|topic| topic.id) {
             let command = CompleteReassignment { topic_id, partition, partition_epoch };
             if self.metadata.submit(command).await? {
                 tracing::info!(%topic, %partition, "partition reassignment completed");
             }
         }
-        Ok(OrderAnswer::Accepted)
+        Ok(CommandResponse::Accepted)
     }
 
-    async fn register(&self, record: BrokerRecord) -> Result<OrderAnswer, ErrorCode> {
+    async fn register(&self, record: BrokerRecord) -> Result<CommandResponse, ErrorCode> {
         let id = record.id;
         let known = self.metadata.image().broker(id).cloned();
         let other =
             known.filter(|of| !of.fenced && of.registration.incarnation != record.incarnation);
         if let Some(other) = other {
             let now = self.clock.now().mono;
-            let own = id == self.me;
+            let is_local = id == self.me;
             let silence = {
                 let current = self.term.lock();
-                current.as_ref().and_then(|(_, sessions)| sessions.silence(id, now))
+                current.as_ref().and_then(|(_, sessions)| sessions.since_heartbeat(id, now))
             };
-            // This node's other process cannot live beside this one, which leads with its disk.
-            if !own && let Some(refusal) = refuse_successor(silence) {
-                return Ok(refusal);
+            // This node's previous process cannot be alive: the current process leads from the same disk.
+            if !is_local && let Some(rejection) = reject_duplicate(silence) {
+                return Ok(rejection);
             }
             let epoch = other.registration.epoch;
             let fence = ChangeBrokerState { id, epoch, state: BrokerState::Fenced };
             if let Err(error) = self.metadata.submit(fence).await? {
-                // A controller that has just begun may have looked at an earlier registration. This one is
-                // judged by what is so now.
+                // A new controller may have read an outdated registration above. The new registration is
+                // checked against the current image.
                 tracing::debug!(broker = %id, %error, "it has been registered since");
             }
         }
@@ -292,55 +301,55 @@ impl ControllerService {
         let command = RegisterBroker { id, incarnation, rack, endpoints, features, directories };
         Ok(match self.metadata.submit(command).await? {
             Ok(epoch) => {
-                self.hear(id, epoch);
-                OrderAnswer::Registered { epoch }
+                self.record_heartbeat(id, epoch);
+                CommandResponse::Registered { epoch }
             }
-            Err(error) => refusal(&error),
+            Err(error) => error_response(&error),
         })
     }
 
-    fn hear(&self, node: NodeId, epoch: i64) {
+    fn record_heartbeat(&self, node: NodeId, epoch: i64) {
         let now = self.clock.now().mono;
         if let Some((_, sessions)) = self.term.lock().as_mut() {
-            sessions.hear(node, epoch, now);
+            sessions.record_heartbeat(node, epoch, now);
         }
     }
 
-    async fn beaten(&self, beat: Beat) -> Result<OrderAnswer, ErrorCode> {
-        if !self.cluster.as_ref().is_some_and(|cluster| cluster.controller().here) {
+    async fn handle_heartbeat(&self, beat: Beat) -> Result<CommandResponse, ErrorCode> {
+        if !self.cluster.as_ref().is_some_and(|cluster| cluster.controller().is_local) {
             return Err(ErrorCode::NotController);
         }
         let Beat { node, epoch, applied, intent, disk_full } = beat;
         let (id, applied) = (NodeId(node), Offset(applied));
         let intent = match intent {
-            Going::On => Intent::Stay,
-            Going::Away => Intent::Leave,
-            Going::Gone => Intent::Stop,
+            HeartbeatIntent::On => Intent::Stay,
+            HeartbeatIntent::Away => Intent::Leave,
+            HeartbeatIntent::Gone => Intent::Stop,
         };
         let image = self.metadata.image();
         let change = match (Heartbeat { id, epoch, applied, intent }).decide(&image) {
             Ok(change) => change,
-            Err(error) => return Ok(refusal(&error)),
+            Err(error) => return Ok(error_response(&error)),
         };
-        self.hear(id, epoch);
+        self.record_heartbeat(id, epoch);
         // A hint for placement is not worth a failed write, which would stop this controller.
-        if image.has_full_disk(id) != disk_full && self.metadata.partition().make_room(0) {
+        if image.has_full_disk(id) != disk_full && self.metadata.partition().ensure_space(0) {
             self.metadata.submit(SetDiskFull { broker: id, is_full: disk_full }).await?;
         }
         let Some(change) = change else {
             let fenced = image.broker(id).is_none_or(|broker| broker.fenced);
-            return Ok(OrderAnswer::Beaten { fenced });
+            return Ok(CommandResponse::Beaten { fenced });
         };
         Ok(match self.metadata.submit(change).await? {
-            Ok(()) => OrderAnswer::Beaten { fenced: change.state == BrokerState::Fenced },
-            Err(error) => refusal(&error),
+            Ok(()) => CommandResponse::Beaten { fenced: change.state == BrokerState::Fenced },
+            Err(error) => error_response(&error),
         })
     }
 
-    /// A node that does not vote gets the log all the same.
-    async fn follow(&self, follower: Follower) -> Result<OrderAnswer, ErrorCode> {
+    /// Adds a node as a learner, so that it receives the metadata log without voting.
+    async fn add_follower(&self, follower: MetadataFollower) -> Result<CommandResponse, ErrorCode> {
         let cluster = self.cluster.as_ref().ok_or(ErrorCode::NotController)?;
-        if !cluster.controller().here {
+        if !cluster.controller().is_local {
             return Err(ErrorCode::NotController);
         }
         let node = NodeId(follower.node);
@@ -349,13 +358,13 @@ impl ControllerService {
         cluster.peers.addresses_changed();
         let membership = cluster.metadata.membership();
         if membership.get_node(&replica).is_some() {
-            return Ok(OrderAnswer::Accepted);
+            return Ok(CommandResponse::Accepted);
         }
         tracing::info!(%node, "a node follows the metadata log");
         match cluster.metadata.add_learner(replica).await {
             Ok(()) => {
-                forget_former(&cluster.metadata, replica).await;
-                Ok(OrderAnswer::Accepted)
+                remove_stale_learners(&cluster.metadata, replica).await;
+                Ok(CommandResponse::Accepted)
             }
             Err(error) => {
                 tracing::warn!(%node, %error, "the node cannot follow yet");
@@ -365,40 +374,40 @@ impl ControllerService {
     }
 }
 
-fn assignment(of: Whereabouts) -> DirectoryAssignment {
+fn assignment(location: ReplicaLocation) -> DirectoryAssignment {
     DirectoryAssignment {
-        topic: Uuid::from_u128(of.topic),
-        partition: PartitionId(of.partition),
-        directory: Uuid::from_u128(of.directory),
-        key: of.key.map(Uuid::from_u128),
-        formation: of.formation,
+        topic: Uuid::from_u128(location.topic),
+        partition: PartitionId(location.partition),
+        directory: Uuid::from_u128(location.directory),
+        key: location.key.map(Uuid::from_u128),
+        formation: location.formation,
     }
 }
 
-/// Why a new process may not replace a registered one that has been silent for so long, if that is known.
-fn refuse_successor(silence: Option<Duration>) -> Option<OrderAnswer> {
+/// The rejection, if a new process may not replace the registered one yet. `since_heartbeat` is the time
+/// since that process's last heartbeat, if known.
+fn reject_duplicate(silence: Option<Duration>) -> Option<CommandResponse> {
     match silence {
         // The controller is still loading, which takes long with many partitions. A broker gives up after
-        // seconds of being called a duplicate; in every release it retries this code.
-        None => Some(OrderAnswer::Refused {
+        // seconds of duplicate rejections, but every release retries this code.
+        None => Some(CommandResponse::Refused {
             code: ErrorCode::StaleBrokerEpoch.code(),
             message: "the controller does not know yet which brokers are alive".to_owned(),
         }),
-        Some(silence) => {
-            (silence < ALIVE_WITHIN).then(|| refusal(&ControllerError::DuplicateBrokerRegistration))
-        }
+        Some(silence) => (silence < LIVENESS_WINDOW)
+            .then(|| error_response(&ControllerError::DuplicateBrokerRegistration)),
     }
 }
 
-fn refusal(error: &ControllerError) -> OrderAnswer {
-    OrderAnswer::Refused { code: error.code().code(), message: error.to_string() }
+fn error_response(error: &ControllerError) -> CommandResponse {
+    CommandResponse::Refused { code: error.code().code(), message: error.to_string() }
 }
 
-/// What the node's directory was before it was emptied gets the log no more. (A voter stays one until
-/// `voters::replace_disk` moves its vote.)
-async fn forget_former(group: &Group, now: ReplicaId) {
+/// Removes the node's learners whose directory has been wiped. (A voter remains until `voters::replace_disk`
+/// moves its vote.)
+async fn remove_stale_learners(group: &Group, current: ReplicaId) {
     let membership = group.membership();
-    let former = |id: &ReplicaId| id.node == now.node && *id != now;
+    let former = |id: &ReplicaId| id.node == current.node && *id != current;
     let former = membership.learner_ids().filter(former).collect::<BTreeSet<_>>();
     if former.is_empty() {
         return;
@@ -413,13 +422,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_is_a_duplicate_only_while_its_other_process_is_heard() {
-        let code = |silence| match refuse_successor(silence) {
-            Some(OrderAnswer::Refused { code, .. }) => ErrorCode::from_code(code),
+    fn a_broker_is_a_duplicate_only_while_its_other_process_is_alive() {
+        let code = |silence| match reject_duplicate(silence) {
+            Some(CommandResponse::Refused { code, .. }) => ErrorCode::from_code(code),
             _ => ErrorCode::None,
         };
         assert_eq!(code(None), ErrorCode::StaleBrokerEpoch);
         assert_eq!(code(Some(Duration::ZERO)), ErrorCode::DuplicateBrokerRegistration);
-        assert_eq!(code(Some(ALIVE_WITHIN)), ErrorCode::None);
+        assert_eq!(code(Some(LIVENESS_WINDOW)), ErrorCode::None);
     }
 }

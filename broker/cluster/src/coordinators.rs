@@ -1,7 +1,7 @@
-//! Coordinators as this floor knows them: they stand above it, and keep their state in partitions that it
-//! opens and takes away.
+//! The trait through which the cluster layer notifies the coordinators.
 //!
-//! Owns: what a coordinator is told. Never: what it makes of that.
+//! Coordinators are a higher layer, and keep their state in partitions that this layer opens and removes.
+//! Each coordinator decides itself how to react.
 
 use std::fmt;
 
@@ -11,11 +11,11 @@ use ottla_protocol::model::Now;
 
 /// A coordinator over the partitions of an internal topic.
 pub trait Coordinator: Send + Sync + fmt::Debug {
-    /// The cluster decided something; topics are not brought in line with it yet.
+    /// Called for a new metadata image, before the local topics are updated to match it.
     fn image_changed(&self, image: &MetadataImage, now: Now);
-    /// A topic's partitions are served now, which others may have led until then.
+    /// Called once a topic's partitions are served. Other brokers may have led them until then.
     fn topic_changed(&self, topic: &str);
-    /// A topic is gone.
+    /// Called when a topic was deleted.
     fn topic_deleted(&self, topic: &DeletedTopic, now: Now);
     /// Log directories failed, and the partitions in them are offline.
     fn directories_failed(&self);

@@ -1,95 +1,96 @@
-//! What a broker does when a log directory fails under it.
+//! Handles log directory failures (Kafka's `LogManager.handleLogDirFailure`, KIP-112, KIP-858).
 //!
-//! Owns: the order: partitions offline, groups closed, cluster told; and when nothing is left to
-//! serve (Kafka's `LogManager.handleLogDirFailure`, KIP-112, KIP-858). Never: finds out that a
-//! directory failed. Invariant: without the directory of the metadata log, or without any, the broker
-//! ends: what it would answer could not be relied on.
+//! In this order, it takes the partitions offline, closes their groups and notifies the controller. Failures
+//! are detected elsewhere.
+//! Invariant: the broker halts if it loses the metadata log's directory or all directories, because its
+//! responses would be unreliable.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker_metadata::service::METADATA_TOPIC;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_replication::replicas::{FailedDirectory, Replicas};
 use tokio::sync::watch;
 
 use crate::Cluster;
-use crate::command::{Order, OrderAnswer};
+use crate::command::{CommandResponse, ControllerCommand};
+use crate::controller_client::ControllerClient;
 use crate::coordinators::Coordinator;
-use crate::forming::FormingError;
-use crate::orders::Orders;
+use crate::formation::FormationError;
 
-/// For telling the controller (the default of Kafka's `log.dir.failure.timeout.ms`).
-const TELL_WITHIN: Duration = Duration::from_secs(30);
+/// The timeout for notifying the controller (the default of Kafka's `log.dir.failure.timeout.ms`).
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Says why the broker cannot go on.
+/// Halts the broker with a reason.
 pub type Halt = watch::Sender<Option<String>>;
 
-/// Directories that failed while the broker was starting; the cluster is not told of them yet.
+/// Directories that failed during startup and are not reported to the controller yet.
 #[derive(Debug, Default)]
-pub struct Early(Vec<FailedDirectory>);
+pub struct StartupFailures(Vec<FailedDirectory>);
 
-/// Deals with directories that fail.
+/// The task that handles failed log directories.
 #[derive(Clone, Debug)]
 pub struct DirectoryFailures {
     pub replicas: Arc<Replicas>,
-    /// Set where there are other brokers.
+    /// `None` on a standalone node.
     pub cluster: Option<Arc<Cluster>>,
-    pub orders: Arc<Orders>,
+    pub controller_client: Arc<ControllerClient>,
     pub coordinators: Vec<Arc<dyn Coordinator>>,
-    pub stopping: Stopping,
+    pub stopping: StopSignal,
 }
 
 impl DirectoryFailures {
-    /// Watches while the broker starts: completes with the reason when it cannot go on.
-    pub async fn watch_start(&self, early: &mut Early) -> String {
+    /// Watches for failures during startup. Completes with the reason if one is fatal.
+    pub async fn watch_start(&self, early: &mut StartupFailures) -> String {
         loop {
             tokio::select! {
                 biased;
-                () = self.replicas.failure() => {}
-                reason = self.metadata_ended() => return reason,
+                () = self.replicas.wait_for_failure() => {}
+                reason = self.metadata_failed() => return reason,
             }
-            let failed = self.replicas.settle_failures();
-            if let Some(reason) = self.end(&failed) {
+            let failed = self.replicas.handle_failures();
+            if let Some(reason) = self.fatal_reason(&failed) {
                 return reason;
             }
             early.0.extend(failed);
         }
     }
 
-    /// What failed up to now, for whoever is about to serve: the reason when the broker cannot go on.
-    pub fn look(&self, early: &mut Early) -> Option<String> {
-        let failed = self.replicas.settle_failures();
-        let reason = self.end(&failed);
+    /// Collects the failures so far, just before the broker starts serving. Returns the reason if one is
+    /// fatal.
+    pub fn check(&self, early: &mut StartupFailures) -> Option<String> {
+        let failed = self.replicas.handle_failures();
+        let reason = self.fatal_reason(&failed);
         early.0.extend(failed);
         reason
     }
 
-    /// Deals with failures until the broker stops, or cannot go on.
-    pub async fn run(self, halt: Halt, Early(early): Early) {
+    /// Handles failures until the broker stops or has to halt.
+    pub async fn run(self, halt: Halt, StartupFailures(early): StartupFailures) {
         let mut stopping = self.stopping.clone();
         if !early.is_empty() {
-            self.settle(early).await;
+            self.report(early).await;
         }
         loop {
             tokio::select! {
                 biased;
                 () = stopping.stopped() => return,
-                () = self.replicas.failure() => {}
-                reason = self.metadata_ended() => {
+                () = self.replicas.wait_for_failure() => {}
+                reason = self.metadata_failed() => {
                     tracing::error!(reason, "the broker ends");
                     halt.send_replace(Some(reason));
                     return;
                 }
             }
-            let failed = self.replicas.settle_failures();
+            let failed = self.replicas.handle_failures();
             if failed.is_empty() {
                 continue;
             }
-            let reason = match self.end(&failed) {
+            let reason = match self.fatal_reason(&failed) {
                 Some(reason) => Some(reason),
-                None => self.settle(failed).await,
+                None => self.report(failed).await,
             };
             if let Some(reason) = reason {
                 tracing::error!(reason, "the broker ends");
@@ -99,9 +100,9 @@ impl DirectoryFailures {
         }
     }
 
-    /// Completes when this node's replica of the metadata has ended by itself, for want of space or the like.
-    /// What it would answer from then on stands still: as Kafka's controller does, it begins anew.
-    async fn metadata_ended(&self) -> String {
+    /// Completes when the local metadata replica has stopped by itself, for example on a full disk. The node
+    /// would serve stale metadata from then on, so it has to restart, as Kafka's controller does.
+    async fn metadata_failed(&self) -> String {
         let Some(cluster) = &self.cluster else { return std::future::pending().await };
         let mut changes = cluster.peers.groups().subscribe();
         let mut superseded = cluster.superseded.subscribe();
@@ -114,7 +115,7 @@ impl DirectoryFailures {
             }
             let changed = tokio::select! {
                 biased;
-                _ = superseded.wait_for(|is| *is) => return FormingError::Recovered.to_string(),
+                _ = superseded.wait_for(|is| *is) => return FormationError::Recovered.to_string(),
                 changed = changes.changed() => changed,
             };
             if changed.is_err() {
@@ -123,8 +124,8 @@ impl DirectoryFailures {
         }
     }
 
-    /// Why the broker cannot go on without these directories.
-    fn end(&self, failed: &[FailedDirectory]) -> Option<String> {
+    /// The reason to halt, if the broker cannot run without these directories.
+    fn fatal_reason(&self, failed: &[FailedDirectory]) -> Option<String> {
         let metadata = failed
             .iter()
             .find(|dir| dir.partitions.iter().any(|partition| *partition.topic == *METADATA_TOPIC));
@@ -147,28 +148,28 @@ impl DirectoryFailures {
         ))
     }
 
-    /// Why the broker cannot go on, if nobody could be told.
-    async fn settle(&self, failed: Vec<FailedDirectory>) -> Option<String> {
+    /// Notifies the coordinators and the controller. Returns the reason to halt if no controller was reached.
+    async fn report(&self, failed: Vec<FailedDirectory>) -> Option<String> {
         for FailedDirectory { path, reason, partitions, .. } in &failed {
             tracing::error!(path = %path.display(), reason, partitions = partitions.len(),
                 "log directory failed: its partitions are offline until it is mended and the broker \
                  started again");
         }
-        self.coordinators.iter().for_each(|of| of.directories_failed());
+        self.coordinators.iter().for_each(|coordinator| coordinator.directories_failed());
         let directories = failed.iter().map(|dir| dir.id.as_u128()).collect();
-        let order = Order::DirectoriesFailed { directories };
-        match self.orders.order(&order, TELL_WITHIN).await {
-            Ok(OrderAnswer::Refused { code, message }) => {
+        let command = ControllerCommand::DirectoriesFailed { directories };
+        match self.controller_client.submit(&command, REPORT_TIMEOUT).await {
+            Ok(CommandResponse::Refused { code, message }) => {
                 tracing::error!(code, message, "the failed directory is not noted");
                 None
             }
             Ok(_) => None,
-            // Others would go on asking this broker for what it has lost (Kafka halts as well).
-            Err(_) if self.stopping.has_begun() => None,
+            // Requests for the lost replicas would keep coming to this broker (Kafka halts as well).
+            Err(_) if self.stopping.is_triggered() => None,
             Err(code) => Some(format!(
                 "a log directory failed, and no controller could be told within {} s ({code}): mend the \
                  directory, or the way to the controllers, and start the broker again",
-                TELL_WITHIN.as_secs()
+                REPORT_TIMEOUT.as_secs()
             )),
         }
     }

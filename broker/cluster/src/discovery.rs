@@ -1,8 +1,8 @@
-//! Looks for nodes that cannot be reached at their recorded addresses.
+//! Discovers the new addresses of nodes that cannot be reached at their recorded ones.
 //!
-//! Owns: probing the bootstrap addresses and those that peers announce, and noticing that the cluster was
-//! recovered without this node. Never: sends anything while all nodes are connected. New addresses are
-//! registered through the controller, so without this a cluster whose addresses all changed could elect none.
+//! Probes the bootstrap addresses and those that peers announce, and detects that the cluster was recovered
+//! without this node. It sends nothing while all nodes are connected. New addresses are registered through
+//! the controller, so without discovery a cluster whose addresses all changed could not elect one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_platform::clock::Clock;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::NodeId;
-use ottla_replication::peer::{AddressBook, PeerError, Refusal};
+use ottla_replication::peer::{AddressBook, HandshakeRejection, PeerError};
 
 use crate::Cluster;
-use crate::forming::recovery_behind;
+use crate::formation::recovery_from_rejection;
 use crate::identity::IdentityFile;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ pub(crate) struct Discovery {
 }
 
 impl Discovery {
-    pub(crate) async fn run(self, mut stopping: Stopping) {
+    pub(crate) async fn run(self, mut stopping: StopSignal) {
         let mut owners = BTreeMap::new();
         for round in 1u64.. {
             if round.is_multiple_of(FORGET_AFTER_ROUNDS) {
@@ -70,29 +70,30 @@ impl Discovery {
                 Ok(info) if info.cluster.is_some() => {
                     owners.insert(address, info.node);
                 }
-                // Only a controller in this node's own configuration is believed. Any other caller may be a
-                // copy of a disk on which somebody rehearses a recovery.
-                Err(PeerError::Refused(refusal)) if self.bootstrap.contains(&address) => {
-                    self.check_recovery(&refusal)
+                // Only a controller in this node's own configuration is trusted. Any other peer may run on a
+                // copied disk, in a rehearsal of a recovery.
+                Err(PeerError::Rejected(rejection)) if self.bootstrap.contains(&address) => {
+                    self.check_recovery(&rejection)
                 }
                 _ => {}
             }
         }
         for node in missing.into_iter().filter(is_missing) {
             let found = owners.iter().filter(|(_, owner)| **owner == node);
-            if addresses.discovered(node, found.map(|(address, _)| address.clone()).collect()) {
+            if addresses.set_discovered(node, found.map(|(address, _)| address.clone()).collect()) {
                 peers.addresses_changed();
             }
         }
     }
 
     /// Stops this node if it missed a recovery: with other such nodes it could act as a second cluster.
-    fn check_recovery(&self, refusal: &Refusal) {
+    fn check_recovery(&self, rejection: &HandshakeRejection) {
         let known = self.cluster.recovery.as_ref().map_or(0, |recovery| recovery.number);
-        let Some(recovery) = recovery_behind(refusal).filter(|of| of.number > known) else {
+        let Some(recovery) = recovery_from_rejection(rejection).filter(|of| of.number > known)
+        else {
             return;
         };
-        if let Err(error) = self.file.note_recovery(recovery) {
+        if let Err(error) = self.file.record_recovery(recovery) {
             tracing::error!(%error, "cannot record the cluster's recovery");
         }
         self.cluster.superseded.send_replace(true);

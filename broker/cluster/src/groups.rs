@@ -1,13 +1,12 @@
-//! The groups of the partitions that have a replica here.
+//! Starts and stops the Raft groups of the local replicas according to the metadata.
 //!
-//! Owns: starting and ending them as the metadata says, and bringing the members of those that are led
-//! here in line with it. Never: an election, or an append.
+//! It also reconciles the membership of the groups that this node leads. Elections and appends are elsewhere.
 //!
-//! A group is given its first voters by the replicas that were there when the partition was made; whoever
-//! comes later, on a new disk or by a reassignment, is let in by the leader.
+//! The replicas assigned when the partition was created initialize the group's voters. The leader adds any
+//! later replica, whether on a new disk or from a reassignment.
 
 mod members;
-mod moves;
+mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,17 +18,19 @@ use ottla_config::BrokerConfig;
 use ottla_coordinator::metadata::PartitionImage;
 use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 use ottla_replication::partition::Partition;
-use ottla_replication::peer::{GroupNetwork, GroupStarter, Groups, Peers};
+use ottla_replication::peer::{GroupNetwork, GroupRegistry, GroupStarter, Peers};
 use ottla_replication::raft::{
-    Formed, Group, GroupError, GroupId, GroupParts, GroupSettings, LocalLog, ReplicaId,
-    SnapshotContent, succession, tell_driver,
+    Group, GroupError, GroupId, GroupParts, GroupSettings, LocalLog, NewFormation, ReplicaId,
+    SnapshotContent, notify_driver_of_changes, reidentify,
 };
 use ottla_replication::replicas::Replicas;
 use parking_lot::Mutex;
 
 pub use members::run as run_members;
-pub use moves::{Move, MoveResult, leave_all, prefer, request_moves};
-pub(crate) use moves::{hand_over, serve as serve_move};
+pub use transfers::{
+    LeaderTransfer, TransferResult, rebalance_leaders, request_transfers, transfer_all,
+};
+pub(crate) use transfers::{serve as serve_move, transfer_leadership};
 
 use ottla_platform::clock::Clock;
 
@@ -37,59 +38,59 @@ use ottla_platform::clock::Clock;
 pub(crate) const METADATA_GROUP: GroupId =
     GroupId { topic: METADATA_TOPIC_ID, partition: PartitionId(0) };
 
-/// A group that should run here.
+/// Describes a group that should run on this node.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct GroupSpec {
     pub(crate) id: GroupId,
     pub(crate) partition: Arc<Partition>,
     /// Nodes of the replicas, preferred leader first.
     pub(crate) preference: Vec<NodeId>,
-    /// Whom a group starts with that has no members yet; empty where it has to be let in.
+    /// The initial voters of a group without members; empty if the leader has to add this replica.
     pub(crate) voters: BTreeSet<ReplicaId>,
-    /// The group was formed anew.
-    pub(crate) formed: Option<Formed>,
-    /// What a replica may go by that needs an id of its own.
-    pub(crate) fresh: Uuid,
+    /// Set if the group has a new formation.
+    pub(crate) formed: Option<NewFormation>,
+    /// A random key, for a replica that needs an id of its own.
+    pub(crate) fresh_key: Uuid,
 }
 
-/// A group that should run here, whether it does or not.
+/// A group that should run on this node, and its instance if it is running.
 ///
-/// Invariant: whoever starts or stops the group holds `turn`, so that there are never two instances on
-/// one partition, and none once it has ended.
+/// Invariant: `Slot::lifecycle` is held to start or stop the group, so a partition never has two instances,
+/// and has none after the group is removed.
 #[derive(Debug)]
 struct Slot {
-    wanted: Mutex<Wanted>,
+    spec: Mutex<GroupSpec>,
     group: Mutex<Option<Arc<Group>>>,
-    /// Set once the group is not wanted any more.
-    ended: AtomicBool,
-    turn: tokio::sync::Mutex<()>,
+    /// Set once the group is removed.
+    removed: AtomicBool,
+    lifecycle: tokio::sync::Mutex<()>,
 }
 
 impl Slot {
-    fn new(wanted: Wanted) -> Arc<Self> {
+    fn new(spec: GroupSpec) -> Arc<Self> {
         Arc::new(Self {
-            wanted: Mutex::new(wanted),
+            spec: Mutex::new(spec),
             group: Mutex::default(),
-            ended: AtomicBool::new(false),
-            turn: tokio::sync::Mutex::default(),
+            removed: AtomicBool::new(false),
+            lifecycle: tokio::sync::Mutex::default(),
         })
     }
 
-    /// Whether the group has begun anew since it was started here.
-    fn is_formed_anew(&self, wanted: &Wanted) -> bool {
-        let number = |of: &Wanted| of.formed.map_or(0, |formed| formed.number);
-        number(wanted) > number(&self.wanted.lock())
+    /// Whether the group has a newer formation than the one it was started with.
+    fn has_new_formation(&self, spec: &GroupSpec) -> bool {
+        let number = |item: &GroupSpec| item.formed.map_or(0, |formed| formed.number);
+        number(spec) > number(&self.spec.lock())
     }
 
-    /// Takes another order of preference.
-    fn prefer(&self, preference: Vec<NodeId>) {
-        self.wanted.lock().preference.clone_from(&preference);
+    /// Updates the order of preferred leaders.
+    fn set_preference(&self, preference: Vec<NodeId>) {
+        self.spec.lock().preference.clone_from(&preference);
         if let Some(group) = &*self.group.lock() {
             group.set_preference(preference);
         }
     }
 
-    /// Stops the instance, where there is one.
+    /// Stops the instance, if there is one.
     async fn stop(&self) {
         let group = self.group.lock().take();
         if let Some(group) = group {
@@ -98,10 +99,10 @@ impl Slot {
     }
 }
 
-/// The groups of this broker.
+/// The Raft groups of this broker's replicas.
 pub struct LocalGroups {
     me: Weak<Self>,
-    registry: Arc<Groups>,
+    registry: Arc<GroupRegistry>,
     settings: GroupSettings,
     parts: OnceLock<(Arc<Peers>, Arc<Replicas>)>,
     slots: Mutex<BTreeMap<GroupId, Arc<Slot>>>,
@@ -114,7 +115,11 @@ impl std::fmt::Debug for LocalGroups {
 }
 
 impl LocalGroups {
-    pub(crate) fn new(registry: Arc<Groups>, clock: Clock, config: &BrokerConfig) -> Arc<Self> {
+    pub(crate) fn new(
+        registry: Arc<GroupRegistry>,
+        clock: Clock,
+        config: &BrokerConfig,
+    ) -> Arc<Self> {
         let mut settings = GroupSettings::new(Arc::new(move || clock.now()));
         settings.lag_max = config.node.replica_lag_max;
         Arc::new_cyclic(|me| Self {
@@ -126,8 +131,8 @@ impl LocalGroups {
         })
     }
 
-    pub(crate) fn serve(&self, peers: &Arc<Peers>, replicas: &Arc<Replicas>) {
-        // Only the first counts, and there is one.
+    pub(crate) fn attach(&self, peers: &Arc<Peers>, replicas: &Arc<Replicas>) {
+        // Called only once; a second call would be ignored.
         let _first = self.parts.set((Arc::clone(peers), Arc::clone(replicas)));
     }
 
@@ -156,28 +161,27 @@ impl LocalGroups {
         all
     }
 
-    /// How often a group has come, gone, or changed its leader.
+    /// How many times a group was added, was removed or changed its leader.
     pub(crate) fn changes(&self) -> u64 {
         self.registry.changes()
     }
 
-    /// Starts a group, or tells a running one its preference. One that cannot be started is tried again
-    /// later.
-    pub(crate) async fn ensure(&self, wanted: Wanted) {
-        let id = wanted.id;
+    /// Starts a group, or updates a running group's preferred leaders. A failed start is retried later.
+    pub(crate) async fn ensure(&self, spec: GroupSpec) {
+        let id = spec.id;
         let slot = {
             let mut slots = self.slots.lock();
             match slots.get(&id) {
-                Some(slot) if !slot.is_formed_anew(&wanted) => {
-                    slot.prefer(wanted.preference);
+                Some(slot) if !slot.has_new_formation(&spec) => {
+                    slot.set_preference(spec.preference);
                     return;
                 }
                 Some(slot) => {
-                    *slot.wanted.lock() = wanted;
+                    *slot.spec.lock() = spec;
                     Arc::clone(slot)
                 }
                 None => {
-                    let slot = Slot::new(wanted);
+                    let slot = Slot::new(spec);
                     slots.insert(id, Arc::clone(&slot));
                     slot
                 }
@@ -186,39 +190,43 @@ impl LocalGroups {
         self.start_slot(id, &slot).await;
     }
 
-    /// Has `work` done while a group does not run here, and starts it again. `None` where there is none.
-    pub(crate) async fn paused<T>(&self, id: &GroupId, work: impl Future<Output = T>) -> Option<T> {
+    /// Stops a group, runs `work` and restarts the group. Returns `None` if there is no such group.
+    pub(crate) async fn with_paused<T>(
+        &self,
+        id: &GroupId,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         let slot = self.slots.lock().get(id).cloned()?;
-        let _turn = slot.turn.lock().await;
-        if slot.ended.load(Ordering::Relaxed) {
+        let _guard = slot.lifecycle.lock().await;
+        if slot.removed.load(Ordering::Relaxed) {
             return None;
         }
         slot.stop().await;
-        let done = work.await;
-        self.start_in_turn(*id, &slot).await;
-        Some(done)
+        let result = work.await;
+        self.start_locked(*id, &slot).await;
+        Some(result)
     }
 
-    /// Starts, or starts again, what is still wanted; notes for the driver what cannot be.
+    /// Starts or restarts the group unless it was removed. A failure is recorded for the driver to retry.
     async fn start_slot(&self, id: GroupId, slot: &Slot) {
-        let _turn = slot.turn.lock().await;
-        if slot.ended.load(Ordering::Relaxed) {
+        let _guard = slot.lifecycle.lock().await;
+        if slot.removed.load(Ordering::Relaxed) {
             return;
         }
         slot.stop().await;
-        self.start_in_turn(id, slot).await;
+        self.start_locked(id, slot).await;
     }
 
-    /// The same for whoever has the slot's turn.
-    async fn start_in_turn(&self, id: GroupId, slot: &Slot) {
-        let wanted = slot.wanted.lock().clone();
-        match self.start(wanted).await {
+    /// Starts the group. The caller holds the slot's lifecycle lock.
+    async fn start_locked(&self, id: GroupId, slot: &Slot) {
+        let spec = slot.spec.lock().clone();
+        match self.start(spec).await {
             Ok(group) => {
-                group.set_preference(slot.wanted.lock().preference.clone());
+                group.set_preference(slot.spec.lock().preference.clone());
                 *slot.group.lock() = Some(Arc::clone(&group));
                 self.registry.insert(id, Arc::clone(&group) as _);
-                // Last: should it have failed already, the driver hears of a group that it knows.
-                tell_driver(&group, &self.registry);
+                // Last, so that the driver already knows the group if it is notified of an early failure.
+                notify_driver_of_changes(&group, &self.registry);
             }
             Err(error) => {
                 tracing::error!(group = %id, %error, "the replica does not take part");
@@ -227,16 +235,16 @@ impl LocalGroups {
         }
     }
 
-    async fn start(&self, wanted: Wanted) -> Result<Arc<Group>, GroupError> {
-        let id = wanted.id;
-        let refused = |text: &str| GroupError::Refused(id, text.to_owned());
+    async fn start(&self, spec: GroupSpec) -> Result<Arc<Group>, GroupError> {
+        let id = spec.id;
+        let rejected = |text: &str| GroupError::Rejected(id, text.to_owned());
         let (peers, replicas) =
-            self.parts.get().ok_or_else(|| refused("the broker still starts"))?;
-        let name = wanted.partition.name();
-        let journal = replicas.journal_of(name).ok_or_else(|| refused("it has no directory"))?;
-        let journal = journal.map_err(|error| refused(&error.to_string()))?;
+            self.parts.get().ok_or_else(|| rejected("the broker still starts"))?;
+        let name = spec.partition.name();
+        let journal = replicas.journal_of(name).ok_or_else(|| rejected("it has no directory"))?;
+        let journal = journal.map_err(|error| rejected(&error.to_string()))?;
         let directory = replicas.directory_of(name).unwrap_or_default();
-        let partition = Arc::clone(&wanted.partition);
+        let partition = Arc::clone(&spec.partition);
         let settings = self.settings.clone();
         let local = LocalLog {
             id,
@@ -244,20 +252,20 @@ impl LocalGroups {
             directory,
             partition: Arc::clone(&partition),
             journal: Arc::clone(&journal),
-            fresh: wanted.fresh,
+            unused_id: spec.fresh_key,
             clock: Arc::clone(&settings.clock),
         };
-        let replica = succession::identify(&local, wanted.formed).await?;
+        let replica = reidentify::identify(&local, spec.formed).await?;
         let parts = GroupParts { id, replica, partition, journal, settings };
-        let grown =
-            wanted.voters.iter().all(|only| only.node == replica.node) && wanted.voters.len() == 1;
-        if grown {
+        let is_sole_voter =
+            spec.voters.iter().all(|only| only.node == replica.node) && spec.voters.len() == 1;
+        if is_sole_voter {
             Group::adopt(&parts).await?;
         }
         let group = start_group(parts, peers, peers.network(id)).await?;
-        if wanted.voters.contains(&replica)
-            && !grown
-            && let Err(error) = group.initialize(wanted.voters).await
+        if spec.voters.contains(&replica)
+            && !is_sole_voter
+            && let Err(error) = group.initialize(spec.voters).await
         {
             group.stop().await;
             return Err(error);
@@ -265,29 +273,29 @@ impl LocalGroups {
         Ok(group)
     }
 
-    /// Ends a group; its partition stays.
-    pub(crate) async fn end(&self, id: &GroupId) {
+    /// Stops and removes a group. Its partition remains.
+    pub(crate) async fn remove(&self, id: &GroupId) {
         let slot = self.slots.lock().remove(id);
         self.registry.remove(id);
         if let Some(slot) = slot {
-            slot.ended.store(true, Ordering::Relaxed);
-            let _turn = slot.turn.lock().await;
+            slot.removed.store(true, Ordering::Relaxed);
+            let _guard = slot.lifecycle.lock().await;
             slot.stop().await;
-            // A start that was under way has entered it.
+            // A concurrent start may have registered the group again.
             self.registry.remove(id);
         }
     }
 
-    /// Ends all of them, for the broker's own end.
-    pub async fn end_all(&self) {
+    /// Stops and removes all groups, at shutdown.
+    pub async fn remove_all(&self) {
         let ids: Vec<GroupId> = self.slots.lock().keys().copied().collect();
         for id in ids {
-            self.end(&id).await;
+            self.remove(&id).await;
         }
     }
 }
 
-/// Starts a group's instance, whatever becomes of the one who asks.
+/// Starts a group's instance in its own task, so that cancelling the caller does not interrupt it.
 pub(crate) async fn start_group(
     parts: GroupParts,
     peers: &Peers,
@@ -298,7 +306,7 @@ pub(crate) async fn start_group(
     started.unwrap_or_else(|error| Err(GroupError::Stopped(id, error.to_string())))
 }
 
-/// Starts again what has stopped, for want of space or the like.
+/// Restarts a group that stopped by itself, for example on a full disk.
 impl GroupStarter for LocalGroups {
     fn restart(&self, id: GroupId) -> BoxFuture<'static, ()> {
         let slot = self.slots.lock().get(&id).cloned();
@@ -309,47 +317,47 @@ impl GroupStarter for LocalGroups {
     }
 }
 
-/// What a partition of a topic wants of this node; `None` where its replica here needs no group.
-pub(crate) fn wanted(
+/// The group to run for a local replica; `None` if the replica needs no group.
+pub(crate) fn spec(
     id: GroupId,
     image: &PartitionImage,
-    here: (ReplicaId, Arc<Partition>),
+    local: (ReplicaId, Arc<Partition>),
     has_group: bool,
-    fresh: Uuid,
-) -> Option<Wanted> {
-    let (replica, partition) = here;
+    fresh_key: Uuid,
+) -> Option<GroupSpec> {
+    let (replica, partition) = local;
     if image.replicas.len() == 1 && !has_group {
         return None;
     }
-    let voters = first_voters(image, replica);
-    let speaks_of_it = image.directory_of(replica.node) == Some(replica.directory);
-    let formed = image.formation.map(|formation| Formed {
+    let voters = initial_voters(image, replica);
+    let is_assigned = image.directory_of(replica.node) == Some(replica.directory);
+    let formed = image.formation.map(|formation| NewFormation {
         number: formation.number,
-        // A formation draws its keys. A replica that goes by its directory came later, on a new disk, and
-        // must not begin the group again with an empty log.
-        key: image.key_of(replica.node).filter(|key| speaks_of_it && *key != replica.directory),
+        // A formation assigns random keys. A replica whose key is its directory id came later, on a new disk,
+        // and must not restart the group with an empty log.
+        key: image.key_of(replica.node).filter(|key| is_assigned && *key != replica.directory),
         leader: formation.leader,
         epoch: formation.epoch,
     });
     let preference = image.replicas.clone();
-    Some(Wanted { id, partition, preference, voters, formed, fresh })
+    Some(GroupSpec { id, partition, preference, voters, formed, fresh_key })
 }
 
-/// Whom a group begins with where `replica` knows of no members; nobody where it has to be let in.
+/// The initial voters, for when `replica` knows no membership; empty if the leader has to add the replica.
 ///
-/// A disk that was replaced holds another replica than the one that was assigned. It must not begin the
-/// group anew: several of them would outvote those that have the records.
-fn first_voters(image: &PartitionImage, replica: ReplicaId) -> BTreeSet<ReplicaId> {
+/// A replaced disk holds a different replica than the assigned one. It must not initialize the group: several
+/// such replicas would outvote those that have the records.
+fn initial_voters(image: &PartitionImage, replica: ReplicaId) -> BTreeSet<ReplicaId> {
     let mut old = image.replicas.iter().filter(|node| !image.adding.contains(node));
     if old.next() == Some(&replica.node) && old.next().is_none() {
-        // The only replica so far begins the group with what it has.
+        // The only replica so far initializes the group with its existing log.
         return BTreeSet::from([replica]);
     }
     let founders = image.founders();
-    let here = |(node, directory): &(NodeId, Uuid)| {
+    let is_local = |(node, directory): &(NodeId, Uuid)| {
         *node == replica.node && (directory.is_nil() || *directory == replica.directory)
     };
-    if founders.len() < 2 || image.formation.is_some() || !founders.iter().any(here) {
+    if founders.len() < 2 || image.formation.is_some() || !founders.iter().any(is_local) {
         return BTreeSet::new();
     }
     let voter = |(node, directory): (NodeId, Uuid)| match node == replica.node {
@@ -366,18 +374,18 @@ pub(super) mod tests {
     use ottla_protocol::model::LeaderEpoch;
 
     #[test]
-    fn a_partition_that_changed_before_it_began_begins_with_its_founders() {
+    fn a_partition_reassigned_before_its_group_started_uses_its_founders() {
         let founders = BTreeSet::from([replica(0), replica(1), replica(2)]);
         let mut moving = image(&[3, 0, 1, 2], &[3], 4);
         moving.founders = [0, 1, 2].map(|node| (NodeId(node), directory(node))).to_vec();
-        assert_eq!(first_voters(&moving, replica(1)), founders);
-        assert_eq!(first_voters(&moving, replica(3)), BTreeSet::new(), "it has to be let in");
-        let fresh = ReplicaId { directory: Uuid::from_u128(7), ..replica(1) };
-        assert_eq!(first_voters(&moving, fresh), BTreeSet::new(), "another disk");
+        assert_eq!(initial_voters(&moving, replica(1)), founders);
+        assert_eq!(initial_voters(&moving, replica(3)), BTreeSet::new(), "it has to be let in");
+        let fresh_key = ReplicaId { directory: Uuid::from_u128(7), ..replica(1) };
+        assert_eq!(initial_voters(&moving, fresh_key), BTreeSet::new(), "another disk");
     }
 
     #[test]
-    fn how_long_a_replica_may_lag_is_what_the_operator_says() {
+    fn the_maximum_replica_lag_comes_from_the_config() {
         let mut config = BrokerConfig::default();
         config.node.replica_lag_max = std::time::Duration::from_millis(1_234);
         let clock: Clock = Arc::new(ManualClock::default());
@@ -386,7 +394,7 @@ pub(super) mod tests {
     }
 
     pub(crate) fn image(replicas: &[i32], adding: &[i32], partition_epoch: i32) -> PartitionImage {
-        let nodes = |of: &[i32]| of.iter().copied().map(NodeId).collect::<Vec<_>>();
+        let nodes = |item: &[i32]| item.iter().copied().map(NodeId).collect::<Vec<_>>();
         PartitionImage {
             replicas: nodes(replicas),
             directories: replicas.iter().map(|node| directory(*node)).collect(),
@@ -413,20 +421,20 @@ pub(super) mod tests {
     #[test]
     fn a_new_partition_begins_with_all_its_replicas() {
         let all = BTreeSet::from([replica(0), replica(1), replica(2)]);
-        assert_eq!(first_voters(&image(&[0, 1, 2], &[], 0), replica(1)), all);
+        assert_eq!(initial_voters(&image(&[0, 1, 2], &[], 0), replica(1)), all);
     }
 
     #[test]
-    fn a_replaced_disk_waits_to_be_let_in() {
-        let fresh = ReplicaId { directory: Uuid::from_u128(7), ..replica(1) };
-        assert_eq!(first_voters(&image(&[0, 1, 2], &[], 0), fresh), BTreeSet::new());
+    fn a_replaced_disk_waits_for_the_leader_to_add_it() {
+        let fresh_key = ReplicaId { directory: Uuid::from_u128(7), ..replica(1) };
+        assert_eq!(initial_voters(&image(&[0, 1, 2], &[], 0), fresh_key), BTreeSet::new());
     }
 
     #[test]
-    fn an_added_replica_waits_to_be_let_in() {
+    fn a_new_replica_waits_for_the_leader_to_add_it() {
         let mut grown = image(&[0, 1, 2], &[1, 2], 1);
         grown.founders = vec![(NodeId(0), directory(0))];
-        assert_eq!(first_voters(&grown, replica(0)), BTreeSet::from([replica(0)]));
-        assert_eq!(first_voters(&grown, replica(1)), BTreeSet::new());
+        assert_eq!(initial_voters(&grown, replica(0)), BTreeSet::from([replica(0)]));
+        assert_eq!(initial_voters(&grown, replica(1)), BTreeSet::new());
     }
 }

@@ -1,8 +1,7 @@
-//! What a node's disk says about the cluster it belongs to.
+//! Reads and writes `ottla-quorum.json`, which stores the cluster's formation and the node's directory ids.
 //!
-//! Owns: the file that remembers how the cluster was formed, and the ids that a node's directories get.
-//! Never: `meta.properties` (each log directory's own), or a decision. Invariant: what another node was told
-//! of is on the disk.
+//! It does not write `meta.properties`, which belongs to each log directory, or decide on a formation.
+//! Invariant: everything that was reported to another node is on disk.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_broker_metadata::service::METADATA_TOPIC;
-use ottla_coordinator::forming::{Formation, Recovery, Voter};
+use ottla_coordinator::formation::{Formation, Recovery, Voter};
 use ottla_protocol::model::{NodeId, Uuid, kafka_uuid_text};
 use ottla_storage::checkpoint::{MetaProperties, replace_file};
 use ottla_storage::fs::{FileSystem, OpenMode};
@@ -19,10 +18,10 @@ use serde::{Deserialize, Serialize};
 
 /// In the first log directory, beside `meta.properties`.
 const FILE: &str = "ottla-quorum.json";
-/// Nothing of ours is longer: some nodes with their addresses.
+/// No valid file is larger: it holds a few nodes and their addresses.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Why a node's identity cannot be read or kept.
+/// Why a node's identity cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     #[error("{path}: {error}")]
@@ -37,30 +36,30 @@ pub enum IdentityError {
          List only this node, so that it begins a cluster with its data, which the others then join; or \
          empty its log.dirs to let it join theirs"
     )]
-    KeptAlone { path: PathBuf, cluster: String },
+    StandaloneData { path: PathBuf, cluster: String },
 }
 
-/// The node's part in a cluster.
+/// The node's persistent cluster identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub(crate) formation: Option<Formation>,
-    /// Ids of log directories by path, from before they were marked.
+    /// Log directory ids by path, assigned before the directories are formatted.
     pub(crate) directories: BTreeMap<String, u128>,
 }
 
-/// A node that begins a cluster without others.
+/// A node that forms a cluster by itself.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct First<'a> {
+pub(crate) struct FirstNode<'a> {
     pub(crate) node: NodeId,
-    /// Where others find it.
+    /// The address at which other nodes reach it.
     pub(crate) address: &'a str,
-    /// Whether they have to prove that they are brokers.
+    /// Whether other brokers have to authenticate.
     pub(crate) closed: bool,
-    /// What its cluster is to be called, if it has none yet.
-    pub(crate) named: Option<&'a str>,
+    /// The cluster id to use if the node has none yet.
+    pub(crate) preset_cluster_id: Option<&'a str>,
 }
 
-/// Reads and keeps the identity.
+/// Reads and writes the identity file.
 #[derive(Debug)]
 pub struct IdentityFile {
     fs: Arc<dyn FileSystem>,
@@ -76,18 +75,18 @@ impl IdentityFile {
         self.dirs.first().map(|dir| dir.join(FILE)).unwrap_or_default()
     }
 
-    /// What the disk says; directories that have no id yet get one from `new_id`. Where the node is to be
-    /// the `first` of a cluster, what it kept alone becomes the cluster's.
+    /// Reads the identity. Directories without an id get one from `new_id`. If the node is the `first` of a
+    /// cluster, the cluster adopts its standalone data.
     ///
     /// # Errors
-    /// The disk fails, the file is damaged, or the data is of a cluster of this node alone.
+    /// The disk fails, the file is corrupt, or the data belongs to a standalone node.
     pub(crate) fn read(
         &self,
-        first: Option<&First<'_>>,
+        first: Option<&FirstNode<'_>>,
         mut new_id: impl FnMut() -> Uuid,
     ) -> Result<Identity, IdentityError> {
         let mut identity = self.read_file()?;
-        let mut kept_alone = None;
+        let mut standalone_id = None;
         let (has_log, lost_log) = (self.has_metadata_log()?, self.lost_metadata_disk()?.is_some());
         for dir in &self.dirs {
             let key = dir.display().to_string();
@@ -100,24 +99,24 @@ impl IdentityFile {
                 if identity.formation.is_none() {
                     if first.is_none() && !lost_log && !is_blank(&*self.fs, dir, &meta) {
                         let (path, cluster) = (dir.clone(), meta.cluster_id);
-                        return Err(IdentityError::KeptAlone { path, cluster });
+                        return Err(IdentityError::StandaloneData { path, cluster });
                     }
-                    kept_alone.get_or_insert(meta.cluster_id);
+                    standalone_id.get_or_insert(meta.cluster_id);
                 }
                 if let Some(id) = meta.directory_id {
                     identity.directories.insert(key, id.as_u128());
                 }
             } else if has_log {
-                // Directories are marked before the metadata log is created, so this one was replaced. Under
-                // its former id its replicas could vote twice.
+                // Directories are formatted before the metadata log is created, so this one was replaced.
+                // Under its former id its replicas could vote twice.
                 identity.directories.insert(key, new_id().as_u128());
             } else {
                 identity.directories.entry(key).or_insert_with(|| new_id().as_u128());
             }
         }
         if let (None, Some(first)) = (&identity.formation, first) {
-            let named = kept_alone.or_else(|| first.named.map(str::to_owned));
-            let cluster_id = named.unwrap_or_else(|| kafka_uuid_text(new_id()));
+            let known_id = standalone_id.or_else(|| first.preset_cluster_id.map(str::to_owned));
+            let cluster_id = known_id.unwrap_or_else(|| kafka_uuid_text(new_id()));
             let directory = identity.directory(&self.metadata_dir()?).as_u128();
             let voter = Voter { node: first.node.0, directory, address: first.address.to_owned() };
             identity.formation = Some(Formation {
@@ -130,8 +129,9 @@ impl IdentityFile {
         Ok(identity)
     }
 
-    /// The cluster's id that somebody has marked an empty log directory with: no other cluster may use it.
-    pub(crate) fn marked(&self) -> Option<String> {
+    /// The cluster id with which an empty log directory was formatted. No other cluster may use the
+    /// directory.
+    pub(crate) fn formatted_cluster_id(&self) -> Option<String> {
         self.dirs.iter().find_map(|dir| {
             let meta = MetaProperties::read(&*self.fs, dir).ok()??;
             is_blank(&*self.fs, dir, &meta).then_some(meta.cluster_id)
@@ -156,7 +156,7 @@ impl IdentityFile {
         Ok(used.flatten().next())
     }
 
-    /// The directory that holds the metadata log, or will: as for everybody, the first.
+    /// The directory that holds the metadata log, or else the first directory, in which it will be created.
     pub(crate) fn metadata_dir(&self) -> Result<PathBuf, IdentityError> {
         for dir in &self.dirs {
             let log = dir.join(format!("{METADATA_TOPIC}-0"));
@@ -184,7 +184,7 @@ impl IdentityFile {
         })
     }
 
-    /// Whether the node is of a formed cluster, by a look at the file alone.
+    /// Whether the node belongs to a formed cluster, according to the identity file alone.
     pub(crate) fn is_formed(&self) -> bool {
         self.read_file().is_ok_and(|identity| identity.formation.is_some())
     }
@@ -208,7 +208,7 @@ impl IdentityFile {
     }
 
     /// Records a recovery for the next start; false if the node knew of it or of a later one.
-    pub(crate) fn note_recovery(&self, recovery: Recovery) -> Result<bool, IdentityError> {
+    pub(crate) fn record_recovery(&self, recovery: Recovery) -> Result<bool, IdentityError> {
         let mut identity = self.read_file()?;
         let behind = identity.formation.as_mut().filter(|of| of.recoveries() < recovery.number);
         let Some(formation) = behind else { return Ok(false) };
@@ -216,10 +216,10 @@ impl IdentityFile {
         self.write(&identity).map(|()| true)
     }
 
-    /// Makes the identity durable.
+    /// Writes the identity durably.
     ///
     /// # Errors
-    /// The disk's.
+    /// The disk fails.
     pub(crate) fn write(&self, identity: &Identity) -> Result<(), IdentityError> {
         let path = self.path();
         let io = |error| IdentityError::Io { path: path.clone(), error };
@@ -246,7 +246,7 @@ mod tests {
     use ottla_storage::fs::memory::MemoryFileSystem;
 
     #[test]
-    fn what_was_formed_is_there_after_a_restart() {
+    fn the_formation_survives_a_restart() {
         let fs: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::new());
         let file = IdentityFile::new(fs, vec![PathBuf::from("/a"), PathBuf::from("/b")]);
         let mut next = 0;
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_was_only_marked_holds_nothing_back() {
+    fn a_formatted_but_empty_directory_does_not_prevent_joining() {
         let fs: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::new());
         let dir = PathBuf::from("/a");
         fs.create_dir_all(&dir).unwrap();
@@ -277,17 +277,17 @@ mod tests {
         let meta = MetaProperties { cluster_id, node_id, directory_id: None, defaults: 0 };
         meta.write(&*fs, &dir).unwrap();
         let file = IdentityFile::new(Arc::clone(&fs), vec![dir.clone()]);
-        assert_eq!(file.marked().as_deref(), Some("named"));
+        assert_eq!(file.formatted_cluster_id().as_deref(), Some("named"));
         let identity = file.read(None, || Uuid::from_u128(3)).unwrap();
         assert_eq!(identity.formation, None);
         fs.create_dir_all(&dir.join("t-0")).unwrap();
-        assert_eq!(file.marked(), None);
+        assert_eq!(file.formatted_cluster_id(), None);
         let refused = file.read(None, || Uuid::from_u128(3)).unwrap_err();
-        assert!(matches!(refused, IdentityError::KeptAlone { .. }));
+        assert!(matches!(refused, IdentityError::StandaloneData { .. }));
     }
 
     #[test]
-    fn what_a_node_kept_alone_becomes_the_clusters_only_where_it_is_the_first() {
+    fn standalone_data_is_adopted_only_on_the_first_node() {
         let fs: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::new());
         let (new, old) = (PathBuf::from("/new"), PathBuf::from("/old"));
         fs.create_dir_all(&old.join("__cluster_metadata-0")).unwrap();
@@ -297,9 +297,14 @@ mod tests {
         meta.write(&*fs, &old).unwrap();
         let file = IdentityFile::new(fs, vec![new, old]);
         let refused = file.read(None, || Uuid::from_u128(1)).unwrap_err();
-        assert!(matches!(refused, IdentityError::KeptAlone { .. }));
-        let named = Some("another");
-        let first = First { node: NodeId(4), address: "a:1", closed: true, named };
+        assert!(matches!(refused, IdentityError::StandaloneData { .. }));
+        let known_id = Some("another");
+        let first = FirstNode {
+            node: NodeId(4),
+            address: "a:1",
+            closed: true,
+            preset_cluster_id: known_id,
+        };
         let formation = file.read(Some(&first), || Uuid::from_u128(1)).unwrap().formation.unwrap();
         let voter = Voter { node: 4, directory: 9, address: "a:1".to_owned() };
         let (cluster_id, voters) = ("kept".to_owned(), vec![voter]);

@@ -1,8 +1,9 @@
-//! The log lines about partitions that lose or change their leader, or whose ISR changes.
+//! Logs leader and ISR changes of partitions.
 //!
-//! Owns: comparing what clients are told now with what they were told a moment ago, and summarizing it.
-//! Never: decides anything. Invariant: partitions with the same change share one line, so the number of lines
-//! does not grow with the number of partitions.
+//! Compares the current client-visible state with the previous one and summarizes the difference. It makes no
+//! decisions.
+//! Invariant: partitions with the same change share one line, so the number of lines does not grow with the
+//! number of partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,15 +12,15 @@ use std::time::Duration;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::MetadataImage;
 use ottla_platform::clock::Clock;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 use tracing::info;
 
 use crate::leaders::{Leaders, PartitionView};
 
 /// Changes within this time are logged together: the elections after a broker's failure come one by one.
-const GATHER: Duration = Duration::from_secs(1);
-/// Partitions that a line names; it counts all.
+const BATCH_WINDOW: Duration = Duration::from_secs(1);
+/// The maximum number of partitions that a line names. Its count includes all.
 const NAMES_MAX: usize = 10;
 
 type Views = BTreeMap<(Uuid, PartitionId), PartitionView>;
@@ -43,8 +44,8 @@ struct Affected {
 /// Compares the last view of each partition with the next.
 #[derive(Default, Debug)]
 struct Comparison {
-    /// Only partitions that had a leader at some time: the first election of a new partition, and the first
-    /// news of an old one after this broker's start, are no changes.
+    /// Only partitions that have had a leader: neither the first election of a new partition nor the first
+    /// claim received after this broker's start counts as a change.
     views: Views,
     events: BTreeMap<Event, Affected>,
 }
@@ -65,7 +66,7 @@ impl Comparison {
         }
     }
 
-    fn of(leaders: &Leaders, image: &MetadataImage, last: &Views) -> Self {
+    fn compute(leaders: &Leaders, image: &MetadataImage, last: &Views) -> Self {
         let mut comparison = Self::default();
         for topic in image.topics() {
             for (index, state) in topic.iter() {
@@ -119,13 +120,13 @@ fn log(event: Event, affected: &Affected) {
     }
 }
 
-/// Logs changes until the broker stops. A single node has none but a failed log directory, which has its own
-/// line.
+/// Logs changes until the broker stops. On a standalone node the only change is a failed log directory, which
+/// is logged elsewhere.
 pub async fn run(
     leaders: Arc<Leaders>,
     metadata: Arc<MetadataService>,
     clock: Clock,
-    mut stopping: Stopping,
+    mut stopping: StopSignal,
 ) {
     let Some(cluster) = leaders.cluster() else { return };
     let mut claims = cluster.peers.leaderships().subscribe();
@@ -134,7 +135,7 @@ pub async fn run(
         claims.mark_unchanged();
         let image = metadata.image();
         if tracing::enabled!(tracing::Level::INFO) {
-            let comparison = Comparison::of(&leaders, &image, &last);
+            let comparison = Comparison::compute(&leaders, &image, &last);
             comparison.events.iter().for_each(|(event, affected)| log(*event, affected));
             last = comparison.views;
         } else {
@@ -145,10 +146,10 @@ pub async fn run(
         tokio::select! {
             biased;
             () = stopping.stopped() => return,
-            () = metadata.changed_beyond(seen) => {}
+            () = metadata.await_change_after(seen) => {}
             Ok(()) = claims.changed() => {}
         }
-        if stopping.pause(&clock, GATHER).await.is_break() {
+        if stopping.pause(&clock, BATCH_WINDOW).await.is_break() {
             return;
         }
     }

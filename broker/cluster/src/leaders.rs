@@ -1,7 +1,7 @@
-//! Who leads which partition, as clients are told.
+//! Looks up the leader and ISR of a partition, as reported to clients.
 //!
-//! Owns: which source counts: the metadata where a partition has one replica, what leaders say of
-//! themselves where it has several. Never: who should lead.
+//! The source is the metadata for a partition with one replica, and the leadership claims for a replicated
+//! one. This module does not choose leaders.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use ottla_replication::raft::GroupId;
 
 use crate::Cluster;
 
-/// A partition as clients are told of it.
+/// A partition's leader, epoch and ISR as reported to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionView {
     pub leader: Option<NodeId>,
@@ -21,11 +21,11 @@ pub struct PartitionView {
     pub isr: Vec<NodeId>,
 }
 
-/// Answers who leads, and who is in sync.
+/// Looks up partition leaders and ISRs.
 #[derive(Debug)]
 pub struct Leaders {
     metadata: Arc<MetadataService>,
-    /// Set where there are other brokers.
+    /// `None` on a standalone node.
     cluster: Option<Arc<Cluster>>,
 }
 
@@ -39,13 +39,13 @@ impl Leaders {
         self.cluster.as_deref()
     }
 
-    /// The metadata that leaders are leaders by.
+    /// The current metadata image.
     #[must_use]
     pub fn image(&self) -> Arc<MetadataImage> {
         self.metadata.image()
     }
 
-    /// Who leads a partition now, with its in-sync replicas.
+    /// The current leader and ISR of a partition.
     #[must_use]
     pub fn view(
         &self,
@@ -63,15 +63,15 @@ impl Leaders {
         }
         match cluster.leadership(&group) {
             Some(claim) => {
-                let isr = in_sync_of(&claim, image, &self.image()).collect();
+                let isr = effective_isr(&claim, image, &self.image()).collect();
                 PartitionView { leader: Some(claim.leader), epoch: claim.epoch, isr }
             }
             None => {
                 let last = cluster.peers.leaderships().last_known(&group);
-                let held = cluster.groups.get(&group).and_then(|group| group.last_epoch());
+                let local_epoch = cluster.groups.get(&group).and_then(|group| group.last_epoch());
                 let brokers = self.image();
-                leaderless(last, held, image, |node| {
-                    cluster.hears(node) && is_unfenced(&brokers, node)
+                leaderless(last, local_epoch, image, |node| {
+                    cluster.is_alive(node) && is_unfenced(&brokers, node)
                 })
             }
         }
@@ -87,11 +87,11 @@ impl Leaders {
         lost.count() * 2 > running().count()
     }
 
-    /// As [`Self::view`], for a client that looks for a broker to connect to.
+    /// Like [`Self::view`], for a client that needs a broker to connect to.
     ///
-    /// An isolated broker cannot learn whom the others have elected. Told that there is no leader, clients
-    /// would keep asking it, so it names the likeliest one, which corrects them if need be. An empty ISR
-    /// marks the guess.
+    /// An isolated broker cannot learn which leader the others have elected. If it reported no leader,
+    /// clients would keep querying it. So it names the likeliest leader, which redirects them if necessary.
+    /// An empty ISR marks the guess.
     #[must_use]
     pub fn route(
         &self,
@@ -104,16 +104,17 @@ impl Leaders {
         let Some(cluster) = self.cluster().filter(is_unknown) else { return view };
         let last = cluster.peers.leaderships().last_claim(&GroupId { topic, partition });
         let brokers = self.image();
-        let is_beyond = |node| cluster.suspects(node) && brokers.is_active(node);
-        match likely_leader(last.map(|claim| claim.leader), &image.replicas, is_beyond) {
+        let is_unreachable = |node| cluster.suspects(node) && brokers.is_active(node);
+        match likely_leader(last.map(|claim| claim.leader), &image.replicas, is_unreachable) {
             None => view,
-            // The new leader would refuse requests with the old epoch; those without one are not checked.
+            // The new leader would reject requests with the old epoch; requests without an epoch are not
+            // checked.
             leader => PartitionView { leader, isr: Vec::new(), epoch: LeaderEpoch::NONE },
         }
     }
 
-    /// The leader of a partition that a client asked the wrong broker for, as answers carry it (KIP-951);
-    /// `None` where there are no other brokers.
+    /// The leader hint for a client that sent its request to the wrong broker (KIP-951); `None` on a
+    /// standalone node.
     #[must_use]
     pub fn current(&self, topic: Uuid, partition: i32) -> Option<PartitionView> {
         self.cluster.as_ref()?;
@@ -123,10 +124,10 @@ impl Leaders {
         Some(self.view(topic, index, state))
     }
 
-    /// How many replicas of a partition are in sync, as [`Self::view`] has them; without a copy, for every
-    /// batch asks. `None` where there are no other brokers.
+    /// The size of the ISR that [`Self::view`] reports. It does not copy the ISR, because it runs for every
+    /// batch. `None` on a standalone node.
     #[must_use]
-    pub fn in_sync(&self, topic: Uuid, partition: i32) -> Option<usize> {
+    pub fn isr_size(&self, topic: Uuid, partition: i32) -> Option<usize> {
         let cluster = self.cluster.as_ref()?;
         let image = self.image();
         let partition = PartitionId(partition);
@@ -135,46 +136,48 @@ impl Leaders {
         if !cluster.has_group(&group, state) {
             return Some(state.isr.len());
         }
-        let counted = |claim: Option<&Claim>| Some(in_sync_of(claim?, state, &image).count());
-        Some(cluster.peers.leaderships().look(&group, counted).unwrap_or(state.isr.len()))
+        let counted = |claim: Option<&Claim>| Some(effective_isr(claim?, state, &image).count());
+        Some(cluster.peers.leaderships().with_claim(&group, counted).unwrap_or(state.isr.len()))
     }
 }
 
-/// The leader among the replicas beyond a network cut, if they are a majority: the last one, or else the
-/// first to stand for election.
+/// Guesses the leader among the unreachable replicas, if they are a majority: the last known leader, or else
+/// the first replica to campaign.
 fn likely_leader(
     last: Option<NodeId>,
     replicas: &[NodeId],
-    is_beyond: impl Fn(NodeId) -> bool,
+    is_unreachable: impl Fn(NodeId) -> bool,
 ) -> Option<NodeId> {
-    let is_majority = replicas.iter().filter(|node| is_beyond(**node)).count() * 2 > replicas.len();
-    last.iter().chain(replicas).copied().find(|node| is_majority && is_beyond(*node))
+    let is_majority =
+        replicas.iter().filter(|node| is_unreachable(**node)).count() * 2 > replicas.len();
+    last.iter().chain(replicas).copied().find(|node| is_majority && is_unreachable(*node))
 }
 
-/// A partition that nobody leads, with the epoch of its last leader as far as that is known: clients hold on
-/// to the leader they know where an epoch is lower. In sync are those who were and live; all who were, where
-/// none does, as Kafka's last replica in sync stays one.
+/// The view of a partition without a leader. It has the last known leader epoch, because clients keep their
+/// cached leader if the epoch is lower. The ISR is the live part of the last ISR, or all of it if no member
+/// is alive, just as Kafka keeps the last in-sync replica.
 fn leaderless(
     last: Option<Claim>,
-    held: Option<LeaderEpoch>,
+    local_epoch: Option<LeaderEpoch>,
     state: &PartitionImage,
-    lives: impl Fn(NodeId) -> bool,
+    is_alive: impl Fn(NodeId) -> bool,
 ) -> PartitionView {
-    let epoch = last.as_ref().map(|claim| claim.epoch).max(held).unwrap_or(LeaderEpoch::NONE);
+    let epoch =
+        last.as_ref().map(|claim| claim.epoch).max(local_epoch).unwrap_or(LeaderEpoch::NONE);
     let mut isr = last.map_or_else(Vec::new, |claim| claim.isr);
     isr.retain(|node| state.replicas.contains(node));
     if isr.is_empty() {
         isr.clone_from(&state.isr);
     }
-    if isr.iter().any(|node| lives(*node)) {
-        isr.retain(|node| lives(*node));
+    if isr.iter().any(|node| is_alive(*node)) {
+        isr.retain(|node| is_alive(*node));
     }
     PartitionView { leader: None, epoch, isr }
 }
 
-/// The replicas that a leader has in sync, without those whose broker is fenced or that hold the partition no
-/// more: it may not have noticed yet. The leader itself speaks, so it is there.
-fn in_sync_of<'a>(
+/// The claimed ISR without replicas that are fenced or no longer assigned, which the leader may not have
+/// noticed yet. The leader always counts: its claim shows that it is alive.
+fn effective_isr<'a>(
     claim: &'a Claim,
     state: &'a PartitionImage,
     brokers: &'a MetadataImage,
@@ -197,7 +200,7 @@ mod tests {
     const C: NodeId = NodeId(3);
 
     #[test]
-    fn a_leader_is_guessed_only_where_a_majority_is_beyond_the_cut() {
+    fn a_leader_is_guessed_only_if_a_majority_is_unreachable() {
         let [me, b, c] = [1, 2, 3].map(NodeId);
         let guess = |last, replicas: &[NodeId]| likely_leader(last, replicas, |node| node != me);
         assert_eq!(guess(Some(c), &[me, b, c]), Some(c));
@@ -206,17 +209,21 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_leads_the_dead_are_not_in_sync() {
+    fn the_isr_of_a_leaderless_partition_excludes_dead_replicas() {
         let state = image(&[1, 2], &[], 0);
-        let found = |last, held, alive: &[NodeId]| {
-            let view = leaderless(last, held, &state, |node| alive.contains(&node));
+        let found = |last, local_epoch, alive: &[NodeId]| {
+            let view = leaderless(last, local_epoch, &state, |node| alive.contains(&node));
             (view.epoch, view.isr)
         };
         let claim = |leader| Some(Claim { leader, epoch: LeaderEpoch(4), isr: vec![ME, leader] });
-        let held = Some(LeaderEpoch(3));
-        assert_eq!(found(None, held, &[B]), (LeaderEpoch(3), vec![B]));
+        let local_epoch = Some(LeaderEpoch(3));
+        assert_eq!(found(None, local_epoch, &[B]), (LeaderEpoch(3), vec![B]));
         assert_eq!(found(None, None, &[]), (LeaderEpoch::NONE, vec![ME, B]));
-        assert_eq!(found(claim(B), held, &[ME]), (LeaderEpoch(4), vec![ME]));
-        assert_eq!(found(claim(C), held, &[ME, B, C]), (LeaderEpoch(4), vec![ME]), "C is out");
+        assert_eq!(found(claim(B), local_epoch, &[ME]), (LeaderEpoch(4), vec![ME]));
+        assert_eq!(
+            found(claim(C), local_epoch, &[ME, B, C]),
+            (LeaderEpoch(4), vec![ME]),
+            "C is out"
+        );
     }
 }

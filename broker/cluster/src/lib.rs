@@ -1,51 +1,51 @@
-//! This broker as one of several.
+//! Connects this broker to the cluster: formation, registration, controller commands and partition leaders.
 //!
 //! ```text
-//!   forming ──> identity ──> metadata group ──> image ──> groups of partitions here
-//!      │ cards                    │ leader                        │ leaderships
-//!      └────────── Peers ─────────┴─── orders, forwarded requests ┴──> who leads what
+//!   formation ──> identity ──> metadata group ──> image ──> local Raft groups
+//!      │ node info                │ leader                          │ leadership claims
+//!      └────────── Peers ─────────┴─── commands, forwarded requests ┴──> partition leaders
 //! ```
 //!
-//! Owns: the links to the other brokers, who the active controller is, the way of an order to it, the
-//! groups of the partitions that are here. Never: what an order decides (`coordinator::metadata`), how
-//! a group works (`replication::raft`), or what clients are told: floors above are known by the traits
-//! [`edge::Edge`] and [`coordinators::Coordinator`] alone.
+//! This crate manages the peer links, tracks the active controller, sends commands to it and runs the Raft
+//! groups of the local replicas. It does not decide commands (`coordinator::metadata`), implement Raft
+//! (`replication::raft`) or build client responses. It calls higher layers only through the traits
+//! [`request_handler::RequestHandler`] and [`coordinators::Coordinator`].
 
 pub mod addresses;
+pub mod broker_client;
 pub mod command;
 pub mod control;
 pub mod controller;
+pub mod controller_client;
 pub mod coordinators;
 pub mod directory_failures;
 mod discovery;
-pub mod edge;
-pub mod ended_tokens;
-pub mod forming;
+pub mod formation;
 pub mod groups;
 pub mod identity;
+pub mod leader_change;
 pub mod leader_log;
 pub mod leaders;
+pub mod lifecycle;
 pub mod log_dir_moves;
-pub mod membership;
-pub mod orders;
-pub mod plan;
-pub mod port;
+pub mod mode;
+pub mod peer_listener;
 pub mod producer_ids;
 pub mod readiness;
 pub mod recovery;
 pub mod replica_directories;
-pub mod requests;
+pub mod request_handler;
 mod restored;
 pub mod start;
-pub mod succession;
 mod throttle;
+pub mod token_expiry;
 pub mod topic_loader;
-pub mod unclean;
+pub mod unclean_election;
 pub mod voters;
 
 use std::sync::Arc;
 
-use ottla_coordinator::forming::Recovery;
+use ottla_coordinator::formation::Recovery;
 use ottla_coordinator::metadata::PartitionImage;
 use ottla_protocol::model::{LeaderEpoch, NodeId};
 use ottla_replication::leadership::Claim;
@@ -56,27 +56,27 @@ use tokio::sync::watch;
 
 use self::addresses::Addresses;
 
-/// Requests of clients, passed on.
+/// Carries a forwarded client request.
 pub const FORWARD: ControlKind = ControlKind(1);
-/// [`command::Order`]s.
-pub(crate) const ORDER: ControlKind = ControlKind(2);
-/// Leadership of partitions is to be moved by their leader.
-pub(crate) const MOVE: ControlKind = ControlKind(3);
-/// What replicas have is asked, before an unclean election.
-pub(crate) const STANDING: ControlKind = ControlKind(4);
-/// Requests of brokers themselves.
-pub const ASK: ControlKind = ControlKind(5);
+/// Carries a [`command::ControllerCommand`].
+pub(crate) const COMMAND: ControlKind = ControlKind(2);
+/// Requests leadership transfers from the partitions' leader.
+pub(crate) const TRANSFER: ControlKind = ControlKind(3);
+/// Queries the status of replicas before an unclean election.
+pub(crate) const REPLICA_STATUS: ControlKind = ControlKind(4);
+/// Carries a Kafka request that a broker sends on its own behalf.
+pub const BROKER_REQUEST: ControlKind = ControlKind(5);
 
-/// Who keeps the metadata.
+/// The active controller: the leader of the metadata log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Controller {
+pub struct ControllerInfo {
     pub node: Option<NodeId>,
     pub epoch: LeaderEpoch,
-    /// This node, and all that was decided before is known here.
-    pub here: bool,
+    /// Whether this node is the controller and has everything that was committed before its term.
+    pub is_local: bool,
 }
 
-/// The handle of everything between brokers.
+/// The handle to the peer links, the metadata group and the local Raft groups.
 pub struct Cluster {
     pub me: NodeId,
     pub peers: Arc<Peers>,
@@ -87,9 +87,9 @@ pub struct Cluster {
     pub(crate) voter_change: Arc<tokio::sync::Mutex<()>>,
     /// The last recovery from a lost majority, as of this node's start.
     pub(crate) recovery: Option<Recovery>,
-    /// Set once a later one is known; the node must restart.
+    /// Set once a later recovery is known; the node must then restart.
     pub(crate) superseded: watch::Sender<bool>,
-    controller: watch::Receiver<Controller>,
+    controller: watch::Receiver<ControllerInfo>,
 }
 
 impl std::fmt::Debug for Cluster {
@@ -98,7 +98,7 @@ impl std::fmt::Debug for Cluster {
     }
 }
 
-/// What a cluster's handle is made of.
+/// Constructor arguments of `Cluster`.
 pub(crate) struct ClusterParts {
     pub(crate) me: NodeId,
     pub(crate) peers: Arc<Peers>,
@@ -110,12 +110,12 @@ pub(crate) struct ClusterParts {
 
 impl Cluster {
     pub(crate) fn new(parts: ClusterParts) -> Arc<Self> {
-        let (tell, controller) = watch::channel(Controller::default());
+        let (sender, controller) = watch::channel(ControllerInfo::default());
         parts.metadata.on_leadership(Arc::new(move |_, leadership| {
-            tell.send_replace(Controller {
+            sender.send_replace(ControllerInfo {
                 node: leadership.leader.map(|replica| replica.node),
                 epoch: leadership.epoch,
-                here: leadership.here,
+                is_local: leadership.leads_here,
             });
         }));
         let ClusterParts { me, peers, metadata, addresses, groups, recovery } = parts;
@@ -134,32 +134,33 @@ impl Cluster {
         })
     }
 
-    /// The active controller as it is known here: from the log, or from what others say of themselves,
-    /// because a quiet leader sends nothing to a node that has just come.
-    pub fn controller(&self) -> Controller {
+    /// The active controller, according to the local metadata replica or the peers' leadership claims. The
+    /// claims are needed because an idle leader sends nothing to a node that has just started.
+    pub fn controller(&self) -> ControllerInfo {
         let local = *self.controller.borrow();
         let claim = self.peers.leaderships().leader(&groups::METADATA_GROUP);
         match claim.filter(|claim| claim.leader != self.me) {
             Some(claim) if local.node.is_none() || claim.epoch > local.epoch => {
-                Controller { node: Some(claim.leader), epoch: claim.epoch, here: false }
+                ControllerInfo { node: Some(claim.leader), epoch: claim.epoch, is_local: false }
             }
             _ => local,
         }
     }
 
-    pub(crate) fn controller_changes(&self) -> watch::Receiver<Controller> {
+    pub(crate) fn controller_changes(&self) -> watch::Receiver<ControllerInfo> {
         self.controller.clone()
     }
 
-    /// Whether a partition's leader says for itself what it leads: it has several replicas, or had once. What
-    /// the metadata has of its leader and epoch does not count then.
+    /// Whether the partition is a Raft group: it has several replicas, or once had. If so, leadership claims
+    /// override the leader and epoch in the metadata.
     pub(crate) fn has_group(&self, group: &GroupId, image: &PartitionImage) -> bool {
-        image.replicas.len() > 1 || self.peers.leaderships().look(group, |claim| claim.is_some())
+        image.replicas.len() > 1
+            || self.peers.leaderships().with_claim(group, |claim| claim.is_some())
     }
 
-    /// Whether a node is there. One that was never heard is not: a replica here may remember it as the leader
-    /// that it followed before this broker started.
-    pub(crate) fn hears(&self, node: NodeId) -> bool {
+    /// Whether a node is alive. A node that has not sent a heartbeat yet does not count: a local replica may
+    /// remember it as the leader from before this broker started.
+    pub(crate) fn is_alive(&self, node: NodeId) -> bool {
         node == self.me || self.peers.liveness(node) == Liveness::Alive
     }
 
@@ -167,14 +168,14 @@ impl Cluster {
         matches!(self.peers.liveness(node), Liveness::Suspected { .. })
     }
 
-    /// Who leads a partition with several replicas, as far as is known here.
+    /// The leader of a replicated partition, as far as this node knows.
     pub fn leadership(&self, group: &GroupId) -> Option<Claim> {
         let table = self.peers.leaderships();
         let local = self.groups.get(group).map(|group| {
             let voters = if group.is_new() { GroupRpc::voters(&*group) } else { Vec::new() };
             (group.leadership(), voters)
         });
-        let said = (table.leader(group), table.last_known(group));
-        succession::newest(said, local, self.me, |node| self.hears(node))
+        let claims = (table.leader(group), table.last_known(group));
+        leader_change::newest_claim(claims, local, self.me, |node| self.is_alive(node))
     }
 }

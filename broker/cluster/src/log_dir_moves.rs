@@ -1,7 +1,7 @@
-//! Drives replicas that move to another log directory.
+//! Moves replicas between log directories (AlterReplicaLogDirs).
 //!
-//! Owns: one step after the other, the throttle, and that the cluster is told. Never: copies. A move goes
-//! on with the next start where the broker stops.
+//! Runs the steps in order, applies the throttle and notifies the controller. The copying itself is
+//! elsewhere. An interrupted move resumes at the next start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,24 +10,24 @@ use ottla_broker_metadata::service::MetadataService;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::TopicPartition;
 use ottla_replication::raft::GroupId;
-use ottla_replication::raft::journal::{Departure, Record};
+use ottla_replication::raft::journal::{MoveStage, Record};
 use ottla_replication::replicas::{MoveStep, Replicas};
 
-use crate::replica_directories::{ReplicaDirectories, whereabouts};
+use crate::replica_directories::{ReplicaDirectories, replica_location};
 use crate::{Cluster, groups};
 
-/// Kafka's dynamic key: bytes in a second that all moves of a broker copy together.
+/// Kafka's dynamic config: the bytes per second for all moves of a broker together.
 const THROTTLE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
-/// Until the end of a move is tried again.
-const RETRY_EVERY: Duration = Duration::from_millis(500);
-/// How much is copied at once where nothing throttles, and the least.
+/// The delay before the final step of a move is retried.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The bytes copied per step when unthrottled, and the minimum.
 const STEP_BYTES: (u32, u32) = (4 << 20, 64 << 10);
 
-/// Carries out what AlterReplicaLogDirs asked for.
+/// Executes the moves requested by AlterReplicaLogDirs.
 #[derive(Debug)]
 pub struct LogDirMoves {
     pub replicas: Arc<Replicas>,
@@ -35,15 +35,15 @@ pub struct LogDirMoves {
     pub clock: Clock,
     pub config: Arc<LiveConfig>,
     pub metadata: Arc<MetadataService>,
-    /// Set where there are other brokers.
+    /// `None` on a standalone node.
     pub cluster: Option<Arc<Cluster>>,
-    /// Tells the controller of replicas that have moved.
+    /// Reports moved replicas to the controller.
     pub directories: Arc<ReplicaDirectories>,
 }
 
 impl LogDirMoves {
     /// Moves replicas, one after the other, until the broker stops.
-    pub async fn run(self, mut stopping: Stopping) {
+    pub async fn run(self, mut stopping: StopSignal) {
         loop {
             let Some(name) = self.replicas.next_move() else {
                 tokio::select! {
@@ -53,26 +53,30 @@ impl LogDirMoves {
                 }
             };
             let (replicas, now) = (Arc::clone(&self.replicas), self.clock.now());
-            let (of, began) = (name.clone(), now.mono);
+            let (moving, began) = (name.clone(), now.mono);
             let rate = self.rate();
-            // A second's worth at the most, so that a new rate or a stop is seen.
-            let most = rate.map_or(STEP_BYTES.0, |rate| u32::try_from(rate).unwrap_or(u32::MAX));
-            let most = most.clamp(STEP_BYTES.1, STEP_BYTES.0);
-            let step = self.host.on_disk(move || replicas.advance_move(&of, most, now)).await;
+            // At most one second's worth, so that a new rate or a shutdown is noticed.
+            let max_bytes =
+                rate.map_or(STEP_BYTES.0, |rate| u32::try_from(rate).unwrap_or(u32::MAX));
+            let max_bytes = max_bytes.clamp(STEP_BYTES.1, STEP_BYTES.0);
+            let step = self
+                .host
+                .run_blocking(move || replicas.advance_move(&moving, max_bytes, now))
+                .await;
             let step = match step {
-                Ok(MoveStep::Ready) => Ok(self.finish_stopped(&name).await),
+                Ok(MoveStep::Ready) => Ok(self.finish_replicated(&name).await),
                 step => step,
             };
             let pause = match step {
                 Ok(MoveStep::Copied(bytes)) => {
-                    rate.map_or(Duration::ZERO, |rate| time_of(bytes, rate))
+                    rate.map_or(Duration::ZERO, |rate| throttle_time(bytes, rate))
                 }
-                Ok(MoveStep::Ready) => RETRY_EVERY,
+                Ok(MoveStep::Ready) => RETRY_INTERVAL,
                 Ok(MoveStep::Moved { topic_id, directory }) => {
                     let identity = self.replicas.identity_of(&name);
-                    let at = whereabouts(topic_id, name.partition, directory, identity);
-                    let moved = vec![at];
-                    if self.directories.tell(moved, &mut stopping).await.is_none() {
+                    let location = replica_location(topic_id, name.partition, directory, identity);
+                    let moved = vec![location];
+                    if self.directories.report(moved, &mut stopping).await.is_none() {
                         return;
                     }
                     Duration::ZERO
@@ -89,42 +93,44 @@ impl LogDirMoves {
         }
     }
 
-    /// Ends the move of a replica that belongs to a group: leadership goes elsewhere, the instance stops for
-    /// the time of the last copy and two renames, and goes on as the same replica from the other directory.
-    async fn finish_stopped(&self, name: &TopicPartition) -> MoveStep {
+    /// Finishes the move of a Raft group's replica. Transfers leadership away, stops the instance for the
+    /// last copy and two renames, and restarts it as the same replica in the new directory.
+    async fn finish_replicated(&self, name: &TopicPartition) -> MoveStep {
         let (Some(cluster), Some(partition)) = (&self.cluster, self.replicas.partition(name))
         else {
             return MoveStep::Ready;
         };
         let id = GroupId { topic: partition.topic_id(), partition: name.partition };
         let Some(Ok(journal)) = self.replicas.journal_of(name) else { return MoveStep::Ready };
-        groups::hand_over(cluster, &self.metadata, &id).await;
+        groups::transfer_leadership(cluster, &self.metadata, &id).await;
         let work = async {
-            // From now on nobody makes a log here under the id that leaves.
-            if let Err(error) = journal.commit(&[Record::Moved(id, Departure::Begun)]).await {
+            // From now on no log is created in this directory under the departing replica's id.
+            if let Err(error) = journal.commit(&[Record::Moved(id, MoveStage::Begun)]).await {
                 tracing::warn!(partition = %name, %error, "a replica does not move yet");
                 return MoveStep::Ready;
             }
-            let (replicas, of, now) = (Arc::clone(&self.replicas), name.clone(), self.clock.now());
-            let step = self.host.on_disk(move || replicas.finish_group_move(&of, now)).await;
+            let (replicas, moving, now) =
+                (Arc::clone(&self.replicas), name.clone(), self.clock.now());
+            let step =
+                self.host.run_blocking(move || replicas.finish_group_move(&moving, now)).await;
             let step = step.unwrap_or_else(|error| {
                 tracing::error!(partition = %name, %error, "moving a replica panicked");
                 MoveStep::Ended
             });
             let departure = match step {
-                MoveStep::Moved { .. } => Departure::Done,
+                MoveStep::Moved { .. } => MoveStage::Done,
                 _ if partition.is_offline() => return step,
-                _ => Departure::Cancelled,
+                _ => MoveStage::Cancelled,
             };
             if let Err(error) = journal.commit(&[Record::Moved(id, departure)]).await {
                 tracing::debug!(partition = %name, %error, "the journal goes on to speak of a replica");
             }
             step
         };
-        cluster.groups.paused(&id, work).await.unwrap_or(MoveStep::Ready)
+        cluster.groups.with_paused(&id, work).await.unwrap_or(MoveStep::Ready)
     }
 
-    /// Bytes in a second that may be copied; `None` is no limit.
+    /// The throttle in bytes per second; `None` means unlimited.
     fn rate(&self) -> Option<u64> {
         let configuration = self.config.get();
         let layers = &configuration.layers;
@@ -134,7 +140,7 @@ impl LogDirMoves {
     }
 }
 
-fn time_of(bytes: u64, rate: u64) -> Duration {
+fn throttle_time(bytes: u64, rate: u64) -> Duration {
     let micros = u128::from(bytes) * 1_000_000 / u128::from(rate.max(1));
     Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }

@@ -1,12 +1,11 @@
-//! Producer ids of this broker, from blocks of the cluster.
+//! Hands out producer ids from the block that the controller allocated to this broker.
 //!
-//! Owns: what is left of the current block. Never: gives an id twice; a block is durable in the
-//! metadata log before its first id is used.
+//! No id is used twice: a block is durable in the metadata log before its first id is used.
 
 use ottla_protocol::error_code::ErrorCode;
 use parking_lot::Mutex;
 
-use crate::orders::Orders;
+use crate::controller_client::ControllerClient;
 
 #[derive(Debug, Default)]
 pub struct ProducerIds {
@@ -26,19 +25,19 @@ impl ProducerIds {
         })
     }
 
-    /// An id, from a new block if need be.
+    /// Returns an id, requesting a new block if necessary.
     ///
     /// # Errors
-    /// What the controller answers when it gives no block.
-    pub async fn next(&self, orders: &Orders) -> Result<i64, ErrorCode> {
+    /// The controller's error code, if it allocates no block.
+    pub async fn next(&self, client: &ControllerClient) -> Result<i64, ErrorCode> {
         loop {
             if let Some(id) = self.try_next() {
                 return Ok(id);
             }
-            let (first, count) = orders.producer_ids().await?;
+            let (first, count) = client.producer_ids().await?;
             let mut block = self.block.lock();
-            // Two callers may have asked at once: the later block waits behind the earlier one only
-            // if that is used up, else its ids are left unused.
+            // Two callers may have requested blocks concurrently. The later block is used only if the earlier
+            // one is exhausted; otherwise its ids stay unused.
             if block.0 >= block.1 {
                 *block = (first, first + count);
             }

@@ -1,9 +1,9 @@
-//! Whether this broker's replicas have caught up since it started, for `/readyz`.
+//! Checks, for `/readyz`, whether this broker's replicas have caught up since it started.
 //!
-//! Owns: which replicas readiness waits for. Never: who is in sync; leaders decide that.
+//! It selects the replicas to wait for; their leaders decide the ISR.
 //!
-//! Invariant: a partition without a live majority is not waited for, so brokers that start one after another,
-//! each once the one before is ready, cannot wait for each other.
+//! Invariant: readiness does not wait for a partition without a live majority. So brokers that start one by
+//! one, each once the previous one is ready, cannot deadlock.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -29,7 +29,7 @@ impl CatchUp {
         let (me, image) = (cluster.me, leaders.image());
         let mut others =
             image.brokers().map(|broker| broker.registration.id).filter(|id| *id != me);
-        if others.any(|node| cluster.hears(node) && !cluster.peers.has_told(node)) {
+        if others.any(|node| cluster.is_alive(node) && !cluster.peers.has_claims_from(node)) {
             return false;
         }
         let mut all_have_leaders = true;
@@ -44,7 +44,8 @@ impl CatchUp {
                 }
                 let view = leaders.view(topic.id, index, partition);
                 // During an election the last ISR counts.
-                let alive = partition.replicas.iter().filter(|node| cluster.hears(**node)).count();
+                let alive =
+                    partition.replicas.iter().filter(|node| cluster.is_alive(**node)).count();
                 if alive * 2 > partition.replicas.len() && !view.isr.contains(&me) {
                     return false;
                 }

@@ -1,8 +1,8 @@
-//! `ottla cluster recover` on a stopped node: what it has, and the decision to continue from it.
+//! Implements `ottla cluster recover`, which continues a cluster from one stopped, surviving node.
 //!
-//! Owns: reading the survivor's disk without changing it, and recording the recovery. Never: changes a log.
+//! Reads the survivor's disk without changing it, and records the recovery. It never changes a log.
 //! Invariant: the command's only write is one atomic replacement of the identity file. The next start does
-//! the rest in steps that can be repeated (`start`, `RecoverCluster`), so a crash at any point is harmless.
+//! the rest in repeatable steps (`start`, `RecoverCluster`), so a crash at any point is harmless.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_broker_metadata::service::{METADATA_TOPIC, MetadataError, image_at_log_end};
-use ottla_coordinator::forming::Recovery;
+use ottla_coordinator::formation::Recovery;
 use ottla_coordinator::metadata::MetadataImage;
 pub use ottla_coordinator::metadata::PartitionRecovery;
 use ottla_protocol::model::{NodeId, Now, Offset, TopicPartition, Uuid};
@@ -87,10 +87,10 @@ impl Survivor {
         })?;
         let log = TopicPartition::new(METADATA_TOPIC, 0);
         let copy = Arc::new(copy_to_memory(&*fs, &dir, &log)?);
-        let who = NodeIdentity { node, cluster_id: None, new_cluster_id: Uuid::nil() };
+        let identity = NodeIdentity { node, cluster_id: None, new_cluster_id: Uuid::nil() };
         let replicas = Replicas::open(
             copy,
-            &who,
+            &identity,
             std::slice::from_ref(&dir),
             FlushOptions::default(),
             Uuid::nil,
@@ -109,7 +109,7 @@ impl Survivor {
     /// A named node is unknown or this one, or there is no other voter.
     pub fn lost(&self, named: &[i32]) -> Result<Vec<NodeId>, RecoveryError> {
         let others: Vec<NodeId> =
-            self.voters.iter().copied().filter(|of| *of != self.node).collect();
+            self.voters.iter().copied().filter(|voter| *voter != self.node).collect();
         let named: BTreeSet<NodeId> = named.iter().copied().map(NodeId).collect();
         let is_known = |node: NodeId| others.contains(&node) || self.image.broker(node).is_some();
         match named.iter().find(|node| **node == self.node || !is_known(**node)) {
@@ -123,11 +123,12 @@ impl Survivor {
     /// Where this node's log of a partition ends, by the batch headers of its last segment.
     #[must_use]
     pub fn log_end(&self, partition: &TopicPartition) -> Option<Offset> {
-        let mut folders = self.dirs.iter().map(|dir| dir.join(partition.to_string()));
-        let (entries, folder) = folders.find_map(|path| Some((self.fs.list(&path).ok()?, path)))?;
+        let mut log_paths = self.dirs.iter().map(|dir| dir.join(partition.to_string()));
+        let (entries, log_path) =
+            log_paths.find_map(|path| Some((self.fs.list(&path).ok()?, path)))?;
         let last = entries.iter().rfind(|entry| entry.name.ends_with(".log"))?;
         let mut end = Offset(last.name.strip_suffix(".log")?.parse().ok()?);
-        let file = self.fs.open(&folder.join(&last.name), OpenMode::Read).ok()?;
+        let file = self.fs.open(&log_path.join(&last.name), OpenMode::Read).ok()?;
         let (mut position, mut bytes) = (0, [0; HEADER]);
         while file.read_exact_at(&mut bytes, position).is_ok()
             && let Ok(header) = BatchHeader::parse(&bytes)
@@ -142,12 +143,12 @@ impl Survivor {
     /// Makes this node the only voter from its next start on.
     ///
     /// # Errors
-    /// The disk's.
+    /// The disk fails.
     pub fn recover(self, lost: &[NodeId]) -> Result<(), RecoveryError> {
         let file = IdentityFile::new(self.fs, self.dirs);
         let (number, directory) = (file.recoveries()?.saturating_add(1), self.directory.as_u128());
         let lost = lost.iter().map(|node| node.0).collect();
-        file.note_recovery(Recovery { number, directory, lost })?;
+        file.record_recovery(Recovery { number, directory, lost })?;
         Ok(())
     }
 }
@@ -158,11 +159,11 @@ fn copy_to_memory(
     dir: &Path,
     log: &TopicPartition,
 ) -> io::Result<MemoryFileSystem> {
-    let (copy, folder) = (MemoryFileSystem::new(), dir.join(log.to_string()));
-    copy.create_dir_all(&folder)?;
-    let files = fs.list(&folder)?.into_iter().filter(|entry| entry.kind == EntryKind::File);
+    let (copy, log_path) = (MemoryFileSystem::new(), dir.join(log.to_string()));
+    copy.create_dir_all(&log_path)?;
+    let files = fs.list(&log_path)?.into_iter().filter(|entry| entry.kind == EntryKind::File);
     let beside = [META_PROPERTIES_FILE, journal::FILE_NAME].map(|name| dir.join(name));
-    for path in files.map(|entry| folder.join(entry.name)).chain(beside) {
+    for path in files.map(|entry| log_path.join(entry.name)).chain(beside) {
         let bytes = fs.open(&path, OpenMode::Read)?.read_bytes_at(0, usize::MAX)?;
         copy.open(&path, OpenMode::Create)?.write_all_at(&[IoSlice::new(&bytes)], 0)?;
     }

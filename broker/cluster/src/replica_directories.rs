@@ -1,8 +1,9 @@
-//! Tells the controller in which log directories this broker's replicas are.
+//! Reports the log directories of this broker's replicas to the controller (Kafka's `AssignmentsManager`,
+//! KIP-858).
 //!
-//! Owns: saying it until the controller has heard (Kafka's `AssignmentsManager`, KIP-858), and looking for
-//! room where logs wait for it. Never: chooses a directory. Invariant: what the metadata says of this
-//! broker's replicas is true, a moment after both are known.
+//! It retries until the controller responds, and also retries opening logs that wait for disk space. It does
+//! not choose directories.
+//! Invariant: the metadata matches the actual location of a replica shortly after both are known.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,19 +12,19 @@ use ottla_broker_metadata::service::MetadataService;
 use ottla_broker_metadata::topics::Topics;
 use ottla_coordinator::metadata::{LOST_DIRECTORY, MetadataDelta, MetadataImage};
 use ottla_platform::clock::Clock;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{NodeId, PartitionId, TopicPartition, Uuid};
 use ottla_replication::replicas::Replicas;
 
-use crate::command::{Order, OrderAnswer, Whereabouts};
-use crate::orders::Orders;
+use crate::command::{CommandResponse, ControllerCommand, ReplicaLocation};
+use crate::controller_client::ControllerClient;
 
-/// Between two attempts.
-const RETRY_EVERY: Duration = Duration::from_millis(500);
-/// How often it is looked whether there is room for logs that wait for it.
-const ROOM_EVERY: Duration = Duration::from_secs(1);
-/// For one attempt.
-const ORDER_WITHIN: Duration = Duration::from_secs(5);
+/// The interval between attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval between attempts to open logs that wait for disk space.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout of one attempt.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Compares the metadata with the directories.
 #[derive(Debug)]
@@ -32,33 +33,33 @@ pub struct ReplicaDirectories {
     pub metadata: Arc<MetadataService>,
     pub replicas: Arc<Replicas>,
     pub topics: Arc<Topics>,
-    pub orders: Arc<Orders>,
+    pub controller_client: Arc<ControllerClient>,
     pub clock: Clock,
 }
 
 impl ReplicaDirectories {
     /// Compares each image with the directories until the broker stops.
-    pub async fn run(self: Arc<Self>, mut stopping: Stopping) {
+    pub async fn run(self: Arc<Self>, mut stopping: StopSignal) {
         let mut compared: Option<Arc<MetadataImage>> = None;
         loop {
             let image = self.metadata.image();
             let delta = match &compared {
-                None => MetadataDelta::everything(&image),
+                None => MetadataDelta::full(&image),
                 Some(before) => MetadataDelta::between(before, &image),
             };
-            let misplaced = self.misplaced(&image, &delta);
-            if self.tell(misplaced, &mut stopping).await.is_none() {
+            let unreported = self.unreported(&image, &delta);
+            if self.report(unreported, &mut stopping).await.is_none() {
                 return;
             }
             let seen = image.end();
             compared = Some(image);
             let waiting = !self.topics.waiting().is_empty();
-            let next_look = self.clock.now().mono.plus(ROOM_EVERY);
+            let next_check = self.clock.now().mono.plus(SPACE_CHECK_INTERVAL);
             tokio::select! {
                 biased;
                 () = stopping.stopped() => return,
-                () = self.metadata.changed_beyond(seen) => {}
-                () = self.clock.sleep_until(next_look), if waiting => {
+                () = self.metadata.await_change_after(seen) => {}
+                () = self.clock.sleep_until(next_check), if waiting => {
                     self.metadata.open_waiting(&self.topics).await;
                     compared = None;
                 }
@@ -66,19 +67,19 @@ impl ReplicaDirectories {
         }
     }
 
-    /// Says it until it is heard; `None` where the broker stops before.
-    pub(crate) async fn tell(
+    /// Sends the locations until the controller responds. Returns `None` if the broker stops first.
+    pub(crate) async fn report(
         &self,
-        replicas: Vec<Whereabouts>,
-        stopping: &mut Stopping,
+        replicas: Vec<ReplicaLocation>,
+        stopping: &mut StopSignal,
     ) -> Option<()> {
         if replicas.is_empty() {
             return Some(());
         }
-        let order = Order::AssignDirectories { replicas };
+        let command = ControllerCommand::AssignDirectories { replicas };
         loop {
-            match self.orders.order(&order, ORDER_WITHIN).await {
-                Ok(OrderAnswer::Refused { code, message }) => {
+            match self.controller_client.submit(&command, COMMAND_TIMEOUT).await {
+                Ok(CommandResponse::Refused { code, message }) => {
                     tracing::error!(code, message, "the directories of replicas are not noted");
                     return Some(());
                 }
@@ -87,33 +88,32 @@ impl ReplicaDirectories {
                     tracing::debug!(%code, "the directories of replicas are not noted yet")
                 }
             }
-            if stopping.pause(&self.clock, RETRY_EVERY).await.is_break() {
+            if stopping.pause(&self.clock, RETRY_INTERVAL).await.is_break() {
                 return None;
             }
         }
     }
 
-    /// Where this broker's replicas of changed partitions are, and what they go by, where the image does not
-    /// say so.
-    fn misplaced(&self, image: &MetadataImage, delta: &MetadataDelta) -> Vec<Whereabouts> {
+    /// The local replicas of changed partitions whose directory or key differs from the image.
+    fn unreported(&self, image: &MetadataImage, delta: &MetadataDelta) -> Vec<ReplicaLocation> {
         let node = self.me;
         let (mut found, waiting) = (Vec::new(), self.topics.waiting());
         for topic in delta.partitions.keys().filter_map(|id| image.topic_by_id(*id)) {
             for (index, partition) in topic.iter() {
                 let Some(known) = partition.directory_of(node) else { continue };
                 let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
-                let at = match self.replicas.directory_of(&name) {
+                let actual = match self.replicas.directory_of(&name) {
                     Some(directory) => directory,
                     None if waiting.contains(&topic.id) => continue,
-                    None if image.has_directory_of(partition, node) => LOST_DIRECTORY,
+                    None if image.is_directory_online(partition, node) => LOST_DIRECTORY,
                     None => continue,
                 };
                 let identity = self.replicas.identity_of(&name);
-                let news = |(key, formation): (Uuid, u32)| {
-                    formation >= partition.formations() && partition.key_of(node) != Some(key)
+                let is_new_key = |(key, formation): (Uuid, u32)| {
+                    formation >= partition.formation_count() && partition.key_of(node) != Some(key)
                 };
-                if at != known || identity.is_some_and(news) {
-                    found.push(whereabouts(topic.id, index, at, identity));
+                if actual != known || identity.is_some_and(is_new_key) {
+                    found.push(replica_location(topic.id, index, actual, identity));
                 }
             }
         }
@@ -121,14 +121,14 @@ impl ReplicaDirectories {
     }
 }
 
-/// Where a replica of this broker is.
-pub(crate) fn whereabouts(
+/// Builds the location of a local replica.
+pub(crate) fn replica_location(
     topic: Uuid,
     partition: PartitionId,
     directory: Uuid,
     identity: Option<(Uuid, u32)>,
-) -> Whereabouts {
-    Whereabouts {
+) -> ReplicaLocation {
+    ReplicaLocation {
         topic: topic.as_u128(),
         partition: partition.get(),
         directory: directory.as_u128(),

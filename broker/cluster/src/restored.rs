@@ -1,38 +1,45 @@
-//! Partitions of a cluster that was lost, as this broker opens them.
+//! Initializes the logs of partitions that were restored from a lost cluster.
 //!
-//! Owns: which replica begins behind what the object store has. Never: the store, or what is in it (the
-//! metadata say so). Invariant: one replica begins so; the others get its log, and the mark with it.
+//! Picks the replica whose log starts after the records in the object store. It takes the offsets from the
+//! metadata and does not access the store.
+//! Invariant: only one replica is initialized this way; the others replicate its log and remote state.
 
-use ottla_coordinator::metadata::{Beginning, MetadataImage, PartitionImage};
+use ottla_coordinator::metadata::{MetadataImage, PartitionImage, RestorePoint};
 use ottla_protocol::model::{NodeId, Now, PartitionId, Uuid};
-use ottla_replication::partition::{Partition, PartitionError, RemoteMark};
+use ottla_replication::partition::{Partition, PartitionError, RemoteState};
 use ottla_storage::leader_epoch::EpochEntry;
 
-/// Has a new log begin where the records end that were restored, if this replica is the one that does.
-pub(crate) fn begin(
+/// Starts a new log at the end of the restored records, if this replica is the sole founder.
+pub(crate) fn initialize_log(
     image: &MetadataImage,
     (topic, index, state): (Uuid, PartitionId, &PartitionImage),
     (me, partition): (NodeId, &Partition),
     now: Now,
 ) -> Result<(), PartitionError> {
-    let Some(at) = image.beginning(topic, index).filter(|_| is_first(state, me)) else {
+    let Some(point) = image.restore_point(topic, index).filter(|_| is_sole_founder(state, me))
+    else {
         return Ok(());
     };
-    let epochs = at.epochs.iter();
+    let epochs = point.epochs.iter();
     let epochs: Vec<EpochEntry> =
-        epochs.map(|began| EpochEntry { epoch: began.epoch, start: began.start }).collect();
-    partition.begin_behind(mark(at), &epochs, now)
+        epochs.map(|entry| EpochEntry { epoch: entry.epoch, start: entry.start }).collect();
+    partition.restore_from_remote(remote_state(point), &epochs, now)
 }
 
-fn mark(at: &Beginning) -> RemoteMark {
-    let Beginning { generation, start, end, note, .. } = at;
-    RemoteMark { generation: *generation, start: *start, copied: *end, note: note.0.clone().into() }
+fn remote_state(point: &RestorePoint) -> RemoteState {
+    let RestorePoint { generation, start, end, note, .. } = point;
+    RemoteState {
+        generation: *generation,
+        start: *start,
+        uploaded: *end,
+        upload_state: note.0.clone().into(),
+    }
 }
 
-/// Whether the partition has no other replica, or lets all others in.
-fn is_first(state: &PartitionImage, me: NodeId) -> bool {
-    let mut own = state.replicas.iter().filter(|node| !state.adding.contains(node));
-    own.next() == Some(&me) && own.next().is_none()
+/// Whether this is the partition's only replica, apart from those that are being added.
+fn is_sole_founder(state: &PartitionImage, me: NodeId) -> bool {
+    let mut existing = state.replicas.iter().filter(|node| !state.adding.contains(node));
+    existing.next() == Some(&me) && existing.next().is_none()
 }
 
 #[cfg(test)]
@@ -41,8 +48,8 @@ mod tests {
     use crate::groups::tests::image;
 
     #[test]
-    fn one_replica_begins_and_only_while_it_is_alone() {
-        let is_first = |state: &PartitionImage, node| super::is_first(state, NodeId(node));
+    fn only_the_sole_founder_initializes_the_log() {
+        let is_first = |state: &PartitionImage, node| super::is_sole_founder(state, NodeId(node));
         let begun = image(&[1, 2, 3], &[1, 3], 0);
         assert!(is_first(&begun, 2) && !is_first(&begun, 1));
         let grown = image(&[1, 2, 3], &[], 0);

@@ -1,7 +1,8 @@
-//! Entering a cluster: from bound sockets to a replica of the metadata log.
+//! Joins the cluster at startup: from bound sockets to a running replica of the metadata log.
 //!
-//! Owns: the order: links, forming or joining, log directories, the metadata group. Never: what the log says.
-//! Invariant: log directories are marked with a cluster's id only once that is decided.
+//! In this order, it starts the peer links, forms or joins the cluster, opens the log directories and starts
+//! the metadata group. It does not interpret the log.
+//! Invariant: log directories are formatted with a cluster id only once that id is decided.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -9,17 +10,17 @@ use std::time::Duration;
 
 use ottla_broker_metadata::service::{MetadataError, MetadataParts, MetadataService};
 use ottla_config::{BrokerConfig, ReplicaSelector};
-use ottla_coordinator::forming::{Answer, Asker, Formation, Recovery};
+use ottla_coordinator::formation::{Formation, FormationStatus, FormingNode, Recovery};
 use ottla_coordinator::metadata::{ControllerSettings, NO_LEADER, recovery_epoch};
 use ottla_platform::clock::{Clock, flush_options};
-use ottla_platform::memory::MemoryShares;
+use ottla_platform::memory::MemoryBudgets;
 use ottla_platform::random::RandomSource;
 use ottla_platform::sockets::BoundListener;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{NodeId, Uuid};
-use ottla_replication::peer::{Dial, Groups, PeerParts, PeerSettings, Peers};
+use ottla_replication::peer::{Dial, GroupRegistry, PeerParts, PeerSettings, Peers};
 use ottla_replication::raft::{
-    Formed, Group, GroupParts, LocalLog, ReplicaId, succession, tell_driver,
+    Group, GroupParts, LocalLog, NewFormation, ReplicaId, notify_driver_of_changes, reidentify,
 };
 use ottla_replication::replicas::{NodeIdentity, OpenError, Replicas};
 use ottla_storage::fs::FileSystem;
@@ -27,20 +28,20 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::addresses::Addresses;
-use super::command::Follower;
-use super::control::Control;
+use super::command::MetadataFollower;
+use super::control::ControlRouter;
 use super::discovery::Discovery;
-use super::forming::{Former, FormingError};
+use super::formation::{Bootstrapper, FormationError};
 use super::groups::{LocalGroups, METADATA_GROUP, start_group};
-use super::identity::{First, Identity, IdentityError, IdentityFile};
-use super::port::{self, Door, Within};
+use super::identity::{FirstNode, Identity, IdentityError, IdentityFile};
+use super::peer_listener::{self, ConnectionTargets, PeerAuthenticator};
 use super::{Cluster, ClusterParts};
-use crate::edge::Edge;
+use crate::request_handler::RequestHandler;
 use crate::voters::controller_listeners;
 
-/// What a node enters with.
+/// The arguments for joining a cluster.
 #[allow(missing_debug_implementations, reason = "how to dial is no value")]
-pub struct Entry<'a> {
+pub struct JoinParts<'a> {
     pub config: &'a BrokerConfig,
     pub fs: Arc<dyn FileSystem>,
     pub dirs: &'a [std::path::PathBuf],
@@ -48,39 +49,39 @@ pub struct Entry<'a> {
     pub random: &'a Arc<RandomSource>,
     pub dial: Arc<dyn Dial>,
     /// The listed controllers.
-    pub list: Vec<String>,
-    /// Set where this node begins a cluster without others.
+    pub controllers: Vec<String>,
+    /// This node's address, if it forms a cluster by itself.
     pub first: Option<String>,
-    /// Listeners that peers use, bound.
-    pub ports: Vec<BoundListener>,
-    /// Who guards them, where they ask for more than an open connection.
-    pub door: Option<Arc<dyn Door>>,
-    /// Set where this node must not form a new cluster, with the reason.
-    pub refusal_to_form: Option<String>,
-    /// Where this node is reached by its peers.
+    /// The bound inter-broker listeners.
+    pub listeners: Vec<BoundListener>,
+    /// The authenticator of these listeners, if they need one.
+    pub auth: Option<Arc<dyn PeerAuthenticator>>,
+    /// The reason why this node must not form a new cluster, if any.
+    pub join_only_reason: Option<String>,
+    /// The address at which peers reach this node.
     pub own_address: String,
 }
 
-/// What the rest of the broker is built on.
+/// The handles that the rest of the broker is built on.
 #[derive(Debug)]
-pub struct Entered {
+pub struct JoinedCluster {
     pub replicas: Arc<Replicas>,
     pub metadata: Arc<MetadataService>,
     pub cluster: Arc<Cluster>,
-    pub control: Arc<Control>,
-    /// How it gets the metadata log where it has no vote.
-    pub follower: Follower,
-    /// Whether it had one when it was here last.
+    pub control: Arc<ControlRouter>,
+    /// Identifies this node when it requests the metadata log as a learner.
+    pub follower: MetadataFollower,
+    /// Whether this node was a voter when it last ran.
     pub voter: bool,
-    /// Filled once clients may use the ports of peers, too.
-    pub edge: Arc<OnceLock<Arc<dyn Edge>>>,
+    /// Set once clients may use the inter-broker listeners too.
+    pub handler: Arc<OnceLock<Arc<dyn RequestHandler>>>,
 }
 
-/// Why a node is not in its cluster.
+/// Why a node cannot join its cluster.
 #[derive(Debug, thiserror::Error)]
-pub enum EnterError {
+pub enum JoinClusterError {
     #[error(transparent)]
-    Forming(#[from] FormingError),
+    Forming(#[from] FormationError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
@@ -97,99 +98,118 @@ pub enum EnterError {
     Journal(#[from] ottla_replication::raft::journal::JournalError),
 }
 
-/// Enters the cluster that the node belongs to, or forms it with others.
+/// Joins the cluster that the node belongs to, or forms it with other nodes.
 ///
 /// # Errors
-/// What somebody has to change first.
-pub async fn enter(
-    mut entry: Entry<'_>,
+/// A problem that the operator has to fix first.
+pub async fn join_cluster(
+    mut args: JoinParts<'_>,
     tasks: &mut JoinSet<()>,
-    stopping: &Stopping,
-) -> Result<Entered, EnterError> {
-    let me = NodeId(entry.config.node.node_id);
-    let file = IdentityFile::new(Arc::clone(&entry.fs), entry.dirs.to_vec());
-    let named = file.marked().or_else(|| entry.config.node.cluster_id.clone());
-    let identity = identify(&entry, &file, named.as_deref())?;
-    let directories: Vec<Uuid> = entry.dirs.iter().map(|dir| identity.directory(dir)).collect();
+    stopping: &StopSignal,
+) -> Result<JoinedCluster, JoinClusterError> {
+    let me = NodeId(args.config.node.node_id);
+    let file = IdentityFile::new(Arc::clone(&args.fs), args.dirs.to_vec());
+    let preset_id = file.formatted_cluster_id().or_else(|| args.config.node.cluster_id.clone());
+    let identity = load_identity(&args, &file, preset_id.as_deref())?;
+    let directories: Vec<Uuid> = args.dirs.iter().map(|dir| identity.directory(dir)).collect();
     let directory = directories.first().copied().unwrap_or_default();
-    let incarnation = entry.random.next_u64();
-    let card = Answer {
+    let incarnation = args.random.next_u64();
+    let node_info = FormationStatus {
         node: me.0,
         directory: directory.as_u128(),
         incarnation: u128::from(incarnation),
-        list: entry.list.clone(),
+        list: args.controllers.clone(),
         formation: identity.formation.clone(),
-        address: entry.own_address.clone(),
+        address: args.own_address.clone(),
     };
-    let control = Control::new(card);
-    let addresses = Addresses::new(me, &entry.config.node.quorum, peer_listeners(entry.config));
-    let groups = Arc::new(Groups::default());
-    let clock = Arc::clone(&entry.clock);
+    let control = ControlRouter::new(node_info);
+    let addresses = Addresses::new(me, &args.config.node.quorum, peer_listeners(args.config));
+    let groups = Arc::new(GroupRegistry::default());
+    let clock = Arc::clone(&args.clock);
     let formed = identity.formation.clone();
     if let Some(formation) = &formed {
-        addresses.formed(formation);
+        addresses.set_formation(formation);
     }
-    let local = LocalGroups::new(Arc::clone(&groups), Arc::clone(&entry.clock), entry.config);
+    let local = LocalGroups::new(Arc::clone(&groups), Arc::clone(&args.clock), args.config);
     let parts = PeerParts {
         me,
         cluster: formed.as_ref().map(Formation::link_id),
         directories,
         incarnation,
-        seed: entry.random.next_u64(),
-        dial: Arc::clone(&entry.dial),
+        seed: args.random.next_u64(),
+        dial: Arc::clone(&args.dial),
         addresses: addresses.clone(),
         groups,
         control: control.clone(),
         starter: Some(local.clone()),
         wall: Arc::new(move || clock.now().wall),
-        settings: peer_settings(entry.config),
+        settings: peer_settings(args.config),
     };
     let peers = Peers::start(parts);
-    let edge = Arc::new(OnceLock::new());
-    let ports = std::mem::take(&mut entry.ports);
-    let within =
-        Within { peers: Arc::clone(&peers), edge: Arc::clone(&edge), work: Handle::current() };
-    for bound in ports {
-        let serving = port::serve(bound, entry.door.clone(), within.clone(), stopping.clone());
+    let handler = Arc::new(OnceLock::new());
+    let listeners = std::mem::take(&mut args.listeners);
+    let targets = ConnectionTargets {
+        peers: Arc::clone(&peers),
+        handler: Arc::clone(&handler),
+        runtime: Handle::current(),
+    };
+    for bound in listeners {
+        let serving =
+            peer_listener::serve(bound, args.auth.clone(), targets.clone(), stopping.clone());
         tasks.spawn(ottla_replication::movable::movable(serving));
     }
-    let (stop, clock) = (Arc::clone(&peers), Arc::clone(&entry.clock));
-    let base =
-        Base { me, named, peers, addresses, local, control, edge, stopping: stopping.clone() };
+    let (stop, clock) = (Arc::clone(&peers), Arc::clone(&args.clock));
+    let startup = Startup {
+        me,
+        preset_id,
+        peers,
+        addresses,
+        local,
+        control,
+        handler,
+        stopping: stopping.clone(),
+    };
     let incarnation = Uuid::from_u128(u128::from(incarnation));
-    let asker = Asker { node: me, directory, incarnation, list: entry.list.clone() };
-    let entered = base.enter(entry, &file, identity, &asker).await;
-    if let Ok(entered) = &entered {
-        let (cluster, bootstrap) = (Arc::clone(&entered.cluster), asker.list);
+    let asker = FormingNode { node: me, directory, incarnation, list: args.controllers.clone() };
+    let joined = startup.join_cluster(args, &file, identity, &asker).await;
+    if let Ok(joined) = &joined {
+        let (cluster, bootstrap) = (Arc::clone(&joined.cluster), asker.list);
         tasks.spawn(Discovery { cluster, file, bootstrap, clock }.run(stopping.clone()));
     } else {
-        // Its links must not speak for a node that does not start.
+        // A node that fails to start must not look alive to its peers.
         stop.stop().await;
     }
-    entered
+    joined
 }
 
-/// Who the node is and which cluster it has formed, as its log directories say. What is new is written there
-/// before anybody is told of it.
-fn identify(
-    entry: &Entry<'_>,
+/// Reads the node's identity and formation from its log directories. Changes are persisted before any other
+/// node learns of them.
+fn load_identity(
+    args: &JoinParts<'_>,
     file: &IdentityFile,
-    named: Option<&str>,
+    preset_id: Option<&str>,
 ) -> Result<Identity, IdentityError> {
-    let (node, door) = (NodeId(entry.config.node.node_id), entry.door.as_deref());
-    let closed = door.is_some_and(|door| door.closes());
-    let first = entry.first.as_deref().map(|address| First { node, address, closed, named });
-    let mut identity = file.read(first.as_ref(), || entry.random.next_uuid())?;
-    let is_news = identity.formation.as_mut().is_some_and(|of| meet_door(door, of));
-    if first.is_some() || is_news {
+    let (node, auth) = (NodeId(args.config.node.node_id), args.auth.as_deref());
+    let closed = auth.is_some_and(|auth| auth.requires_auth());
+    let first = args.first.as_deref().map(|address| FirstNode {
+        node,
+        address,
+        closed,
+        preset_cluster_id: preset_id,
+    });
+    let mut identity = file.read(first.as_ref(), || args.random.next_uuid())?;
+    let changed =
+        identity.formation.as_mut().is_some_and(|formation| sync_auth_requirement(auth, formation));
+    if first.is_some() || changed {
         file.write(&identity)?;
     }
     Ok(identity)
 }
 
-/// Tells the door whether the cluster is closed; true where a setting has closed it since.
-fn meet_door(door: Option<&dyn Door>, formation: &mut Formation) -> bool {
-    let Some(door) = door else {
+/// Notifies the authenticator whether the formation requires authentication. Returns true if a setting has
+/// added that requirement since.
+fn sync_auth_requirement(auth: Option<&dyn PeerAuthenticator>, formation: &mut Formation) -> bool {
+    let Some(auth) = auth else {
         if formation.closed {
             tracing::warn!(
                 "the brokers of this cluster prove to each other that they are some, and this node has \
@@ -200,119 +220,119 @@ fn meet_door(door: Option<&dyn Door>, formation: &mut Formation) -> bool {
         return false;
     };
     let was_closed = formation.closed;
-    formation.closed |= door.formed(was_closed);
+    formation.closed |= auth.on_formation(was_closed);
     formation.closed && !was_closed
 }
 
-/// What is there before the log directories are opened.
-struct Base {
+/// The components that exist before the log directories are opened.
+struct Startup {
     me: NodeId,
-    /// What a cluster is to be called that this node forms.
-    named: Option<String>,
+    /// The cluster id to use if this node forms the cluster.
+    preset_id: Option<String>,
     peers: Arc<Peers>,
     addresses: Arc<Addresses>,
     local: Arc<LocalGroups>,
-    control: Arc<Control>,
-    edge: Arc<OnceLock<Arc<dyn Edge>>>,
-    stopping: Stopping,
+    control: Arc<ControlRouter>,
+    handler: Arc<OnceLock<Arc<dyn RequestHandler>>>,
+    stopping: StopSignal,
 }
 
-impl Base {
-    /// Forms the cluster or finds it, where that has not happened before, and takes part in it.
-    async fn enter(
+impl Startup {
+    /// Forms or finds the cluster, unless the node already has a formation, and joins it.
+    async fn join_cluster(
         self,
-        entry: Entry<'_>,
+        args: JoinParts<'_>,
         file: &IdentityFile,
         mut identity: Identity,
-        asker: &Asker,
-    ) -> Result<Entered, EnterError> {
-        let door = entry.door.clone();
+        asker: &FormingNode,
+    ) -> Result<JoinedCluster, JoinClusterError> {
+        let auth = args.auth.clone();
         let formation = match identity.formation.clone() {
             Some(formation) => {
-                Former::compare(&self.peers, &asker.list, file).await?;
+                Bootstrapper::verify_cluster(&self.peers, &asker.list, file).await?;
                 formation
             }
             None => {
-                let former = Former {
+                let bootstrapper = Bootstrapper {
                     peers: &self.peers,
                     control: &self.control,
                     file,
-                    clock: &entry.clock,
-                    random: entry.random,
-                    closes: door.as_ref().is_some_and(|door| door.closes()),
-                    refusal: entry.refusal_to_form.clone(),
-                    named: self.named.clone(),
+                    clock: &args.clock,
+                    random: args.random,
+                    requires_auth: auth.as_ref().is_some_and(|auth| auth.requires_auth()),
+                    join_only_reason: args.join_only_reason.clone(),
+                    preset_cluster_id: self.preset_id.clone(),
                 };
-                let mut formation = former.run(asker, &mut identity).await?;
-                meet_door(door.as_deref(), &mut formation);
+                let mut formation = bootstrapper.run(asker, &mut identity).await?;
+                sync_auth_requirement(auth.as_deref(), &mut formation);
                 formation
             }
         };
-        self.addresses.formed(&formation);
+        self.addresses.set_formation(&formation);
         self.peers.set_cluster(formation.link_id());
         self.peers.addresses_changed();
-        self.build(entry, &identity, &formation).await
+        self.build(args, &identity, &formation).await
     }
 
-    /// Opens the log directories as the cluster's, and takes part in its metadata group.
+    /// Opens the log directories with the cluster's id, and starts the metadata group.
     async fn build(
         self,
-        entry: Entry<'_>,
+        args: JoinParts<'_>,
         identity: &Identity,
         formation: &Formation,
-    ) -> Result<Entered, EnterError> {
-        let Self { me, named: _, peers, addresses, local, control, edge, stopping } = self;
-        let who = NodeIdentity {
+    ) -> Result<JoinedCluster, JoinClusterError> {
+        let Self { me, preset_id: _, peers, addresses, local, control, handler, stopping } = self;
+        let node_identity = NodeIdentity {
             node: me,
             cluster_id: Some(formation.cluster_id.clone()),
             new_cluster_id: Uuid::nil(),
         };
-        let mut ids = entry.dirs.iter().map(|dir| identity.directory(dir));
-        let flush = flush_options(&entry.clock);
+        let mut ids = args.dirs.iter().map(|dir| identity.directory(dir));
+        let flush = flush_options(&args.clock);
         let new_id = || ids.next().unwrap_or_default();
-        let replicas = Replicas::open(entry.fs, &who, entry.dirs, flush, new_id)?;
-        let replicas = Arc::new(replicas.with_tails(MemoryShares::here().tails));
-        local.serve(&peers, &replicas);
+        let replicas = Replicas::open(args.fs, &node_identity, args.dirs, flush, new_id)?;
+        let replicas = Arc::new(replicas.with_tail_cache(MemoryBudgets::detect().tail_cache));
+        local.attach(&peers, &replicas);
         let parts = MetadataParts {
-            settings: ControllerSettings::from_static(entry.config.effective().clone())?,
-            clock: Arc::clone(&entry.clock),
-            random: Arc::clone(entry.random),
+            settings: ControllerSettings::from_static(args.config.effective().clone())?,
+            clock: Arc::clone(&args.clock),
+            random: Arc::clone(args.random),
             stopping,
         };
-        let mut metadata = MetadataService::open_one_of_several(&replicas, parts.clone())?;
+        let mut metadata = MetadataService::open_replicated(&replicas, parts.clone())?;
         let (group, voter) =
             metadata_group(&metadata, &replicas, &peers, &local, formation, me).await?;
         let recovery = formation.recovery.clone();
         if recovery.is_some() {
             // Starting the group may have discarded the log that the image was read from.
-            metadata = MetadataService::open_one_of_several(&replicas, parts)?;
+            metadata = MetadataService::open_replicated(&replicas, parts)?;
         }
         if !voter && !replicas.is_fresh() {
             metadata.defer_loading();
         }
         metadata.join(Arc::clone(&group));
-        let follower = Follower {
+        let follower = MetadataFollower {
             node: me.0,
             directory: group.replica().directory.as_u128(),
-            address: entry.own_address,
+            address: args.own_address,
         };
         let parts = ClusterParts { me, peers, metadata: group, addresses, groups: local, recovery };
         let cluster = Cluster::new(parts);
-        Ok(Entered { replicas, metadata, cluster, control, follower, voter, edge })
+        Ok(JoinedCluster { replicas, metadata, cluster, control, follower, voter, handler })
     }
 }
 
-/// Who reads from followers wants to hear at once of what is committed.
+/// If consumers fetch from followers, the followers must learn of commits immediately.
 fn peer_settings(config: &BrokerConfig) -> PeerSettings {
-    let gather_for = config.node.replica_gather;
-    let mut settings = PeerSettings { gather_for, ..PeerSettings::default() };
+    let spare_linger = config.node.spare_follower_linger;
+    let mut settings = PeerSettings { spare_linger, ..PeerSettings::default() };
     if config.node.replica_selector == ReplicaSelector::RackAware {
-        settings.commit_news_after = Duration::ZERO;
+        settings.commit_notify_delay = Duration::ZERO;
     }
     settings
 }
 
-/// Listeners by which peers reach a broker: controller listeners, and the brokers' own where a node has none.
+/// The listeners on which peers reach a broker: the controller listeners, or else the inter-broker listener.
 pub fn peer_listeners(config: &BrokerConfig) -> Vec<String> {
     let mut names = controller_listeners(config);
     names.push(config.listeners.inter_broker.clone());
@@ -326,11 +346,11 @@ async fn metadata_group(
     local: &LocalGroups,
     formation: &Formation,
     me: NodeId,
-) -> Result<(Arc<Group>, bool), EnterError> {
+) -> Result<(Arc<Group>, bool), JoinClusterError> {
     let partition = Arc::clone(metadata.partition());
     let directory = replicas.directory_of(partition.name()).unwrap_or_default();
     let replica = ReplicaId { node: me, directory };
-    let journal = replicas.journal_of(partition.name()).ok_or(EnterError::NoJournal)??;
+    let journal = replicas.journal_of(partition.name()).ok_or(JoinClusterError::NoJournal)??;
     let parts =
         GroupParts { id: METADATA_GROUP, replica, partition, journal, settings: local.settings() };
     let mut formed: BTreeSet<ReplicaId> = formation
@@ -346,12 +366,12 @@ async fn metadata_group(
     }
     let sole = formed.len() == 1 && formed.contains(&replica);
     if sole {
-        // What the node kept alone, if it did, becomes the group's.
+        // The group adopts the node's standalone metadata log, if there is one.
         Group::adopt(&parts).await?;
     }
-    let network = peers.network(METADATA_GROUP).telling_commits();
+    let network = peers.network(METADATA_GROUP).with_eager_commit_notify();
     let group = start_group(parts, peers, network).await?;
-    // Voters may have come and gone since the cluster was formed.
+    // The voters may have changed since the cluster was formed.
     let known: BTreeSet<ReplicaId> = group.membership().voter_ids().collect();
     let voters = if known.is_empty() { formed } else { known };
     let voter = voters.contains(&replica);
@@ -359,12 +379,12 @@ async fn metadata_group(
     if voter && !sole {
         group.initialize(voters).await?;
     } else if voters.len() == 1 && voter {
-        // There is nobody to wait for.
+        // There is no other voter to wait for.
         group.elect().await;
     }
     peers.groups().insert(METADATA_GROUP, group.clone());
-    // Last: should it have failed already, the driver hears of a group that it knows.
-    tell_driver(&group, peers.groups());
+    // Last, so that the driver already knows the group if it is notified of an early failure.
+    notify_driver_of_changes(&group, peers.groups());
     Ok((group, voter))
 }
 
@@ -373,7 +393,7 @@ async fn metadata_group(
 async fn apply_recovery(
     parts: &GroupParts,
     recovery: &Recovery,
-) -> Result<BTreeSet<ReplicaId>, EnterError> {
+) -> Result<BTreeSet<ReplicaId>, JoinClusterError> {
     let ReplicaId { node, directory } = parts.replica;
     let is_survivor = directory.as_u128() == recovery.directory && !recovery.lost.is_empty();
     let local = LocalLog {
@@ -382,16 +402,16 @@ async fn apply_recovery(
         directory,
         partition: Arc::clone(&parts.partition),
         journal: Arc::clone(&parts.journal),
-        fresh: directory,
+        unused_id: directory,
         clock: Arc::clone(&parts.settings.clock),
     };
-    let formed = Formed {
+    let formed = NewFormation {
         number: recovery.number,
         // The link id keeps the former group out, so a voter's id can remain that of its directory.
         key: Some(directory),
         leader: if is_survivor { node } else { NO_LEADER },
         epoch: recovery_epoch(recovery.number),
     };
-    succession::identify(&local, Some(formed)).await?;
+    reidentify::identify(&local, Some(formed)).await?;
     Ok(is_survivor.then_some(parts.replica).into_iter().collect())
 }

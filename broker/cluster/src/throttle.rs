@@ -1,7 +1,7 @@
-//! The throttle of replicas that catch up, as configs say it (KIP-73).
+//! Applies the replication throttle configs for replicas that catch up (KIP-73).
 //!
-//! Owns: the way from `leader.replication.throttled.rate`, `follower.replication.throttled.rate` and the
-//! topics' `*.replication.throttled.replicas` to what the links keep. Never: the waits.
+//! Converts `leader.replication.throttled.rate`, `follower.replication.throttled.rate` and the topics'
+//! `*.replication.throttled.replicas` into settings of the peer links, which enforce them.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const LEADERS: &str = "leader.replication.throttled.replicas";
 const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 
-/// Puts in force what the image says.
+/// Applies the throttle configs of the image.
 pub(crate) fn apply(cluster: &Cluster, image: &MetadataImage) {
     cluster.peers.throttle().set(settings(image, cluster.me));
 }
@@ -32,11 +32,11 @@ fn settings(image: &MetadataImage, me: NodeId) -> ThrottleSettings {
     }
 }
 
-/// A rate of one broker, or else of all.
+/// The broker's own rate, or else the cluster default.
 fn rate(image: &MetadataImage, node: NodeId, key: &str) -> Option<u64> {
     let own = image.config(&ConfigResource::broker(node), key);
     let text = own.or_else(|| image.config(&ConfigResource::cluster_default(), key))?;
-    // Kafka's default is the largest number, which bounds nothing.
+    // Kafka's default is the largest number, which means unlimited.
     text.trim().parse().ok().filter(|rate| *rate > 0 && *rate < i64::MAX.unsigned_abs())
 }
 
@@ -49,7 +49,7 @@ fn replicas(image: &MetadataImage, key: &str) -> BTreeMap<Uuid, ThrottledReplica
     named.collect()
 }
 
-/// `*`, or `partition:broker,...`; what else stands there was refused when it was set.
+/// Parses `*` or `partition:broker,...`. Other values were rejected when the config was set.
 fn parse(text: &str) -> Option<ThrottledReplicas> {
     if text.is_empty() {
         return None;
@@ -61,7 +61,7 @@ fn parse(text: &str) -> Option<ThrottledReplicas> {
         let (partition, node) = item.trim().split_once(':')?;
         Some((PartitionId(partition.parse().ok()?), NodeId(node.parse().ok()?)))
     };
-    Some(ThrottledReplicas::These(text.split(',').filter_map(pair).collect()))
+    Some(ThrottledReplicas::Listed(text.split(',').filter_map(pair).collect()))
 }
 
 #[cfg(test)]
@@ -75,6 +75,6 @@ mod tests {
         assert_eq!(parse(""), None);
         assert_eq!(parse("*"), Some(ThrottledReplicas::All));
         let pairs = BTreeSet::from([(PartitionId(0), NodeId(1)), (PartitionId(3), NodeId(2))]);
-        assert_eq!(parse("0:1,3:2"), Some(ThrottledReplicas::These(pairs)));
+        assert_eq!(parse("0:1,3:2"), Some(ThrottledReplicas::Listed(pairs)));
     }
 }

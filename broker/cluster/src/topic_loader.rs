@@ -1,15 +1,15 @@
-//! Brings the topics of this broker in line with a metadata image.
+//! Updates this broker's topics to match a metadata image.
 //!
-//! Owns: opening and creating partition logs, typed settings, removal of deleted topics. Never: decides
-//! what exists. A log that cannot be opened is reported and answers KAFKA_STORAGE_ERROR; the others are
-//! served.
+//! Opens and creates partition logs, resolves typed configs and removes deleted topics. The image decides
+//! which topics exist. A log that cannot be opened is reported and returns KAFKA_STORAGE_ERROR; the other
+//! logs are served.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, join_all};
-use ottla_broker_metadata::service::{Audience, Change};
-use ottla_broker_metadata::topics::{Slot, TopicEntry, Topics};
+use ottla_broker_metadata::service::{ImageChange, MetadataListener};
+use ottla_broker_metadata::topics::{PartitionSlot, TopicEntry, Topics};
 use ottla_config::{BrokerConfig, TopicConfig};
 use ottla_coordinator::group::DeletedTopic;
 use ottla_coordinator::metadata::{
@@ -20,15 +20,15 @@ use ottla_platform::live_config::LiveConfig;
 use ottla_platform::metrics::Metrics;
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{NodeId, Now, PartitionId, TopicPartition, Uuid};
-use ottla_replication::partition::{Copies, Partition};
-use ottla_replication::raft::journal::GroupFate;
+use ottla_replication::partition::{Partition, ReplicationMode};
+use ottla_replication::raft::journal::RemovalKind;
 use ottla_replication::raft::{GroupId, ReplicaId};
 use ottla_replication::replicas::{History, NewPartition, OpenError, Replicas};
 use ottla_storage::LogSettings;
 
 use crate::Cluster;
 use crate::coordinators::Coordinator;
-use crate::groups::{self, Wanted};
+use crate::groups::{self, GroupSpec};
 use crate::{restored, throttle};
 
 /// Opens, changes and removes the topics of this broker.
@@ -41,21 +41,21 @@ pub struct TopicLoader {
     pub metrics: Arc<Metrics>,
     pub replicas: Arc<Replicas>,
     pub topics: Arc<Topics>,
-    /// Set where there are other brokers.
+    /// `None` on a standalone node.
     pub cluster: Option<Arc<Cluster>>,
     pub coordinators: Vec<Arc<dyn Coordinator>>,
 }
 
-impl Audience for TopicLoader {
-    fn prepare<'a>(self: Arc<Self>, change: Change<'a>) -> BoxFuture<'a, ()> {
+impl MetadataListener for TopicLoader {
+    fn prepare<'a>(self: Arc<Self>, change: ImageChange<'a>) -> BoxFuture<'a, ()> {
         Box::pin(self.apply(change))
     }
 
-    /// Links go to where brokers are now.
-    fn published(&self, change: Change<'_>) {
+    /// Points the peer links at the brokers' current addresses.
+    fn published(&self, change: ImageChange<'_>) {
         if let Some(cluster) = &self.cluster
             && !change.delta.brokers.is_empty()
-            && cluster.addresses.registered(change.image)
+            && cluster.addresses.update_registered(change.image)
         {
             cluster.peers.addresses_changed();
         }
@@ -63,23 +63,23 @@ impl Audience for TopicLoader {
 }
 
 /// A topic whose logs are open.
-struct Loaded {
+struct LoadedTopic {
     entry: TopicEntry,
-    /// Groups that run here, or are to.
-    wanted: Vec<Wanted>,
-    /// Replicas that are not to be here any more.
-    gone: Vec<Arc<Partition>>,
+    /// The groups that should run on this node.
+    specs: Vec<GroupSpec>,
+    /// Replicas that are no longer assigned to this broker.
+    removed: Vec<Arc<Partition>>,
 }
 
 impl TopicLoader {
-    /// Applies what a change names.
-    async fn apply(self: Arc<Self>, change: Change<'_>) {
-        let Change { image, delta, unseen, now } = change;
-        for gone in &delta.deleted_topics {
-            self.remove(gone.id, now).await;
+    /// Applies a metadata change.
+    async fn apply(self: Arc<Self>, change: ImageChange<'_>) {
+        let ImageChange { image, delta, unseen, now } = change;
+        for removed in &delta.deleted_topics {
+            self.remove(removed.id, now).await;
         }
         self.apply_broker_configs(image, delta);
-        self.coordinators.iter().for_each(|of| of.image_changed(image, now));
+        self.coordinators.iter().for_each(|coordinator| coordinator.image_changed(image, now));
         if let Some(cluster) = self.cluster.as_ref().filter(|_| !delta.configs.is_empty()) {
             throttle::apply(cluster, image);
         }
@@ -91,7 +91,8 @@ impl TopicLoader {
             self.load(image, &changed, unseen, now)
         } else {
             let (loader, image) = (Arc::clone(&self), Arc::clone(image));
-            let loading = self.host.on_disk(move || loader.load(&image, &changed, unseen, now));
+            let loading =
+                self.host.run_blocking(move || loader.load(&image, &changed, unseen, now));
             let Ok(loaded) = loading.await else {
                 tracing::error!(
                     "opening partition logs panicked; the topics concerned are not served"
@@ -105,44 +106,45 @@ impl TopicLoader {
         }
     }
 
-    /// Groups begin before clients see their partitions, so that nobody appends without one.
-    async fn serve(&self, loaded: Loaded) {
-        /// Groups that are started side by side.
-        const AT_ONCE: usize = 32;
-        let Loaded { entry, wanted, gone } = loaded;
+    /// Starts the groups before clients see their partitions, so that no append bypasses a group.
+    async fn serve(&self, loaded: LoadedTopic) {
+        /// How many groups are started concurrently.
+        const CONCURRENCY: usize = 32;
+        let LoadedTopic { entry, specs, removed } = loaded;
         if let Some(cluster) = &self.cluster {
-            for partition in &gone {
+            for partition in &removed {
                 let id = GroupId { topic: entry.id, partition: partition.name().partition };
-                cluster.groups.end(&id).await;
+                cluster.groups.remove(&id).await;
             }
-            let mut wanted = wanted.into_iter();
+            let mut specs = specs.into_iter();
             loop {
-                let some: Vec<Wanted> = wanted.by_ref().take(AT_ONCE).collect();
-                if some.is_empty() {
+                let batch: Vec<GroupSpec> = specs.by_ref().take(CONCURRENCY).collect();
+                if batch.is_empty() {
                     break;
                 }
-                join_all(some.into_iter().map(|wanted| cluster.groups.ensure(wanted))).await;
+                join_all(batch.into_iter().map(|specs| cluster.groups.ensure(specs))).await;
             }
         }
         let name = Arc::clone(&entry.name);
         self.topics.put(entry);
-        for partition in gone {
+        for partition in removed {
             tracing::info!(partition = %partition.name(), "the replica here is removed");
-            self.replicas.delete_partition(&partition, GroupFate::GoesOn);
+            self.replicas.delete_partition(&partition, RemovalKind::ReplicaOnly);
         }
         if self.cluster.is_some() {
-            self.coordinators.iter().for_each(|of| of.topic_changed(&name));
+            self.coordinators.iter().for_each(|coordinator| coordinator.topic_changed(&name));
         }
     }
 
-    /// Dynamic broker settings take effect before the topics that inherit from them are looked at.
+    /// Applies dynamic broker configs. This runs before loading the topics, which inherit from them.
     fn apply_broker_configs(&self, image: &MetadataImage, delta: &MetadataDelta) {
         let own = ConfigResource::broker(self.me);
         let default = ConfigResource::cluster_default();
         if !delta.configs.contains(&own) && !delta.configs.contains(&default) {
             return;
         }
-        let values = |of| image.configs(of).map(|values| (**values).clone()).unwrap_or_default();
+        let values =
+            |resource| image.configs(resource).map(|values| (**values).clone()).unwrap_or_default();
         if let Err(error) = self.config.set_dynamic(values(&default), values(&own)) {
             tracing::error!(%error, "dynamic broker settings are not in force");
         }
@@ -154,16 +156,16 @@ impl TopicLoader {
         changed: &BTreeSet<Uuid>,
         unseen: History,
         now: Now,
-    ) -> Vec<Loaded> {
+    ) -> Vec<LoadedTopic> {
         let configuration = self.config.get();
         let mut loaded = Vec::new();
         for topic in changed.iter().filter_map(|id| image.topic_by_id(*id)) {
-            let overrides = image.topic_configs(&topic.name).map(|of| (**of).clone());
+            let overrides = image.topic_configs(&topic.name).map(|configs| (**configs).clone());
             let config =
                 TopicConfig::resolve(&overrides.unwrap_or_default(), &configuration.broker);
             match config {
                 Ok(mut config) => {
-                    // As in Kafka: coordinators read theirs from the disk.
+                    // As in Kafka, internal topics are not tiered: coordinators read them from the disk.
                     config.tier = config.tier.filter(|_| !topic_name::is_internal(&topic.name));
                     loaded.push(self.load_topic((image, topic), config, unseen, now));
                 }
@@ -172,117 +174,123 @@ impl TopicLoader {
                 }
             }
         }
-        // Before anybody can ask: at the start nothing listens yet, and later all logs are new.
+        // Flushes before any request can read: at startup nothing listens yet, and later all logs are new.
         self.replicas.flush_opened();
         loaded
     }
 
     fn load_topic(
         &self,
-        (whole, topic): (&MetadataImage, &TopicImage),
+        (metadata, topic): (&MetadataImage, &TopicImage),
         config: TopicConfig,
         unseen: History,
         now: Now,
-    ) -> Loaded {
+    ) -> LoadedTopic {
         let known = self.topics.by_id(topic.id);
         let settings = log_settings(&config, &self.config.get().broker);
         let mut slots = Vec::with_capacity(topic.partitions.len());
-        let (mut wanted, mut gone) = (Vec::new(), Vec::new());
+        let (mut specs, mut removed) = (Vec::new(), Vec::new());
         for (index, image) in topic.iter() {
             let open = known.as_ref().and_then(|known| known.partition(index.get()).ok());
             if !image.replicas.contains(&self.me) {
-                gone.extend(open);
-                slots.push(Slot::Elsewhere);
+                removed.extend(open);
+                slots.push(PartitionSlot::Elsewhere);
                 continue;
             }
             let slot = match open {
                 Some(partition) => {
                     partition.reconfigure(settings.clone(), config.durability, image.leader_epoch);
-                    Slot::Here(partition)
+                    PartitionSlot::Local(partition)
                 }
                 None => {
-                    let several = image.replicas.len() > 1;
+                    let replicated = image.replicas.len() > 1;
                     let new = NewPartition {
                         name: TopicPartition { topic: Arc::clone(&topic.name), partition: index },
                         topic_id: topic.id,
                         settings: settings.clone(),
                         durability: config.durability,
                         epoch: image.leader_epoch,
-                        copies: if several { Copies::Several } else { Copies::One },
+                        replication: if replicated {
+                            ReplicationMode::Raft
+                        } else {
+                            ReplicationMode::Single
+                        },
                         directory: image.directory_of(self.me).unwrap_or_default(),
                         history: match &known {
-                            // There was no room for it.
-                            Some(known) if known.waits(index.get()) => History::New,
-                            // Several replicas can build one of theirs up again.
-                            Some(known) if known.has(index.get()) && !several => History::Existing,
-                            _ if several => History::New,
+                            // There was no disk space to create the log.
+                            Some(known) if known.is_waiting(index.get()) => History::New,
+                            // A replicated partition can rebuild a missing replica.
+                            Some(known) if known.has_partition(index.get()) && !replicated => {
+                                History::Existing
+                            }
+                            _ if replicated => History::New,
                             _ => unseen,
                         },
                     };
-                    self.open((whole, image), new, known.as_deref(), now)
+                    self.open((metadata, image), new, known.as_deref(), now)
                 }
             };
-            if let Slot::Here(partition) = &slot {
-                wanted.extend(self.group_of(topic, index, image, partition));
+            if let PartitionSlot::Local(partition) = &slot {
+                specs.extend(self.group_spec(topic, index, image, partition));
             }
             slots.push(slot);
         }
         let metrics = self.metrics.topic(&topic.name);
         let name = Arc::clone(&topic.name);
         let entry = TopicEntry::new(name, topic.id, config, slots, metrics);
-        Loaded { entry, wanted, gone }
+        LoadedTopic { entry, specs, removed }
     }
 
     /// Opens a log, or creates it.
     fn open(
         &self,
-        (whole, image): (&MetadataImage, &PartitionImage),
+        (metadata, image): (&MetadataImage, &PartitionImage),
         new: NewPartition,
         known: Option<&TopicEntry>,
         now: Now,
-    ) -> Slot {
+    ) -> PartitionSlot {
         let (name, topic) = (new.name.clone(), new.topic_id);
         let partition = match self.replicas.open_unflushed(new, now) {
             Ok(partition) => partition,
-            Err(error) => return not_served(&name, known, &error),
+            Err(error) => return failed_slot(&name, known, &error),
         };
-        let of = (topic, name.partition, image);
-        match restored::begin(whole, of, (self.me, &partition), now) {
-            Ok(()) => Slot::Here(partition),
+        let target = (topic, name.partition, image);
+        match restored::initialize_log(metadata, target, (self.me, &partition), now) {
+            Ok(()) => PartitionSlot::Local(partition),
             Err(error) => {
                 tracing::error!(partition = %name, %error, "partition is not served");
-                Slot::Offline
+                PartitionSlot::Offline
             }
         }
     }
 
-    /// The group that a replica here takes part in, if it does.
-    fn group_of(
+    /// The Raft group of a local replica, if it needs one.
+    fn group_spec(
         &self,
         topic: &TopicImage,
         index: PartitionId,
         image: &PartitionImage,
         partition: &Arc<Partition>,
-    ) -> Option<Wanted> {
+    ) -> Option<GroupSpec> {
         self.cluster.as_ref()?;
         let directory = self.replicas.directory_of(partition.name()).unwrap_or_default();
         let here = (ReplicaId { node: self.me, directory }, Arc::clone(partition));
         let id = GroupId { topic: topic.id, partition: index };
         let fresh = self.random.next_uuid();
-        groups::wanted(id, image, here, partition.is_replicated(), fresh)
+        groups::spec(id, image, here, partition.is_replicated(), fresh)
     }
 
     async fn remove(&self, id: Uuid, now: Now) {
         let Some(entry) = self.topics.remove(id) else { return };
         for (index, partition) in entry.partitions() {
             if let Some(cluster) = &self.cluster {
-                cluster.groups.end(&GroupId { topic: id, partition: PartitionId(index) }).await;
+                cluster.groups.remove(&GroupId { topic: id, partition: PartitionId(index) }).await;
             }
-            self.replicas.delete_partition(partition, GroupFate::Deleted);
+            self.replicas.delete_partition(partition, RemovalKind::TopicDeleted);
         }
-        self.metrics.forget_topic(&entry.name);
+        self.metrics.remove_topic(&entry.name);
         let deleted = DeletedTopic { name: Arc::clone(&entry.name), id: entry.id };
-        self.coordinators.iter().for_each(|of| of.topic_deleted(&deleted, now));
+        self.coordinators.iter().for_each(|coordinator| coordinator.topic_deleted(&deleted, now));
     }
 }
 
@@ -303,21 +311,25 @@ fn topic_of(resource: &ConfigResource) -> Option<&str> {
     (resource.kind == topic).then_some(resource.name.as_str())
 }
 
-/// What becomes of a partition whose log could not be opened.
-fn not_served(name: &TopicPartition, known: Option<&TopicEntry>, error: &OpenError) -> Slot {
-    if known.is_some_and(|known| known.waits(name.partition.get())) {
+/// Logs why a partition's log could not be opened, and returns its slot.
+fn failed_slot(
+    name: &TopicPartition,
+    known: Option<&TopicEntry>,
+    error: &OpenError,
+) -> PartitionSlot {
+    if known.is_some_and(|known| known.is_waiting(name.partition.get())) {
         tracing::debug!(partition = %name, %error, "partition is not served yet");
     } else {
         tracing::error!(partition = %name, %error, "partition is not served");
     }
-    if error.may_pass() { Slot::Waiting } else { Slot::Offline }
+    if error.is_transient() { PartitionSlot::Waiting } else { PartitionSlot::Offline }
 }
 
-/// A topic's settings as its logs need them.
+/// Converts a topic's config into log settings.
 fn log_settings(topic: &TopicConfig, broker: &BrokerConfig) -> LogSettings {
     LogSettings {
         producer_id_expiration: broker.log.producer_id_expiration,
-        replicas_begin_copied: broker.remote.replicas_begin_copied,
+        replicas_skip_uploaded: broker.remote.replicas_skip_uploaded,
         ..LogSettings::from(topic)
     }
 }

@@ -1,8 +1,9 @@
-//! Changing who votes on the metadata.
+//! Changes the voters of the metadata quorum.
 //!
-//! Owns: carrying AddRaftVoter and RemoveRaftVoter out on the metadata log's group, where this node leads it.
-//! Never: whether that is allowed (`coordinator::metadata::Quorum`). Invariants: one change at a time; a node
-//! votes only once it has all of the log, so that its vote costs no time.
+//! Executes AddRaftVoter and RemoveRaftVoter on the metadata group while this node leads it.
+//! `coordinator::metadata::Quorum` validates the change.
+//! Invariants: there is one change at a time. A node becomes a voter only once it has caught up, so that it
+//! does not delay commits.
 
 mod replacement;
 
@@ -16,71 +17,71 @@ use ottla_config::listener::ListenerRole;
 use ottla_coordinator::metadata::{KRAFT_VERSION, Quorum, VoterError, VoterKey};
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{MonoTime, NodeId, TopicPartition};
-use ottla_replication::raft::{Group, GroupError, Removed, ReplicaId};
+use ottla_replication::raft::{Group, GroupError, RemovedVoters, ReplicaId};
 use ottla_replication::replicas::Replicas;
 
 use self::replacement::Step;
 use crate::Cluster;
 
-/// A follower that had everything this recently may vote.
+/// A follower that was caught up this recently may become a voter.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(1_000);
-/// Between two looks at a follower that lags.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How long one that lags is waited for at most.
-const CATCH_UP_MAX: Duration = Duration::from_secs(10);
-/// For a majority to commit the change (Kafka's `controller.quorum.request.timeout.ms`).
-const COMMIT_WITHIN: Duration = Duration::from_secs(10);
+/// The interval between checks of a lagging follower.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest wait for a lagging follower.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for committing the change (Kafka's `controller.quorum.request.timeout.ms`).
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why the voters stay, or may have changed all the same.
+/// Why a voter change failed. After some errors it may still take effect.
 #[derive(Debug, thiserror::Error)]
-pub enum ChangeError {
+pub enum VoterChangeError {
     #[error(transparent)]
-    Refused(#[from] VoterError),
+    Rejected(#[from] VoterError),
     /// This node is not, or no longer, the active controller.
     #[error("this node does not lead the metadata")]
     NotLeader,
 }
 
-/// A node that is to vote.
+/// A request to add a voter.
 #[derive(Clone, Debug)]
-pub struct Addition {
+pub struct VoterAddition {
     pub key: VoterKey,
     pub cluster_id: Option<String>,
-    /// Names with `host:port`. None at all means those that the node registered with.
+    /// Listener names with `host:port`. If empty, the node's registered listeners are used.
     pub listeners: Vec<(String, String)>,
-    pub within: Duration,
-    pub answer: When,
+    pub timeout: Duration,
+    pub ack: AckWhen,
 }
 
-/// When a change is answered.
+/// When a voter change is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum When {
+pub enum AckWhen {
     Committed,
-    /// As soon as it is under way.
-    Begun,
+    /// As soon as the change has started.
+    Started,
 }
 
 fn replica(key: VoterKey) -> ReplicaId {
     ReplicaId { node: key.node, directory: key.directory }
 }
 
-/// Changes the voters, for a client that asks this node.
+/// Changes the voters on a client's request.
 #[derive(Debug)]
 pub struct Voters {
     pub me: NodeId,
     pub metadata: Arc<MetadataService>,
-    /// Set where there are other nodes.
+    /// `None` on a standalone node.
     pub cluster: Option<Arc<Cluster>>,
     pub replicas: Arc<Replicas>,
     pub config: Arc<LiveConfig>,
     pub clock: Clock,
-    pub stopping: Stopping,
+    pub stopping: StopSignal,
 }
 
 impl Voters {
-    /// Who votes now, alone or not.
+    /// The current quorum. A standalone node is its only voter.
     fn quorum(&self) -> Quorum {
         let image = self.metadata.image();
         let key =
@@ -100,94 +101,102 @@ impl Voters {
         }
     }
 
-    /// Lets a node that follows the log vote.
+    /// Promotes a learner of the metadata log to a voter.
     ///
     /// # Errors
-    /// Kafka's reasons; `Lagging` also where the node does not follow the log at all.
-    pub async fn add(&self, addition: Addition) -> Result<(), ChangeError> {
+    /// Kafka's errors; `Lagging` also if the node does not follow the log at all.
+    pub async fn add(&self, addition: VoterAddition) -> Result<(), VoterChangeError> {
         let key = addition.key;
         let listener = self.listener(&addition);
         let Some(cluster) = &self.cluster else {
-            self.quorum().with(key, addition.cluster_id.as_deref(), listener.map(|_| ()))?;
-            // Nobody follows a log that is kept alone.
+            self.quorum().with_voter(key, addition.cluster_id.as_deref(), listener.map(|_| ()))?;
+            // A standalone node's log has no followers.
             return Err(VoterError::Lagging(key).into());
         };
-        let turn = Arc::clone(&cluster.voter_change).try_lock_owned();
-        let turn = turn.map_err(|_| VoterError::Pending)?;
-        if !cluster.controller().here {
-            return Err(ChangeError::NotLeader);
+        let guard = Arc::clone(&cluster.voter_change).try_lock_owned();
+        let guard = guard.map_err(|_| VoterError::Pending)?;
+        if !cluster.controller().is_local {
+            return Err(VoterChangeError::NotLeader);
         }
         let address = listener.as_ref().ok().cloned().flatten();
-        self.quorum().with(key, addition.cluster_id.as_deref(), listener.map(|_| ()))?;
+        self.quorum().with_voter(key, addition.cluster_id.as_deref(), listener.map(|_| ()))?;
         if let Some(address) = address {
             cluster.addresses.introduce(key.node, address);
             cluster.peers.addresses_changed();
         }
-        let deadline = self.clock.now().mono.plus(addition.within.min(CATCH_UP_MAX));
-        if !self.caught_up(cluster, key, deadline).await {
+        let deadline = self.clock.now().mono.plus(addition.timeout.min(CATCH_UP_TIMEOUT));
+        if !self.await_caught_up(cluster, key, deadline).await {
             return Err(VoterError::Lagging(key).into());
         }
         tracing::info!(voter = %key, "a node comes to vote on the metadata");
         let group = Arc::clone(&cluster.metadata);
         let change = async move {
             let changed = group.add_voters(BTreeSet::from([replica(key)])).await;
-            drop(turn);
+            drop(guard);
             changed
         };
-        match addition.answer {
-            When::Committed => committed(change).await,
-            When::Begun => {
+        match addition.ack {
+            AckWhen::Committed => await_commit(change).await,
+            AckWhen::Started => {
                 tokio::spawn(change);
                 Ok(())
             }
         }
     }
 
-    /// Takes a node's vote. It goes on following the log where its directory is still in use.
+    /// Removes a voter. It remains a learner if its directory is still in use.
     ///
     /// # Errors
-    /// Kafka's reasons.
-    pub async fn remove(&self, key: VoterKey, cluster_id: Option<&str>) -> Result<(), ChangeError> {
+    /// Kafka's errors.
+    pub async fn remove(
+        &self,
+        key: VoterKey,
+        cluster_id: Option<&str>,
+    ) -> Result<(), VoterChangeError> {
         let Some(cluster) = &self.cluster else {
-            self.quorum().without(key, cluster_id)?;
+            self.quorum().without_voter(key, cluster_id)?;
             return Ok(());
         };
-        let _turn = cluster.voter_change.try_lock().map_err(|_| VoterError::Pending)?;
-        if !cluster.controller().here {
-            return Err(ChangeError::NotLeader);
+        let _guard = cluster.voter_change.try_lock().map_err(|_| VoterError::Pending)?;
+        if !cluster.controller().is_local {
+            return Err(VoterChangeError::NotLeader);
         }
-        self.quorum().without(key, cluster_id)?;
+        self.quorum().without_voter(key, cluster_id)?;
         let image = self.metadata.image();
         let in_use = image
             .broker(key.node)
             .is_some_and(|broker| broker.registration.directories.contains(&key.directory));
-        // One that has just come may not have registered yet.
-        let follows =
-            cluster.hears(key.node) && has_all(&cluster.metadata, key, self.clock.now().mono);
-        // An emptied disk: what voted from there had everything a moment ago, and is no more.
+        // A node that has just joined may not have registered yet.
+        let follows = cluster.is_alive(key.node)
+            && is_caught_up(&cluster.metadata, key, self.clock.now().mono);
+        // A wiped disk: its replica was caught up a moment ago, but no longer exists.
         let emptied = cluster.peers.has_directory(key.node, key.directory) == Some(false);
-        let then = if !emptied && (in_use || follows) { Removed::Stay } else { Removed::Go };
+        let then = if !emptied && (in_use || follows) {
+            RemovedVoters::KeepAsLearners
+        } else {
+            RemovedVoters::Remove
+        };
         tracing::info!(voter = %key, ?then, "a node leaves the voters on the metadata");
-        let gone = BTreeSet::from([replica(key)]);
-        committed(cluster.metadata.remove_voters(gone, then)).await
+        let removed = BTreeSet::from([replica(key)]);
+        await_commit(cluster.metadata.remove_voters(removed, then)).await
     }
 
     /// Stops replicating the metadata to a broker that was unregistered. A voter is not affected.
     pub async fn remove_observer(&self, node: NodeId) {
-        let Some(cluster) = self.cluster.as_ref().filter(|of| !of.hears(node)) else { return };
-        let _turn = cluster.voter_change.lock().await;
-        let gone: BTreeSet<ReplicaId> =
+        let Some(cluster) = self.cluster.as_ref().filter(|of| !of.is_alive(node)) else { return };
+        let _guard = cluster.voter_change.lock().await;
+        let removed: BTreeSet<ReplicaId> =
             cluster.metadata.membership().learner_ids().filter(|of| of.node == node).collect();
-        if !gone.is_empty()
-            && let Err(error) = committed(cluster.metadata.remove_learners(gone)).await
+        if !removed.is_empty()
+            && let Err(error) = await_commit(cluster.metadata.remove_learners(removed)).await
         {
             tracing::warn!(%node, %error, "the broker remains an observer; repeat `ottla broker remove`");
         }
     }
 
-    /// Where controllers reach the node: as the request says, or as the node registered. The name of the
-    /// listener that is missing where neither does.
-    fn listener(&self, addition: &Addition) -> Result<Option<String>, String> {
+    /// The node's controller address from the request, or `None` to use the registered one. If there is
+    /// neither, the error is the name of the missing listener.
+    fn listener(&self, addition: &VoterAddition) -> Result<Option<String>, String> {
         let names = controller_listeners(&self.config.get().broker);
         let given = addition.listeners.iter().find(|(name, _)| names.contains(name));
         if let Some((_, address)) = given {
@@ -195,7 +204,7 @@ impl Voters {
         }
         let image = self.metadata.image();
         let registered = image.broker(addition.key.node).is_some_and(|broker| {
-            broker.registration.endpoints.iter().any(|end| names.contains(&end.listener))
+            broker.registration.endpoints.iter().any(|endpoint| names.contains(&endpoint.listener))
         });
         if addition.listeners.is_empty() && registered {
             return Ok(None);
@@ -203,16 +212,16 @@ impl Voters {
         Err(names.first().cloned().unwrap_or_default())
     }
 
-    async fn caught_up(&self, cluster: &Cluster, key: VoterKey, deadline: MonoTime) -> bool {
+    async fn await_caught_up(&self, cluster: &Cluster, key: VoterKey, deadline: MonoTime) -> bool {
         loop {
             let now = self.clock.now().mono;
-            if has_all(&cluster.metadata, key, now) {
+            if is_caught_up(&cluster.metadata, key, now) {
                 return true;
             }
-            if now >= deadline || self.stopping.has_begun() {
+            if now >= deadline || self.stopping.is_triggered() {
                 return false;
             }
-            self.clock.sleep_until(now.plus(LOOK_EVERY)).await;
+            self.clock.sleep_until(now.plus(POLL_INTERVAL)).await;
         }
     }
 }
@@ -228,38 +237,37 @@ pub(crate) fn controller_listeners(config: &BrokerConfig) -> Vec<String> {
     names
 }
 
-/// What is left to do after a change of voters: its end, where another controller began it or it took longer
-/// than whoever asked for it would wait; and another controller, where this one has lost its vote and goes on
-/// as a learner. `None` where nothing is left.
-pub(crate) fn left_half_done(
+/// The work left after a voter change, if any. It finishes a change that another controller started or whose
+/// requester timed out, and transfers leadership if this controller has become a learner.
+pub(crate) fn finish_pending_change(
     cluster: &Cluster,
 ) -> Option<impl Future<Output = ()> + Send + 'static> {
     let group = Arc::clone(&cluster.metadata);
-    let changing = group.is_changing();
-    if !(changing || leads_without_vote(&group)) || !cluster.controller().here {
+    let changing = group.is_joint();
+    if !(changing || leads_without_vote(&group)) || !cluster.controller().is_local {
         return None;
     }
-    let turn = Arc::clone(&cluster.voter_change).try_lock_owned().ok()?;
+    let guard = Arc::clone(&cluster.voter_change).try_lock_owned().ok()?;
     Some(async move {
         if changing {
             tracing::info!("a change of the voters on the metadata is ended");
-            // Whoever loses its vote may still have use for the log.
-            if let Err(error) = group.end_change(Removed::Stay).await {
+            // A removed voter may still need the log.
+            if let Err(error) = group.finish_joint_change(RemovedVoters::KeepAsLearners).await {
                 tracing::debug!(%error, "the voters on the metadata go on changing");
             }
-        } else if let Some(heir) = group.heir(|_| true) {
+        } else if let Some(heir) = group.transfer_target(|_| true) {
             tracing::info!(%heir, "this controller votes no more, and hands over");
-            if let Err(error) = group.transfer(heir).await {
+            if let Err(error) = group.transfer_leadership(heir).await {
                 tracing::debug!(%error, "the controller stays for now");
             }
         }
-        drop(turn);
+        drop(guard);
     })
 }
 
 /// The next membership change that a replaced disk needs, on the active controller.
 pub(crate) fn replace_disk(cluster: &Cluster) -> Option<impl Future<Output = ()> + Send + 'static> {
-    if !cluster.controller().here || cluster.metadata.is_changing() {
+    if !cluster.controller().is_local || cluster.metadata.is_joint() {
         return None;
     }
     let group = Arc::clone(&cluster.metadata);
@@ -267,17 +275,18 @@ pub(crate) fn replace_disk(cluster: &Cluster) -> Option<impl Future<Output = ()>
     let mut voters: BTreeSet<ReplicaId> = membership.voter_ids().collect();
     let learners: Vec<ReplicaId> = membership.learner_ids().collect();
     let caught_up = |ReplicaId { node, directory }| {
-        has_all(&group, VoterKey { node, directory }, group.now().mono)
+        is_caught_up(&group, VoterKey { node, directory }, group.now().mono)
     };
-    let step = replacement::next_step(&voters, &learners, |of| exists(cluster, of), caught_up)?;
-    let turn = Arc::clone(&cluster.voter_change).try_lock_owned().ok()?;
+    let step =
+        replacement::next_step(&voters, &learners, |id| directory_exists(cluster, id), caught_up)?;
+    let guard = Arc::clone(&cluster.voter_change).try_lock_owned().ok()?;
     Some(async move {
         // An operator's change may have ended between the decision and the lock.
         if group.membership() != membership {
             return;
         }
         let changed = match step {
-            Step::RemoveLearner(gone) => group.remove_learners(BTreeSet::from([gone])).await,
+            Step::RemoveLearner(removed) => group.remove_learners(BTreeSet::from([removed])).await,
             Step::Replace { old, new } => {
                 voters.remove(&old);
                 voters.insert(new);
@@ -289,41 +298,42 @@ pub(crate) fn replace_disk(cluster: &Cluster) -> Option<impl Future<Output = ()>
         if let Err(error) = changed {
             tracing::debug!(?step, %error, "the metadata quorum is unchanged; retrying");
         }
-        drop(turn);
+        drop(guard);
     })
 }
 
 /// Whether a replica's node still has its directory; `None` while the node is not connected.
-fn exists(cluster: &Cluster, replica: ReplicaId) -> Option<bool> {
+fn directory_exists(cluster: &Cluster, replica: ReplicaId) -> Option<bool> {
     if replica.node == cluster.me {
         return Some(replica == cluster.metadata.replica());
     }
     cluster.peers.has_directory(replica.node, replica.directory)
 }
 
-/// How many voters this node does not hear, or knows to have lost their disk.
+/// How many voters are not alive, or are known to have lost their disk.
 #[must_use]
-pub fn missing(cluster: &Cluster) -> usize {
-    let is_missing =
-        |of: &ReplicaId| !cluster.hears(of.node) || exists(cluster, *of) == Some(false);
+pub fn unavailable_count(cluster: &Cluster) -> usize {
+    let is_missing = |voter: &ReplicaId| {
+        !cluster.is_alive(voter.node) || directory_exists(cluster, *voter) == Some(false)
+    };
     cluster.metadata.membership().voter_ids().filter(is_missing).count()
 }
 
-/// Openraft lets go of leaders that leave a group, and of none that stays as a learner.
+/// Openraft makes a leader step down if it leaves the group, but not if it remains as a learner.
 fn leads_without_vote(group: &Group) -> bool {
     let (membership, me) = (group.membership(), group.replica());
     let votes = membership.voter_ids().any(|voter| voter == me);
     !votes && membership.get_node(&me).is_some()
 }
 
-async fn committed(
+async fn await_commit(
     change: impl Future<Output = Result<(), GroupError>>,
-) -> Result<(), ChangeError> {
-    match tokio::time::timeout(COMMIT_WITHIN, change).await {
+) -> Result<(), VoterChangeError> {
+    match tokio::time::timeout(COMMIT_TIMEOUT, change).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(GroupError::NotLeader(_))) => Err(ChangeError::NotLeader),
-        Ok(Err(GroupError::Absent(_, missing))) => {
-            Err(VoterError::Absent(missing.into_iter().map(|of| of.node).collect()).into())
+        Ok(Err(GroupError::NotLeader(_))) => Err(VoterChangeError::NotLeader),
+        Ok(Err(GroupError::VotersUnavailable(_, missing))) => {
+            Err(VoterError::Absent(missing.into_iter().map(|voter| voter.node).collect()).into())
         }
         Ok(Err(error)) => {
             tracing::warn!(%error, "the voters are not changed");
@@ -333,9 +343,11 @@ async fn committed(
     }
 }
 
-fn has_all(group: &Group, key: VoterKey, now: MonoTime) -> bool {
+fn is_caught_up(group: &Group, key: VoterKey, now: MonoTime) -> bool {
     let recent = |at: MonoTime| now.since(at) < CAUGHT_UP_WITHIN;
     let mut followers = group.followers().into_iter();
     replica(key) == group.replica()
-        || followers.any(|of| of.replica == replica(key) && of.caught_up.is_some_and(recent))
+        || followers.any(|follower| {
+            follower.replica == replica(key) && follower.caught_up.is_some_and(recent)
+        })
 }

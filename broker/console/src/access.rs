@@ -1,54 +1,54 @@
-//! Who may do what: users, ACLs, quotas, and the answer to "may this user do that?".
+//! The access page: lists users, ACLs and quotas, and checks whether a user may perform an operation.
 //!
-//! Owns: the lists as the broker gives them, and asking the broker's own rules with the ACLs that the user
-//! may see. Never: a password, or a rule of its own.
+//! The lists are shown as the broker returns them, and never contain a password. The check has no rules of
+//! its own: it runs the broker's authorizer on the ACLs that the viewer may see.
 
 use kafka_protocol::messages::{
     DescribeAclsRequest, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
 };
 use ottla_security::acl::{
-    ANY, Acl, AclSet, CLUSTER_NAME, Operation, PatternKind, Permission, Question, ResourceKind,
-    Rule,
+    AccessRequest, Acl, AclSet, CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind,
+    Rule, WILDCARD,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::asking::Asking;
-use crate::grants::{named, principal};
-use crate::problem::{self, Problem};
+use crate::acls::{parse_name, principal};
+use crate::context::QueryContext;
+use crate::error::{self, ConsoleError};
 
-/// Kafka's number for any value of a filter.
-const EVERY: i8 = 1;
+/// Kafka's `WILDCARD` value in an ACL filter.
+const MATCH_ANY: i8 = 1;
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct Asked {
+pub(crate) struct AccessQuery {
     /// `ann`, or `User:ann`.
     user: String,
     #[serde(default)]
     host: String,
-    /// `READ`
+    /// For example `READ`.
     operation: String,
-    /// `TOPIC`
+    /// For example `TOPIC_RESOURCE`.
     resource: String,
     #[serde(default)]
     name: String,
 }
 
-async fn acls(asking: &Asking) -> Result<Vec<Acl>, Problem> {
+async fn describe_acls(context: &QueryContext) -> Result<Vec<Acl>, ConsoleError> {
     let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(EVERY)
+        .with_resource_type_filter(MATCH_ANY)
         .with_resource_name_filter(None)
-        .with_pattern_type_filter(EVERY)
+        .with_pattern_type_filter(MATCH_ANY)
         .with_principal_filter(None)
         .with_host_filter(None)
-        .with_operation(EVERY)
-        .with_permission_type(EVERY);
-    let answer = asking.user.ask(3, &request).await?;
-    problem::check(answer.error_code, answer.error_message.as_deref())?;
-    let all = answer.resources.into_iter().flat_map(|of| {
-        let (kind, name) = (of.resource_type, of.resource_name.to_string());
-        let pattern = of.pattern_type;
-        of.acls.into_iter().filter_map(move |acl| {
+        .with_operation(MATCH_ANY)
+        .with_permission_type(MATCH_ANY);
+    let response = context.user.send(3, &request).await?;
+    error::check(response.error_code, response.error_message.as_deref())?;
+    let all = response.resources.into_iter().flat_map(|resource| {
+        let (kind, name) = (resource.resource_type, resource.resource_name.to_string());
+        let pattern = resource.pattern_type;
+        resource.acls.into_iter().filter_map(move |acl| {
             Some(Acl {
                 resource: ResourceKind::from_id(kind)?,
                 name: name.clone(),
@@ -75,14 +75,17 @@ fn row(acl: &Acl) -> Value {
     })
 }
 
-pub(crate) async fn list(asking: &Asking) -> Result<Value, Problem> {
+pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> {
     let users = DescribeUserScramCredentialsRequest::default().with_users(None);
     let quotas = DescribeClientQuotasRequest::default();
-    let (users, quotas, acls) =
-        tokio::join!(asking.user.ask(0, &users), asking.user.ask(1, &quotas), acls(asking));
-    let users = users.and_then(|answer| {
-        problem::check(answer.error_code, answer.error_message.as_deref())?;
-        let rows = answer.results.into_iter().map(|of| {
+    let (users, quotas, acls) = tokio::join!(
+        context.user.send(0, &users),
+        context.user.send(1, &quotas),
+        describe_acls(context)
+    );
+    let users = users.and_then(|response| {
+        error::check(response.error_code, response.error_message.as_deref())?;
+        let rows = response.results.into_iter().map(|of| {
             let kinds = of.credential_infos.iter().map(|info| match info.mechanism {
                 1 => "SCRAM-SHA-256",
                 _ => "SCRAM-SHA-512",
@@ -91,9 +94,9 @@ pub(crate) async fn list(asking: &Asking) -> Result<Value, Problem> {
         });
         Ok(rows.collect::<Vec<_>>())
     });
-    let quotas = quotas.and_then(|answer| {
-        problem::check(answer.error_code, answer.error_message.as_deref())?;
-        let rows = answer.entries.into_iter().flatten().map(|of| {
+    let quotas = quotas.and_then(|response| {
+        error::check(response.error_code, response.error_message.as_deref())?;
+        let rows = response.entries.into_iter().flatten().map(|of| {
             let entity = of
                 .entity
                 .iter()
@@ -103,13 +106,13 @@ pub(crate) async fn list(asking: &Asking) -> Result<Value, Problem> {
         });
         Ok(rows.collect::<Vec<_>>())
     });
-    // Each part stands for itself: whoever may see ACLs may not see users.
-    let part = |of: Result<Vec<Value>, Problem>| match of {
+    // Each list fails separately: a viewer may have permission to see ACLs but not users.
+    let part = |of: Result<Vec<Value>, ConsoleError>| match of {
         Ok(rows) => json!({ "rows": rows }),
-        Err(problem) => problem.json(),
+        Err(error) => error.json(),
     };
-    let authorizer = asking.host.authorizer();
-    // Their names are the accounts worth attacking: they need the same permission as the ACLs.
+    let authorizer = context.host.authorizer();
+    // Super users are the accounts worth attacking, so their names need the same permission as the ACLs.
     let super_users = authorizer.as_ref().map(|of| {
         let visible = of.super_users.iter().filter(|_| acls.is_ok());
         visible.map(ToString::to_string).collect::<Vec<_>>()
@@ -124,24 +127,27 @@ pub(crate) async fn list(asking: &Asking) -> Result<Value, Problem> {
     }))
 }
 
-/// Says whether somebody may do something, and by which rule.
-pub(crate) async fn may(asking: &Asking, asked: Asked) -> Result<Value, Problem> {
-    let Some(authorizer) = asking.host.authorizer() else {
-        let says = "Everybody may do everything: authorizer.class.name is not set.";
-        return Ok(json!({ "allowed": true, "says": says }));
+/// Returns whether a user may perform an operation, and the rule that decides it.
+pub(crate) async fn check_access(
+    context: &QueryContext,
+    query: AccessQuery,
+) -> Result<Value, ConsoleError> {
+    let Some(authorizer) = context.host.authorizer() else {
+        let explanation = "Everybody may do everything: authorizer.class.name is not set.";
+        return Ok(json!({ "allowed": true, "says": explanation }));
     };
-    let principal = principal(&asked.user);
-    let resource = named(ResourceKind::ALL, ResourceKind::name, &asked.resource)?;
-    let operation = named(Operation::ALL, Operation::name, &asked.operation)?;
+    let principal = principal(&query.user);
+    let resource = parse_name(ResourceKind::ALL, ResourceKind::name, &query.resource)?;
+    let operation = parse_name(Operation::ALL, Operation::name, &query.operation)?;
     let mut set = AclSet::default();
-    for acl in acls(asking).await? {
+    for acl in describe_acls(context).await? {
         set.insert(acl);
     }
-    let name = if resource == ResourceKind::Cluster { CLUSTER_NAME } else { &*asked.name };
-    let host = if asked.host.is_empty() { ANY } else { &*asked.host };
-    let question = Question { principal: &principal, host, operation, resource, name };
-    let verdict = authorizer.decide(&set, question);
-    let (says, rule) = match verdict.rule {
+    let name = if resource == ResourceKind::Cluster { CLUSTER_NAME } else { &*query.name };
+    let host = if query.host.is_empty() { WILDCARD } else { &*query.host };
+    let question = AccessRequest { principal: &principal, host, operation, resource, name };
+    let verdict = authorizer.authorize(&set, question);
+    let (explanation, rule) = match verdict.rule {
         Rule::SuperUser => (format!("{principal} is one of super.users."), None),
         Rule::Acl(acl) => (format!("This ACL says so for {principal}:"), Some(row(acl))),
         Rule::NoMatch => {
@@ -152,5 +158,5 @@ pub(crate) async fn may(asking: &Asking, asked: Asked) -> Result<Value, Problem>
         }
         Rule::NoAcl => (format!("No ACL is for {name}, and without one nobody may."), None),
     };
-    Ok(json!({ "allowed": verdict.allowed, "says": says, "rule": rule }))
+    Ok(json!({ "allowed": verdict.allowed, "says": explanation, "rule": rule }))
 }

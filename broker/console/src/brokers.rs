@@ -1,14 +1,14 @@
-//! Brokers: what each leads, how far its replicas are, its disks, and who decides.
+//! The brokers page: leader and replica counts, disks, ongoing reassignments and the controller quorum.
 //!
-//! Owns: the figures of each broker out of a sample, moves under way, and the quorum. Never: moves anything.
+//! The figures of each broker come from a sample. This module never starts a reassignment.
 
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::{DescribeQuorumRequest, ListPartitionReassignmentsRequest};
 use serde_json::{Value, json};
 
-use crate::ask::text;
-use crate::asking::Asking;
-use crate::problem::Problem;
+use crate::client::text;
+use crate::context::QueryContext;
+use crate::error::ConsoleError;
 use crate::sample::{Broker, Sample};
 
 const TIMEOUT_MS: i32 = 5000;
@@ -16,10 +16,10 @@ const TIMEOUT_MS: i32 = 5000;
 /// One broker as a row.
 pub(crate) fn row(broker: &Broker, sample: &Sample) -> Value {
     let partitions = || sample.topics.values().flat_map(|topic| &topic.partitions);
-    let leads = partitions().filter(|of| of.leader == broker.id).count();
-    let replicas = partitions().filter(|of| of.replicas.contains(&broker.id));
-    let (all, in_sync) = replicas.fold((0, 0), |(all, in_sync), of| {
-        (all + 1, in_sync + usize::from(of.in_sync.contains(&broker.id)))
+    let leads = partitions().filter(|partition| partition.leader == broker.id).count();
+    let replicas = partitions().filter(|partition| partition.replicas.contains(&broker.id));
+    let (all, in_sync) = replicas.fold((0, 0), |(all, in_sync), partition| {
+        (all + 1, in_sync + usize::from(partition.in_sync.contains(&broker.id)))
     });
     let disks = broker.disks.iter().map(|disk| {
         json!({
@@ -42,8 +42,8 @@ pub(crate) fn row(broker: &Broker, sample: &Sample) -> Value {
     })
 }
 
-pub(crate) async fn list(asking: &Asking) -> Result<Value, Problem> {
-    let sample = asking.sample().await?;
+pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> {
+    let sample = context.sample().await?;
     let rows: Vec<_> = sample.brokers.iter().map(|broker| row(broker, &sample)).collect();
     let metadata = TopicData::default()
         .with_topic_name(text("__cluster_metadata").into())
@@ -51,10 +51,10 @@ pub(crate) async fn list(asking: &Asking) -> Result<Value, Problem> {
     let quorum = DescribeQuorumRequest::default().with_topics(vec![metadata]);
     let moves =
         ListPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(None);
-    // Both are for whoever may look at the cluster; the rest is for everybody.
-    let (quorum, moves) = tokio::join!(asking.user.ask(2, &quorum), asking.user.ask(0, &moves));
-    let quorum = quorum.ok().and_then(|answer| {
-        let partition = answer.topics.into_iter().flat_map(|topic| topic.partitions).next()?;
+    // These two need permission to describe the cluster. Every viewer gets the rest.
+    let (quorum, moves) = tokio::join!(context.user.send(2, &quorum), context.user.send(0, &moves));
+    let quorum = quorum.ok().and_then(|response| {
+        let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next()?;
         let end = partition.high_watermark;
         let voters = partition
             .current_voters
@@ -64,8 +64,8 @@ pub(crate) async fn list(asking: &Asking) -> Result<Value, Problem> {
             || json!({ "leader": partition.leader_id.0, "voters": voters.collect::<Vec<_>>() }),
         )
     });
-    let moves = moves.ok().filter(|answer| answer.error_code == 0).map(|answer| {
-        let all = answer.topics.into_iter().flat_map(|topic| {
+    let moves = moves.ok().filter(|response| response.error_code == 0).map(|response| {
+        let all = response.topics.into_iter().flat_map(|topic| {
             let name = topic.name.to_string();
             topic.partitions.into_iter().map(move |of| {
                 json!({

@@ -1,51 +1,57 @@
-//! Reads the listed records in full for "Save".
+//! Exports the listed records in full, for the page's "Save" button.
 //!
-//! Owns: which of the wanted offsets one response covers. Never: the format of a line (`record_json`).
+//! Decides how many of the requested offsets one response covers. The line format is in `record_json`.
 
 use bytes::Bytes;
 use ottla_protocol::records::BatchIter;
 use serde::Deserialize;
 
-use crate::asking::Asking;
-use crate::problem::Problem;
+use crate::context::QueryContext;
+use crate::error::ConsoleError;
+use crate::filter::BATCH_BYTES_MAX;
 use crate::record_json::line;
 use crate::records::fetch_at;
-use crate::sieve::BATCH_BYTES_MAX;
 
 const FETCH_BYTES: i32 = 1024 * 1024;
-/// A response ends after the line that reaches this size; the page asks again for the rest.
+/// A response ends after the line that reaches this size. The page then requests the rest.
 const RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct Wanted {
+pub(crate) struct ExportArgs {
     topic: String,
     partition: i32,
     /// Ascending.
     offsets: Vec<String>,
 }
 
-/// Lines for the first of the wanted offsets.
+/// The lines for a prefix of the requested offsets.
 #[derive(Debug, Default)]
 pub(crate) struct Exported {
     pub(crate) lines: Bytes,
-    /// How many offsets are dealt with, at least one. A record that was compacted away has no line.
+    /// The number of offsets covered, at least one. A record removed by compaction has no line.
     pub(crate) offsets_done: usize,
 }
 
-/// Exports the wanted records that one fetch returns.
-pub(crate) async fn lines(asking: &Asking, wanted: Wanted) -> Result<Exported, Problem> {
-    let Wanted { topic, partition, offsets } = wanted;
+/// Exports the requested records that one fetch returns.
+pub(crate) async fn lines(
+    context: &QueryContext,
+    args: ExportArgs,
+) -> Result<Exported, ConsoleError> {
+    let ExportArgs { topic, partition, offsets } = args;
     let offsets: Option<Vec<i64>> = offsets.iter().map(|text| text.parse().ok()).collect();
     let offsets = offsets.filter(|all| !all.is_empty() && all.is_sorted_by(|a, b| a < b));
-    let offsets = offsets.ok_or_else(|| Problem::invalid("name offsets in ascending order"))?;
-    let batches = fetch_at(asking, (&topic, partition), offsets[0], FETCH_BYTES).await?;
-    let room = asking.room.clone();
-    let exported = asking.room.work(move || {
+    let offsets =
+        offsets.ok_or_else(|| ConsoleError::invalid("name offsets in ascending order"))?;
+    let batches = fetch_at(context, (&topic, partition), offsets[0], FETCH_BYTES).await?;
+    let budget = context.budget.clone();
+    let exported = context.budget.run(move || {
         let Exported { lines, offsets_done } = encode(&topic, partition, &batches, &offsets)
-            .map_err(|error| Problem::silent(format!("partition {partition}: {error}")))?;
-        Ok(Exported { lines: room.share(lines.len())?.around(lines), offsets_done })
+            .map_err(|error| {
+                ConsoleError::unavailable(format!("partition {partition}: {error}"))
+            })?;
+        Ok(Exported { lines: budget.reserve(lines.len())?.attach_to(lines), offsets_done })
     });
-    exported.await.ok_or_else(|| Problem::silent("reading failed"))?
+    exported.await.ok_or_else(|| ConsoleError::unavailable("reading failed"))?
 }
 
 fn encode(topic: &str, partition: i32, log: &Bytes, offsets: &[i64]) -> Result<Exported, String> {

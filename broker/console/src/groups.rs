@@ -1,6 +1,6 @@
-//! Groups: the list, one of them with why it is behind, its last hour, and its end.
+//! The group pages: lists, describes and deletes groups, and returns a group's lag over the last hour.
 //!
-//! Owns: what is asked for a group's page. Never: judges (`why`), or moves offsets (`reset`).
+//! This module gathers the data. `diagnosis` explains the lag, and `reset` changes offsets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,87 +10,93 @@ use kafka_protocol::messages::DeleteGroupsRequest;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::ask::text;
-use crate::asking::Asking;
-use crate::history::{self, Reach, Waits};
+use crate::client::text;
+use crate::context::QueryContext;
+use crate::diagnosis::{self, GroupStatus};
+use crate::error::{self, ConsoleError};
+use crate::group_status;
+use crate::history::{self, Lookback, Pending};
 use crate::members::{self, Member};
-use crate::offsets::{offsets_at, topics_of};
-use crate::problem::{self, Problem};
-use crate::sample::{Group, Place, Sample};
-use crate::share_groups::{self, Details};
-use crate::standing;
-use crate::topics::Listing;
-use crate::why::{self, Known};
+use crate::offsets::{group_by_topic, offsets_at};
+use crate::sample::{Group, Sample, TopicPartition};
+use crate::share_groups::{self, GroupDetails};
+use crate::topics::ListArgs;
 
 const HOUR_MS: i64 = 3_600_000;
-/// Points of the picture of the last hour; fewer where each asks for many partitions.
+/// Points in the chart of the last hour. There are fewer if each point needs lookups in many partitions.
 const POINTS_MAX: usize = 60;
 const LOOKUPS_MAX: usize = 3000;
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct Named {
+pub(crate) struct GroupArgs {
     name: String,
 }
 
-/// Where most waits, and how much.
-fn worst<'a>(group: &'a Group, sample: &Sample) -> Option<(&'a Place, i64, i64)> {
-    let behind = |(place, at): &'a (Place, i64)| Some((place, *at, sample.lag(group, place, *at)?));
+/// The partition with the highest lag, the group's offset in it, and the lag.
+fn most_lagging<'a>(group: &'a Group, sample: &Sample) -> Option<(&'a TopicPartition, i64, i64)> {
+    let behind = |(partition, at): &'a (TopicPartition, i64)| {
+        Some((partition, *at, sample.lag(group, partition, *at)?))
+    };
     let all = group.commits.iter().filter_map(behind).filter(|(_, _, lag)| *lag > 0);
     all.max_by_key(|(_, _, lag)| *lag)
 }
 
-/// Rows with the age of the oldest record that waits where most does.
+/// Builds list rows, each with the age of the oldest unread record in the group's most lagging partition.
 pub(crate) async fn rows(
-    asking: &Asking,
+    context: &QueryContext,
     sample: &Sample,
     groups: &[(Arc<str>, &Group)],
 ) -> Vec<Value> {
-    let made = groups.iter().map(|(name, group)| async move {
-        let worst = worst(group, sample);
-        let waits = match worst {
-            Some((place, at, _)) => {
-                let leader = sample.leader(place);
-                history::waits_at((&asking.itself, &asking.room), place, leader, at).await
+    let rows = groups.iter().map(|(name, group)| async move {
+        let worst = most_lagging(group, sample);
+        let pending = match worst {
+            Some((partition, at, _)) => {
+                let leader = sample.leader(partition);
+                history::pending_at((&context.internal, &context.budget), partition, leader, at)
+                    .await
             }
-            None => Waits::Unknown,
+            None => Pending::Unknown,
         };
-        let since = if let Waits::Since(time) = waits { Some(time) } else { None };
-        // Where most waits there is no record at all, but the mark of a transaction.
-        let lag = group.lag.map(|lag| if waits == Waits::Nothing { 0 } else { lag });
+        let since = if let Pending::Since(time) = pending { Some(time) } else { None };
+        // The lag is 0 if the most lagging partition has only transaction markers left.
+        let lag = group.lag.map(|lag| if pending == Pending::OnlyMarkers { 0 } else { lag });
         json!({
             "name": **name,
             "kind": group.kind,
             "protocol": group.protocol,
             "state": group.state,
             "lag": lag,
-            "waits_ms": since.map(|since| (sample.at - since).max(0)),
+            "waits_ms": since.map(|since| (sample.time - since).max(0)),
         })
     });
-    join_all(made).await
+    join_all(rows).await
 }
 
-pub(crate) async fn list(asking: &Asking, wanted: Listing) -> Result<Value, Problem> {
-    let sample = asking.sample().await?;
-    let found = sample.groups.iter().filter(|(name, _)| wanted.has(name));
+pub(crate) async fn list(context: &QueryContext, args: ListArgs) -> Result<Value, ConsoleError> {
+    let sample = context.sample().await?;
+    let found = sample.groups.iter().filter(|(name, _)| args.matches(name));
     let found: Vec<_> = found.map(|(name, group)| (Arc::clone(name), group)).collect();
     let count = found.len();
     let number = |column: &str, group: &&Group| match column {
         "lag" => group.lag.map(|lag| lag as f64),
         _ => None,
     };
-    let shown = wanted.cut(found, number);
-    let rows = rows(asking, &sample, &shown).await;
+    let shown = args.paginate(found, number);
+    let rows = rows(context, &sample, &shown).await;
     Ok(json!({ "count": count, "rows": rows, "all": sample.groups.len() }))
 }
 
-pub(crate) async fn one(asking: &Asking, wanted: Named) -> Result<Value, Problem> {
-    let name = wanted.name.as_str();
-    let sample = asking.sample().await?;
+pub(crate) async fn describe(
+    context: &QueryContext,
+    args: GroupArgs,
+) -> Result<Value, ConsoleError> {
+    let name = args.name.as_str();
+    let sample = context.sample().await?;
     let group = sample.group(name)?;
-    let members = members::of(&asking.user, name, group, &sample).await;
-    let Details { places, lag, why } = match group.is_share() {
-        true => share_groups::details(asking, &sample, group, members.as_deref()).await,
-        false => details(asking, &sample, (name, group), members.as_deref()).await?,
+    let members = members::describe(&context.user, name, group, &sample).await;
+    let GroupDetails { partitions, lag, reasons } = match group.is_share() {
+        true => share_groups::details(context, &sample, group, members.as_deref()).await,
+        false => details(context, &sample, (name, group), members.as_deref()).await?,
     };
     let members = members.map(|all| all.iter().map(Member::json).collect::<Vec<_>>());
     Ok(json!({
@@ -101,92 +107,101 @@ pub(crate) async fn one(asking: &Asking, wanted: Named) -> Result<Value, Problem
         "lag": group.lag.map(|_| lag),
         "coordinator": group.coordinator,
         "members": members,
-        "places": places,
-        "why": why,
-        "at": sample.at,
+        "places": partitions,
+        "why": reasons,
+        "at": sample.time,
     }))
 }
 
-/// Of a group that commits offsets.
+/// The details of a group that commits offsets.
 async fn details(
-    asking: &Asking,
+    context: &QueryContext,
     sample: &Sample,
     (name, group): (&str, &Group),
     members: Option<&[Member]>,
-) -> Result<Details, Problem> {
+) -> Result<GroupDetails, ConsoleError> {
     let known = members.unwrap_or_default();
-    let (standing, missing) = standing::of(asking, sample, (name, group), known).await?;
-    let known = Known {
-        now: sample.at,
+    let (statuses, missing) = group_status::collect(context, sample, (name, group), known).await?;
+    let known = GroupStatus {
+        now: sample.time,
         state: &group.state,
         members: members.map(<[Member]>::len),
-        standing: &standing,
+        partitions: &statuses,
         missing: &missing,
         has_gap: sample.has_gap_for(group),
     };
-    let why = why::reasons(&known);
-    let places: Vec<Value> = standing
+    let reasons = diagnosis::diagnose(&known);
+    let partitions: Vec<Value> = statuses
         .iter()
-        .map(|of| {
+        .map(|status| {
             json!({
-                "topic": *of.place.0,
-                "partition": of.place.1,
-                "committed": of.committed.map(|at| at.to_string()),
-                "end": of.end.to_string(),
-                "lag": of.committed.map(|at| (of.end - at).max(0)),
-                "waits_ms": of.waits_since.map(|since| (sample.at - since).max(0)),
-                "last_commit": of.last_commit,
-                "reader": of.reader,
+                "topic": *status.partition.0,
+                "partition": status.partition.1,
+                "committed": status.committed.map(|at| at.to_string()),
+                "end": status.end.to_string(),
+                "lag": status.committed.map(|at| (status.end - at).max(0)),
+                "waits_ms": status.pending_since.map(|since| (sample.time - since).max(0)),
+                "last_commit": status.last_commit,
+                "reader": status.reader,
             })
         })
         .collect();
-    let lag = standing.iter().filter_map(|of| Some((of.end - of.committed?).max(0))).sum::<i64>();
-    Ok(Details { places, lag, why })
+    let lag = statuses
+        .iter()
+        .filter_map(|status| Some((status.end - status.committed?).max(0)))
+        .sum::<i64>();
+    Ok(GroupDetails { partitions, lag, reasons })
 }
 
-/// The last hour, without anybody having watched it.
-pub(crate) async fn past(asking: &Asking, wanted: Named) -> Result<Value, Problem> {
-    let sample = asking.sample().await?;
-    let group = sample.group(&wanted.name)?;
-    let now: BTreeMap<Place, i64> = group.commits.iter().cloned().collect();
-    let topics = topics_of(now.keys(), &sample);
+/// Reconstructs the group's lag over the last hour. No page has to have been open during that time.
+pub(crate) async fn lag_history(
+    context: &QueryContext,
+    args: GroupArgs,
+) -> Result<Value, ConsoleError> {
+    let sample = context.sample().await?;
+    let group = sample.group(&args.name)?;
+    let now: BTreeMap<TopicPartition, i64> = group.commits.iter().cloned().collect();
+    let topics = group_by_topic(now.keys(), &sample);
     let points = (LOOKUPS_MAX / now.len().max(1)).clamp(6, POINTS_MAX);
     let step = HOUR_MS / i64::try_from(points).unwrap_or(1);
-    let moments: Vec<i64> = (0..=i64::try_from(points).unwrap_or(0))
-        .map(|at| sample.at - HOUR_MS + at * step)
+    let times: Vec<i64> = (0..=i64::try_from(points).unwrap_or(0))
+        .map(|at| sample.time - HOUR_MS + at * step)
         .collect();
-    let commits =
-        asking.pasts.commits((&asking.itself, &asking.room), &wanted.name, Reach::Hour).await?;
-    let mut ends = Vec::with_capacity(moments.len());
-    for moment in &moments {
-        ends.push(history::ends_at(&asking.itself, &topics, *moment).await);
+    let commits = context
+        .history
+        .commits((&context.internal, &context.budget), &args.name, Lookback::Hour)
+        .await?;
+    let mut ends = Vec::with_capacity(times.len());
+    for time in &times {
+        ends.push(history::ends_at(&context.internal, &topics, *time).await);
     }
-    let lag = history::lag_at(&moments, &commits, &now, &ends);
-    let points: Vec<_> = moments.iter().zip(lag).collect();
+    let lag = history::lag_at(&times, &commits, &now, &ends);
+    let points: Vec<_> = times.iter().zip(lag).collect();
     Ok(json!({ "points": points }))
 }
 
-pub(crate) async fn delete(asking: &Asking, wanted: Named) -> Result<Value, Problem> {
-    let sample = asking.sample().await?;
-    let coordinator = sample.group(&wanted.name)?.coordinator;
-    let request = DeleteGroupsRequest::default().with_groups_names(vec![text(&wanted.name).into()]);
-    let answer = asking.user.ask_node(coordinator, 2, &request).await?;
-    for gone in answer.results {
-        problem::check(gone.error_code, None)?;
+pub(crate) async fn delete(context: &QueryContext, args: GroupArgs) -> Result<Value, ConsoleError> {
+    let sample = context.sample().await?;
+    let coordinator = sample.group(&args.name)?.coordinator;
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![text(&args.name).into()]);
+    let response = context.user.send_to(coordinator, 2, &request).await?;
+    for result in response.results {
+        error::check(result.error_code, None)?;
     }
     Ok(json!({}))
 }
 
-/// Where partitions are at a time.
+/// Returns the partitions' offsets at a timestamp.
 pub(crate) async fn offsets(
-    asking: &Asking,
+    context: &QueryContext,
     sample: &Sample,
-    places: &BTreeMap<Place, Option<i64>>,
+    places: &BTreeMap<TopicPartition, Option<i64>>,
     time: i64,
-) -> Result<BTreeMap<Place, i64>, Problem> {
+) -> Result<BTreeMap<TopicPartition, i64>, ConsoleError> {
     let mut found = BTreeMap::new();
-    for (name, (topic, partitions)) in topics_of(places.keys(), sample) {
-        for (partition, offset) in offsets_at(&asking.user, &name, topic, &partitions, time).await?
+    for (name, (topic, partitions)) in group_by_topic(places.keys(), sample) {
+        for (partition, offset) in
+            offsets_at(&context.user, &name, topic, &partitions, time).await?
         {
             found.insert((Arc::clone(&name), partition), offset);
         }

@@ -1,8 +1,10 @@
-//! What a group did in the last hour, read where it stands anyway.
+//! Reconstructs a group's commit and lag history from the logs.
 //!
-//! Owns: commits out of `__consumer_offsets`, where partitions ended at earlier moments, and the age of a
-//! record. Never: watches: nobody has to have looked for the past to be there. Whoever asks has been told the
-//! group's offsets by the broker before; the log itself the broker reads on its own behalf.
+//! Reads commits from `__consumer_offsets`, partitions' end offsets at earlier times, and record timestamps.
+//! Nothing is recorded in the background, and the history is available even if no page was open.
+//!
+//! The broker reads the log on its own behalf. The viewer has already been allowed to see the group's
+//! offsets.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -20,40 +22,41 @@ use ottla_protocol::records::BatchIter;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::ask::{ONLOOKER, User, text};
+use crate::budget::RecordBudget;
+use crate::client::{DEBUG_REPLICA_ID, KafkaClient, text};
+use crate::error::{self, ConsoleError};
+use crate::keyed_lock::KeyedLock;
 use crate::offsets::offsets_at;
-use crate::problem::{self, Problem};
-use crate::room::Room;
-use crate::sample::{OFFSETS, Partition, Place, Topic};
-use crate::turns::Turns;
+use crate::sample::{OFFSETS_TOPIC, Partition, Topic, TopicPartition};
 
-/// Of that log, for one question.
+/// The most that one query reads from `__consumer_offsets`.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 const ROUND_BYTES: i32 = 4 * 1024 * 1024;
 const BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Of a commit.
+/// The timestamp and offset of a commit.
 type TimeAndOffset = (i64, i64);
-/// What was committed, in its order.
-pub(crate) type Commits = BTreeMap<Place, Vec<TimeAndOffset>>;
+/// Each partition's commits, in log order.
+pub(crate) type Commits = BTreeMap<TopicPartition, Vec<TimeAndOffset>>;
 
-/// How long an answer is good, and how much of the time reading may take.
-const KEPT: Duration = Duration::from_secs(10);
-const SHARE: u32 = 20;
-/// So many groups are read about at once, and kept.
-const READERS: usize = 4;
-const KNOWN_MAX: usize = 64;
+/// A result is cached for this long, or for `CACHE_TTL_FACTOR` times as long as reading it took if that is
+/// longer.
+const CACHE_TTL_MIN: Duration = Duration::from_secs(10);
+const CACHE_TTL_FACTOR: u32 = 20;
+/// How many histories are read concurrently, and how many are cached.
+const READERS_MAX: usize = 4;
+const CACHE_ENTRIES_MAX: usize = 64;
 
-/// How far back.
+/// How far back to read commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reach {
-    /// An hour and a little more, to know where it began.
+pub(crate) enum Lookback {
+    /// A little more than an hour, to include the offset at the start of the hour.
     Hour,
     /// To the start of the log, which has the last commit of each partition.
     All,
 }
 
-impl Reach {
+impl Lookback {
     const fn since(self, now: i64) -> i64 {
         match self {
             Self::Hour => now - 75 * 60_000,
@@ -62,84 +65,85 @@ impl Reach {
     }
 }
 
-/// What was read a moment ago, for pages that ask again and again.
+/// Reads commits, and caches them for pages that repeat their query.
 #[derive(Debug)]
-pub(crate) struct Pasts {
-    known: Mutex<BTreeMap<(String, Reach), Known>>,
-    /// Whoever reads about a group: others who want the same wait, and find it.
-    turns: Turns<(String, Reach)>,
+pub(crate) struct CommitHistory {
+    cached: Mutex<BTreeMap<(String, Lookback), CacheEntry>>,
+    /// Held while a history is read. Other queries for the same history wait, then find it in the cache.
+    locks: KeyedLock<(String, Lookback)>,
     readers: Semaphore,
 }
 
-/// Commits, and until when they are good.
-type Known = (MonoTime, Arc<Commits>);
+/// The expiry time and the cached commits.
+type CacheEntry = (MonoTime, Arc<Commits>);
 
-impl Default for Pasts {
+impl Default for CommitHistory {
     fn default() -> Self {
-        let (known, turns) = Default::default();
-        Self { known, turns, readers: Semaphore::new(READERS) }
+        let (cached, locks) = Default::default();
+        Self { cached, locks, readers: Semaphore::new(READERS_MAX) }
     }
 }
 
-impl Pasts {
+impl CommitHistory {
     pub(crate) async fn commits(
         &self,
-        (itself, room): (&User, &Room),
+        (internal, budget): (&KafkaClient, &RecordBudget),
         group: &str,
-        reach: Reach,
-    ) -> Result<Arc<Commits>, Problem> {
-        let key = (group.to_owned(), reach);
-        if let Some(commits) = self.known(&key, itself) {
+        lookback: Lookback,
+    ) -> Result<Arc<Commits>, ConsoleError> {
+        let key = (group.to_owned(), lookback);
+        if let Some(commits) = self.cached(&key, internal) {
             return Ok(commits);
         }
-        let _turn = self.turns.take(key.clone()).await;
-        if let Some(commits) = self.known(&key, itself) {
+        let _guard = self.locks.lock(key.clone()).await;
+        if let Some(commits) = self.cached(&key, internal) {
             return Ok(commits);
         }
         let _reader = self.readers.acquire().await;
-        let began = itself.clock().now();
-        let since = reach.since(began.wall.get());
-        let found = Arc::new(commits((itself, room), group, since).await?);
-        let now = itself.clock().now().mono;
-        let until = now.plus(KEPT.max(now.since(began.mono) * SHARE));
-        let mut known = self.known.lock();
-        if known.len() >= KNOWN_MAX {
-            let oldest = known.iter().min_by_key(|(_, (until, _))| *until);
+        let began = internal.clock().now();
+        let since = lookback.since(began.wall.get());
+        let found = Arc::new(commits((internal, budget), group, since).await?);
+        let now = internal.clock().now().mono;
+        let expiry = now.plus(CACHE_TTL_MIN.max(now.since(began.mono) * CACHE_TTL_FACTOR));
+        let mut cached = self.cached.lock();
+        if cached.len() >= CACHE_ENTRIES_MAX {
+            let oldest = cached.iter().min_by_key(|(_, (expiry, _))| *expiry);
             let oldest = oldest.map(|(key, _)| key.clone());
-            oldest.and_then(|key| known.remove(&key));
+            oldest.and_then(|key| cached.remove(&key));
         }
-        known.insert(key, (until, Arc::clone(&found)));
+        cached.insert(key, (expiry, Arc::clone(&found)));
         Ok(found)
     }
 
-    fn known(&self, key: &(String, Reach), itself: &User) -> Option<Arc<Commits>> {
-        let now = itself.clock().now().mono;
-        let mut held = self.known.lock();
-        held.retain(|_, (until, _)| *until > now);
-        held.get(key).map(|(_, commits)| Arc::clone(commits))
+    fn cached(&self, key: &(String, Lookback), internal: &KafkaClient) -> Option<Arc<Commits>> {
+        let now = internal.clock().now().mono;
+        let mut cached = self.cached.lock();
+        cached.retain(|_, (expiry, _)| *expiry > now);
+        cached.get(key).map(|(_, commits)| Arc::clone(commits))
     }
 }
 
-/// What a group has committed since `since`, in milliseconds since 1970; -2 is the start of the log.
+/// Reads a group's commits since `since`, in milliseconds since 1970; -2 means the start of the log.
 async fn commits(
-    (itself, room): (&User, &Room),
+    (internal, budget): (&KafkaClient, &RecordBudget),
     group: &str,
     since: i64,
-) -> Result<Commits, Problem> {
-    let name = TopicName(text(OFFSETS));
-    let asked = MetadataRequestTopic::default().with_name(Some(name.clone()));
+) -> Result<Commits, ConsoleError> {
+    let name = TopicName(text(OFFSETS_TOPIC));
+    let requested = MetadataRequestTopic::default().with_name(Some(name.clone()));
     let request = MetadataRequest::default()
-        .with_topics(Some(vec![asked]))
+        .with_topics(Some(vec![requested]))
         .with_allow_auto_topic_creation(false);
-    let topic = itself.ask(12, &request).await?.topics.into_iter().next();
+    let topic = internal.send(12, &request).await?.topics.into_iter().next();
     let partitions = topic.map(|topic| topic.partitions).unwrap_or_default();
     let count = u32::try_from(partitions.len()).ok().and_then(NonZeroU32::new);
     let Some(count) = count else { return Ok(Commits::new()) };
     let index = partition_for(group, count).get();
     let leader = partitions.iter().find(|of| of.partition_index == index);
     let leader = leader.map_or(-1, |of| of.leader_id.0);
-    let topic = Topic { partitions: vec![led(index, leader)], ..Topic::default() };
-    let begin = offsets_at(itself, OFFSETS, &topic, &[index], since).await?;
+    let topic =
+        Topic { partitions: vec![partition_with_leader(index, leader)], ..Topic::default() };
+    let begin = offsets_at(internal, OFFSETS_TOPIC, &topic, &[index], since).await?;
     let Some(mut next) = begin.get(&index).copied() else { return Ok(Commits::new()) };
     let (mut found, mut bytes) = (Commits::new(), 0);
     while bytes < BYTES_MAX {
@@ -149,23 +153,23 @@ async fn commits(
             .with_partition_max_bytes(ROUND_BYTES);
         let topic = FetchTopic::default().with_topic(name.clone()).with_partitions(vec![partition]);
         let request = FetchRequest::default()
-            .with_replica_id(ONLOOKER.into())
+            .with_replica_id(DEBUG_REPLICA_ID.into())
             .with_max_bytes(ROUND_BYTES)
             .with_session_epoch(-1)
             .with_topics(vec![topic]);
-        let answer = itself.ask_node(leader, 12, &request).await?;
-        let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let response = internal.send_to(leader, 12, &request).await?;
+        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let Some(data) = data else { break };
-        problem::check(data.error_code, None)?;
+        error::check(data.error_code, None)?;
         let records = data.records.unwrap_or_default();
         if records.is_empty() {
             break;
         }
         bytes += records.len();
         let name = group.to_owned();
-        let read = room.work(move || commits_in(&records, &name)).await;
+        let read = budget.run(move || decode_commits(&records, &name)).await;
         let (end, commits) =
-            read.ok_or_else(|| Problem::silent("the group's commits are unreadable"))?;
+            read.ok_or_else(|| ConsoleError::unavailable("the group's commits are unreadable"))?;
         for (place, commit) in commits {
             found.entry(place).or_default().push(commit);
         }
@@ -177,8 +181,8 @@ async fn commits(
     Ok(found)
 }
 
-/// The offset after these batches, and what the group committed in them.
-fn commits_in(bytes: &[u8], group: &str) -> (i64, Vec<(Place, TimeAndOffset)>) {
+/// Returns the offset after these batches, and the group's commits in them.
+fn decode_commits(bytes: &[u8], group: &str) -> (i64, Vec<(TopicPartition, TimeAndOffset)>) {
     let (mut end, mut found) = (0, Vec::new());
     for batch in BatchIter::new(bytes).map_while(Result::ok) {
         let header = batch.header();
@@ -200,122 +204,122 @@ fn commits_in(bytes: &[u8], group: &str) -> (i64, Vec<(Place, TimeAndOffset)>) {
     (end, found)
 }
 
-/// Just enough of a partition to ask its leader.
-fn led(index: i32, leader: i32) -> Partition {
+/// A partition with only the fields needed to send a request to its leader.
+fn partition_with_leader(index: i32, leader: i32) -> Partition {
     let (replicas, in_sync) = (Vec::new(), Vec::new());
     Partition { index, leader, replicas, in_sync, start: None, end: None, bytes: 0 }
 }
 
-/// What waits at an offset.
+/// The unread data at an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Waits {
-    /// A record that was written then, in milliseconds since 1970.
+pub(crate) enum Pending {
+    /// A record with this timestamp, in milliseconds since 1970.
     Since(i64),
-    /// Nothing but marks where transactions ended.
-    Nothing,
+    /// Only transaction markers.
+    OnlyMarkers,
     Unknown,
 }
 
-/// Marks that are passed over to find a record.
-const MARKS_MAX: usize = 16;
+/// The most transaction markers that are skipped to find a record.
+const MARKERS_MAX: usize = 16;
 
-/// What the first record at or after an offset is like.
-pub(crate) async fn waits_at(
-    (itself, room): (&User, &Room),
-    place: &Place,
+/// Looks up the first record at or after an offset.
+pub(crate) async fn pending_at(
+    (internal, budget): (&KafkaClient, &RecordBudget),
+    partition: &TopicPartition,
     leader: i32,
     offset: i64,
-) -> Waits {
+) -> Pending {
     let mut next = offset;
-    for _ in 0..MARKS_MAX {
-        let Some((bytes, end)) = batch_at(itself, place, leader, next).await else { break };
+    for _ in 0..MARKERS_MAX {
+        let Some((bytes, end)) = batch_at(internal, partition, leader, next).await else { break };
         let Some(Ok(batch)) = BatchIter::new(&bytes).next() else { break };
         let header = batch.header();
         if !header.attributes.is_control() {
-            let time = time_in(room, bytes, next).await;
-            return time.filter(|time| *time > 0).map_or(Waits::Unknown, Waits::Since);
+            let time = record_timestamp(budget, bytes, next).await;
+            return time.filter(|time| *time > 0).map_or(Pending::Unknown, Pending::Since);
         }
         next = header.base_offset.get() + i64::from(header.last_offset_delta) + 1;
         if next >= end {
-            return Waits::Nothing;
+            return Pending::OnlyMarkers;
         }
     }
-    Waits::Unknown
+    Pending::Unknown
 }
 
-/// The batch with an offset, and where its partition ends.
+/// Fetches the batch that contains an offset, and the partition's high watermark.
 async fn batch_at(
-    itself: &User,
-    (topic, partition): &Place,
+    internal: &KafkaClient,
+    (topic, partition): &TopicPartition,
     leader: i32,
     offset: i64,
 ) -> Option<(Bytes, i64)> {
-    let wanted = FetchPartition::default()
+    let requested = FetchPartition::default()
         .with_partition(*partition)
         .with_fetch_offset(offset)
         .with_partition_max_bytes(1);
-    let wanted =
-        FetchTopic::default().with_topic(TopicName(text(topic))).with_partitions(vec![wanted]);
+    let requested =
+        FetchTopic::default().with_topic(TopicName(text(topic))).with_partitions(vec![requested]);
     let request = FetchRequest::default()
-        .with_replica_id(ONLOOKER.into())
+        .with_replica_id(DEBUG_REPLICA_ID.into())
         .with_max_bytes(1)
         .with_session_epoch(-1)
-        .with_topics(vec![wanted]);
-    let answer = itself.ask_node(leader, 12, &request).await.ok()?;
-    let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next()?;
+        .with_topics(vec![requested]);
+    let response = internal.send_to(leader, 12, &request).await.ok()?;
+    let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next()?;
     let end = data.high_watermark;
     data.records.filter(|_| data.error_code == 0).map(|bytes| (bytes, end))
 }
 
-/// When the first record of a batch at or after an offset was written.
-async fn time_in(room: &Room, bytes: Bytes, offset: i64) -> Option<i64> {
+/// The timestamp of the batch's first record at or after an offset.
+async fn record_timestamp(budget: &RecordBudget, bytes: Bytes, offset: i64) -> Option<i64> {
     let batch = BatchIter::new(&bytes).next()?.ok()?;
     let header = batch.header();
-    // All of a batch is seldom older than its first record by much; expanding MB for it is not worth it.
+    // Timestamps in a batch are usually close to the first one, so decompressing megabytes is not worth it.
     let is_first = header.base_offset.get() >= offset;
     let is_large = bytes.len() > 256 * 1024;
     if is_first || is_large {
         return Some(header.base_timestamp.get());
     }
-    // A list asks for a hundred of them, and expanding is no work for the threads that serve clients.
+    // A list needs a hundred of these, so decompression must stay off the threads that serve clients.
     let find = move || {
         let batch = BatchIter::new(&bytes).next()?.ok()?;
         let records = batch.records(BATCH_BYTES_MAX).ok()?;
         let mut records = records.iter().map_while(Result::ok);
         records.find(|record| record.offset.get() >= offset).map(|record| record.timestamp.get())
     };
-    room.work(find).await.flatten()
+    budget.run(find).await.flatten()
 }
 
-/// How far a group was behind at moments of the past. Before its first commit it stood there, or further
-/// back.
+/// Computes a group's lag at past times. Before its first known commit the group is assumed to be at that
+/// offset, though it may have been further behind.
 pub(crate) fn lag_at(
     moments: &[i64],
     commits: &Commits,
-    now: &BTreeMap<Place, i64>,
-    ends: &[BTreeMap<Place, i64>],
+    now: &BTreeMap<TopicPartition, i64>,
+    ends: &[BTreeMap<TopicPartition, i64>],
 ) -> Vec<i64> {
-    let behind = |moment: i64, ends: &BTreeMap<Place, i64>| {
-        let of_place = |(place, committed): (&Place, &i64)| {
-            let history = commits.get(place).map(Vec::as_slice).unwrap_or_default();
+    let behind = |moment: i64, ends: &BTreeMap<TopicPartition, i64>| {
+        let partition_lag = |(partition, committed): (&TopicPartition, &i64)| {
+            let history = commits.get(partition).map(Vec::as_slice).unwrap_or_default();
             let before = history.iter().take_while(|(time, _)| *time <= moment).last();
             let at = before.or_else(|| history.first()).map_or(*committed, |(_, offset)| *offset);
-            (ends.get(place).copied().unwrap_or(at) - at).max(0)
+            (ends.get(partition).copied().unwrap_or(at) - at).max(0)
         };
-        now.iter().map(of_place).sum()
+        now.iter().map(partition_lag).sum()
     };
     moments.iter().zip(ends).map(|(moment, ends)| behind(*moment, ends)).collect()
 }
 
-/// Where partitions ended at a moment: before the first record that came later.
+/// Returns the partitions' end offsets at a past time: the offset of the first later record.
 pub(crate) async fn ends_at(
-    itself: &User,
+    internal: &KafkaClient,
     topics: &BTreeMap<Arc<str>, (&Topic, Vec<i32>)>,
     moment: i64,
-) -> BTreeMap<Place, i64> {
+) -> BTreeMap<TopicPartition, i64> {
     let mut ends = BTreeMap::new();
     for (name, (topic, partitions)) in topics {
-        let later = offsets_at(itself, name, topic, partitions, moment + 1).await;
+        let later = offsets_at(internal, name, topic, partitions, moment + 1).await;
         let later = later.unwrap_or_default();
         for partition in partitions {
             let now = topic.partition(*partition).and_then(|of| of.end);
@@ -330,34 +334,36 @@ pub(crate) async fn ends_at(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pretended::Cluster;
+    use crate::mock::MockCluster;
     use ottla_platform::clock::{Clock, ManualClock};
 
     #[tokio::test]
-    async fn a_group_does_not_wait_for_what_is_read_about_another() {
+    async fn reading_one_groups_history_does_not_block_another() {
         let clock: Clock = Arc::new(ManualClock::default());
-        let (slow, quick) = (Arc::new(Cluster::default()), Arc::new(Cluster::default()));
-        slow.hold(true);
-        let (pasts, room) = (Pasts::default(), Room::default());
-        let [slow_user, user] = [&slow, &quick].map(|of| User::new(Arc::clone(of) as _, &clock));
-        let mut first = std::pin::pin!(pasts.commits((&slow_user, &room), "slow", Reach::Hour));
+        let (slow, quick) = (Arc::new(MockCluster::default()), Arc::new(MockCluster::default()));
+        slow.hold_responses(true);
+        let (history, budget) = (CommitHistory::default(), RecordBudget::default());
+        let [slow_user, user] =
+            [&slow, &quick].map(|of| KafkaClient::new(Arc::clone(of) as _, &clock));
+        let mut first =
+            std::pin::pin!(history.commits((&slow_user, &budget), "slow", Lookback::Hour));
         assert!(futures_util::poll!(&mut first).is_pending());
         {
-            let other = pasts.commits((&user, &room), "quick", Reach::Hour);
+            let other = history.commits((&user, &budget), "quick", Lookback::Hour);
             let mut other = std::pin::pin!(other);
             assert!(futures_util::poll!(&mut other).is_ready());
         }
-        // Who wants the same does not have it read twice.
-        let mut same = std::pin::pin!(pasts.commits((&user, &room), "slow", Reach::Hour));
+        // A second query for the same group does not read the log again.
+        let mut same = std::pin::pin!(history.commits((&user, &budget), "slow", Lookback::Hour));
         assert!(futures_util::poll!(&mut same).is_pending());
-        slow.hold(false);
+        slow.hold_responses(false);
         let (first, same) = tokio::join!(first, same);
         assert!(Arc::ptr_eq(&first.unwrap(), &same.unwrap()));
-        assert_eq!((slow.looks(), quick.looks()), (1, 1));
+        assert_eq!((slow.metadata_requests(), quick.metadata_requests()), (1, 1));
     }
 
     #[test]
-    fn the_past_is_told_by_commits_and_ends() {
+    fn past_lag_is_computed_from_commits_and_end_offsets() {
         let place = |index| (Arc::<str>::from("t"), index);
         let commits = Commits::from([(place(0), vec![(10, 5), (30, 20)])]);
         let now = BTreeMap::from([(place(0), 20), (place(1), 7)]);

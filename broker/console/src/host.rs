@@ -1,6 +1,7 @@
-//! What the console needs of its broker.
+//! The interface between the console and the broker that hosts it.
 //!
-//! Owns: the traits by which it asks, and what it is told before it asks anything. Never: how that is done.
+//! Declares the traits through which the console sends requests and gets its settings. The broker implements
+//! them.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -8,103 +9,105 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use ottla_platform::background::BackgroundThread;
 use ottla_platform::clock::Clock;
-use ottla_platform::lane::Lane;
 use ottla_platform::metrics::ConsoleMetrics;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
 use ottla_security::acl::{Authorizer, ResourceKind};
 use ottla_security::address::Network;
 
-use crate::sieve::Sieve;
+use crate::filter::SearchFilter;
 
-/// A Kafka request on its way to a handler.
+/// A Kafka request from the console to an API handler.
 #[derive(Clone, Debug)]
-pub struct Question {
-    /// Who is to answer; `None` where any broker may.
+pub struct ConsoleRequest {
+    /// The broker that must handle the request; `None` for any broker.
     pub node: Option<NodeId>,
     pub api_key: i16,
     pub api_version: i16,
     pub body: Bytes,
-    /// Where the records of a long answer are read; without one, where other work waits for a disk.
-    pub lane: Option<Lane>,
-    /// Of a search: another broker may answer with what [`Sieve::sift`] leaves.
-    pub sieve: Option<Sieve>,
+    /// The background thread that reads the records of a large response. With `None` they are read where
+    /// other blocking disk I/O runs.
+    pub thread: Option<BackgroundThread>,
+    /// Set for a search: another broker may respond with only the matches of [`SearchFilter::filter_frame`].
+    pub filter: Option<SearchFilter>,
 }
 
-/// Whether somebody may describe a resource, by the ACLs as they are now.
-pub type Sight = Box<dyn Fn(ResourceKind, &str) -> bool + Send + Sync>;
+/// Returns whether the current ACLs allow a user to describe a resource.
+pub type Visibility = Box<dyn Fn(ResourceKind, &str) -> bool + Send + Sync>;
 
-/// Somebody who may ask: a signed-in user, or the broker itself.
+/// An identity that can send requests: an authenticated user, or the broker itself.
 pub trait Caller: Send + Sync + fmt::Debug {
     fn principal(&self) -> Principal;
 
-    /// Where it asks from: ACLs may be for some addresses alone.
+    /// The client's address. ACLs can be restricted to specific addresses.
     fn address(&self) -> IpAddr;
 
-    /// Whether the proof of who it is still holds: a session ends with it.
-    fn is_known(&self) -> bool;
+    /// Whether the caller's credentials are still valid. Its session ends when they are not.
+    fn is_authenticated(&self) -> bool;
 
-    /// What it may describe, of what was looked up for everybody at once; `None` for everything.
-    fn sight(&self) -> Option<Sight>;
+    /// The filter for data that was fetched once for all viewers; `None` if the caller may describe
+    /// everything.
+    fn visibility(&self) -> Option<Visibility>;
 
-    /// Has a request carried out as if a client of this user had sent it, and gives the whole answer's frame.
+    /// Handles a request as if a client of this user had sent it, and returns the whole response frame.
     ///
     /// # Errors
-    /// Why there is no answer.
-    fn call(&self, question: Question) -> BoxFuture<'static, Result<Bytes, String>>;
+    /// The reason why there is no response.
+    fn call(&self, request: ConsoleRequest) -> BoxFuture<'static, Result<Bytes, String>>;
 }
 
-/// Who comes in without a name.
+/// How viewers authenticate to the console.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Entry {
-    /// Everybody: there are no users.
+pub enum LoginMode {
+    /// There are no users, so viewers are anonymous.
     Open,
-    /// Those with a name and a password, or a token.
+    /// With a user name and a password, or with a token.
     Users,
-    /// Nobody: clients prove who they are by certificates.
+    /// Login is impossible, because clients authenticate with certificates.
     Closed,
 }
 
-/// What a console shows of the broker before it asks anything.
+/// Information about the broker that the console shows without sending a request.
 #[derive(Clone, Debug)]
-pub struct Facts {
-    /// What clients are given as their bootstrap address.
+pub struct HostInfo {
+    /// The bootstrap address for clients.
     pub bootstrap: String,
     pub node_id: NodeId,
     pub version: &'static str,
     pub cluster_id: String,
 }
 
-/// Whether the console changes anything, and how people reach it.
+/// Whether the console may make changes, and how users reach it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Terms {
+pub struct ConsoleSettings {
     pub may_change: bool,
-    /// The page's address where a proxy stands before it.
+    /// The console's public URL, if it is behind a proxy.
     pub url: Option<String>,
-    /// Proxies that are believed when they say for whom they speak.
-    pub proxies: Vec<Network>,
+    /// Proxies whose `X-Forwarded-For` header is trusted.
+    pub trusted_proxies: Vec<Network>,
 }
 
 /// The broker that a console belongs to.
 pub trait Host: Send + Sync + fmt::Debug {
     fn clock(&self) -> &Clock;
-    /// Where it counts what its viewers cost.
+    /// Counters for the load that viewers cause.
     fn metrics(&self) -> ConsoleMetrics;
-    fn facts(&self) -> Facts;
-    fn terms(&self) -> Terms;
-    fn entry(&self) -> Entry;
-    /// Who decides about rights, to explain what it would say; `None` where nobody is asked.
+    fn info(&self) -> HostInfo;
+    fn settings(&self) -> ConsoleSettings;
+    fn login_mode(&self) -> LoginMode;
+    /// The broker's authorizer, used to explain its decisions; `None` if authorization is off.
     fn authorizer(&self) -> Option<Arc<Authorizer>>;
-    /// Somebody without a name.
-    fn guest(&self, peer: SocketAddr) -> Arc<dyn Caller>;
-    /// The broker itself, for what no user's right is about: when a group committed, how old a record is.
-    fn itself(&self) -> Arc<dyn Caller>;
-    /// Lets somebody in as a listener would; an empty name means that the secret is a token.
+    /// A caller for an anonymous viewer.
+    fn anonymous_caller(&self, peer: SocketAddr) -> Arc<dyn Caller>;
+    /// The broker's own identity, for data that no user permission covers: commit times and record ages.
+    fn internal_caller(&self) -> Arc<dyn Caller>;
+    /// Authenticates a user as a listener would. An empty name means that the secret is a token.
     ///
     /// # Errors
-    /// The sentence that the user is told.
-    fn sign_in(
+    /// The message to show to the user.
+    fn authenticate(
         &self,
         peer: SocketAddr,
         name: String,

@@ -1,70 +1,72 @@
-//! The web console: a page that shows what is in the broker, and what it needs of it.
+//! The web console: its static files, its JSON API and its login sessions.
 //!
 //! ```text
-//!   browser ──HTTP──> Console::answer ──> the page's files (files)
-//!                          │                 who asks (manners, sessions)
-//!                          └──> one file per subject ──Kafka requests of the user──> Caller
+//!   browser ──HTTP──> Console::handle ──> static files (assets)
+//!                          │                 origin check, login (origin, sessions)
+//!                          └──> one module per resource ──the user's Kafka requests──> Caller
 //! ```
 //!
-//! Owns: the page, its JSON answers, who is signed in. Never: opens a socket, reads a log, or knows a right:
-//! whatever is read or changed is a Kafka request of whoever looks, which the broker answers as it answers
-//! any client. Lists are looked up once for everybody, and each viewer gets what the ACLs let it describe.
-//! Invariants: without a viewer nothing runs; text of users leaves as JSON strings and becomes text nodes.
+//! This crate opens no socket, reads no log file and has no authorization rules. Every read or change is a
+//! Kafka request sent as the viewer, which the broker handles like any client's. Lists are fetched once for
+//! all viewers, and each viewer gets the part that the ACLs allow it to describe.
 //!
-//! Between two questions the broker keeps neither how far a search is, which stands in what the page sends
-//! back, nor a group's last hour, which stands in `__consumer_offsets`.
+//! Invariants: nothing runs while there is no viewer. User-supplied text is sent as JSON strings and rendered
+//! as text nodes.
+//!
+//! The broker keeps no search position or group history between queries: the page sends the position back,
+//! and a group's last hour is read from `__consumer_offsets`.
 
 mod access;
-mod accounts;
-mod again;
-mod ask;
-mod asking;
+mod acls;
+mod assets;
 mod brokers;
-mod crowd;
+mod budget;
+mod client;
+mod connection_limit;
+mod context;
+mod cursor;
+mod diagnosis;
+mod error;
 mod export;
-mod files;
-mod find;
+mod filter;
 mod frame;
-mod grants;
+mod group_status;
 mod groups;
 mod history;
 mod host;
-mod limits;
+mod keyed_lock;
 mod live;
-mod manners;
 mod members;
 mod merge;
+#[cfg(test)]
+mod mock;
 mod offsets;
+mod origin;
 mod overview;
 mod partitioner;
 mod position;
-#[cfg(test)]
-mod pretended;
-mod problem;
+mod preview;
 mod produce;
-mod questions;
+mod queries;
+mod quotas;
 mod reader;
 mod record_json;
 mod records;
+mod refetch;
 mod reset;
-mod room;
+mod response_cache;
 mod route;
 mod sample;
 mod sampler;
+mod search;
 mod sessions;
 mod share_groups;
-mod shown;
-mod sieve;
 mod sign_in_delay;
-mod span;
-mod standing;
-mod told;
 mod topics;
 mod transactions;
-mod turns;
-mod why;
+mod users;
 
-pub use host::{Caller, Entry, Facts, Host, Question, Sight, Terms};
-pub use offsets::RETURNS;
-pub use route::{Body, Console, Reached};
-pub use sieve::Sieve;
+pub use filter::SearchFilter;
+pub use host::{Caller, ConsoleRequest, ConsoleSettings, Host, HostInfo, LoginMode, Visibility};
+pub use offsets::REFETCH_QUERY;
+pub use route::{Body, Console, HttpPeer};

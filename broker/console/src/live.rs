@@ -1,8 +1,10 @@
-//! What a page is told while it is seen, without asking again.
+//! Pushes live updates to an open page as server-sent events.
 //!
-//! Owns: [`Live`], the stream of answers to the questions of one page, and when each is worth another look.
-//! Never: an answer. Invariants: it ends with the session of whoever looks; between two looks at the cluster,
-//! which all viewers share, it does nothing.
+//! [`LiveUpdates`] streams the responses to one page's queries and decides when to rerun each query. It does
+//! not build the responses.
+//!
+//! Invariants: the stream ends with the viewer's session. It does no work between two cluster samples, which
+//! all viewers share.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -17,159 +19,162 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::asking::Asking;
-use crate::crowd::Place;
-use crate::problem::Problem;
-use crate::questions::{self, is_standing};
-use crate::told::Answer;
+use crate::connection_limit::ConnectionPermit;
+use crate::context::QueryContext;
+use crate::error::ConsoleError;
+use crate::queries::{self, is_live};
+use crate::response_cache::QueryResult;
 
-/// More has no page.
-const QUESTIONS_MAX: usize = 16;
-/// Between two answers to one question, whatever the page wants.
-const LEAST: Duration = Duration::from_secs(1);
-/// After so long without an answer something is sent all the same, so that proxies keep the connection.
-const QUIET_MAX: Duration = Duration::from_secs(15);
+/// No page needs more.
+const QUERIES_MAX: usize = 16;
+/// The minimum time between two responses to one query, whatever the page requests.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// After this long without an event a keepalive is sent, so that proxies keep the connection open.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct Wanted {
-    questions: Vec<Question>,
+pub(crate) struct LiveArgs {
+    questions: Vec<Subscription>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Question {
-    /// The page's own number for it.
+struct Subscription {
+    /// The page's id for this query.
     id: u32,
     name: String,
     #[serde(default)]
     args: Value,
-    /// Milliseconds between two answers, at least.
+    /// The minimum time between two responses, in milliseconds.
     #[serde(default)]
     every: u64,
     #[serde(skip)]
     due: MonoTime,
     #[serde(skip)]
-    last: Option<Answer>,
+    last: Option<QueryResult>,
 }
 
-/// Whether whoever looks is still signed in.
-pub(crate) type StillKnown = Box<dyn Fn() -> bool + Send + Sync>;
+/// Returns whether the viewer is still authenticated.
+pub(crate) type SessionCheck = Box<dyn Fn() -> bool + Send + Sync>;
 
-/// The answers to a page's questions, as long as it listens.
-pub(crate) struct Live {
-    asking: Asking,
-    is_known: StillKnown,
-    questions: Vec<Question>,
-    /// Those that are to be answered in this round.
+/// The stream of responses to a page's queries. It runs until the page disconnects.
+pub(crate) struct LiveUpdates {
+    context: QueryContext,
+    is_authenticated: SessionCheck,
+    queries: Vec<Subscription>,
+    /// The indexes of the queries still to run in this round.
     round: VecDeque<usize>,
     changes: watch::Receiver<u64>,
-    /// When something was sent last.
-    told: MonoTime,
-    is_over: bool,
-    _place: Place,
+    /// When the last event or keepalive was sent.
+    last_sent: MonoTime,
+    is_closed: bool,
+    _permit: ConnectionPermit,
 }
 
-impl Live {
+impl LiveUpdates {
     pub(crate) fn new(
-        asking: Asking,
-        wanted: Wanted,
-        is_known: StillKnown,
-    ) -> Result<Self, Problem> {
-        let mut questions = wanted.questions;
-        if questions.is_empty() || questions.len() > QUESTIONS_MAX {
-            return Err(Problem::invalid(format!("ask from 1 to {QUESTIONS_MAX} questions")));
+        context: QueryContext,
+        args: LiveArgs,
+        is_authenticated: SessionCheck,
+    ) -> Result<Self, ConsoleError> {
+        let mut queries = args.questions;
+        if queries.is_empty() || queries.len() > QUERIES_MAX {
+            return Err(ConsoleError::invalid(format!("ask from 1 to {QUERIES_MAX} questions")));
         }
-        if let Some(of) = questions.iter().find(|of| !is_standing(&of.name)) {
-            return Err(Problem::invalid(format!("nothing new is ever told of {}", of.name)));
+        if let Some(query) = queries.iter().find(|query| !is_live(&query.name)) {
+            return Err(ConsoleError::invalid(format!(
+                "nothing new is ever told of {}",
+                query.name
+            )));
         }
-        for question in &mut questions {
-            // As a page that asks by itself sends none.
+        for question in &mut queries {
+            // Use the empty arguments that a polling page sends.
             if question.args.is_null() {
                 question.args = json!({});
             }
         }
-        let place = asking.crowd.enter(asking.browser.clone()).ok_or_else(|| {
-            let sentence = "enough pages are open: this one has to ask by itself";
-            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "CROWD", sentence)
+        let permit = context.connections.try_acquire(context.browser.clone()).ok_or_else(|| {
+            let message = "enough pages are open: this one has to ask by itself";
+            ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, "CROWD", message)
         })?;
-        let (changes, told) = (asking.sampler.changes(), asking.user.clock().now().mono);
-        let round = (0..questions.len()).collect();
+        let (changes, last_sent) = (context.sampler.changes(), context.user.clock().now().mono);
+        let round = (0..queries.len()).collect();
         Ok(Self {
-            asking,
-            is_known,
-            questions,
+            context,
+            is_authenticated,
+            queries,
             round,
             changes,
-            told,
-            is_over: false,
-            _place: place,
+            last_sent,
+            is_closed: false,
+            _permit: permit,
         })
     }
 
-    /// The body of the answer: events, as browsers and proxies know them.
+    /// The response body, in the `text/event-stream` format.
     pub(crate) fn events(self) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> + Send {
         stream::unfold(self, |mut live| async move {
-            let event = live.next().await?;
+            let event = live.next_event().await?;
             Some((Ok(Frame::data(event)), live))
         })
     }
 
-    async fn next(&mut self) -> Option<Bytes> {
-        while !self.is_over {
-            if !(self.is_known)() {
-                self.is_over = true;
-                let problem = Problem::new(StatusCode::UNAUTHORIZED, "SIGN_IN", "sign in first");
-                return Some(event(None, &Err(problem)));
+    async fn next_event(&mut self) -> Option<Bytes> {
+        while !self.is_closed {
+            if !(self.is_authenticated)() {
+                self.is_closed = true;
+                let error = ConsoleError::new(StatusCode::UNAUTHORIZED, "SIGN_IN", "sign in first");
+                return Some(event(None, &Err(error)));
             }
             let Some(index) = self.round.pop_front() else {
-                if let Some(sign) = self.wait().await {
-                    return Some(sign);
+                if let Some(keepalive) = self.wait().await {
+                    return Some(keepalive);
                 }
                 continue;
             };
-            let question = &mut self.questions[index];
-            let args = question.args.to_string();
-            let answer = questions::answer(&self.asking, &question.name, &args).await;
-            let now = self.asking.user.clock().now().mono;
-            question.due = now.plus(Duration::from_millis(question.every).max(LEAST));
-            if question.last.as_ref() != Some(&answer) {
-                let event = event(Some(question.id), &answer);
-                question.last = Some(answer);
-                self.told = now;
+            let query = &mut self.queries[index];
+            let args = query.args.to_string();
+            let response = queries::query(&self.context, &query.name, &args).await;
+            let now = self.context.user.clock().now().mono;
+            query.due = now.plus(Duration::from_millis(query.every).max(INTERVAL_MIN));
+            if query.last.as_ref() != Some(&response) {
+                let event = event(Some(query.id), &response);
+                query.last = Some(response);
+                self.last_sent = now;
                 return Some(event);
             }
         }
         None
     }
 
-    /// Waits for the next round; gives a sign of life where it was quiet for long.
+    /// Waits for the next round. Returns a keepalive if the stream has been idle for too long.
     async fn wait(&mut self) -> Option<Bytes> {
-        let clock = self.asking.user.clock();
-        let quiet = self.told.plus(QUIET_MAX);
-        let due = self.questions.iter().map(|of| of.due).min().unwrap_or_default();
+        let clock = self.context.user.clock();
+        let keepalive_at = self.last_sent.plus(KEEPALIVE_INTERVAL);
+        let due = self.queries.iter().map(|query| query.due).min().unwrap_or_default();
         tokio::select! {
-            is_changed = self.asking.sampler.next(&mut self.changes, due) => {
+            is_changed = self.context.sampler.wait_for_update(&mut self.changes, due) => {
                 let now = clock.now().mono;
-                let is_due = |at: &usize| is_changed || self.questions[*at].due <= now;
-                self.round = (0..self.questions.len()).filter(is_due).collect();
+                let is_due = |at: &usize| is_changed || self.queries[*at].due <= now;
+                self.round = (0..self.queries.len()).filter(is_due).collect();
                 None
             }
-            () = clock.sleep_until(quiet) => {
-                self.told = clock.now().mono;
+            () = clock.sleep_until(keepalive_at) => {
+                self.last_sent = clock.now().mono;
                 Some(Bytes::from_static(b":\n\n"))
             }
         }
     }
 }
 
-/// One event; without a number it is about the whole stream.
-fn event(id: Option<u32>, answer: &Answer) -> Bytes {
+/// Encodes one event. An event without an id applies to the whole stream.
+fn event(id: Option<u32>, answer: &QueryResult) -> Bytes {
     let text = match answer {
-        // It is JSON, and so one line.
+        // Compact JSON has no line breaks.
         Ok(answer) => format!("data: {{\"id\":{},\"answer\":{answer}}}\n\n", json!(id)),
-        Err(problem) => {
-            let mut told = problem.json();
-            told["id"] = json!(id);
-            format!("data: {told}\n\n")
+        Err(error) => {
+            let mut body = error.json();
+            body["id"] = json!(id);
+            format!("data: {body}\n\n")
         }
     };
     text.into()
@@ -178,27 +183,28 @@ fn event(id: Option<u32>, answer: &Answer) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ask::User;
-    use crate::asking::Shared;
-    use crate::pretended::{Broker, Cluster};
+    use crate::client::KafkaClient;
+    use crate::context::SharedState;
+    use crate::mock::{MockCluster, MockHost};
     use futures_util::StreamExt as _;
     use ottla_platform::clock::{Clock, ManualClock};
     use std::sync::Arc;
 
     #[tokio::test]
-    async fn ten_viewers_cost_one_look_every_two_seconds() {
-        let (manual, cluster) = (Arc::new(ManualClock::default()), Arc::new(Cluster::default()));
+    async fn ten_viewers_cost_one_sample_every_two_seconds() {
+        let (manual, cluster) =
+            (Arc::new(ManualClock::default()), Arc::new(MockCluster::default()));
         let clock: Clock = manual.clone();
-        let broker = Broker { clock: clock.clone(), cluster, metrics: Default::default() };
-        let shared = Shared::new(Arc::new(broker));
+        let broker = MockHost { clock: clock.clone(), cluster, metrics: Default::default() };
+        let shared = SharedState::new(Arc::new(broker));
         let open = |session| {
-            let user = User::new(shared.host.itself(), &clock);
+            let user = KafkaClient::new(shared.host.internal_caller(), &clock);
             let names = ["overview", "topics", "groups", "transactions"];
-            let questions = (0..).zip(names).map(|(id, name)| json!({ "id": id, "name": name }));
-            let wanted = json!({ "questions": questions.collect::<Vec<_>>() });
-            let asking = Asking::new(user, Some(session), &shared);
+            let queries = (0..).zip(names).map(|(id, name)| json!({ "id": id, "name": name }));
+            let args = json!({ "questions": queries.collect::<Vec<_>>() });
+            let context = QueryContext::new(user, Some(session), &shared);
             let live =
-                Live::new(asking, serde_json::from_value(wanted).unwrap(), Box::new(|| true));
+                LiveUpdates::new(context, serde_json::from_value(args).unwrap(), Box::new(|| true));
             live.unwrap().events().boxed()
         };
         let mut pages: Vec<_> = (0..10).map(open).collect();
@@ -211,7 +217,7 @@ mod tests {
                             events += 1;
                         }
                     }
-                    // The looks themselves are tasks of their own.
+                    // Samples are taken in separate tasks.
                     tokio::task::yield_now().await;
                 }
                 manual.advance(Duration::from_millis(100));
@@ -219,24 +225,24 @@ mod tests {
             events
         };
         assert!(pass(&mut pages).await >= 10 * 10, "each page hears of each look");
-        let looks = shared.host.metrics().looks();
+        let looks = shared.host.metrics().samples();
         assert!((10..=11).contains(&looks), "{looks} in 20 s");
         pages.clear();
         pass(&mut pages).await;
-        assert_eq!(shared.host.metrics().looks(), looks, "nobody looks");
+        assert_eq!(shared.host.metrics().samples(), looks, "nobody looks");
     }
 
     #[test]
     fn people_behind_one_proxy_have_their_own_connections() {
         let clock: Clock = Arc::new(ManualClock::default());
-        let cluster = Arc::new(Cluster::default());
-        let broker = Broker { clock: clock.clone(), cluster, metrics: Default::default() };
-        let shared = Shared::new(Arc::new(broker));
+        let cluster = Arc::new(MockCluster::default());
+        let broker = MockHost { clock: clock.clone(), cluster, metrics: Default::default() };
+        let shared = SharedState::new(Arc::new(broker));
         let open = |session| {
-            let user = User::new(shared.host.itself(), &clock);
-            let wanted = json!({ "questions": [{ "id": 1, "name": "overview" }] });
-            let asking = Asking::new(user, session, &shared);
-            Live::new(asking, serde_json::from_value(wanted).unwrap(), Box::new(|| true))
+            let user = KafkaClient::new(shared.host.internal_caller(), &clock);
+            let args = json!({ "questions": [{ "id": 1, "name": "overview" }] });
+            let context = QueryContext::new(user, session, &shared);
+            LiveUpdates::new(context, serde_json::from_value(args).unwrap(), Box::new(|| true))
         };
         let _ann = [open(Some(1)).unwrap(), open(Some(1)).unwrap()];
         assert_eq!(open(Some(1)).map(|_| ()).unwrap_err().code, "CROWD");
@@ -245,11 +251,11 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_one_line_with_its_question() {
+    fn an_event_is_one_line_with_its_query_id() {
         let answer = event(Some(7), &Ok(json!({ "name": "a\nb" }).to_string().into()));
         assert_eq!(&answer[..], b"data: {\"id\":7,\"answer\":{\"name\":\"a\\nb\"}}\n\n");
-        let problem = event(None, &Err(Problem::invalid("no")));
-        let text = std::str::from_utf8(&problem).unwrap();
+        let error = event(None, &Err(ConsoleError::invalid("no")));
+        let text = std::str::from_utf8(&error).unwrap();
         let json: Value = serde_json::from_str(text.strip_prefix("data: ").unwrap()).unwrap();
         assert_eq!((&json["id"], &json["error"]["code"]), (&Value::Null, &json!("INVALID")));
     }

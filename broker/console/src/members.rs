@@ -1,7 +1,6 @@
-//! Who is in a group, and which partitions each has.
+//! Describes a group's members and their assigned partitions, in one form for all group types.
 //!
-//! Owns: one shape for the members of every kind of group. Never: fails for a kind that it does not know:
-//! such a group is shown without members.
+//! An unknown group type is not an error: such a group is shown without members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +13,8 @@ use kafka_protocol::messages::{
 use ottla_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 use serde_json::{Value, json};
 
-use crate::ask::{User, text};
-use crate::sample::{Group, Place, Sample};
+use crate::client::{KafkaClient, text};
+use crate::sample::{Group, Sample, TopicPartition};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
@@ -24,28 +23,29 @@ pub(crate) struct Member {
     pub(crate) instance: Option<String>,
     pub(crate) client: String,
     pub(crate) host: String,
-    /// Topic and index.
-    pub(crate) places: Vec<Place>,
-    /// Topics that it asks for by name.
-    pub(crate) wants: Vec<String>,
+    /// The assigned partitions.
+    pub(crate) partitions: Vec<TopicPartition>,
+    /// The topics that the member subscribes to by name.
+    pub(crate) subscription: Vec<String>,
 }
 
 impl Member {
     pub(crate) fn json(&self) -> Value {
-        let places = self.places.iter().map(|(topic, partition)| json!([**topic, partition]));
+        let partitions =
+            self.partitions.iter().map(|(topic, partition)| json!([**topic, partition]));
         json!({
             "id": self.id,
             "instance": self.instance,
             "client": self.client,
             "host": self.host,
-            "places": places.collect::<Vec<_>>(),
+            "places": partitions.collect::<Vec<_>>(),
         })
     }
 }
 
-/// `None` where nobody says who is in the group.
-pub(crate) async fn of(
-    user: &User,
+/// Returns the group's members, or `None` if they cannot be determined.
+pub(crate) async fn describe(
+    user: &KafkaClient,
     name: &str,
     group: &Group,
     sample: &Sample,
@@ -55,81 +55,94 @@ pub(crate) async fn of(
     match group.kind.as_str() {
         "consumer" => {
             let request = ConsumerGroupDescribeRequest::default().with_group_ids(ids);
-            of_consumer(user.ask_node(node, 0, &request).await.ok()?)
+            from_consumer_group(user.send_to(node, 0, &request).await.ok()?)
         }
         "share" => {
             let request = ShareGroupDescribeRequest::default().with_group_ids(ids);
-            of_share(user.ask_node(node, 1, &request).await.ok()?)
+            from_share_group(user.send_to(node, 1, &request).await.ok()?)
         }
         "classic" | "" => {
             let request = DescribeGroupsRequest::default().with_groups(ids);
-            of_classic(user.ask_node(node, 5, &request).await.ok()?)
+            from_classic_group(user.send_to(node, 5, &request).await.ok()?)
         }
         "streams" => {
             let group_ids = vec![text(name)];
             let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
-            of_streams(user.ask_node(node, 0, &request).await.ok()?, sample)
+            from_streams_group(user.send_to(node, 0, &request).await.ok()?, sample)
         }
         _ => None,
     }
 }
 
-fn of_consumer(answer: ConsumerGroupDescribeResponse) -> Option<Vec<Member>> {
-    let group = answer.groups.into_iter().next().filter(|group| group.error_code == 0)?;
-    let members = group.members.into_iter().map(|of| {
-        let given = of.assignment.topic_partitions.into_iter();
+fn from_consumer_group(response: ConsumerGroupDescribeResponse) -> Option<Vec<Member>> {
+    let group = response.groups.into_iter().next().filter(|group| group.error_code == 0)?;
+    let members = group.members.into_iter().map(|member| {
+        let assignment = member.assignment.topic_partitions.into_iter();
         Member {
-            id: of.member_id.to_string(),
-            instance: of.instance_id.map(|id| id.to_string()),
-            client: of.client_id.to_string(),
-            host: address(&of.client_host),
-            places: places(given.map(|topic| (topic.topic_name, topic.partitions))),
-            wants: of.subscribed_topic_names.iter().map(|name| name.to_string()).collect(),
+            id: member.member_id.to_string(),
+            instance: member.instance_id.map(|id| id.to_string()),
+            client: member.client_id.to_string(),
+            host: address(&member.client_host),
+            partitions: topic_partitions(
+                assignment.map(|topic| (topic.topic_name, topic.partitions)),
+            ),
+            subscription: member
+                .subscribed_topic_names
+                .iter()
+                .map(|name| name.to_string())
+                .collect(),
         }
     });
     Some(members.collect())
 }
 
-fn of_share(answer: ShareGroupDescribeResponse) -> Option<Vec<Member>> {
-    let group = answer.groups.into_iter().next().filter(|group| group.error_code == 0)?;
-    let members = group.members.into_iter().map(|of| {
-        let given = of.assignment.topic_partitions.into_iter();
+fn from_share_group(response: ShareGroupDescribeResponse) -> Option<Vec<Member>> {
+    let group = response.groups.into_iter().next().filter(|group| group.error_code == 0)?;
+    let members = group.members.into_iter().map(|member| {
+        let assignment = member.assignment.topic_partitions.into_iter();
         Member {
-            id: of.member_id.to_string(),
+            id: member.member_id.to_string(),
             instance: None,
-            client: of.client_id.to_string(),
-            host: address(&of.client_host),
-            places: places(given.map(|topic| (topic.topic_name, topic.partitions))),
-            wants: Vec::new(),
+            client: member.client_id.to_string(),
+            host: address(&member.client_host),
+            partitions: topic_partitions(
+                assignment.map(|topic| (topic.topic_name, topic.partitions)),
+            ),
+            subscription: Vec::new(),
         }
     });
     Some(members.collect())
 }
 
-/// Members that are no consumers say in ways of their own what they want and have.
-fn of_classic(answer: DescribeGroupsResponse) -> Option<Vec<Member>> {
-    let group = answer.groups.into_iter().next().filter(|group| group.error_code == 0)?;
+/// Members that are not consumers have their own subscription and assignment formats, which are not decoded.
+fn from_classic_group(response: DescribeGroupsResponse) -> Option<Vec<Member>> {
+    let group = response.groups.into_iter().next().filter(|group| group.error_code == 0)?;
     let is_consumer = &*group.protocol_type == "consumer";
-    let members = group.members.into_iter().map(|of| {
-        let places = is_consumer.then(|| assigned(of.member_assignment)).flatten();
-        let wants = is_consumer.then(|| wanted(of.member_metadata)).flatten();
+    let members = group.members.into_iter().map(|member| {
+        let partitions = is_consumer.then(|| decode_assignment(member.member_assignment)).flatten();
+        let subscription =
+            is_consumer.then(|| decode_subscription(member.member_metadata)).flatten();
         Member {
-            id: of.member_id.to_string(),
-            instance: of.group_instance_id.map(|id| id.to_string()),
-            client: of.client_id.to_string(),
-            host: address(&of.client_host),
-            places: places.unwrap_or_default(),
-            wants: wants.unwrap_or_default(),
+            id: member.member_id.to_string(),
+            instance: member.group_instance_id.map(|id| id.to_string()),
+            client: member.client_id.to_string(),
+            host: address(&member.client_host),
+            partitions: partitions.unwrap_or_default(),
+            subscription: subscription.unwrap_or_default(),
         }
     });
     Some(members.collect())
 }
 
-/// Members of a streams group have tasks: partitions of all topics that a part of the topology reads.
-fn of_streams(answer: StreamsGroupDescribeResponse, sample: &Sample) -> Option<Vec<Member>> {
-    let group = answer.groups.into_iter().next().filter(|group| group.error_code == 0)?;
-    let parts = group.topology.iter().flat_map(|of| of.subtopologies.iter().flatten());
-    let sources: BTreeMap<&str, Vec<&str>> = parts
+/// Members of a streams group have tasks. A task covers one partition of every topic that its subtopology
+/// reads.
+fn from_streams_group(
+    response: StreamsGroupDescribeResponse,
+    sample: &Sample,
+) -> Option<Vec<Member>> {
+    let group = response.groups.into_iter().next().filter(|group| group.error_code == 0)?;
+    let subtopologies = group.topology.iter().flat_map(|of| of.subtopologies.iter().flatten());
+    let sources: BTreeMap<&str, Vec<&str>> = subtopologies
         .map(|of| {
             let repartition = of.repartition_source_topics.iter().map(|topic| &*topic.name);
             let topics = of.source_topics.iter().map(|name| &**name).chain(repartition);
@@ -137,12 +150,13 @@ fn of_streams(answer: StreamsGroupDescribeResponse, sample: &Sample) -> Option<V
         })
         .collect();
     let members = group.members.iter().map(|of| {
-        let places = of.assignment.active_tasks.iter().flat_map(|tasks| {
+        let partitions = of.assignment.active_tasks.iter().flat_map(|tasks| {
             let topics = sources.get(&*tasks.subtopology_id).into_iter().flatten();
             let topics = topics.filter_map(|name| sample.topics.get_key_value(*name));
             topics.flat_map(|(name, topic)| {
-                let there = tasks.partitions.iter().filter(|at| topic.partition(**at).is_some());
-                there.map(|at| (Arc::clone(name), *at))
+                let existing =
+                    tasks.partitions.iter().filter(|index| topic.partition(**index).is_some());
+                existing.map(|index| (Arc::clone(name), *index))
             })
         });
         Member {
@@ -150,8 +164,8 @@ fn of_streams(answer: StreamsGroupDescribeResponse, sample: &Sample) -> Option<V
             instance: of.instance_id.as_ref().map(|id| id.to_string()),
             client: of.client_id.to_string(),
             host: address(&of.client_host),
-            places: places.collect(),
-            wants: Vec::new(),
+            partitions: partitions.collect(),
+            subscription: Vec::new(),
         }
     });
     Some(members.collect())
@@ -162,7 +176,7 @@ fn address(host: &str) -> String {
     host.trim_start_matches('/').to_owned()
 }
 
-fn places(topics: impl Iterator<Item = (TopicName, Vec<i32>)>) -> Vec<Place> {
+fn topic_partitions(topics: impl Iterator<Item = (TopicName, Vec<i32>)>) -> Vec<TopicPartition> {
     let all = topics.flat_map(|(name, partitions)| {
         let name: Arc<str> = Arc::from(&**name);
         partitions.into_iter().map(move |partition| (Arc::clone(&name), partition))
@@ -170,30 +184,30 @@ fn places(topics: impl Iterator<Item = (TopicName, Vec<i32>)>) -> Vec<Place> {
     all.collect()
 }
 
-/// What a classic member asks for: the version, then names of topics.
-fn wanted(mut bytes: Bytes) -> Option<Vec<String>> {
+/// Decodes a classic member's subscription: a version, then topic names.
+fn decode_subscription(mut bytes: Bytes) -> Option<Vec<String>> {
     bytes.try_get_i16().ok()?;
     let count = bytes.try_get_i32().ok()?;
-    (0..count).map(|_| name(&mut bytes)).collect()
+    (0..count).map(|_| decode_string(&mut bytes)).collect()
 }
 
-fn name(bytes: &mut Bytes) -> Option<String> {
+fn decode_string(bytes: &mut Bytes) -> Option<String> {
     let length = usize::try_from(bytes.try_get_i16().ok()?).ok()?;
     let name = (bytes.len() >= length).then(|| bytes.split_to(length))?;
     Some(String::from_utf8_lossy(&name).into_owned())
 }
 
-/// What a classic member was given: the version, then topics with their partitions.
-fn assigned(mut bytes: Bytes) -> Option<Vec<Place>> {
+/// Decodes a classic member's assignment: a version, then topics with their partitions.
+fn decode_assignment(mut bytes: Bytes) -> Option<Vec<TopicPartition>> {
     bytes.try_get_i16().ok()?;
-    let mut places = Vec::new();
+    let mut partitions = Vec::new();
     for _ in 0..bytes.try_get_i32().ok()? {
-        let name: Arc<str> = Arc::from(name(&mut bytes)?);
+        let name: Arc<str> = Arc::from(decode_string(&mut bytes)?);
         for _ in 0..bytes.try_get_i32().ok()? {
-            places.push((Arc::clone(&name), bytes.try_get_i32().ok()?));
+            partitions.push((Arc::clone(&name), bytes.try_get_i32().ok()?));
         }
     }
-    Some(places)
+    Some(partitions)
 }
 
 #[cfg(test)]
@@ -214,11 +228,14 @@ mod tests {
         bytes.put_i32(-1);
         let bytes = bytes.freeze();
         let asked = bytes.clone().split_to(10);
-        assert_eq!(wanted(asked), Some(vec!["ab".to_owned()]));
-        assert_eq!(wanted(bytes.slice(..9)), None);
-        assert_eq!(assigned(bytes.clone()), Some(vec![(Arc::from("ab"), 0), (Arc::from("ab"), 7)]));
+        assert_eq!(decode_subscription(asked), Some(vec!["ab".to_owned()]));
+        assert_eq!(decode_subscription(bytes.slice(..9)), None);
+        assert_eq!(
+            decode_assignment(bytes.clone()),
+            Some(vec![(Arc::from("ab"), 0), (Arc::from("ab"), 7)])
+        );
         for cut in 0..bytes.len() - 4 {
-            assert_eq!(assigned(bytes.slice(..cut)), None, "{cut}");
+            assert_eq!(decode_assignment(bytes.slice(..cut)), None, "{cut}");
         }
     }
 }

@@ -1,18 +1,20 @@
 //! Merges the records of several partitions into one list, by timestamp.
 //!
-//! Owns: which partitions to read next, which rows go into a response, and each partition's [`Cursor`].
-//! Pure. Never: fetches. Invariants: a response has one budget of rows and bytes, whatever the number of
-//! partitions; a row that does not fit moves its cursor back, so the next request returns it; a row is
-//! returned only when every other partition is read up to its timestamp.
+//! Decides which partitions to read next and which rows go into a response, and tracks each partition's
+//! [`Cursor`]. This module is pure and does not fetch.
 //!
-//! Timestamps are the producers' and may go backwards. Each partition is always listed in offset order
-//! without a gap; only the position of its rows among those of other partitions suffers.
+//! Invariants: a response has one budget of rows and bytes, whatever the number of partitions. A row that
+//! does not fit moves its cursor back, so the next request returns it. A row is returned only when every
+//! other partition is read up to its timestamp.
+//!
+//! Producers set the timestamps, which may go backwards. Each partition is always listed in offset order
+//! without a gap; only the position of its rows among those of other partitions is affected.
 
 use std::collections::BTreeMap;
 
-use crate::shown::{ShownRecord, is_date};
-use crate::sieve::Sifted;
-use crate::span::{Cursor, FOREVER, Span};
+use crate::cursor::{Cursor, Span, UNBOUNDED};
+use crate::filter::ScanResult;
+use crate::preview::{RecordPreview, is_date};
 
 /// The size of all rows of one response.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -38,22 +40,22 @@ struct Partition {
     cursor: Cursor,
     log_start: i64,
     /// In reading order, each with its rank.
-    rows: Vec<(i64, ShownRecord)>,
+    rows: Vec<(i64, RecordPreview)>,
 }
 
 /// The result of one request.
 #[derive(Debug)]
 pub(crate) struct Merged {
-    pub(crate) records: Vec<ShownRecord>,
+    pub(crate) records: Vec<RecordPreview>,
     pub(crate) cursors: BTreeMap<i32, Cursor>,
     /// Every partition is read to its end.
-    pub(crate) is_over: bool,
+    pub(crate) is_exhausted: bool,
     /// The budget is used up.
     pub(crate) is_full: bool,
 }
 
-/// Where a timestamp belongs in the list: lower ranks come first. A timestamp that is no date is due at once,
-/// or it would hold back the rest of its partition.
+/// The sort key of a timestamp: lower ranks come first. A timestamp that is not a valid date ranks first, or
+/// it would hold back the rest of its partition.
 const fn rank(time: i64, backwards: bool) -> i64 {
     match (is_date(time), backwards) {
         (false, _) => Cursor::UNREAD + 1,
@@ -75,9 +77,9 @@ impl Partition {
     /// Moves the cursor past a fetch. Returns the matches in reading order, and the last timestamp read.
     fn advance(
         &mut self,
-        found: Sifted,
+        found: ScanResult,
         backwards: bool,
-    ) -> Option<(Vec<ShownRecord>, Option<i64>)> {
+    ) -> Option<(Vec<RecordPreview>, Option<i64>)> {
         let span = &mut self.cursor.span;
         if !backwards {
             span.next = found.next;
@@ -109,7 +111,7 @@ impl Partition {
 
 impl Merge {
     pub(crate) fn new(cursors: BTreeMap<i32, Cursor>, backwards: bool, limit: usize) -> Self {
-        let follows = !backwards && cursors.values().any(|cursor| cursor.span.high == FOREVER);
+        let follows = !backwards && cursors.values().any(|cursor| cursor.span.high == UNBOUNDED);
         let partitions = cursors
             .into_iter()
             .map(|(index, cursor)| (index, Partition { cursor, log_start: 0, rows: Vec::new() }))
@@ -134,21 +136,23 @@ impl Merge {
             None => true,
         };
         let all = self.partitions.iter().map(|(index, partition)| (*index, partition));
-        all.filter(move |(_, of)| !of.is_finished(self.backwards) && is_needed(of))
+        all.filter(move |(_, state)| !state.is_finished(self.backwards) && is_needed(state))
     }
 
     /// The spans to fetch next, the most urgent first; none when the response is complete. A new window is
     /// at least `window_min` offsets wide.
     pub(crate) fn next_spans(&mut self, window_min: i64) -> Vec<(i32, Span)> {
-        let scanning = self.incomplete().filter(|(_, of)| !of.cursor.is_at_match);
-        let horizon = scanning.map(|(_, of)| of.cursor.rank).min().unwrap_or(i64::MAX);
+        let scanning = self.incomplete().filter(|(_, state)| !state.cursor.is_at_match);
+        let horizon = scanning.map(|(_, state)| state.cursor.rank).min().unwrap_or(i64::MAX);
         // Reading past a match that has to wait for other partitions would be wasted.
-        let is_waiting = |of: &Partition| {
-            let waiting = if of.cursor.is_at_match { Some(of.cursor.rank) } else { of.last_rank() };
+        let is_waiting = |state: &Partition| {
+            let waiting =
+                if state.cursor.is_at_match { Some(state.cursor.rank) } else { state.last_rank() };
             !self.follows && waiting.is_some_and(|rank| rank > horizon)
         };
-        let due = self.incomplete().filter(|(_, of)| !is_waiting(of));
-        let mut due: Vec<(i64, i32)> = due.map(|(index, of)| (of.cursor.rank, index)).collect();
+        let due = self.incomplete().filter(|(_, state)| !is_waiting(state));
+        let mut due: Vec<(i64, i32)> =
+            due.map(|(index, state)| (state.cursor.rank, index)).collect();
         due.sort_unstable();
         let window_min = window_min.max(i64::try_from(self.limit / due.len().max(1)).unwrap_or(0));
         let spans = due.into_iter().filter_map(|(_, index)| {
@@ -164,30 +168,31 @@ impl Merge {
         spans.collect()
     }
 
-    /// Adds what a fetch of one of [`next_spans`](Self::next_spans) found.
-    pub(crate) fn add(&mut self, partition: i32, fetched: Span, found: Sifted) {
+    /// Adds the result of fetching one of [`next_spans`](Self::next_spans).
+    pub(crate) fn add(&mut self, partition: i32, fetched: Span, found: ScanResult) {
         let backwards = self.backwards;
         let Some(partition) = self.partitions.get_mut(&partition) else { return };
         if partition.cursor.span != fetched {
-            // Its earlier rows were put back for those of another partition of the same round.
+            // The cursor has moved: this partition's earlier rows were put back in favor of another
+            // partition's in the same round.
             return;
         }
         let Some((records, time)) = partition.advance(found, backwards) else { return };
         self.rows += records.len();
-        self.bytes += records.iter().map(ShownRecord::weight).sum::<usize>();
+        self.bytes += records.iter().map(RecordPreview::json_size).sum::<usize>();
         partition.rows.extend(records.into_iter().map(|row| (rank(row.time, backwards), row)));
         let reached = time.map(|time| rank(time, backwards)).max(partition.last_rank());
         partition.cursor.rank = reached.unwrap_or(partition.cursor.rank);
         partition.cursor.is_at_match = false;
-        self.keep_budget();
+        self.enforce_budget();
     }
 
     /// The rank and the partition of the row that would end the list.
     fn last_row(&self) -> Option<(i64, i32)> {
-        self.partitions.iter().filter_map(|(index, of)| Some((of.last_rank()?, *index))).max()
+        self.partitions.iter().filter_map(|(index, state)| Some((state.last_rank()?, *index))).max()
     }
 
-    fn keep_budget(&mut self) {
+    fn enforce_budget(&mut self) {
         let is_over_budget = |merge: &Self| {
             merge.rows > merge.limit || merge.rows > 1 && merge.bytes > RESPONSE_BYTES_MAX
         };
@@ -213,23 +218,23 @@ impl Merge {
         };
         *cursor = Cursor { span, rank: cursor.rank.min(rank), is_at_match: true };
         self.rows -= 1;
-        self.bytes -= row.weight();
+        self.bytes -= row.json_size();
     }
 
-    /// Ends the request, complete or not: rows beyond what all partitions have reached are put back.
+    /// Ends the request, complete or not. Rows beyond the rank that all partitions have reached are put back.
     pub(crate) fn finish(mut self) -> Merged {
-        let horizon = self.incomplete().map(|(_, of)| of.cursor.rank).min();
+        let horizon = self.incomplete().map(|(_, state)| state.cursor.rank).min();
         if let Some(horizon) = horizon.filter(|_| !self.follows) {
             while let Some((_, partition)) = self.last_row().filter(|(rank, _)| *rank > horizon) {
                 self.put_back(partition);
             }
         }
-        let is_over = self.partitions.values().all(|of| of.is_finished(self.backwards));
-        let cursors = self.partitions.iter().map(|(index, of)| (*index, of.cursor)).collect();
-        let mut rows: Vec<_> = self.partitions.into_values().flat_map(|of| of.rows).collect();
+        let is_exhausted = self.partitions.values().all(|state| state.is_finished(self.backwards));
+        let cursors = self.partitions.iter().map(|(index, state)| (*index, state.cursor)).collect();
+        let mut rows: Vec<_> = self.partitions.into_values().flat_map(|state| state.rows).collect();
         rows.sort_by_key(|(rank, _)| *rank);
         let records = rows.into_iter().map(|(_, row)| row).collect();
-        Merged { records, cursors, is_over, is_full: self.cutoff.is_some() }
+        Merged { records, cursors, is_exhausted, is_full: self.cutoff.is_some() }
     }
 }
 

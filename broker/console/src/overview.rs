@@ -1,52 +1,55 @@
-//! The first page: is all well, what comes in, who reads, and who is behind.
+//! The overview page: cluster health, the busiest topics, and the groups with the most lag.
 //!
-//! Owns: which few rows of each list are worth a first look. Never: asks for anything that the sample lacks.
+//! Picks the few most relevant rows of each list, using only the sample to choose them.
 
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::asking::Asking;
-use crate::problem::Problem;
+use crate::context::QueryContext;
+use crate::error::ConsoleError;
 use crate::sample::{Group, Topic};
 use crate::{brokers, groups, topics};
 
-const GROUPS: usize = 5;
-const TOPICS: usize = 8;
+const GROUPS_MAX: usize = 5;
+const TOPICS_MAX: usize = 8;
 
-pub(crate) async fn show(asking: &Asking) -> Result<Value, Problem> {
-    let sample = asking.sample().await?;
-    let users = || sample.topics.iter().filter(|(_, topic)| !topic.is_internal);
-    let mut busy: Vec<(&Arc<str>, &Topic)> = users().collect();
+pub(crate) async fn show(context: &QueryContext) -> Result<Value, ConsoleError> {
+    let sample = context.sample().await?;
+    let user_topics = || sample.topics.iter().filter(|(_, topic)| !topic.is_internal);
+    let mut busy: Vec<(&Arc<str>, &Topic)> = user_topics().collect();
     let rate = |topic: &Topic| topic.records_per_second.unwrap_or_default();
     busy.sort_by(|(_, one), (_, other)| {
         rate(other).total_cmp(&rate(one)).then_with(|| other.records().cmp(&one.records()))
     });
-    let busy: Vec<_> =
-        busy.iter().take(TOPICS).map(|(name, topic)| topics::row(name, topic, &sample)).collect();
+    let busy: Vec<_> = busy
+        .iter()
+        .take(TOPICS_MAX)
+        .map(|(name, topic)| topics::row(name, topic, &sample))
+        .collect();
     let mut readers: Vec<(Arc<str>, &Group)> =
         sample.groups.iter().map(|(name, group)| (Arc::clone(name), group)).collect();
     readers.sort_by_key(|(_, group)| std::cmp::Reverse(group.lag));
-    let behind = readers.iter().filter(|(_, group)| group.lag.is_some_and(|lag| lag > 0)).count();
-    readers.truncate(GROUPS);
-    let ailing: Vec<_> = sample
+    let lagging = readers.iter().filter(|(_, group)| group.lag.is_some_and(|lag| lag > 0)).count();
+    readers.truncate(GROUPS_MAX);
+    let unhealthy: Vec<_> = sample
         .topics
         .iter()
-        .filter(|(_, topic)| topic.ailing() > 0)
-        .map(|(name, topic)| json!({ "name": **name, "partitions": topic.ailing() }))
-        .take(GROUPS)
+        .filter(|(_, topic)| topic.unhealthy_count() > 0)
+        .map(|(name, topic)| json!({ "name": **name, "partitions": topic.unhealthy_count() }))
+        .take(GROUPS_MAX)
         .collect();
-    let has_rates = users().any(|(_, topic)| topic.records_per_second.is_some());
+    let has_rates = user_topics().any(|(_, topic)| topic.records_per_second.is_some());
     Ok(json!({
-        "brokers": sample.brokers.iter().map(|of| brokers::row(of, &sample)).collect::<Vec<_>>(),
+        "brokers": sample.brokers.iter().map(|broker| brokers::row(broker, &sample)).collect::<Vec<_>>(),
         "topics": busy,
-        "topic_count": users().count(),
-        "partitions": users().map(|(_, topic)| topic.partitions.len()).sum::<usize>(),
-        "records": users().map(|(_, topic)| topic.records()).sum::<i64>(),
-        "rate": has_rates.then(|| users().map(|(_, topic)| rate(topic)).sum::<f64>()),
-        "groups": groups::rows(asking, &sample, &readers).await,
-        "behind_count": behind,
+        "topic_count": user_topics().count(),
+        "partitions": user_topics().map(|(_, topic)| topic.partitions.len()).sum::<usize>(),
+        "records": user_topics().map(|(_, topic)| topic.records()).sum::<i64>(),
+        "rate": has_rates.then(|| user_topics().map(|(_, topic)| rate(topic)).sum::<f64>()),
+        "groups": groups::rows(context, &sample, &readers).await,
+        "behind_count": lagging,
         "group_count": sample.groups.len(),
-        "ailing": ailing,
+        "ailing": unhealthy,
     }))
 }

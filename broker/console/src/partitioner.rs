@@ -1,6 +1,6 @@
-//! Which partition a key belongs to.
+//! Maps a record key to a partition with murmur2, like Java's default partitioner.
 //!
-//! Owns: murmur2, as Java's default partitioner has it. Never: chooses for records without a key.
+//! It does not handle records without a key.
 
 /// The partition of a key, as Java's default partitioner decides.
 pub(crate) fn partition_of(key: &[u8], partitions: i32) -> i32 {

@@ -1,108 +1,112 @@
-//! Where reading begins.
+//! Resolves a start position for browsing records, such as a timestamp or a group's committed offsets, to an
+//! offset in each partition.
 //!
-//! Owns: from "an hour ago" or "where this group stands" to offsets of each partition. Never: reads records.
+//! This module reads no records.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::ask::User;
-use crate::asking::Asking;
-use crate::find::{Find, Part, hex_bytes};
+use crate::client::KafkaClient;
+use crate::context::QueryContext;
+use crate::cursor::{Cursor, CursorText, Span, UNBOUNDED};
+use crate::error::ConsoleError;
 use crate::offsets::{bounds, offsets_at};
 use crate::partitioner::partition_of;
-use crate::problem::Problem;
 use crate::sample::{Sample, Topic};
-use crate::span::{Cursor, CursorText, FOREVER, Span};
+use crate::search::{SearchField, SearchTerm, hex_bytes};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Begin {
+pub(crate) enum StartAt {
     /// The newest records first.
     #[default]
     End,
     Start,
-    /// Only what comes from now on.
+    /// Only records that arrive from now on.
     Now,
     Offset(String),
     /// Milliseconds since 1970.
     Time(i64),
-    /// Where a group goes on.
+    /// The committed offsets of this group.
     Group(String),
 }
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct Wanted {
+pub(crate) struct PositionArgs {
     topic: String,
     #[serde(default)]
-    from: Begin,
-    /// All where it is empty.
+    from: StartAt,
+    /// Empty means all partitions.
     #[serde(default)]
     partitions: Vec<i32>,
     #[serde(default)]
-    find: Find,
-    /// Look for a key in other partitions than its own, too.
+    find: SearchTerm,
+    /// Search for a key in all partitions, not only the one that it hashes to.
     #[serde(default)]
     everywhere: bool,
 }
 
-/// Answers with the span of each partition that is to be read.
-pub(crate) async fn find(asking: &Asking, wanted: Wanted) -> Result<Value, Problem> {
-    let sample = asking.sample().await?;
-    let (_, topic) = sample.topic(&wanted.topic)?;
+/// Returns the span to read in each partition.
+pub(crate) async fn find(
+    context: &QueryContext,
+    args: PositionArgs,
+) -> Result<Value, ConsoleError> {
+    let sample = context.sample().await?;
+    let (_, topic) = sample.topic(&args.topic)?;
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    let is_key = wanted.find.part == Part::KeyIs && !wanted.find.text.is_empty();
+    let is_key = args.find.part == SearchField::KeyIs && !args.find.text.is_empty();
     // `0x…` stands for two keys, the text and the bytes, which belong to different partitions.
-    let is_key = is_key && hex_bytes(&wanted.find.text).is_none();
-    let own = is_key.then(|| partition_of(wanted.find.text.as_bytes(), count));
-    let own = own.filter(|_| !wanted.everywhere && wanted.partitions.is_empty());
-    let partitions: Vec<i32> = match own {
-        Some(own) => vec![own],
-        None if wanted.partitions.is_empty() => {
-            topic.partitions.iter().map(|of| of.index).collect()
-        }
-        None => wanted.partitions.clone(),
+    let is_key = is_key && hex_bytes(&args.find.text).is_none();
+    let key_partition = is_key.then(|| partition_of(args.find.text.as_bytes(), count));
+    let key_partition = key_partition.filter(|_| !args.everywhere && args.partitions.is_empty());
+    let partitions: Vec<i32> = match key_partition {
+        Some(key_partition) => vec![key_partition],
+        None if args.partitions.is_empty() => topic.partitions.iter().map(|of| of.index).collect(),
+        None => args.partitions.clone(),
     };
-    let bounds = bounds(&asking.user, &wanted.topic, topic, &partitions).await?;
-    let begins = begins(&asking.user, &sample, &wanted, topic, &partitions).await?;
+    let bounds = bounds(&context.user, &args.topic, topic, &partitions).await?;
+    let starts = start_offsets(&context.user, &sample, &args, topic, &partitions).await?;
     let spans: BTreeMap<i32, CursorText> = bounds
         .iter()
         .map(|(partition, (start, end))| {
-            let at = match &wanted.from {
-                Begin::End | Begin::Now => *end,
-                Begin::Start => *start,
-                _ => begins.get(partition).copied().unwrap_or(*end).clamp(*start, *end),
+            let at = match &args.from {
+                StartAt::End | StartAt::Now => *end,
+                StartAt::Start => *start,
+                _ => starts.get(partition).copied().unwrap_or(*end).clamp(*start, *end),
             };
-            let high = if matches!(wanted.from, Begin::Now) { FOREVER } else { *end };
+            let high = if matches!(args.from, StartAt::Now) { UNBOUNDED } else { *end };
             (*partition, Cursor::from(Span { low: at, next: at, high }).into())
         })
         .collect();
-    let left: i64 = bounds.values().map(|(start, end)| end - start).sum();
+    let records: i64 = bounds.values().map(|(start, end)| end - start).sum();
     let offline: Vec<_> = partitions.iter().filter(|index| !bounds.contains_key(index)).collect();
-    Ok(json!({ "at": spans, "partition_of_key": own, "records": left, "offline": offline }))
+    Ok(
+        json!({ "at": spans, "partition_of_key": key_partition, "records": records, "offline": offline }),
+    )
 }
 
-async fn begins(
-    user: &User,
+async fn start_offsets(
+    user: &KafkaClient,
     sample: &Sample,
-    wanted: &Wanted,
+    args: &PositionArgs,
     topic: &Topic,
     partitions: &[i32],
-) -> Result<BTreeMap<i32, i64>, Problem> {
-    match &wanted.from {
-        Begin::End | Begin::Start | Begin::Now => Ok(BTreeMap::new()),
-        Begin::Offset(offset) => {
+) -> Result<BTreeMap<i32, i64>, ConsoleError> {
+    match &args.from {
+        StartAt::End | StartAt::Start | StartAt::Now => Ok(BTreeMap::new()),
+        StartAt::Offset(offset) => {
             let offset: i64 = offset
                 .trim()
                 .parse()
-                .map_err(|_| Problem::invalid(format!("{offset} is no offset")))?;
+                .map_err(|_| ConsoleError::invalid(format!("{offset} is no offset")))?;
             Ok(partitions.iter().map(|partition| (*partition, offset)).collect())
         }
-        Begin::Time(time) => offsets_at(user, &wanted.topic, topic, partitions, *time).await,
-        Begin::Group(group) => {
+        StartAt::Time(time) => offsets_at(user, &args.topic, topic, partitions, *time).await,
+        StartAt::Group(group) => {
             let commits = sample.group(group)?.commits.iter();
-            let here = commits.filter(|((of, _), _)| **of == *wanted.topic);
+            let here = commits.filter(|((name, _), _)| **name == *args.topic);
             Ok(here.map(|((_, partition), offset)| (*partition, *offset)).collect())
         }
     }

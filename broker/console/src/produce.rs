@@ -1,7 +1,7 @@
-//! A record that somebody sends from the page.
+//! Produces one record from the page: typed input, or a byte-for-byte copy of an existing record.
 //!
-//! Owns: what was typed, or a record that is sent again byte for byte, as a batch of one. Never: a choice
-//! that the broker has to make: it makes the topic if it is missing and may be made.
+//! The record is sent as a batch of one. The broker, not this module, decides whether to create a missing
+//! topic.
 
 use std::time::Duration;
 
@@ -14,23 +14,23 @@ use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::ask::text;
-use crate::asking::Asking;
-use crate::find::{decode_hex, hex_bytes};
+use crate::client::text;
+use crate::context::QueryContext;
+use crate::error::{self, ConsoleError};
 use crate::partitioner::partition_of;
-use crate::problem::{self, Problem};
-use crate::records::{self, Whole};
+use crate::records::{self, FullRecord};
+use crate::search::{decode_hex, hex_bytes};
 
-const ALL: i16 = -1;
+const ACKS_ALL: i16 = -1;
 const TIMEOUT_MS: i32 = 30_000;
-/// A topic that was just made has no leader for a moment.
-const LEADER_TRIES: u32 = 50;
-const LEADER_PAUSE: Duration = Duration::from_millis(100);
+/// A newly created topic briefly has no leader.
+const LEADER_ATTEMPTS: u32 = 50;
+const LEADER_BACKOFF: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct Wanted {
+pub(crate) struct ProduceArgs {
     topic: String,
-    /// Where it is `None`: the partition of a record that is sent again, otherwise by the key.
+    /// With `None`, a resent record keeps its partition, and any other record is partitioned by key.
     partition: Option<i32>,
     key: Option<String>,
     value: Option<String>,
@@ -38,7 +38,7 @@ pub(crate) struct Wanted {
     headers: Vec<(String, Option<String>)>,
     #[serde(default)]
     formats: Formats,
-    /// Partition and offset of a record of the topic that is sent again, instead of the fields above.
+    /// The partition and offset of a record of this topic to resend. Replaces the fields above.
     again: Option<(i32, String)>,
 }
 
@@ -62,17 +62,18 @@ enum Format {
 }
 
 impl Format {
-    fn decode(self, field: &str, typed: Option<String>) -> Result<Option<Bytes>, Problem> {
+    fn decode(self, field: &str, typed: Option<String>) -> Result<Option<Bytes>, ConsoleError> {
         let Some(typed) = typed else { return Ok(None) };
         let bytes = match self {
             Self::Text => typed.into_bytes(),
             Self::Auto => hex_bytes(&typed).unwrap_or_else(|| typed.into_bytes()),
             Self::Hex => {
                 let words = typed.split_whitespace();
-                let digits: String = words.map(|of| of.strip_prefix("0x").unwrap_or(of)).collect();
+                let digits: String =
+                    words.map(|word| word.strip_prefix("0x").unwrap_or(word)).collect();
                 decode_hex(&digits).ok_or_else(|| {
                     let fix = "write two digits for each byte, such as 00 ff, or choose text";
-                    Problem::invalid(format!("the {field} is not hexadecimal: {fix}"))
+                    ConsoleError::invalid(format!("the {field} is not hexadecimal: {fix}"))
                 })?
             }
         };
@@ -80,42 +81,42 @@ impl Format {
     }
 }
 
-/// Sends it, and says where it is.
-pub(crate) async fn send(asking: &Asking, wanted: Wanted) -> Result<Value, Problem> {
-    let name = wanted.topic.trim();
+/// Produces the record, and returns its partition and offset.
+pub(crate) async fn send(context: &QueryContext, args: ProduceArgs) -> Result<Value, ConsoleError> {
+    let name = args.topic.trim();
     if name.is_empty() {
-        return Err(Problem::invalid("name a topic"));
+        return Err(ConsoleError::invalid("name a topic"));
     }
-    let formats = wanted.formats;
-    let record = match &wanted.again {
+    let formats = args.formats;
+    let record = match &args.again {
         Some((partition, offset)) => {
-            let offset = offset.parse().map_err(|_| Problem::invalid("that is no offset"))?;
-            records::whole(asking, name, *partition, offset).await?
+            let offset = offset.parse().map_err(|_| ConsoleError::invalid("that is no offset"))?;
+            records::read_full(context, name, *partition, offset).await?
         }
-        None => Whole {
-            key: formats.key.decode("key", wanted.key)?,
-            value: formats.value.decode("value", wanted.value)?,
-            headers: wanted
+        None => FullRecord {
+            key: formats.key.decode("key", args.key)?,
+            value: formats.value.decode("value", args.value)?,
+            headers: args
                 .headers
                 .into_iter()
                 .map(|(name, value)| Ok((name, formats.headers.decode("header value", value)?)))
-                .collect::<Result<_, Problem>>()?,
-            share: None,
+                .collect::<Result<_, ConsoleError>>()?,
+            permit: None,
         },
     };
     // Clients hash keys differently. Only the original partition keeps a copy in order with its key.
-    let original = wanted.again.map(|(partition, _)| partition);
-    let chosen = wanted.partition.or(original);
-    let leaders = leaders(asking, name, chosen).await?;
+    let original = args.again.map(|(partition, _)| partition);
+    let chosen = args.partition.or(original);
+    let leaders = await_leaders(context, name, chosen).await?;
     let count = i32::try_from(leaders.len()).unwrap_or(1);
-    let now = asking.user.clock().now();
+    let now = context.user.clock().now();
     let partition = chosen.unwrap_or_else(|| match &record.key {
         Some(key) => partition_of(key, count),
         None => i32::try_from(now.wall.get().rem_euclid(i64::from(count))).unwrap_or(0),
     });
     let leader = leaders.iter().find(|(index, _)| *index == partition).map(|(_, leader)| *leader);
-    let leader =
-        leader.ok_or_else(|| Problem::absent(format!("{name} has no partition {partition}")))?;
+    let leader = leader
+        .ok_or_else(|| ConsoleError::not_found(format!("{name} has no partition {partition}")))?;
     let headers: Vec<(&str, Option<&[u8]>)> =
         record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
     let mut batch = BatchBuilder::new(Compression::new(Codec::None, None));
@@ -126,56 +127,61 @@ pub(crate) async fn send(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
         headers: &headers,
     };
     let built = batch.push(new).and_then(|()| batch.build());
-    let built = built.map_err(|error| Problem::invalid(error.to_string()))?;
+    let built = built.map_err(|error| ConsoleError::invalid(error.to_string()))?;
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(built));
     let topic = TopicProduceData::default()
         .with_name(TopicName(text(name)))
         .with_partition_data(vec![data]);
     let request = ProduceRequest::default()
-        .with_acks(ALL)
+        .with_acks(ACKS_ALL)
         .with_timeout_ms(TIMEOUT_MS)
         .with_topic_data(vec![topic]);
-    let answer = asking.user.ask_node(leader, 9, &request).await?;
-    let stored = answer.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
-    let stored = stored.ok_or_else(|| Problem::silent("the broker did not say where it is"))?;
-    problem::check(stored.error_code, stored.error_message.as_deref())?;
+    let response = context.user.send_to(leader, 9, &request).await?;
+    let stored = response.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
+    let stored =
+        stored.ok_or_else(|| ConsoleError::unavailable("the broker did not say where it is"))?;
+    error::check(stored.error_code, stored.error_message.as_deref())?;
     Ok(json!({ "partition": partition, "offset": stored.base_offset.to_string() }))
 }
 
-/// Index and leader of each partition, once the `chosen` one has a leader, or all if none is chosen. Creates
-/// the topic where clients may do that.
-async fn leaders(
-    asking: &Asking,
+/// Returns the index and leader of each partition. Waits until the `chosen` partition has a leader, or all do
+/// if none is chosen. Creates the topic if automatic creation is allowed.
+async fn await_leaders(
+    context: &QueryContext,
     name: &str,
     chosen: Option<i32>,
-) -> Result<Vec<(i32, i32)>, Problem> {
+) -> Result<Vec<(i32, i32)>, ConsoleError> {
     let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
     let request = MetadataRequest::default()
         .with_topics(Some(vec![topic]))
         .with_allow_auto_topic_creation(true);
-    let clock = asking.user.clock();
-    let mut last = Problem::silent(format!("a partition of {name} has no leader"));
-    for _ in 0..LEADER_TRIES {
-        let answer = asking.user.ask(12, &request).await?;
-        let found = answer.topics.into_iter().next();
-        let found = found.ok_or_else(|| Problem::absent(format!("there is no topic {name}")))?;
-        let led: Vec<_> =
-            found.partitions.iter().map(|of| (of.partition_index, of.leader_id.0)).collect();
-        let is_ready = led
+    let clock = context.user.clock();
+    let mut last_error = ConsoleError::unavailable(format!("a partition of {name} has no leader"));
+    for _ in 0..LEADER_ATTEMPTS {
+        let response = context.user.send(12, &request).await?;
+        let found = response.topics.into_iter().next();
+        let found =
+            found.ok_or_else(|| ConsoleError::not_found(format!("there is no topic {name}")))?;
+        let partitions: Vec<_> = found
+            .partitions
+            .iter()
+            .map(|partition| (partition.partition_index, partition.leader_id.0))
+            .collect();
+        let is_ready = partitions
             .iter()
             .all(|(index, leader)| *leader >= 0 || chosen.is_some_and(|only| only != *index));
-        if found.error_code == 0 && !led.is_empty() && is_ready {
-            return Ok(led);
+        if found.error_code == 0 && !partitions.is_empty() && is_ready {
+            return Ok(partitions);
         }
         let code = ErrorCode::from_code(found.error_code);
-        if let Err(problem) = problem::check(found.error_code, None) {
+        if let Err(error) = error::check(found.error_code, None) {
             let is_permanent = !code.retriable();
-            last = problem;
+            last_error = error;
             if is_permanent {
-                return Err(last);
+                return Err(last_error);
             }
         }
-        clock.sleep_until(clock.now().mono.plus(LEADER_PAUSE)).await;
+        clock.sleep_until(clock.now().mono.plus(LEADER_BACKOFF)).await;
     }
-    Err(last)
+    Err(last_error)
 }

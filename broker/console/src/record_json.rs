@@ -1,7 +1,7 @@
-//! A record in the format of `ottla consume --format json`, which `ottla produce --input json` reads.
+//! Encodes a record in the format of `ottla consume --format json`, which `ottla produce --input json` reads.
 //!
-//! Owns: that format within the console. Pure. Never: shortens a key, a value or a header. The command line
-//! has its own encoder, in `cli/src/record/json.rs`; `tests/console` checks that both write the same bytes.
+//! This module is pure and never truncates a key, a value or a header. The CLI has its own encoder, in
+//! `cli/src/record/json.rs`; `tests/console` checks that both write the same bytes.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,7 +1,6 @@
-//! Records of a topic: shown, looked for, followed, and one of them as a file.
+//! Handles the queries that browse, search and follow a topic's records, and that download one record.
 //!
-//! Owns: the page's question and its answer. Never: how records are read (`reader`), or where from
-//! (`position`).
+//! `reader` does the reading, and `position` resolves the start offsets.
 
 use std::collections::BTreeMap;
 
@@ -12,29 +11,29 @@ use ottla_protocol::records::BatchIter;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::ask::{ONLOOKER, text};
-use crate::asking::Asking;
-use crate::find::Find;
-use crate::problem::{self, Problem};
-use crate::reader::Reading;
+use crate::budget::MemoryPermit;
+use crate::client::{DEBUG_REPLICA_ID, text};
+use crate::context::QueryContext;
+use crate::cursor::{Cursor, CursorText};
+use crate::error::{self, ConsoleError};
+use crate::filter::BATCH_BYTES_MAX;
+use crate::reader::RecordReader;
 use crate::record_json;
-use crate::room::Share;
-use crate::sieve::BATCH_BYTES_MAX;
-use crate::span::{Cursor, CursorText};
+use crate::search::SearchTerm;
 
-/// The most that is shown for one question, and how long a follower waits.
+/// The most records in one response, and the longest wait when following a topic.
 const LIMIT_MAX: usize = 500;
 const WAIT_MAX_MS: i32 = 1500;
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct Wanted {
+pub(crate) struct RecordsArgs {
     topic: String,
-    /// As `position` gave it, or the answer before.
+    /// The cursors from `position`, or from the previous response.
     at: BTreeMap<i32, CursorText>,
     #[serde(default)]
     backwards: bool,
     #[serde(default)]
-    find: Find,
+    find: SearchTerm,
     limit: usize,
     #[serde(default)]
     wait_ms: i32,
@@ -42,7 +41,7 @@ pub(crate) struct Wanted {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Which {
+enum RecordField {
     Key,
     Value,
     /// As JSON, like the `headers` of a saved record.
@@ -50,39 +49,40 @@ enum Which {
 }
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct Part {
+pub(crate) struct DownloadArgs {
     topic: String,
     partition: i32,
     offset: String,
-    part: Which,
+    part: RecordField,
 }
 
-/// Reads on from where the page is.
-pub(crate) async fn read(asking: &Asking, wanted: Wanted) -> Result<Value, Problem> {
-    let user = asking.user.principal().to_string();
-    let _turn = if wanted.find.is_search() { Some(asking.searches.take(user).await) } else { None };
-    let sample = asking.sample().await?;
-    let (_, topic) = sample.topic(&wanted.topic)?;
-    let cursors = wanted.at.iter().map(|(index, text)| Ok((*index, Cursor::try_from(text)?)));
-    let cursors = cursors.collect::<Result<BTreeMap<_, _>, Problem>>()?;
-    // Where enough of a browser's connections wait, the page rests by itself.
-    let waits = || asking.crowd.enter(format!("{} follows", asking.browser));
-    let place = (wanted.wait_ms > 0).then(waits).flatten();
-    let reading = Reading {
-        user: &asking.user,
-        room: &asking.room,
-        name: &wanted.topic,
+/// Continues reading from the page's cursors.
+pub(crate) async fn read(context: &QueryContext, args: RecordsArgs) -> Result<Value, ConsoleError> {
+    let user = context.user.principal().to_string();
+    let _guard = if args.find.is_search() { Some(context.searches.lock(user).await) } else { None };
+    let sample = context.sample().await?;
+    let (_, topic) = sample.topic(&args.topic)?;
+    let cursors = args.at.iter().map(|(index, text)| Ok((*index, Cursor::try_from(text)?)));
+    let cursors = cursors.collect::<Result<BTreeMap<_, _>, ConsoleError>>()?;
+    // If too many of the browser's connections are waiting, respond at once; the page then pauses between
+    // polls.
+    let acquire = || context.connections.try_acquire(format!("{} follows", context.browser));
+    let permit = (args.wait_ms > 0).then(acquire).flatten();
+    let reader = RecordReader {
+        user: &context.user,
+        budget: &context.budget,
+        name: &args.topic,
         topic,
-        find: &wanted.find,
-        backwards: wanted.backwards,
-        limit: wanted.limit.clamp(1, LIMIT_MAX),
-        wait_ms: if place.is_some() { wanted.wait_ms.min(WAIT_MAX_MS) } else { 0 },
+        find: &args.find,
+        backwards: args.backwards,
+        limit: args.limit.clamp(1, LIMIT_MAX),
+        wait_ms: if permit.is_some() { args.wait_ms.min(WAIT_MAX_MS) } else { 0 },
     };
-    let (merged, cost) = reading.go_on(cursors.clone()).await?;
-    asking.host.metrics().count_records(cost.seen);
-    // Records that were put back are looked at twice, so the page's progress is counted in offsets.
+    let (merged, stats) = reader.read_from(cursors.clone()).await?;
+    context.host.metrics().count_records(stats.records);
+    // Records that were put back are scanned twice, so the page's progress is counted in offsets.
     let moved = cursors.values().zip(merged.cursors.values()).map(|(before, after)| {
-        let [before, after] = [before, after].map(|of| of.span.progress(wanted.backwards));
+        let [before, after] = [before, after].map(|of| of.span.progress(args.backwards));
         after.saturating_sub(before)
     });
     let seen = moved.fold(0, i64::saturating_add);
@@ -92,23 +92,23 @@ pub(crate) async fn read(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
         "records": merged.records,
         "at": at,
         "seen": seen,
-        "bytes": cost.bytes,
-        "over": merged.is_over,
+        "bytes": stats.bytes,
+        "over": merged.is_exhausted,
         "full": merged.is_full,
     }))
 }
 
 /// One record with all of its bytes.
 #[derive(Debug, Default)]
-pub(crate) struct Whole {
+pub(crate) struct FullRecord {
     pub(crate) key: Option<Bytes>,
     pub(crate) value: Option<Bytes>,
     pub(crate) headers: Vec<(String, Option<Bytes>)>,
-    /// What it takes, where it was read.
-    pub(crate) share: Option<Share>,
+    /// The memory reserved for the record, if it was read from a log.
+    pub(crate) permit: Option<MemoryPermit>,
 }
 
-impl Whole {
+impl FullRecord {
     fn len(&self) -> usize {
         let headers = self.headers.iter().map(|(_, value)| value);
         [&self.key, &self.value].into_iter().chain(headers).flatten().map(Bytes::len).sum()
@@ -117,46 +117,47 @@ impl Whole {
 
 /// The batches from an offset on: about `bytes_max` of them, and at least one however large it is.
 pub(crate) async fn fetch_at(
-    asking: &Asking,
+    context: &QueryContext,
     (name, partition): (&str, i32),
     offset: i64,
     bytes_max: i32,
-) -> Result<Bytes, Problem> {
-    let sample = asking.sample().await?;
+) -> Result<Bytes, ConsoleError> {
+    let sample = context.sample().await?;
     let (_, topic) = sample.topic(name)?;
     let leader = topic.partition(partition).map_or(-1, |of| of.leader);
     if leader < 0 {
-        return Err(Problem::silent(format!("partition {partition} has no leader now")));
+        return Err(ConsoleError::unavailable(format!("partition {partition} has no leader now")));
     }
-    let wanted = FetchPartition::default()
+    let requested = FetchPartition::default()
         .with_partition(partition)
         .with_fetch_offset(offset)
         .with_partition_max_bytes(bytes_max);
-    let wanted =
-        FetchTopic::default().with_topic(TopicName(text(name))).with_partitions(vec![wanted]);
+    let requested =
+        FetchTopic::default().with_topic(TopicName(text(name))).with_partitions(vec![requested]);
     let request = FetchRequest::default()
-        .with_replica_id(ONLOOKER.into())
+        .with_replica_id(DEBUG_REPLICA_ID.into())
         .with_max_bytes(bytes_max)
         .with_session_epoch(-1)
-        .with_topics(vec![wanted]);
-    let answer = asking.user.ask_node(leader, 12, &request).await?;
-    problem::check(answer.error_code, None)?;
-    let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
-    let data = data.ok_or_else(|| Problem::absent("there is no such partition"))?;
-    problem::check(data.error_code, None)?;
+        .with_topics(vec![requested]);
+    let response = context.user.send_to(leader, 12, &request).await?;
+    error::check(response.error_code, None)?;
+    let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+    let data = data.ok_or_else(|| ConsoleError::not_found("there is no such partition"))?;
+    error::check(data.error_code, None)?;
     Ok(data.records.unwrap_or_default())
 }
 
 /// Reads a record as it is stored.
-pub(crate) async fn whole(
-    asking: &Asking,
+pub(crate) async fn read_full(
+    context: &QueryContext,
     name: &str,
     partition: i32,
     offset: i64,
-) -> Result<Whole, Problem> {
-    let bytes = fetch_at(asking, (name, partition), offset, 1).await?;
-    let gone =
-        || Problem::absent(format!("offset {offset} of partition {partition} has no record"));
+) -> Result<FullRecord, ConsoleError> {
+    let bytes = fetch_at(context, (name, partition), offset, 1).await?;
+    let not_found = || {
+        ConsoleError::not_found(format!("offset {offset} of partition {partition} has no record"))
+    };
     let find = move || {
         let batch = BatchIter::new(&bytes).next()?.ok()?;
         let records = batch.records(BATCH_BYTES_MAX).ok()?;
@@ -167,33 +168,36 @@ pub(crate) async fn whole(
         let headers = headers
             .map(|(name, value)| (String::from_utf8_lossy(name).into_owned(), copy(value)))
             .collect();
-        Some(Whole { key: copy(record.key), value: copy(record.value), headers, share: None })
+        Some(FullRecord { key: copy(record.key), value: copy(record.value), headers, permit: None })
     };
-    let room = asking.room.clone();
-    let found = asking.room.work(move || {
+    let budget = context.budget.clone();
+    let found = context.budget.run(move || {
         let found = find()?;
-        // The batch is gone, and the record stays until it has left.
-        Some(room.share(found.len()).map(|share| Whole { share: Some(share), ..found }))
+        // The batch is freed by now, but the record stays in memory until it has been sent.
+        Some(budget.reserve(found.len()).map(|permit| FullRecord { permit: Some(permit), ..found }))
     });
-    found.await.flatten().ok_or_else(gone)?
+    found.await.flatten().ok_or_else(not_found)?
 }
 
-/// All of a record's key, value or headers.
-pub(crate) async fn bytes(asking: &Asking, wanted: Part) -> Result<Bytes, Problem> {
-    let offset = wanted.offset.parse().map_err(|_| Problem::invalid("that is no offset"))?;
-    let record = whole(asking, &wanted.topic, wanted.partition, offset).await?;
-    let bytes = match wanted.part {
-        Which::Key => record.key,
-        Which::Value => record.value,
-        Which::Headers => {
+/// Returns a record's key, value or headers in full.
+pub(crate) async fn download(
+    context: &QueryContext,
+    args: DownloadArgs,
+) -> Result<Bytes, ConsoleError> {
+    let offset = args.offset.parse().map_err(|_| ConsoleError::invalid("that is no offset"))?;
+    let record = read_full(context, &args.topic, args.partition, offset).await?;
+    let bytes = match args.part {
+        RecordField::Key => record.key,
+        RecordField::Value => record.value,
+        RecordField::Headers => {
             let headers = record.headers.iter();
             let headers = headers.map(|(name, value)| record_json::header(name, value.as_deref()));
             Some(headers.collect::<Value>().to_string().into())
         }
     };
     let bytes = bytes.unwrap_or_default();
-    Ok(match record.share {
-        Some(share) => share.around(bytes),
+    Ok(match record.permit {
+        Some(permit) => permit.attach_to(bytes),
         None => bytes,
     })
 }

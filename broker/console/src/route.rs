@@ -1,8 +1,9 @@
-//! From an HTTP request to its answer.
+//! Routes the console's HTTP requests.
 //!
-//! Owns: the paths, the order of questions (is it for us, who is it, may anything change), headers that keep
-//! other pages out, and cookies. Never: what an answer says. Invariant: whatever changes something has a path
-//! below `api/change/`, and there is no other way to a change.
+//! Checks the host and origin, then the session, then whether changes are allowed. Sets the security headers
+//! and the session cookie. The handlers in other modules build the response content.
+//!
+//! Invariant: every mutation has a path below `api/change/`, and no other path leads to one.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -24,40 +25,39 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::ask::User;
-use crate::asking::{Asking, Shared};
-use crate::files::File;
-use crate::host::{Caller, Entry, Host};
-use crate::live::{Live, StillKnown};
-use crate::manners::{Came, sender};
-use crate::problem::Problem;
-use crate::questions::{self, args};
+use crate::assets::Asset;
+use crate::client::KafkaClient;
+use crate::context::{QueryContext, SharedState};
+use crate::error::ConsoleError;
+use crate::host::{Caller, Host, LoginMode};
+use crate::live::{LiveUpdates, SessionCheck};
+use crate::origin::{RequestOrigin, client_address};
+use crate::queries::{self, parse_args};
 use crate::sessions::Sessions;
-use crate::sign_in_delay::{SignInDelay, shortened};
+use crate::sign_in_delay::{SignInDelay, truncate_name};
 use crate::{export, records};
 
-/// The folder of the page. What a proxy puts before it does not matter: every address in the page is
-/// relative.
-const FOLDER: &str = "/console/";
-/// Nothing comes from elsewhere, nothing stands in the page itself, and nobody frames it.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+/// The console's base path. A proxy may add any prefix, because every URL in the page is relative.
+const BASE_PATH: &str = "/console/";
+/// The Content Security Policy: no external resources, no inline scripts or styles, and no framing.
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-/// A request with a record, and any other one.
+/// The body size limits of a produce request and of any other request.
 const RECORD_BYTES_MAX: usize = 48 * 1024 * 1024;
 const BYTES_MAX: usize = 1024 * 1024;
-/// How long one may take to come: its connection is one of few.
-const WITHIN: Duration = Duration::from_secs(60);
+/// The timeout for receiving a request body. The request occupies one of only a few connections.
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Of an answer: all at once, or what is new as long as somebody listens.
+/// A response body: either complete, or an event stream that lasts until the client disconnects.
 pub type Body = UnsyncBoxBody<Bytes, Infallible>;
-type Answer = Response<Body>;
+type HttpResponse = Response<Body>;
 
-/// How a request came.
+/// The client end of the connection on which a request arrived.
 #[derive(Clone, Copy, Debug)]
-pub struct Reached {
+pub struct HttpPeer {
     pub peer: SocketAddr,
-    /// Through TLS that ends here.
-    pub is_secure: bool,
+    /// The connection uses TLS that ends at this broker.
+    pub is_tls: bool,
 }
 
 /// The console of one broker.
@@ -65,26 +65,26 @@ pub struct Reached {
 pub struct Console {
     host: Arc<dyn Host>,
     sessions: Arc<Sessions>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     delay: SignInDelay,
     /// See [`Self::allow_local_access`].
     allows_local: AtomicBool,
 }
 
 #[derive(Deserialize)]
-struct Proof {
+struct Credentials {
     #[serde(default)]
     name: String,
     #[serde(default)]
     secret: String,
-    /// From a link in the log.
+    /// The one-time key from a login link in the broker's log.
     key: Option<String>,
 }
 
 impl Console {
     #[must_use]
     pub fn new(host: Arc<dyn Host>) -> Self {
-        let shared = Shared::new(Arc::clone(&host));
+        let shared = SharedState::new(Arc::clone(&host));
         let (delay, allows_local) = Default::default();
         Self { host, sessions: Arc::new(Sessions::new()), shared, delay, allows_local }
     }
@@ -98,56 +98,56 @@ impl Console {
     /// Whether a viewer on this machine needs no key.
     #[must_use]
     pub fn allows_local_access(&self) -> bool {
-        self.allows_local.load(Ordering::Relaxed) && self.host.terms().url.is_none()
+        self.allows_local.load(Ordering::Relaxed) && self.host.settings().url.is_none()
     }
 
     /// Whether a path is the console's.
     #[must_use]
     pub fn serves(path: &str) -> bool {
-        path == "/" || path.ends_with("/console") || path.contains(FOLDER)
+        path == "/" || path.ends_with("/console") || path.contains(BASE_PATH)
     }
 
-    /// What stands behind the page's address in a link that lets somebody in without a name, once.
+    /// The one-time key for an anonymous login link. It is appended to the console's URL.
     #[must_use]
-    pub fn key(&self) -> Option<String> {
-        self.sessions.key().filter(|_| self.host.entry() == Entry::Open)
+    pub fn login_key(&self) -> Option<String> {
+        self.sessions.key().filter(|_| self.host.login_mode() == LoginMode::Open)
     }
 
-    /// Answers a request for one of the paths that it [`serves`](Self::serves).
-    pub async fn answer(&self, request: Request<Incoming>, reached: Reached) -> Answer {
+    /// Handles a request for one of the paths that the console [`serves`](Self::serves).
+    pub async fn handle(&self, request: Request<Incoming>, client: HttpPeer) -> HttpResponse {
         let path = request.uri().path().to_owned();
-        let mut answer = match path.rsplit_once(FOLDER) {
+        let mut response = match path.rsplit_once(BASE_PATH) {
             None => redirect(),
-            Some((_, rest)) => match self.within(rest, request, reached).await {
-                Ok(answer) => answer,
-                Err(problem) => refused(&problem),
+            Some((_, rest)) => match self.route(rest, request, client).await {
+                Ok(response) => response,
+                Err(error) => error_response(&error),
             },
         };
-        let headers = answer.headers_mut();
+        let headers = response.headers_mut();
         for (name, value) in [
-            (CONTENT_SECURITY_POLICY, POLICY),
+            (CONTENT_SECURITY_POLICY, CSP),
             (X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (REFERRER_POLICY, "no-referrer"),
             (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
         ] {
             headers.insert(name, HeaderValue::from_static(value));
         }
-        answer
+        response
     }
 
-    async fn within(
+    async fn route(
         &self,
         rest: &str,
         request: Request<Incoming>,
-        reached: Reached,
-    ) -> Result<Answer, Problem> {
+        client: HttpPeer,
+    ) -> Result<HttpResponse, ConsoleError> {
         let (head, body) = request.into_parts();
-        let terms = self.host.terms();
-        let came = came(&head.headers, reached);
-        let url = terms.url.as_deref();
-        if !came.is_for_us(url) {
-            let host = came.host.unwrap_or("no name");
-            return Err(Problem::new(
+        let settings = self.host.settings();
+        let origin = request_origin(&head.headers, client);
+        let url = settings.url.as_deref();
+        if !origin.is_allowed_host(url) {
+            let host = origin.host.unwrap_or("no name");
+            return Err(ConsoleError::new(
                 StatusCode::MISDIRECTED_REQUEST,
                 "FOREIGN_HOST",
                 format!(
@@ -156,219 +156,248 @@ impl Console {
                 ),
             ));
         }
-        let Some(name) = rest.strip_prefix("api/") else { return file(rest, &head.headers) };
-        // Whom ACLs and the audit log mean; who is at this machine is told by the connection itself.
-        let told = head.headers.get_all("x-forwarded-for").iter().filter_map(|of| of.to_str().ok());
-        let address = sender(reached.peer.ip(), told, &terms.proxies);
-        let reached = Reached { peer: SocketAddr::new(address, reached.peer.port()), ..reached };
-        if !came.is_from_our_page(url) {
-            return Err(Problem::new(
+        let Some(name) = rest.strip_prefix("api/") else {
+            return asset_response(rest, &head.headers);
+        };
+        // ACLs and the audit log use the forwarded address. Only the connection's own address decides whether
+        // the client is local.
+        let forwarded_for =
+            head.headers.get_all("x-forwarded-for").iter().filter_map(|value| value.to_str().ok());
+        let address = client_address(client.peer.ip(), forwarded_for, &settings.trusted_proxies);
+        let client = HttpPeer { peer: SocketAddr::new(address, client.peer.port()), ..client };
+        if !origin.is_same_origin(url) {
+            return Err(ConsoleError::new(
                 StatusCode::FORBIDDEN,
                 "FOREIGN_ORIGIN",
                 "only the console's own page may ask this; where a proxy stands before it, have it pass \
                  on Host, or set ottla.console.url",
             ));
         }
-        self.api(name, (&head, body), (&came, reached)).await
+        self.handle_api(name, (&head, body), (&origin, client)).await
     }
 
-    async fn api(
+    async fn handle_api(
         &self,
         name: &str,
         (head, body): (&Parts, Incoming),
-        (came, reached): (&Came<'_>, Reached),
-    ) -> Result<Answer, Problem> {
+        (origin, client): (&RequestOrigin<'_>, HttpPeer),
+    ) -> Result<HttpResponse, ConsoleError> {
         let is_json = head.headers.get(CONTENT_TYPE).is_some_and(|kind| {
             kind.as_bytes().to_ascii_lowercase().starts_with(b"application/json")
         });
         if head.method != Method::POST || !is_json {
-            return Err(Problem::invalid("ask with POST and JSON"));
+            return Err(ConsoleError::invalid("ask with POST and JSON"));
         }
-        // Nobody fills the memory before it is known who it is.
-        let caller = self.who(came, &head.headers, reached);
+        // Identify the caller first, so that an unauthenticated client cannot send a large body.
+        let caller = self.identify(origin, &head.headers, client);
         let is_record = name == "change/produce" && caller.is_ok();
         let bytes_max = if is_record { RECORD_BYTES_MAX } else { BYTES_MAX };
-        let told = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
-        let bytes = told.map_or(bytes_max, |bytes| bytes.min(bytes_max));
+        let size_hint = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
+        let bytes = size_hint.map_or(bytes_max, |bytes| bytes.min(bytes_max));
         // Kept until the record is stored.
-        let _share = is_record.then(|| self.shared.room.share(bytes)).transpose()?;
-        let body = self.whole(body, bytes_max).await;
+        let _permit = is_record.then(|| self.shared.budget.reserve(bytes)).transpose()?;
+        let body = self.read_body(body, bytes_max).await;
         match name {
-            "session" => return Ok(self.session(came, &head.headers, reached)),
-            "sign-in" => return self.sign_in(came, args(&body?)?, reached).await,
+            "session" => return Ok(self.session_info(origin, &head.headers, client)),
+            "sign-in" => return self.sign_in(origin, parse_args(&body?)?, client).await,
             "sign-out" => {
                 self.sessions.end(cookies(&head.headers));
-                return Ok(of_json(StatusCode::OK, &json!({})));
+                return Ok(json_response(StatusCode::OK, &json!({})));
             }
             _ => {}
         }
         let ((caller, session), body) = (caller?, body?);
-        let user = User::new(caller, self.host.clock());
-        let asking = Asking::new(user, session, &self.shared);
+        let user = KafkaClient::new(caller, self.host.clock());
+        let context = QueryContext::new(user, session, &self.shared);
         match name {
-            "value" => return Ok(of_bytes(records::bytes(&asking, args(&body)?).await?)),
-            "export" => return Ok(of_export(export::lines(&asking, args(&body)?).await?)),
+            "value" => {
+                return Ok(download_response(
+                    records::download(&context, parse_args(&body)?).await?,
+                ));
+            }
+            "export" => {
+                return Ok(export_response(export::lines(&context, parse_args(&body)?).await?));
+            }
             "live" => {
-                let live = Live::new(asking, args(&body)?, self.is_known(&head.headers, session))?;
-                return Ok(of_events(live));
+                let live = LiveUpdates::new(
+                    context,
+                    parse_args(&body)?,
+                    self.session_check(&head.headers, session),
+                )?;
+                return Ok(event_stream_response(live));
             }
             _ => {}
         }
         let Some(name) = name.strip_prefix("change/") else {
             let args =
-                str::from_utf8(&body).map_err(|error| Problem::invalid(error.to_string()))?;
-            let answer = questions::answer(&asking, name, args).await?;
-            return Ok(of_text(StatusCode::OK, answer.to_string()));
+                str::from_utf8(&body).map_err(|error| ConsoleError::invalid(error.to_string()))?;
+            let response = queries::query(&context, name, args).await?;
+            return Ok(raw_json_response(StatusCode::OK, response.to_string()));
         };
-        if !self.host.terms().may_change {
-            let sentence = "this console changes nothing: ottla.console is set to read";
-            return Err(Problem::new(StatusCode::FORBIDDEN, "READ_ONLY", sentence));
+        if !self.host.settings().may_change {
+            let message = "this console changes nothing: ottla.console is set to read";
+            return Err(ConsoleError::new(StatusCode::FORBIDDEN, "READ_ONLY", message));
         }
-        if questions::has_password(name) && !came.is_private(self.host.terms().url.as_deref()) {
-            return Err(in_clear());
+        if queries::has_password(name)
+            && !origin.is_confidential(self.host.settings().url.as_deref())
+        {
+            return Err(plaintext_password_error());
         }
-        // Whoever was refused has changed nothing.
-        let answer = questions::change(&asking, name, &body).await?;
-        // What pages show next has to have it.
+        // A rejected change returns here and needs no new sample.
+        let response = queries::change(&context, name, &body).await?;
+        // The next sample must include the change.
         let sampler = &self.shared.sampler;
         if name == "produce" {
-            // A record is read from its log, and may be one of many.
-            tokio::spawn(Arc::clone(sampler).changed());
+            // Do not wait: records are read from the log, and many more may follow.
+            tokio::spawn(Arc::clone(sampler).invalidate());
         } else {
-            sampler.show_change().await;
+            sampler.invalidate_with_timeout().await;
         }
-        Ok(of_json(StatusCode::OK, &answer))
+        Ok(json_response(StatusCode::OK, &response))
     }
 
-    /// All of a request's body.
-    async fn whole(&self, body: Incoming, bytes_max: usize) -> Result<Bytes, Problem> {
+    /// Reads the whole request body.
+    async fn read_body(&self, body: Incoming, bytes_max: usize) -> Result<Bytes, ConsoleError> {
         let clock = self.host.clock();
-        let end = clock.now().mono.plus(WITHIN);
+        let deadline = clock.now().mono.plus(BODY_TIMEOUT);
         tokio::select! {
             biased;
             body = Limited::new(body, bytes_max).collect() => match body {
                 Ok(body) => Ok(body.to_bytes()),
                 Err(_) => {
-                    let sentence = format!("a request of more than {bytes_max} bytes is not taken");
-                    Err(Problem::invalid(sentence))
+                    let message = format!("a request of more than {bytes_max} bytes is not taken");
+                    Err(ConsoleError::invalid(message))
                 }
             },
-            () = clock.sleep_until(end) => {
-                Err(Problem::invalid(format!("the request did not come within {WITHIN:?}")))
+            () = clock.sleep_until(deadline) => {
+                Err(ConsoleError::invalid(format!("the request did not come within {BODY_TIMEOUT:?}")))
             }
         }
     }
 
-    /// Whether whoever asks is still let in while an answer goes on.
-    fn is_known(&self, headers: &HeaderMap, session: Option<u64>) -> StillKnown {
+    /// Returns a check of whether the viewer is still authenticated, for use during a streaming response.
+    fn session_check(&self, headers: &HeaderMap, session: Option<u64>) -> SessionCheck {
         let (sessions, host) = (Arc::clone(&self.sessions), Arc::clone(&self.host));
         let cookies = cookies(headers).to_owned();
         match session {
-            Some(_) => Box::new(move || sessions.of(&cookies, host.clock().now().mono).is_some()),
-            None => Box::new(move || host.entry() == Entry::Open),
+            Some(_) => {
+                Box::new(move || sessions.lookup(&cookies, host.clock().now().mono).is_some())
+            }
+            None => Box::new(move || host.login_mode() == LoginMode::Open),
         }
     }
 
-    /// Who asks, and the number of the session where there is one.
-    fn who(
+    /// Returns the caller, and its session number if it has a session.
+    fn identify(
         &self,
-        came: &Came<'_>,
+        origin: &RequestOrigin<'_>,
         headers: &HeaderMap,
-        reached: Reached,
-    ) -> Result<(Arc<dyn Caller>, Option<u64>), Problem> {
+        client: HttpPeer,
+    ) -> Result<(Arc<dyn Caller>, Option<u64>), ConsoleError> {
         let now = self.host.clock().now().mono;
-        if let Some((caller, session)) = self.sessions.of(cookies(headers), now) {
+        if let Some((caller, session)) = self.sessions.lookup(cookies(headers), now) {
             return Ok((caller, Some(session)));
         }
-        if self.host.entry() == Entry::Open && came.is_local() && self.allows_local_access() {
-            return Ok((self.host.guest(reached.peer), None));
+        if self.host.login_mode() == LoginMode::Open
+            && origin.is_local()
+            && self.allows_local_access()
+        {
+            return Ok((self.host.anonymous_caller(client.peer), None));
         }
-        Err(Problem::new(StatusCode::UNAUTHORIZED, "SIGN_IN", "sign in first"))
+        Err(ConsoleError::new(StatusCode::UNAUTHORIZED, "SIGN_IN", "sign in first"))
     }
 
-    /// What the page has to know before anything else.
-    fn session(&self, came: &Came<'_>, headers: &HeaderMap, reached: Reached) -> Answer {
-        let terms = self.host.terms();
-        let entry = self.host.entry();
-        let Ok((caller, _)) = self.who(came, headers, reached) else {
-            let asks = match entry {
-                Entry::Open => "key",
-                Entry::Users if came.is_private(terms.url.as_deref()) => "password",
-                Entry::Users => "tls",
-                Entry::Closed => "nothing",
+    /// The page's first query: how to log in, or else the user and the broker's details.
+    fn session_info(
+        &self,
+        origin: &RequestOrigin<'_>,
+        headers: &HeaderMap,
+        client: HttpPeer,
+    ) -> HttpResponse {
+        let settings = self.host.settings();
+        let mode = self.host.login_mode();
+        let Ok((caller, _)) = self.identify(origin, headers, client) else {
+            let asks = match mode {
+                LoginMode::Open => "key",
+                LoginMode::Users if origin.is_confidential(settings.url.as_deref()) => "password",
+                LoginMode::Users => "tls",
+                LoginMode::Closed => "nothing",
             };
-            return of_json(StatusCode::OK, &json!({ "asks": asks }));
+            return json_response(StatusCode::OK, &json!({ "asks": asks }));
         };
-        let facts = self.host.facts();
-        let user = (entry == Entry::Users).then(|| caller.principal().to_string());
-        let answer = json!({
+        let info = self.host.info();
+        let user = (mode == LoginMode::Users).then(|| caller.principal().to_string());
+        let response = json!({
             "user": user,
-            "may_change": terms.may_change,
-            "bootstrap": facts.bootstrap,
-            "node": facts.node_id.0,
-            "version": facts.version,
-            "cluster": facts.cluster_id,
+            "may_change": settings.may_change,
+            "bootstrap": info.bootstrap,
+            "node": info.node_id.0,
+            "version": info.version,
+            "cluster": info.cluster_id,
         });
-        of_json(StatusCode::OK, &answer)
+        json_response(StatusCode::OK, &response)
     }
 
     async fn sign_in(
         &self,
-        came: &Came<'_>,
-        proof: Proof,
-        reached: Reached,
-    ) -> Result<Answer, Problem> {
-        let refuse = |sentence: String| Problem::new(StatusCode::FORBIDDEN, "REFUSED", sentence);
-        let caller = match (self.host.entry(), proof.key) {
-            (Entry::Open, Some(key)) => {
-                let attempt = self.delay.wait(self.host.clock(), reached.peer.ip(), "").await;
+        origin: &RequestOrigin<'_>,
+        credentials: Credentials,
+        client: HttpPeer,
+    ) -> Result<HttpResponse, ConsoleError> {
+        let reject = |message: String| ConsoleError::new(StatusCode::FORBIDDEN, "REFUSED", message);
+        let caller = match (self.host.login_mode(), credentials.key) {
+            (LoginMode::Open, Some(key)) => {
+                let attempt = self.delay.wait(self.host.clock(), client.peer.ip(), "").await;
                 if !self.sessions.redeem(&key) {
-                    let address = reached.peer.ip();
+                    let address = client.peer.ip();
                     tracing::warn!(%address, "console sign-in failed: the key is wrong or was used");
-                    let sentence = "this link was used already: the broker's log has the next one";
-                    return Err(refuse(sentence.to_owned()));
+                    let message = "this link was used already: the broker's log has the next one";
+                    return Err(reject(message.to_owned()));
                 }
                 self.delay.succeeded(attempt);
                 if let Some(next) = self.sessions.key() {
                     tracing::warn!("the console's next link ends with /console/#/?key={next}");
                 }
-                self.host.guest(reached.peer)
+                self.host.anonymous_caller(client.peer)
             }
-            (Entry::Open, None) | (Entry::Closed, _) => {
-                return Err(refuse("there are no users here".to_owned()));
+            (LoginMode::Open, None) | (LoginMode::Closed, _) => {
+                return Err(reject("there are no users here".to_owned()));
             }
-            (Entry::Users, _) => {
-                if !came.is_private(self.host.terms().url.as_deref()) {
-                    return Err(in_clear());
+            (LoginMode::Users, _) => {
+                if !origin.is_confidential(self.host.settings().url.as_deref()) {
+                    return Err(plaintext_password_error());
                 }
-                self.authenticate(reached.peer, proof.name, proof.secret).await.map_err(refuse)?
+                self.authenticate(client.peer, credentials.name, credentials.secret)
+                    .await
+                    .map_err(reject)?
             }
         };
         let now = self.host.clock().now().mono;
         let begun = self.sessions.begin(caller, now);
-        let (name, id) = begun.ok_or_else(|| refuse("no random number is to be had".to_owned()))?;
-        let secure = if came.is_local() && !came.is_secure { "" } else { "; Secure" };
-        // Without a path it is for the folder of this very address, whatever a proxy calls it. A link with a
-        // key may go through plain HTTP, where browsers drop cookies that say otherwise.
-        let secure = if came.is_private(self.host.terms().url.as_deref()) { secure } else { "" };
+        let (name, id) = begun.ok_or_else(|| reject("no random number is to be had".to_owned()))?;
+        let secure = if origin.is_local() && !origin.is_tls { "" } else { "; Secure" };
+        // Without `Path` the cookie applies to the directory of this URL, whatever prefix a proxy adds. A
+        // login link may use plain HTTP, where browsers drop `Secure` cookies.
+        let secure =
+            if origin.is_confidential(self.host.settings().url.as_deref()) { secure } else { "" };
         let cookie = format!("{name}={id}; HttpOnly; SameSite=Strict{secure}");
-        let mut answer = of_json(StatusCode::OK, &json!({}));
+        let mut response = json_response(StatusCode::OK, &json!({}));
         if let Ok(cookie) = HeaderValue::from_str(&cookie) {
-            answer.headers_mut().insert(SET_COOKIE, cookie);
+            response.headers_mut().insert(SET_COOKIE, cookie);
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Checks a password or a token after the delay that earlier failures have earned.
+    /// Checks a password or a token, after the delay caused by earlier failures.
     async fn authenticate(
         &self,
         peer: SocketAddr,
         name: String,
         secret: String,
     ) -> Result<Arc<dyn Caller>, String> {
-        let (address, user) = (peer.ip(), shortened(&name));
+        let (address, user) = (peer.ip(), truncate_name(&name));
         let attempt = self.delay.wait(self.host.clock(), address, &name).await;
-        let check = self.host.sign_in(peer, name, secret);
+        let check = self.host.authenticate(peer, name, secret);
         // A task of its own logs the failure even if the client disconnects before the response.
         let check = tokio::spawn(async move {
             let log = |reason: &String| tracing::warn!(%address, ?user, %reason, "console sign-in failed");
@@ -380,22 +409,22 @@ impl Console {
     }
 }
 
-/// Why a password is not even looked at.
-fn in_clear() -> Problem {
-    let sentence = "a password is not taken over plain HTTP: give the HTTP port TLS, or set \
+/// The error for a password sent over plain HTTP. The password is not checked.
+fn plaintext_password_error() -> ConsoleError {
+    let message = "a password is not taken over plain HTTP: give the HTTP port TLS, or set \
                     ottla.console.url to the https address of the proxy before it";
-    Problem::new(StatusCode::FORBIDDEN, "REFUSED", sentence)
+    ConsoleError::new(StatusCode::FORBIDDEN, "REFUSED", message)
 }
 
-fn came(headers: &HeaderMap, reached: Reached) -> Came<'_> {
-    let of = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+fn request_origin(headers: &HeaderMap, client: HttpPeer) -> RequestOrigin<'_> {
+    let header = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     let proxies = ["x-forwarded-for", "x-forwarded-host", "x-real-ip", "via"];
-    Came {
-        host: of(HOST),
-        origin: of(ORIGIN),
-        site: of(HeaderName::from_static("sec-fetch-site")),
-        peer_is_loopback: reached.peer.ip().to_canonical().is_loopback(),
-        is_secure: reached.is_secure,
+    RequestOrigin {
+        host: header(HOST),
+        origin: header(ORIGIN),
+        fetch_site: header(HeaderName::from_static("sec-fetch-site")),
+        peer_is_loopback: client.peer.ip().to_canonical().is_loopback(),
+        is_tls: client.is_tls,
         is_forwarded: headers.contains_key(FORWARDED)
             || proxies.into_iter().any(|name| headers.contains_key(name)),
     }
@@ -405,87 +434,89 @@ fn cookies(headers: &HeaderMap) -> &str {
     headers.get(COOKIE).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-fn redirect() -> Answer {
-    let mut answer = response(Bytes::new());
-    *answer.status_mut() = StatusCode::TEMPORARY_REDIRECT;
-    answer.headers_mut().insert(LOCATION, HeaderValue::from_static("console/"));
-    answer
+fn redirect() -> HttpResponse {
+    let mut response = body_response(Bytes::new());
+    *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+    response.headers_mut().insert(LOCATION, HeaderValue::from_static("console/"));
+    response
 }
 
-fn file(name: &str, headers: &HeaderMap) -> Result<Answer, Problem> {
-    let file = File::find(name).ok_or_else(|| Problem::absent("the page has no such file"))?;
-    let tag = HeaderValue::from_str(&file.tag()).map_err(|_| Problem::absent("no such file"))?;
-    let takes_gzip = headers.get(ACCEPT_ENCODING).is_some_and(|value| {
+fn asset_response(name: &str, headers: &HeaderMap) -> Result<HttpResponse, ConsoleError> {
+    let file =
+        Asset::find(name).ok_or_else(|| ConsoleError::not_found("the page has no such file"))?;
+    let tag =
+        HeaderValue::from_str(&file.etag()).map_err(|_| ConsoleError::not_found("no such file"))?;
+    let accepts_gzip = headers.get(ACCEPT_ENCODING).is_some_and(|value| {
         value.to_str().is_ok_and(|all| all.split(',').any(|one| one.trim().starts_with("gzip")))
     });
-    let is_known = headers.get(IF_NONE_MATCH) == Some(&tag);
-    let mut answer = match (is_known, takes_gzip) {
-        (true, _) => response(Bytes::new()),
-        (false, true) => response(file.gzipped()),
-        (false, false) => response(file.plain()),
+    let is_cached = headers.get(IF_NONE_MATCH) == Some(&tag);
+    let mut response = match (is_cached, accepts_gzip) {
+        (true, _) => body_response(Bytes::new()),
+        (false, true) => body_response(file.gzipped()),
+        (false, false) => body_response(file.decompressed()),
     };
-    if is_known {
-        *answer.status_mut() = StatusCode::NOT_MODIFIED;
+    if is_cached {
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
     }
-    let headers = answer.headers_mut();
+    let headers = response.headers_mut();
     headers.insert(ETAG, tag);
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     headers.insert(VARY, HeaderValue::from_static("accept-encoding"));
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(file.content_type()));
-    if takes_gzip && !is_known {
+    if accepts_gzip && !is_cached {
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
-    Ok(answer)
+    Ok(response)
 }
 
-fn response(body: Bytes) -> Answer {
+fn body_response(body: Bytes) -> HttpResponse {
     Response::new(Full::new(body).boxed_unsync())
 }
 
-fn of_json(status: StatusCode, value: &Value) -> Answer {
-    of_text(status, value.to_string())
+fn json_response(status: StatusCode, value: &Value) -> HttpResponse {
+    raw_json_response(status, value.to_string())
 }
 
-/// JSON that is written already.
-fn of_text(status: StatusCode, json: String) -> Answer {
-    let mut answer = response(json.into());
-    *answer.status_mut() = status;
-    let headers = answer.headers_mut();
+/// A response with JSON that is already serialized.
+fn raw_json_response(status: StatusCode, json: String) -> HttpResponse {
+    let mut response = body_response(json.into());
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    answer
+    response
 }
 
-/// Bytes of a record, which no browser shows as a page.
-fn of_bytes(bytes: Bytes) -> Answer {
-    let mut answer = response(bytes);
-    let headers = answer.headers_mut();
+/// A response with a record's bytes, marked so that no browser renders it.
+fn download_response(bytes: Bytes) -> HttpResponse {
+    let mut response = body_response(bytes);
+    let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     headers.insert(CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    answer
+    response
 }
 
-fn of_export(exported: export::Exported) -> Answer {
-    let mut answer = of_bytes(exported.lines);
+fn export_response(exported: export::Exported) -> HttpResponse {
+    let mut response = download_response(exported.lines);
     let name = HeaderName::from_static("ottla-offsets-done");
-    answer.headers_mut().insert(name, exported.offsets_done.into());
-    answer
+    response.headers_mut().insert(name, exported.offsets_done.into());
+    response
 }
 
-fn of_events(live: Live) -> Answer {
-    let mut answer = Response::new(StreamBody::new(live.events()).boxed_unsync());
-    let headers = answer.headers_mut();
+fn event_stream_response(live: LiveUpdates) -> HttpResponse {
+    let mut response = Response::new(StreamBody::new(live.events()).boxed_unsync());
+    let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    // nginx would collect some KB first.
+    // Otherwise nginx buffers a few KB before it forwards events.
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     headers.insert(unbuffered, HeaderValue::from_static("no"));
-    answer
+    response
 }
 
-fn refused(problem: &Problem) -> Answer {
-    of_json(problem.status, &problem.json())
+fn error_response(error: &ConsoleError) -> HttpResponse {
+    json_response(error.status, &error.json())
 }
 
 #[cfg(test)]

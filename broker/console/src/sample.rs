@@ -1,10 +1,10 @@
-//! What the cluster looks like: topics, groups and brokers at one moment.
+//! Takes a sample of the cluster: its topics, groups and brokers at one moment.
 //!
-//! Owns: [`Sample`], the requests that it is made of, and what is left of it for whoever may not see
-//! everything. Never: decides when one is taken (`sampler`).
+//! Sends the requests that build a [`Sample`], and restricts a sample to the resources that a viewer may see.
+//! `sampler` decides when to take one.
 
+mod carry_over;
 mod share_offsets;
-mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,36 +20,36 @@ use kafka_protocol::messages::{
 use ottla_security::acl::{CLUSTER_NAME, ResourceKind};
 
 use self::share_offsets::SharePartition;
-use crate::ask::{User, text};
-use crate::problem::{self, Problem};
-use crate::told::Told;
+use crate::client::{KafkaClient, text};
+use crate::error::{self, ConsoleError};
+use crate::response_cache::ResponseCache;
 
-/// Groups whose offsets are asked for at once.
-const GROUPS_AT_ONCE: usize = 500;
+/// The number of groups in one OffsetFetch request.
+const GROUPS_PER_REQUEST: usize = 500;
 
-/// Whoever leads a partition of it coordinates the groups there.
-pub(crate) const OFFSETS: &str = "__consumer_offsets";
+/// The leader of a partition of this topic coordinates that partition's groups.
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
-/// Name, index.
-pub(crate) type Place = (Arc<str>, i32);
+/// A topic name and a partition index.
+pub(crate) type TopicPartition = (Arc<str>, i32);
 
 #[derive(Debug, Default)]
 pub(crate) struct Sample {
     /// Milliseconds since 1970.
-    pub(crate) at: i64,
+    pub(crate) time: i64,
     pub(crate) controller: i32,
     pub(crate) brokers: Vec<Broker>,
     pub(crate) topics: BTreeMap<Arc<str>, Topic>,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
-    /// Whether log directories may be seen.
+    /// Whether log directory sizes are available to the viewer.
     pub(crate) has_sizes: bool,
-    /// Brokers that did not say which groups they have.
-    unlisted: Vec<i32>,
-    /// What was answered of it already.
-    pub(crate) told: Told,
+    /// Brokers that failed to list their groups.
+    unlisted_brokers: Vec<i32>,
+    /// Cached responses built from this sample.
+    pub(crate) responses: ResponseCache,
 }
 
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ pub(crate) struct Disk {
     pub(crate) path: String,
     pub(crate) total: i64,
     pub(crate) usable: i64,
-    /// Of logs.
+    /// Bytes used by partition logs.
     pub(crate) used: i64,
     pub(crate) error: Option<&'static str>,
 }
@@ -74,24 +74,24 @@ pub(crate) struct Disk {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Topic {
     pub(crate) is_internal: bool,
-    /// By their index.
+    /// Sorted by index.
     pub(crate) partitions: Vec<Partition>,
-    /// Since the sample before; `None` for the first.
+    /// Measured since the previous sample; `None` in the first one.
     pub(crate) records_per_second: Option<f64>,
-    /// Groups that have committed something here.
+    /// The number of groups with committed offsets for this topic.
     pub(crate) readers: usize,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Partition {
     pub(crate) index: i32,
-    /// -1 where nobody leads.
+    /// -1 if there is no leader.
     pub(crate) leader: i32,
     pub(crate) replicas: Vec<i32>,
     pub(crate) in_sync: Vec<i32>,
     pub(crate) start: Option<i64>,
     pub(crate) end: Option<i64>,
-    /// Of the leader's log.
+    /// The size of the leader's log.
     pub(crate) bytes: i64,
 }
 
@@ -103,14 +103,14 @@ pub(crate) struct Group {
     /// `consumer`, `connect` and others.
     pub(crate) protocol: String,
     pub(crate) coordinator: i32,
-    /// Committed offsets; of a share group, its start offsets.
-    pub(crate) commits: Vec<(Place, i64)>,
-    /// Of a share group: more about the partitions in `commits`.
-    pub(crate) shares: BTreeMap<Place, SharePartition>,
-    /// `None` where the group keeps no offsets that could be compared.
+    /// The committed offsets, or a share group's start offsets.
+    pub(crate) commits: Vec<(TopicPartition, i64)>,
+    /// For a share group: further state of the partitions in `commits`.
+    pub(crate) shares: BTreeMap<TopicPartition, SharePartition>,
+    /// `None` if the group has no offsets to compute a lag from.
     pub(crate) lag: Option<i64>,
-    /// Its coordinator did not say where it stands: `commits` are those of an earlier look, or none.
-    pub(crate) is_unanswered: bool,
+    /// The coordinator did not report the group's offsets: `commits` is from an earlier sample, or empty.
+    pub(crate) is_stale: bool,
 }
 
 impl Group {
@@ -121,87 +121,94 @@ impl Group {
 
 impl Topic {
     pub(crate) fn records(&self) -> i64 {
-        let ranges = self.partitions.iter().filter_map(|of| of.start.zip(of.end));
+        let ranges =
+            self.partitions.iter().filter_map(|partition| partition.start.zip(partition.end));
         ranges.map(|(start, end)| (end - start).max(0)).sum()
     }
 
     pub(crate) fn bytes(&self) -> i64 {
-        self.partitions.iter().map(|of| of.bytes).sum()
+        self.partitions.iter().map(|partition| partition.bytes).sum()
     }
 
-    /// Records since then, in the partitions whose end was known both times.
-    fn grown_since(&self, before: &Self) -> i64 {
-        let grown = |of: &Partition| {
-            let old = before.partition(of.index).map_or(Some(0), |old| old.end);
-            Some((of.end? - old?).max(0))
+    /// The number of records appended since `before`, in partitions whose end offset is known in both
+    /// samples.
+    fn records_since(&self, before: &Self) -> i64 {
+        let grown = |partition: &Partition| {
+            let old = before.partition(partition.index).map_or(Some(0), |old| old.end);
+            Some((partition.end? - old?).max(0))
         };
         self.partitions.iter().filter_map(grown).sum()
     }
 
     pub(crate) fn partition(&self, index: i32) -> Option<&Partition> {
-        let at = self.partitions.binary_search_by_key(&index, |of| of.index).ok()?;
+        let at = self.partitions.binary_search_by_key(&index, |partition| partition.index).ok()?;
         self.partitions.get(at)
     }
 
     fn partition_mut(&mut self, index: i32) -> Option<&mut Partition> {
-        let at = self.partitions.binary_search_by_key(&index, |of| of.index).ok()?;
+        let at = self.partitions.binary_search_by_key(&index, |partition| partition.index).ok()?;
         self.partitions.get_mut(at)
     }
 
-    /// Partitions that lack a leader or a replica in sync.
-    pub(crate) fn ailing(&self) -> usize {
-        let ails = |of: &&Partition| of.leader < 0 || of.in_sync.len() < of.replicas.len();
-        self.partitions.iter().filter(ails).count()
+    /// The number of partitions that are leaderless or under-replicated.
+    pub(crate) fn unhealthy_count(&self) -> usize {
+        let is_unhealthy = |partition: &&Partition| {
+            partition.leader < 0 || partition.in_sync.len() < partition.replicas.len()
+        };
+        self.partitions.iter().filter(is_unhealthy).count()
     }
 }
 
 impl Sample {
-    pub(crate) fn end(&self, (topic, partition): &Place) -> Option<i64> {
+    pub(crate) fn end(&self, (topic, partition): &TopicPartition) -> Option<i64> {
         self.topics.get(topic)?.partition(*partition)?.end
     }
 
-    /// -1 where nobody leads.
-    pub(crate) fn leader(&self, (topic, partition): &Place) -> i32 {
+    /// -1 if there is no leader.
+    pub(crate) fn leader(&self, (topic, partition): &TopicPartition) -> i32 {
         let topic = self.topics.get(topic);
         topic.and_then(|topic| topic.partition(*partition)).map_or(-1, |of| of.leader)
     }
 
-    /// A group's lag in a partition where its offset is `at`. A share group may have finished records beyond
-    /// its start offset, so the coordinator's figure counts.
-    pub(crate) fn lag(&self, group: &Group, place: &Place, at: i64) -> Option<i64> {
-        let reported = group.shares.get(place).and_then(|share| share.lag);
-        Some(reported.unwrap_or((self.end(place)? - at).max(0)))
+    /// A group's lag in a partition where its offset is `time`. A share group may have finished records
+    /// beyond its start offset, so the coordinator's figure counts.
+    pub(crate) fn lag(&self, group: &Group, key: &TopicPartition, at: i64) -> Option<i64> {
+        let reported = group.shares.get(key).and_then(|share| share.lag);
+        Some(reported.unwrap_or((self.end(key)? - at).max(0)))
     }
 
-    /// The topic, or the sentence that it is not there.
-    pub(crate) fn topic(&self, name: &str) -> Result<(&Arc<str>, &Topic), Problem> {
-        let missing = || Problem::absent(format!("there is no topic {name} that you may see"));
+    /// Returns the topic, or a not-found error.
+    pub(crate) fn topic(&self, name: &str) -> Result<(&Arc<str>, &Topic), ConsoleError> {
+        let missing =
+            || ConsoleError::not_found(format!("there is no topic {name} that you may see"));
         self.topics.get_key_value(name).ok_or_else(missing)
     }
 
-    pub(crate) fn group(&self, name: &str) -> Result<&Group, Problem> {
-        let missing = || Problem::absent(format!("there is no group {name} that you may see"));
+    pub(crate) fn group(&self, name: &str) -> Result<&Group, ConsoleError> {
+        let missing =
+            || ConsoleError::not_found(format!("there is no group {name} that you may see"));
         self.groups.get(name).ok_or_else(missing)
     }
 }
 
 impl Sample {
-    /// What somebody gets who may describe only some things, as Kafka's own answers would leave them out.
-    pub(crate) fn within(&self, may: impl Fn(ResourceKind, &str) -> bool) -> Self {
-        let sees_cluster = may(ResourceKind::Cluster, CLUSTER_NAME);
-        let topics = self.topics.iter().filter(|(name, _)| may(ResourceKind::Topic, name));
+    /// Returns a copy without the resources that a viewer may not describe, as Kafka's own responses would
+    /// omit them.
+    pub(crate) fn restricted_to(&self, may_describe: impl Fn(ResourceKind, &str) -> bool) -> Self {
+        let sees_cluster = may_describe(ResourceKind::Cluster, CLUSTER_NAME);
+        let topics = self.topics.iter().filter(|(name, _)| may_describe(ResourceKind::Topic, name));
         let topics: BTreeMap<_, _> =
             topics.map(|(name, of)| (Arc::clone(name), of.clone())).collect();
         let groups = self.groups.iter().filter_map(|(name, of)| {
-            let is_open = may(ResourceKind::Group, name);
+            let is_visible = may_describe(ResourceKind::Group, name);
             let mut group = Group { commits: Vec::new(), ..of.clone() };
-            if is_open {
+            if is_visible {
                 let seen = of.commits.iter().filter(|((topic, _), _)| topics.contains_key(topic));
                 group.commits = seen.cloned().collect();
             } else {
                 group.lag = None;
             }
-            (is_open || sees_cluster).then(|| (Arc::clone(name), group))
+            (is_visible || sees_cluster).then(|| (Arc::clone(name), group))
         });
         let groups = groups.collect();
         let mut brokers = self.brokers.clone();
@@ -209,20 +216,20 @@ impl Sample {
             brokers.iter_mut().for_each(|broker| broker.disks.clear());
         }
         let mut sample = Self {
-            at: self.at,
+            time: self.time,
             controller: self.controller,
             brokers,
             topics,
             groups,
             has_sizes: self.has_sizes && sees_cluster,
-            unlisted: self.unlisted.clone(),
-            told: Told::default(),
+            unlisted_brokers: self.unlisted_brokers.clone(),
+            responses: ResponseCache::default(),
         };
         sample.add_lag();
         sample
     }
 
-    /// How far each group is behind, and how many read each topic.
+    /// Computes each group's lag and the number of groups that read each topic.
     fn add_lag(&mut self) {
         for topic in self.topics.values_mut() {
             topic.readers = 0;
@@ -241,7 +248,7 @@ impl Sample {
             .iter()
             .filter(|(_, group)| group.lag.is_some())
             .map(|(name, group)| {
-                let behind = |(place, at): &(Place, i64)| self.lag(group, place, *at);
+                let behind = |(key, at): &(TopicPartition, i64)| self.lag(group, key, *at);
                 (Arc::clone(name), group.commits.iter().filter_map(behind).sum())
             })
             .collect();
@@ -253,11 +260,11 @@ impl Sample {
     }
 }
 
-/// Looks at the cluster; `user` has to be one who sees everything.
-pub(crate) async fn take(user: &User) -> Result<Sample, Problem> {
+/// Takes a sample. `user` must be allowed to describe everything.
+pub(crate) async fn take(user: &KafkaClient) -> Result<Sample, ConsoleError> {
     let request =
         MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-    let mut sample = of_metadata(user.ask(12, &request).await?);
+    let mut sample = from_metadata(user.send(12, &request).await?);
     let nodes: Vec<i32> = sample.brokers.iter().map(|broker| broker.id).collect();
     let leaders: BTreeSet<i32> = sample
         .topics
@@ -265,53 +272,54 @@ pub(crate) async fn take(user: &User) -> Result<Sample, Problem> {
         .flat_map(|topic| topic.partitions.iter().map(|of| of.leader))
         .filter(|leader| *leader >= 0)
         .collect();
-    let asked = leaders
-        .iter()
-        .flat_map(|leader| [EARLIEST, LATEST].map(|which| offsets(user, &sample, *leader, which)));
+    let requested = leaders.iter().flat_map(|leader| {
+        [EARLIEST, LATEST].map(|timestamp| list_offsets(user, &sample, *leader, timestamp))
+    });
     let sizes = nodes.iter().map(|node| {
         let request = DescribeLogDirsRequest::default().with_topics(None);
-        async move { (*node, user.ask_node(*node, 4, &request).await) }
+        async move { (*node, user.send_to(*node, 4, &request).await) }
     });
-    let groups = nodes.iter().map(|node| groups_of(user, &sample, *node));
-    let (offsets, sizes, groups) = tokio::join!(join_all(asked), join_all(sizes), join_all(groups));
-    for (which, place, offset) in offsets.into_iter().flatten() {
-        let topic = sample.topics.get_mut(&place.0);
-        let partition = topic.and_then(|topic| topic.partition_mut(place.1));
-        match (partition, which) {
+    let groups = nodes.iter().map(|node| list_groups(user, &sample, *node));
+    let (offsets, sizes, groups) =
+        tokio::join!(join_all(requested), join_all(sizes), join_all(groups));
+    for (timestamp, key, offset) in offsets.into_iter().flatten() {
+        let topic = sample.topics.get_mut(&key.0);
+        let partition = topic.and_then(|topic| topic.partition_mut(key.1));
+        match (partition, timestamp) {
             (Some(partition), EARLIEST) => partition.start = Some(offset),
             (Some(partition), _) => partition.end = Some(offset),
             (None, _) => {}
         }
     }
-    for (node, answer) in sizes {
-        if let Ok(answer) = answer
-            && answer.error_code == 0
+    for (node, response) in sizes {
+        if let Ok(response) = response
+            && response.error_code == 0
         {
             sample.has_sizes = true;
-            sample.add_sizes(node, answer.results);
+            sample.add_sizes(node, response.results);
         }
     }
     for (node, listed) in nodes.into_iter().zip(groups) {
         match listed {
             Some(groups) => sample.groups.extend(groups),
-            None => sample.unlisted.push(node),
+            None => sample.unlisted_brokers.push(node),
         }
     }
     sample.add_lag();
     Ok(sample)
 }
 
-fn of_metadata(answer: MetadataResponse) -> Sample {
+fn from_metadata(response: MetadataResponse) -> Sample {
     let ids =
         |nodes: Vec<kafka_protocol::messages::BrokerId>| nodes.iter().map(|of| of.0).collect();
-    let brokers = answer.brokers.into_iter().map(|broker| Broker {
+    let brokers = response.brokers.into_iter().map(|broker| Broker {
         id: broker.node_id.0,
         host: broker.host.to_string(),
         port: broker.port,
         rack: broker.rack.map(|rack| rack.to_string()),
         disks: Vec::new(),
     });
-    let topics = answer.topics.into_iter().filter_map(|topic| {
+    let topics = response.topics.into_iter().filter_map(|topic| {
         let name: Arc<str> = Arc::from(&***topic.name.as_ref()?);
         let mut partitions: Vec<Partition> = topic
             .partitions
@@ -332,34 +340,42 @@ fn of_metadata(answer: MetadataResponse) -> Sample {
         Some((name, topic))
     });
     Sample {
-        controller: answer.controller_id.0,
+        controller: response.controller_id.0,
         brokers: brokers.collect(),
         topics: topics.collect(),
         ..Sample::default()
     }
 }
 
-/// The first or last offsets of what a node leads; nothing where it does not answer.
-async fn offsets(user: &User, sample: &Sample, leader: i32, which: i64) -> Vec<(i64, Place, i64)> {
+/// The start or end offsets of the partitions that a broker leads; empty if it does not respond.
+async fn list_offsets(
+    user: &KafkaClient,
+    sample: &Sample,
+    leader: i32,
+    timestamp: i64,
+) -> Vec<(i64, TopicPartition, i64)> {
     let topics = sample.topics.iter().filter_map(|(name, topic)| {
-        let led = topic.partitions.iter().filter(|of| of.leader == leader);
+        let led = topic.partitions.iter().filter(|partition| partition.leader == leader);
         let partitions: Vec<ListOffsetsPartition> = led
-            .map(|of| {
-                let asked = ListOffsetsPartition::default().with_partition_index(of.index);
-                asked.with_timestamp(which)
+            .map(|partition| {
+                let requested =
+                    ListOffsetsPartition::default().with_partition_index(partition.index);
+                requested.with_timestamp(timestamp)
             })
             .collect();
         let name = TopicName(text(name));
-        let asked = ListOffsetsTopic::default().with_name(name).with_partitions(partitions);
-        (!asked.partitions.is_empty()).then_some(asked)
+        let requested = ListOffsetsTopic::default().with_name(name).with_partitions(partitions);
+        (!requested.partitions.is_empty()).then_some(requested)
     });
     let request =
         ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics.collect());
-    let Ok(answer) = user.ask_node(leader, 7, &request).await else { return Vec::new() };
-    let found = answer.topics.into_iter().flat_map(|topic| {
+    let Ok(response) = user.send_to(leader, 7, &request).await else { return Vec::new() };
+    let found = response.topics.into_iter().flat_map(|topic| {
         let name: Arc<str> = Arc::from(&**topic.name);
-        let known = topic.partitions.into_iter().filter(|of| of.error_code == 0);
-        known.map(move |of| (which, (Arc::clone(&name), of.partition_index), of.offset))
+        let known = topic.partitions.into_iter().filter(|partition| partition.error_code == 0);
+        known.map(move |partition| {
+            (timestamp, (Arc::clone(&name), partition.partition_index), partition.offset)
+        })
     });
     found.collect()
 }
@@ -371,14 +387,15 @@ impl Sample {
             let mut used = 0;
             for topic in dir.topics {
                 let mut known = self.topics.get_mut(&**topic.name);
-                for of in topic.partitions {
-                    used += of.partition_size;
-                    let partition =
-                        known.as_mut().and_then(|topic| topic.partition_mut(of.partition_index));
+                for replica in topic.partitions {
+                    used += replica.partition_size;
+                    let partition = known
+                        .as_mut()
+                        .and_then(|topic| topic.partition_mut(replica.partition_index));
                     if let Some(partition) =
-                        partition.filter(|p| p.leader == node && !of.is_future_key)
+                        partition.filter(|p| p.leader == node && !replica.is_future_key)
                     {
-                        partition.bytes = of.partition_size;
+                        partition.bytes = replica.partition_size;
                     }
                 }
             }
@@ -387,7 +404,7 @@ impl Sample {
                 total: dir.total_bytes,
                 usable: dir.usable_bytes,
                 used,
-                error: problem::check(dir.error_code, None).err().map(|problem| problem.code),
+                error: error::check(dir.error_code, None).err().map(|problem| problem.code),
             });
         }
         if let Some(broker) = self.brokers.iter_mut().find(|broker| broker.id == node) {
@@ -396,14 +413,18 @@ impl Sample {
     }
 }
 
-/// The groups that a node coordinates, with what they have committed; `None` where it does not say.
-async fn groups_of(user: &User, sample: &Sample, node: i32) -> Option<BTreeMap<Arc<str>, Group>> {
-    let answer = user.ask_node(node, 5, &ListGroupsRequest::default()).await;
-    let answer = answer.ok().filter(|answer| answer.error_code == 0)?;
+/// The groups that a broker coordinates, with their committed offsets; `None` if ListGroups fails.
+async fn list_groups(
+    user: &KafkaClient,
+    sample: &Sample,
+    node: i32,
+) -> Option<BTreeMap<Arc<str>, Group>> {
+    let response = user.send_to(node, 5, &ListGroupsRequest::default()).await;
+    let response = response.ok().filter(|response| response.error_code == 0)?;
     let mut groups: BTreeMap<Arc<str>, Group> = BTreeMap::new();
-    for group in answer.groups {
+    for group in response.groups {
         let listed = Group {
-            is_unanswered: true,
+            is_stale: true,
             kind: group.group_type.to_lowercase(),
             state: group.group_state.to_string(),
             protocol: group.protocol_type.to_string(),
@@ -414,7 +435,7 @@ async fn groups_of(user: &User, sample: &Sample, node: i32) -> Option<BTreeMap<A
         };
         groups.insert(Arc::from(&**group.group_id), listed);
     }
-    let asked: Vec<OffsetFetchRequestGroup> = groups
+    let requested: Vec<OffsetFetchRequestGroup> = groups
         .iter()
         .filter(|(_, group)| !group.is_share())
         .map(|(name, _)| {
@@ -422,19 +443,19 @@ async fn groups_of(user: &User, sample: &Sample, node: i32) -> Option<BTreeMap<A
             group.with_topics(None)
         })
         .collect();
-    for some in asked.chunks(GROUPS_AT_ONCE) {
-        let request = OffsetFetchRequest::default().with_groups(some.to_vec());
-        let Ok(answer) = user.ask_node(node, 8, &request).await else { continue };
-        for found in answer.groups.into_iter().filter(|group| group.error_code == 0) {
+    for chunk in requested.chunks(GROUPS_PER_REQUEST) {
+        let request = OffsetFetchRequest::default().with_groups(chunk.to_vec());
+        let Ok(response) = user.send_to(node, 8, &request).await else { continue };
+        for found in response.groups.into_iter().filter(|group| group.error_code == 0) {
             let Some(group) = groups.get_mut(&**found.group_id) else { continue };
-            (group.lag, group.is_unanswered) = (Some(0), false);
+            (group.lag, group.is_stale) = (Some(0), false);
             for topic in found.topics {
-                // Names are shared with the topics: there may be many groups.
+                // Share the topic name's allocation, because there may be many groups.
                 let known = sample.topics.get_key_value(&**topic.name).map(|(name, _)| name);
                 let name = known.map_or_else(|| Arc::from(&**topic.name), Arc::clone);
                 let kept = topic.partitions.into_iter().filter(|of| of.committed_offset >= 0);
-                let places = kept.map(|of| ((Arc::clone(&name), of.partition_index), of));
-                group.commits.extend(places.map(|(place, of)| (place, of.committed_offset)));
+                let partitions = kept.map(|of| ((Arc::clone(&name), of.partition_index), of));
+                group.commits.extend(partitions.map(|(key, of)| (key, of.committed_offset)));
             }
         }
     }
@@ -446,7 +467,7 @@ async fn groups_of(user: &User, sample: &Sample, node: i32) -> Option<BTreeMap<A
 mod tests {
     use super::*;
 
-    fn sample(at: i64, end: i64) -> Sample {
+    fn sample(time: i64, end: i64) -> Sample {
         let partition = Partition {
             index: 0,
             leader: 1,
@@ -457,21 +478,21 @@ mod tests {
             bytes: 7,
         };
         let topic = Topic { partitions: vec![partition], ..Topic::default() };
-        let (name, place): (Arc<str>, Arc<str>) = (Arc::from("t"), Arc::from("t"));
+        let (name, key): (Arc<str>, Arc<str>) = (Arc::from("t"), Arc::from("t"));
         let group = |lag, offset| Group {
             kind: "classic".to_owned(),
             state: "Empty".to_owned(),
             protocol: String::new(),
             coordinator: 1,
-            commits: vec![((Arc::clone(&place), 0), offset), ((Arc::from("gone"), 3), 5)],
+            commits: vec![((Arc::clone(&key), 0), offset), ((Arc::from("gone"), 3), 5)],
             shares: BTreeMap::new(),
             lag,
-            is_unanswered: false,
+            is_stale: false,
         };
         let groups = [("behind", Some(0), 12), ("ahead", Some(0), 900), ("share", None, 0)];
         let groups = groups.map(|(name, lag, offset)| (Arc::from(name), group(lag, offset)));
         let (topics, groups) = (BTreeMap::from([(name, topic)]), BTreeMap::from(groups));
-        Sample { at, topics, groups, ..Sample::default() }
+        Sample { time, topics, groups, ..Sample::default() }
     }
 
     #[test]
@@ -481,7 +502,7 @@ mod tests {
         after.add_lag();
         let topic = &after.topics["t"];
         assert_eq!(
-            (topic.records_per_second, topic.records(), topic.ailing()),
+            (topic.records_per_second, topic.records(), topic.unhealthy_count()),
             (Some(15.0), 40, 1)
         );
         let lag = |name: &str| after.groups[name].lag;
@@ -489,68 +510,73 @@ mod tests {
     }
 
     #[test]
-    fn what_a_broker_does_not_answer_stays_as_it_was_and_is_marked() {
+    fn unreported_values_are_carried_over_and_marked_stale() {
         let mut before = sample(1000, 20);
         before.add_lag();
         assert!(!before.has_gaps() && !before.has_gap_for(&before.groups["behind"]));
-        // Its offsets are not told.
-        let mut look = sample(0, 50);
-        let group = look.groups.get_mut("behind").unwrap();
-        (group.commits, group.lag, group.is_unanswered) = (Vec::new(), None, true);
-        look.groups.remove("ahead");
-        let look = look.after(Some(&before), 3000);
-        assert_eq!(look.groups["behind"].lag, Some(38));
-        assert!(look.has_gaps() && look.has_gap_for(&look.groups["behind"]));
-        assert!(!look.groups.contains_key("ahead"), "it was not listed: it is deleted");
-        // No group is.
-        let look = Sample { groups: BTreeMap::new(), unlisted: vec![1], ..sample(0, 60) };
-        let look = look.after(Some(&before), 3000);
-        assert_eq!((look.groups.len(), look.groups["behind"].lag), (3, Some(48)));
-        assert!(look.has_gap_for(&look.groups["behind"]));
-        // The end of what it reads is not.
-        let mut look = sample(0, 60);
-        look.topics.get_mut("t").unwrap().partitions[0].end = None;
-        let look = look.after(Some(&before), 3000);
-        assert!(look.has_gaps() && look.has_gap_for(&look.groups["behind"]));
-        assert_eq!(look.groups["behind"].lag, Some(8));
-        let again = sample(0, 70).after(Some(&look), 5000);
+        // The group's offsets are not reported.
+        let mut current = sample(0, 50);
+        let group = current.groups.get_mut("behind").unwrap();
+        (group.commits, group.lag, group.is_stale) = (Vec::new(), None, true);
+        current.groups.remove("ahead");
+        let current = current.carry_over(Some(&before), 3000);
+        assert_eq!(current.groups["behind"].lag, Some(38));
+        assert!(current.has_gaps() && current.has_gap_for(&current.groups["behind"]));
+        assert!(!current.groups.contains_key("ahead"), "it was not listed: it is deleted");
+        // No group is reported.
+        let current =
+            Sample { groups: BTreeMap::new(), unlisted_brokers: vec![1], ..sample(0, 60) };
+        let current = current.carry_over(Some(&before), 3000);
+        assert_eq!((current.groups.len(), current.groups["behind"].lag), (3, Some(48)));
+        assert!(current.has_gap_for(&current.groups["behind"]));
+        // The end offset of the group's partition is not reported.
+        let mut current = sample(0, 60);
+        current.topics.get_mut("t").unwrap().partitions[0].end = None;
+        let current = current.carry_over(Some(&before), 3000);
+        assert!(current.has_gaps() && current.has_gap_for(&current.groups["behind"]));
+        assert_eq!(current.groups["behind"].lag, Some(8));
+        let again = sample(0, 70).carry_over(Some(&current), 5000);
         assert_eq!(again.topics["t"].records_per_second, Some(0.0), "not all that it has");
     }
 
     #[test]
     fn groups_stay_while_their_coordinator_changes() {
         let kept = |leader, unlisted: &[i32]| {
-            let mut look =
-                Sample { groups: BTreeMap::new(), unlisted: unlisted.to_vec(), ..sample(0, 20) };
-            let mut offsets = look.topics["t"].clone();
+            let mut current = Sample {
+                groups: BTreeMap::new(),
+                unlisted_brokers: unlisted.to_vec(),
+                ..sample(0, 20)
+            };
+            let mut offsets = current.topics["t"].clone();
             offsets.partitions[0].leader = leader;
-            look.topics.insert(Arc::from(OFFSETS), offsets);
-            look.after(Some(&sample(1000, 20)), 3000).groups.len()
+            current.topics.insert(Arc::from(OFFSETS_TOPIC), offsets);
+            current.carry_over(Some(&sample(1000, 20)), 3000).groups.len()
         };
         assert_eq!((kept(-1, &[]), kept(2, &[2])), (3, 3), "nobody leads; another one loads");
         assert_eq!(kept(2, &[1]), 0, "whoever has them now lists none");
     }
 
     #[test]
-    fn nobody_gets_more_than_may_be_described() {
+    fn a_viewer_gets_only_resources_that_it_may_describe() {
         let mut all = sample(1000, 50);
         all.add_lag();
         assert_eq!(all.topics["t"].readers, 3);
-        let of_group = all.within(|kind, name| kind == ResourceKind::Group && name == "behind");
+        let of_group =
+            all.restricted_to(|kind, name| kind == ResourceKind::Group && name == "behind");
         assert!(of_group.topics.is_empty());
         assert_eq!(of_group.groups.len(), 1);
         assert_eq!(
             (of_group.groups["behind"].lag, of_group.groups["behind"].commits.len()),
             (Some(0), 0)
         );
-        let of_topic = all.within(|kind, _| kind == ResourceKind::Topic);
+        let of_topic = all.restricted_to(|kind, _| kind == ResourceKind::Topic);
         assert_eq!(
             (of_topic.topics.len(), of_topic.groups.len(), of_topic.topics["t"].readers),
             (1, 0, 0)
         );
-        // Whoever may describe the cluster sees which groups there are, not where they stand.
-        let of_cluster = all.within(|kind, _| kind == ResourceKind::Cluster);
+        // Permission to describe the cluster shows which groups exist, but not their offsets.
+        let of_cluster = all.restricted_to(|kind, _| kind == ResourceKind::Cluster);
         assert_eq!((of_cluster.groups.len(), of_cluster.groups["behind"].lag), (3, None));
-        assert_eq!(all.within(|_, _| true).groups["behind"].lag, Some(38));
+        assert_eq!(all.restricted_to(|_, _| true).groups["behind"].lag, Some(38));
     }
 }

@@ -1,9 +1,12 @@
-//! When the cluster is looked at: once for everybody who has a page open.
+//! Schedules and caches the cluster sample that all open pages share.
 //!
-//! Owns: [`Sampler`], one look every two seconds, and what each viewer may see of it. Never: runs by itself.
-//! Invariants: the broker looks on its own behalf, and nobody gets more of that than the ACLs let them
-//! describe; it takes at most a twentieth of the time, and as much again for those who change things, unless
-//! a look takes longer than a second or two, or lacks an answer; without a viewer it is let go.
+//! [`Sampler`] takes a sample every two seconds, but only on demand, and caches each viewer's restricted view
+//! of it.
+//!
+//! Invariants: the broker samples on its own behalf, and a viewer gets only the resources that the ACLs allow
+//! it to describe. Sampling takes at most a twentieth of the time, and as much again for refreshes after
+//! changes, unless a sample takes more than a second or two or lacks a response. The sample is released when
+//! there is no viewer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,55 +18,55 @@ use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, watch};
 
-use crate::ask::User;
-use crate::problem::Problem;
+use crate::client::KafkaClient;
+use crate::error::ConsoleError;
 use crate::sample::{Sample, take};
 
-/// How long one is shown, at least.
-const EVERY: Duration = Duration::from_secs(2);
-/// Taking them costs no more than one part of so many.
-const SHARE: u32 = 20;
-/// No pause is longer: what takes very long is a broker that does not answer, and then people look.
+/// The minimum interval between regular samples.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after a sample is this many times as long as taking it was.
+const PAUSE_FACTOR: u32 = 20;
+/// The longest pause. A very slow sample means an unresponsive broker, which is when users need the console.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// After one that a broker left unanswered: its time was spent waiting, and people want the rest.
+/// The longest pause after an incomplete sample. Its time was spent waiting, and users want the missing data.
 const PAUSE_AFTER_GAPS: Duration = Duration::from_secs(5);
-/// Between two that changes ask for before their time, at least.
-const APART: Duration = Duration::from_millis(100);
-/// How long one is kept that nobody asks for.
-const KEPT: Duration = Duration::from_secs(60);
-/// What is left for viewers with other rights is kept for so many.
+/// The minimum interval between early samples triggered by changes.
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// How long an unused sample is kept.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most restricted views that are cached.
 const VIEWS_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(crate) struct Sampler {
     clock: Clock,
     metrics: ConsoleMetrics,
-    last: Arc<tokio::sync::Mutex<Last>>,
-    pace: Mutex<Pace>,
-    /// How often something was changed here.
+    last: Arc<tokio::sync::Mutex<LastSample>>,
+    schedule: Mutex<Schedule>,
+    /// Counts the changes made through this console.
     changes: watch::Sender<u64>,
-    /// When the next change may be shown before its time.
-    turn: tokio::sync::Mutex<MonoTime>,
-    /// When somebody last wanted one; `None` while none is kept.
-    heard: Mutex<Option<MonoTime>>,
+    /// The earliest time at which a change may trigger another early sample.
+    next_refresh: tokio::sync::Mutex<MonoTime>,
+    /// When a sample was last requested; `None` while none is cached.
+    last_used: Mutex<Option<MonoTime>>,
 }
 
 #[derive(Debug, Default)]
-struct Pace {
-    /// When the next one is due.
+struct Schedule {
+    /// When the next sample is due.
     due: MonoTime,
-    /// What the last one cost has to be made up for by so long a pause.
+    /// The pause that compensates for the cost of the last sample.
     pause: Duration,
 }
 
 #[derive(Debug, Default)]
-struct Last {
+struct LastSample {
     sample: Option<Arc<Sample>>,
-    /// Why there is no newer one.
-    problem: Option<Problem>,
-    /// Up to which change it knows everything.
+    /// The error of the last attempt, if it failed.
+    error: Option<ConsoleError>,
+    /// The change count when the last attempt started.
     changes: u64,
-    /// What is left of it for whoever may not see everything.
+    /// Restricted views of the sample, for viewers that may not see everything.
     views: BTreeMap<String, Arc<Sample>>,
 }
 
@@ -73,137 +76,143 @@ impl Sampler {
             clock: Arc::clone(clock),
             metrics,
             last: Arc::default(),
-            pace: Mutex::default(),
+            schedule: Mutex::default(),
             changes: watch::Sender::new(0),
-            turn: tokio::sync::Mutex::default(),
-            heard: Mutex::default(),
+            next_refresh: tokio::sync::Mutex::default(),
+            last_used: Mutex::default(),
         })
     }
 
-    /// What the user sees now, or saw a moment ago.
+    /// Returns the user's view of a recent sample. Takes a new sample if one is due.
     pub(crate) async fn current(
         self: &Arc<Self>,
-        itself: &User,
-        user: &User,
-    ) -> Result<Arc<Sample>, Problem> {
-        self.hear();
-        // Whoever comes meanwhile waits, and gets the same.
+        internal: &KafkaClient,
+        user: &KafkaClient,
+    ) -> Result<Arc<Sample>, ConsoleError> {
+        self.mark_used();
+        // Concurrent callers wait here and get the same sample.
         let mut last = Arc::clone(&self.last).lock_owned().await;
         if self.is_due(&last) {
-            // To its end, even if whoever asked is gone: others would only begin anew.
-            let look = tokio::spawn(Arc::clone(self).look(last, itself.clone()));
-            last = look.await.map_err(|error| Problem::silent(error.to_string()))?;
+            // A separate task finishes even if the caller is cancelled. Otherwise the next caller would have
+            // to restart.
+            let task = tokio::spawn(Arc::clone(self).refresh(last, internal.clone()));
+            last = task.await.map_err(|error| ConsoleError::unavailable(error.to_string()))?;
         }
-        let sample = match (&last.problem, &last.sample) {
+        let sample = match (&last.error, &last.sample) {
             (None, Some(sample)) => Arc::clone(sample),
             (problem, _) => {
                 let problem = problem.clone();
-                return Err(problem.unwrap_or_else(|| Problem::silent("nothing is known yet")));
+                return Err(
+                    problem.unwrap_or_else(|| ConsoleError::unavailable("nothing is known yet"))
+                );
             }
         };
-        let Some(sight) = user.sight() else { return Ok(sample) };
-        let name = user.view();
+        let Some(visibility) = user.visibility() else { return Ok(sample) };
+        let name = user.view_key();
         if last.views.len() >= VIEWS_MAX && !last.views.contains_key(&name) {
             last.views.pop_first();
         }
-        let view = last.views.entry(name).or_insert_with(|| Arc::new(sample.within(&*sight)));
+        let view =
+            last.views.entry(name).or_insert_with(|| Arc::new(sample.restricted_to(&*visibility)));
         Ok(Arc::clone(view))
     }
 
-    fn is_due(&self, last: &Last) -> bool {
-        let is_known = last.sample.is_some() || last.problem.is_some();
+    fn is_due(&self, last: &LastSample) -> bool {
+        let is_known = last.sample.is_some() || last.error.is_some();
         !is_known
             || last.changes != *self.changes.borrow()
-            || self.pace.lock().due <= self.clock.now().mono
+            || self.schedule.lock().due <= self.clock.now().mono
     }
 
-    async fn look(
+    async fn refresh(
         self: Arc<Self>,
-        mut last: OwnedMutexGuard<Last>,
-        itself: User,
-    ) -> OwnedMutexGuard<Last> {
+        mut last: OwnedMutexGuard<LastSample>,
+        internal: KafkaClient,
+    ) -> OwnedMutexGuard<LastSample> {
         let changes = *self.changes.borrow();
         let began = self.clock.now().mono;
-        self.metrics.count_look();
-        let taken = take(&itself).await;
+        self.metrics.count_sample();
+        let taken = take(&internal).await;
         let now = self.clock.now();
         let has_gaps = taken.as_ref().is_ok_and(Sample::has_gaps);
         let longest = if has_gaps { PAUSE_AFTER_GAPS } else { PAUSE_MAX };
-        let pause = longest.min(now.mono.since(began) * SHARE);
-        // One that failed is not tried again and again either.
-        *self.pace.lock() = Pace { due: now.mono.plus(EVERY.max(pause)), pause };
+        let pause = longest.min(now.mono.since(began) * PAUSE_FACTOR);
+        // Failed attempts are rate limited too.
+        *self.schedule.lock() = Schedule { due: now.mono.plus(INTERVAL.max(pause)), pause };
         last.changes = changes;
         match taken {
             Ok(taken) => {
-                let sample = taken.after(last.sample.as_deref(), now.wall.get());
-                (last.sample, last.problem) = (Some(Arc::new(sample)), None);
+                let sample = taken.carry_over(last.sample.as_deref(), now.wall.get());
+                (last.sample, last.error) = (Some(Arc::new(sample)), None);
                 last.views.clear();
             }
-            Err(problem) => last.problem = Some(problem),
+            Err(error) => last.error = Some(error),
         }
         last
     }
 
-    /// Something was changed: once this completes the next sample has it, and whoever waits for one hears of
-    /// it. Who changes things again and again waits here.
-    pub(crate) async fn changed(self: Arc<Self>) {
+    /// Invalidates the sample after a change. When this returns, the next sample includes the change and
+    /// waiting streams are notified. Frequent changes are rate limited here.
+    pub(crate) async fn invalidate(self: Arc<Self>) {
         let before = *self.changes.borrow();
-        let mut turn = self.turn.lock().await;
+        let mut next_refresh = self.next_refresh.lock().await;
         if *self.changes.borrow() != before {
-            // Another one has waited, and told it for both.
+            // Another change held the lock, and its invalidation covers this one too.
             return;
         }
-        self.clock.sleep_until(*turn).await;
+        self.clock.sleep_until(*next_refresh).await;
         self.changes.send_modify(|count| *count += 1);
-        *turn = self.clock.now().mono.plus(APART.max(self.pace.lock().pause));
+        *next_refresh =
+            self.clock.now().mono.plus(REFRESH_INTERVAL_MIN.max(self.schedule.lock().pause));
     }
 
-    /// As [`changed`](Self::changed), for whoever waits for an answer: a late one would be taken for a change
-    /// that failed. After a moment the change is told without them.
-    pub(crate) async fn show_change(self: &Arc<Self>) {
-        let end = self.clock.now().mono.plus(EVERY);
-        let told = tokio::spawn(Arc::clone(self).changed());
+    /// Like [`changed`](Self::invalidate), but waits only briefly, because the user would mistake a late
+    /// response for a failed change. After the timeout the invalidation continues in the background.
+    pub(crate) async fn invalidate_with_timeout(self: &Arc<Self>) {
+        let deadline = self.clock.now().mono.plus(INTERVAL);
+        let task = tokio::spawn(Arc::clone(self).invalidate());
         tokio::select! {
-            _told = told => {}
-            () = self.clock.sleep_until(end) => {}
+            _done = task => {}
+            () = self.clock.sleep_until(deadline) => {}
         }
     }
 
-    /// To hear by that something was changed.
+    /// Subscribes to change notifications.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// Completes when there may be something new, but not before a moment; true where it was changed here.
-    pub(crate) async fn next(
+    /// Waits until a new sample is due, but at least until `earliest`. Returns true, at once, if a change is
+    /// made through this console.
+    pub(crate) async fn wait_for_update(
         &self,
         changes: &mut watch::Receiver<u64>,
         earliest: MonoTime,
     ) -> bool {
-        let due = earliest.max(self.pace.lock().due);
+        let due = earliest.max(self.schedule.lock().due);
         tokio::select! {
             () = self.clock.sleep_until(due) => false,
-            // The sampler outlives whoever listens to it.
+            // Cannot fail: the sampler outlives its subscribers.
             _changed = changes.changed() => true,
         }
     }
 
-    fn hear(self: &Arc<Self>) {
-        let mut heard = self.heard.lock();
-        if heard.is_none() {
-            tokio::spawn(Arc::clone(self).let_go());
+    fn mark_used(self: &Arc<Self>) {
+        let mut last_used = self.last_used.lock();
+        if last_used.is_none() {
+            tokio::spawn(Arc::clone(self).release_when_idle());
         }
-        *heard = Some(self.clock.now().mono);
+        *last_used = Some(self.clock.now().mono);
     }
 
-    /// Drops the last one once nobody looks any more.
-    async fn let_go(self: Arc<Self>) {
+    /// Drops the cached sample once no viewer uses it.
+    async fn release_when_idle(self: Arc<Self>) {
         loop {
-            self.clock.sleep_until(self.clock.now().mono.plus(KEPT)).await;
+            self.clock.sleep_until(self.clock.now().mono.plus(IDLE_TIMEOUT)).await;
             let mut last = self.last.lock().await;
-            let mut heard = self.heard.lock();
-            if heard.is_none_or(|at| self.clock.now().mono.since(at) >= KEPT) {
-                (*heard, *last) = (None, Last::default());
+            let mut last_used = self.last_used.lock();
+            if last_used.is_none_or(|at| self.clock.now().mono.since(at) >= IDLE_TIMEOUT) {
+                (*last_used, *last) = (None, LastSample::default());
                 return;
             }
         }
@@ -213,121 +222,123 @@ impl Sampler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pretended::Cluster;
+    use crate::mock::MockCluster;
     use ottla_platform::clock::ManualClock;
 
-    /// A clock that stands still, a cluster, and whoever looks at it.
-    fn stage() -> (Arc<ManualClock>, Arc<Sampler>, Arc<Cluster>, User) {
+    /// A manual clock, a sampler, a mock cluster and a viewer.
+    fn fixture() -> (Arc<ManualClock>, Arc<Sampler>, Arc<MockCluster>, KafkaClient) {
         let manual = Arc::new(ManualClock::default());
-        let (clock, cluster): (Clock, _) = (manual.clone(), Arc::new(Cluster::default()));
-        let ann = User::new(cluster.clone(), &clock);
+        let (clock, cluster): (Clock, _) = (manual.clone(), Arc::new(MockCluster::default()));
+        let ann = KafkaClient::new(cluster.clone(), &clock);
         (manual, Sampler::new(&clock, ConsoleMetrics::default()), cluster, ann)
     }
 
     #[tokio::test]
-    async fn everybody_shares_one_look_at_the_cluster() {
-        let (manual, sampler, cluster, ann) = stage();
+    async fn all_viewers_share_one_sample() {
+        let (manual, sampler, cluster, ann) = fixture();
         let look = async || {
             let all = futures_util::future::join_all((0..10).map(|_| sampler.current(&ann, &ann)));
             let all: Vec<_> = all.await.into_iter().map(Result::unwrap).collect();
             assert!(all.iter().all(|sample| Arc::ptr_eq(sample, &all[0])));
         };
         look().await;
-        assert_eq!(cluster.looks(), 1);
+        assert_eq!(cluster.metadata_requests(), 1);
         let mut changes = sampler.changes();
         {
-            let mut next = std::pin::pin!(sampler.next(&mut changes, MonoTime::default()));
+            let mut next =
+                std::pin::pin!(sampler.wait_for_update(&mut changes, MonoTime::default()));
             assert!(futures_util::poll!(&mut next).is_pending());
-            manual.advance(EVERY);
+            manual.advance(INTERVAL);
             assert!(!next.await);
         }
         look().await;
-        assert_eq!(cluster.looks(), 2);
-        // Whoever changed something sees it at once.
+        assert_eq!(cluster.metadata_requests(), 2);
+        // A change is visible at once.
         {
-            let mut next = std::pin::pin!(sampler.next(&mut changes, MonoTime::default()));
+            let mut next =
+                std::pin::pin!(sampler.wait_for_update(&mut changes, MonoTime::default()));
             assert!(futures_util::poll!(&mut next).is_pending());
-            Arc::clone(&sampler).changed().await;
+            Arc::clone(&sampler).invalidate().await;
             assert!(next.await);
         }
         look().await;
-        assert_eq!((cluster.looks(), sampler.metrics.looks()), (3, 3));
+        assert_eq!((cluster.metadata_requests(), sampler.metrics.samples()), (3, 3));
     }
 
     #[tokio::test]
-    async fn a_change_is_seen_even_if_the_look_after_it_fails() {
-        let (manual, sampler, cluster, ann) = stage();
-        let look = async || sampler.current(&ann, &ann).await;
-        let before = look().await.unwrap();
-        Arc::clone(&sampler).changed().await;
-        cluster.fall_silent(true);
-        look().await.unwrap_err();
-        look().await.unwrap_err();
-        assert_eq!(cluster.looks(), 2, "nobody asks a silent cluster again and again");
-        cluster.fall_silent(false);
-        manual.advance(EVERY);
-        assert!(!Arc::ptr_eq(&before, &look().await.unwrap()));
-        // Nor if whoever asked for it went away.
-        Arc::clone(&sampler).changed().await;
-        cluster.hold(true);
+    async fn a_change_is_seen_even_if_the_next_sample_fails() {
+        let (manual, sampler, cluster, ann) = fixture();
+        let sample = async || sampler.current(&ann, &ann).await;
+        let before = sample().await.unwrap();
+        Arc::clone(&sampler).invalidate().await;
+        cluster.set_failing(true);
+        sample().await.unwrap_err();
+        sample().await.unwrap_err();
+        assert_eq!(cluster.metadata_requests(), 2, "nobody asks a silent cluster again and again");
+        cluster.set_failing(false);
+        manual.advance(INTERVAL);
+        assert!(!Arc::ptr_eq(&before, &sample().await.unwrap()));
+        // The change is also seen if the caller that started the sample is cancelled.
+        Arc::clone(&sampler).invalidate().await;
+        cluster.hold_responses(true);
         {
-            let mut gone = std::pin::pin!(look());
-            assert!(futures_util::poll!(&mut gone).is_pending());
-            until(|| cluster.looks() == 4).await;
+            let mut cancelled = std::pin::pin!(sample());
+            assert!(futures_util::poll!(&mut cancelled).is_pending());
+            yield_until(|| cluster.metadata_requests() == 4).await;
         }
-        cluster.hold(false);
-        look().await.unwrap();
-        assert_eq!(cluster.looks(), 4, "the look went on without them");
+        cluster.hold_responses(false);
+        sample().await.unwrap();
+        assert_eq!(cluster.metadata_requests(), 4, "the look went on without them");
     }
 
     #[tokio::test]
-    async fn a_broker_that_does_not_answer_keeps_nobody_waiting_for_long() {
-        let (manual, sampler, cluster, ann) = stage();
-        cluster.hold(true);
+    async fn an_unresponsive_broker_does_not_delay_viewers_for_long() {
+        let (manual, sampler, cluster, ann) = fixture();
+        cluster.hold_responses(true);
         {
-            let mut look = std::pin::pin!(sampler.current(&ann, &ann));
-            assert!(futures_util::poll!(&mut look).is_pending());
-            until(|| cluster.looks() == 1).await;
+            let mut sample = std::pin::pin!(sampler.current(&ann, &ann));
+            assert!(futures_util::poll!(&mut sample).is_pending());
+            yield_until(|| cluster.metadata_requests() == 1).await;
             manual.advance(PAUSE_MAX);
-            cluster.hold(false);
-            look.await.unwrap();
+            cluster.hold_responses(false);
+            sample.await.unwrap();
         }
         let now = ann.clock().now().mono;
-        assert_eq!(sampler.pace.lock().due, now.plus(PAUSE_MAX));
-        sampler.show_change().await;
+        assert_eq!(sampler.schedule.lock().due, now.plus(PAUSE_MAX));
+        sampler.invalidate_with_timeout().await;
         {
-            let mut answer = std::pin::pin!(sampler.show_change());
+            let mut answer = std::pin::pin!(sampler.invalidate_with_timeout());
             assert!(futures_util::poll!(&mut answer).is_pending());
-            manual.advance(EVERY);
+            manual.advance(INTERVAL);
             answer.await;
         }
         assert_eq!(*sampler.changes.borrow(), 1, "the second one waits for its turn");
         manual.advance(PAUSE_MAX);
-        until(|| *sampler.changes.borrow() == 2).await;
+        yield_until(|| *sampler.changes.borrow() == 2).await;
     }
 
-    async fn until(is_so: impl Fn() -> bool) {
-        while !is_so() {
+    async fn yield_until(condition: impl Fn() -> bool) {
+        while !condition() {
             tokio::task::yield_now().await;
         }
     }
 
     #[tokio::test]
-    async fn whoever_changes_things_all_the_time_does_not_make_looks_without_a_pause() {
-        let (manual, sampler, cluster, ann) = stage();
+    async fn constant_changes_do_not_cause_constant_sampling() {
+        let (manual, sampler, cluster, ann) = fixture();
         sampler.current(&ann, &ann).await.unwrap();
-        Arc::clone(&sampler).changed().await;
+        Arc::clone(&sampler).invalidate().await;
         sampler.current(&ann, &ann).await.unwrap();
         let mut others: Vec<_> =
-            (0..100).map(|_| Box::pin(Arc::clone(&sampler).changed())).collect();
+            (0..100).map(|_| Box::pin(Arc::clone(&sampler).invalidate())).collect();
         for other in &mut others {
             assert!(futures_util::poll!(other).is_pending());
         }
         sampler.current(&ann, &ann).await.unwrap();
-        assert_eq!(cluster.looks(), 2);
-        manual.advance(APART);
+        assert_eq!(cluster.metadata_requests(), 2);
+        manual.advance(REFRESH_INTERVAL_MIN);
         futures_util::future::join_all(others).await;
         sampler.current(&ann, &ann).await.unwrap();
-        assert_eq!(cluster.looks(), 3, "one for all of them");
+        assert_eq!(cluster.metadata_requests(), 3, "one for all of them");
     }
 }

@@ -1,8 +1,9 @@
-//! Who is signed in.
+//! Login sessions of the console: random session ids, the cookie name, and expiry.
 //!
-//! Owns: random ids of sessions, the name of their cookie, and their end. Never: a password. Invariants: they
-//! live in the memory of one broker; one ends when nobody uses it, at its maximum age, and when its proof
-//! does; signing in again and again ends only that user's own sessions.
+//! No password is stored here.
+//!
+//! Invariants: sessions live in the memory of one broker. A session ends when it is idle, at its maximum age,
+//! and when its credentials become invalid. Repeated logins end only that user's own sessions.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,37 +17,37 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::host::Caller;
 
-/// How long nobody may use a session.
+/// The idle timeout of a session.
 const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
 /// An open page uses its session all the time, so idleness alone would never end it.
 const AGE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
-/// Of all users, and of one; a team may share an account.
+/// The session limits in total and per user. A team may share an account.
 const SESSIONS_MAX: usize = 1000;
 const USER_SESSIONS_MAX: usize = 100;
 
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    /// Brokers on one machine share the browser's cookies, whatever their ports: each has its own.
-    cookie: String,
+    /// Unique to this broker, because browsers share cookies between all ports of a host.
+    cookie_name: String,
     open: Mutex<BTreeMap<String, Session>>,
-    begun: AtomicU64,
-    /// What a link in the log lets somebody in by, once.
+    next_number: AtomicU64,
+    /// The one-time key of the login link in the broker's log.
     key: Mutex<Option<String>>,
 }
 
 #[derive(Debug)]
 struct Session {
-    /// Tells it from others without its id, which opens it.
+    /// Identifies the session without revealing its secret id.
     number: u64,
     caller: Arc<dyn Caller>,
     user: String,
-    begun: MonoTime,
-    used: MonoTime,
+    created: MonoTime,
+    last_used: MonoTime,
 }
 
 impl Session {
     fn is_expired(&self, now: MonoTime) -> bool {
-        now.since(self.used) >= IDLE_MAX || now.since(self.begun) >= AGE_MAX
+        now.since(self.last_used) >= IDLE_MAX || now.since(self.created) >= AGE_MAX
     }
 }
 
@@ -65,11 +66,11 @@ fn to_evict(open: &BTreeMap<String, Session>, user: &str) -> Option<String> {
         return None;
     };
     let sessions = open.iter().filter(|(_, session)| session.user == loser);
-    sessions.min_by_key(|(_, session)| session.used).map(|(id, _)| id.clone())
+    sessions.min_by_key(|(_, session)| session.last_used).map(|(id, _)| id.clone())
 }
 
-/// Printable, and nobody's guess.
-fn secret() -> Option<String> {
+/// Generates an unguessable hexadecimal string.
+fn random_secret() -> Option<String> {
     let mut bytes = [0; 24];
     SystemRandom::new().fill(&mut bytes).ok()?;
     let mut text = String::with_capacity(2 * bytes.len());
@@ -81,10 +82,10 @@ fn secret() -> Option<String> {
 
 impl Sessions {
     pub(crate) fn new() -> Self {
-        let id = secret().unwrap_or_default();
-        let cookie = format!("ottla-{}", id.get(..8).unwrap_or_default());
-        let (open, begun) = Default::default();
-        Self { cookie, open, begun, key: Mutex::new(secret()) }
+        let id = random_secret().unwrap_or_default();
+        let cookie_name = format!("ottla-{}", id.get(..8).unwrap_or_default());
+        let (open, next_number) = Default::default();
+        Self { cookie_name, open, next_number, key: Mutex::new(random_secret()) }
     }
 
     /// The key that the next link carries.
@@ -92,57 +93,57 @@ impl Sessions {
         self.key.lock().clone()
     }
 
-    /// Takes a key; it opens nothing a second time.
+    /// Checks a login key. A valid key is replaced, so that it works only once.
     pub(crate) fn redeem(&self, key: &str) -> bool {
         let mut held = self.key.lock();
-        let fits = held.as_deref().is_some_and(|held| is_same(held, key));
-        if fits {
-            *held = secret();
+        let is_valid = held.as_deref().is_some_and(|held| constant_time_eq(held, key));
+        if is_valid {
+            *held = random_secret();
         }
-        fits
+        is_valid
     }
 
-    /// Begins one; gives the cookie's name and value.
+    /// Starts a session. Returns the cookie's name and value.
     pub(crate) fn begin(&self, caller: Arc<dyn Caller>, now: MonoTime) -> Option<(String, String)> {
-        let id = secret()?;
+        let id = random_secret()?;
         let mut open = self.open.lock();
         open.retain(|_, session| !session.is_expired(now));
         let user = caller.principal().to_string();
         if let Some(evicted) = to_evict(&open, &user) {
             open.remove(&evicted);
         }
-        let number = self.begun.fetch_add(1, Ordering::Relaxed);
-        open.insert(id.clone(), Session { number, caller, user, begun: now, used: now });
-        Some((self.cookie.clone(), id))
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        open.insert(id.clone(), Session { number, caller, user, created: now, last_used: now });
+        Some((self.cookie_name.clone(), id))
     }
 
-    /// Who has this `Cookie` header, and the number of the session.
-    pub(crate) fn of(&self, cookies: &str, now: MonoTime) -> Option<(Arc<dyn Caller>, u64)> {
-        let id = self.id_in(cookies)?;
+    /// Returns the caller and the session number for a `Cookie` header.
+    pub(crate) fn lookup(&self, cookies: &str, now: MonoTime) -> Option<(Arc<dyn Caller>, u64)> {
+        let id = self.session_id(cookies)?;
         let mut open = self.open.lock();
         let session = open.get_mut(id)?;
-        if session.is_expired(now) || !session.caller.is_known() {
+        if session.is_expired(now) || !session.caller.is_authenticated() {
             open.remove(id);
             return None;
         }
-        session.used = now;
+        session.last_used = now;
         Some((Arc::clone(&session.caller), session.number))
     }
 
     pub(crate) fn end(&self, cookies: &str) {
-        if let Some(id) = self.id_in(cookies) {
+        if let Some(id) = self.session_id(cookies) {
             self.open.lock().remove(id);
         }
     }
 
-    fn id_in<'a>(&self, cookies: &'a str) -> Option<&'a str> {
+    fn session_id<'a>(&self, cookies: &'a str) -> Option<&'a str> {
         let mut pairs = cookies.split(';').filter_map(|pair| pair.trim().split_once('='));
-        pairs.find(|(name, _)| *name == self.cookie).map(|(_, id)| id)
+        pairs.find(|(name, _)| *name == self.cookie_name).map(|(_, id)| id)
     }
 }
 
-/// Compares all of it, however early it differs.
-fn is_same(one: &str, other: &str) -> bool {
+/// Compares all bytes, so that timing does not reveal the first difference.
+fn constant_time_eq(one: &str, other: &str) -> bool {
     let differing = one.bytes().zip(other.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
     one.len() == other.len() && differing == 0
 }
@@ -150,16 +151,16 @@ fn is_same(one: &str, other: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::Question;
+    use crate::host::ConsoleRequest;
     use bytes::Bytes;
     use futures_util::future::BoxFuture;
     use ottla_security::Principal;
     use std::sync::atomic::AtomicBool;
 
     #[derive(Debug)]
-    struct Ann(AtomicBool, String);
+    struct MockCaller(AtomicBool, String);
 
-    impl Caller for Ann {
+    impl Caller for MockCaller {
         fn principal(&self) -> Principal {
             Principal::user(&self.1)
         }
@@ -168,15 +169,15 @@ mod tests {
             [127, 0, 0, 1].into()
         }
 
-        fn is_known(&self) -> bool {
+        fn is_authenticated(&self) -> bool {
             self.0.load(Ordering::Relaxed)
         }
 
-        fn sight(&self) -> Option<crate::host::Sight> {
+        fn visibility(&self) -> Option<crate::host::Visibility> {
             None
         }
 
-        fn call(&self, _: Question) -> BoxFuture<'static, Result<Bytes, String>> {
+        fn call(&self, _: ConsoleRequest) -> BoxFuture<'static, Result<Bytes, String>> {
             Box::pin(std::future::ready(Err("nobody is there".to_owned())))
         }
     }
@@ -186,29 +187,35 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_when_idle_when_told_and_with_its_proof() {
+    fn a_session_ends_on_idle_timeout_logout_or_invalid_credentials() {
         let sessions = Sessions::new();
-        let ann = Arc::new(Ann(AtomicBool::new(true), "ann".to_owned()));
+        let ann = Arc::new(MockCaller(AtomicBool::new(true), "ann".to_owned()));
         let begin = || {
             let (name, id) = sessions.begin(ann.clone(), at(0)).unwrap();
             format!("other=1; {name}={id}")
         };
         let (cookies, other) = (begin(), begin());
-        let number = |cookies: &str| sessions.of(cookies, at(0)).unwrap().1;
+        let number = |cookies: &str| sessions.lookup(cookies, at(0)).unwrap().1;
         assert_ne!(number(&cookies), number(&other), "browsers are told apart");
-        assert!(sessions.of(&cookies, at(29)).is_some() && sessions.of(&cookies, at(58)).is_some());
-        assert!(sessions.of(&cookies, at(88)).is_none() && sessions.of(&cookies, at(88)).is_none());
+        assert!(
+            sessions.lookup(&cookies, at(29)).is_some()
+                && sessions.lookup(&cookies, at(58)).is_some()
+        );
+        assert!(
+            sessions.lookup(&cookies, at(88)).is_none()
+                && sessions.lookup(&cookies, at(88)).is_none()
+        );
         let cookies = begin();
         sessions.end(&cookies);
-        assert!(sessions.of(&cookies, at(0)).is_none());
+        assert!(sessions.lookup(&cookies, at(0)).is_none());
         let cookies = begin();
         ann.0.store(false, Ordering::Relaxed);
-        assert!(sessions.of(&cookies, at(0)).is_none());
-        assert!(sessions.of("ottla=", at(0)).is_none() && sessions.of("", at(0)).is_none());
+        assert!(sessions.lookup(&cookies, at(0)).is_none());
+        assert!(sessions.lookup("ottla=", at(0)).is_none() && sessions.lookup("", at(0)).is_none());
     }
 
     fn sign_in(sessions: &Sessions, user: &str, now: MonoTime) -> String {
-        let caller = Arc::new(Ann(AtomicBool::new(true), user.to_owned()));
+        let caller = Arc::new(MockCaller(AtomicBool::new(true), user.to_owned()));
         let (name, id) = sessions.begin(caller, now).unwrap();
         format!("{name}={id}")
     }
@@ -217,7 +224,7 @@ mod tests {
     fn a_session_in_constant_use_ends_at_its_maximum_age() {
         let sessions = Sessions::new();
         let cookies = sign_in(&sessions, "ann", at(0));
-        let ended = (0..24 * 60).find(|minute| sessions.of(&cookies, at(*minute)).is_none());
+        let ended = (0..24 * 60).find(|minute| sessions.lookup(&cookies, at(*minute)).is_none());
         assert_eq!(ended, Some(12 * 60));
     }
 
@@ -229,14 +236,14 @@ mod tests {
             for index in 0..=SESSIONS_MAX {
                 sign_in(&sessions, &format!("eve-{}", index % accounts), at(1));
             }
-            assert!(sessions.of(&cookies, at(1)).is_some(), "{accounts} accounts");
+            assert!(sessions.lookup(&cookies, at(1)).is_some(), "{accounts} accounts");
             let most = SESSIONS_MAX.min(1 + accounts * USER_SESSIONS_MAX);
             assert_eq!(sessions.open.lock().len(), most);
         }
     }
 
     #[test]
-    fn a_key_opens_once() {
+    fn a_login_key_works_once() {
         let sessions = Sessions::new();
         let key = sessions.key().unwrap();
         assert!(!sessions.redeem("") && !sessions.redeem(&key[1..]));

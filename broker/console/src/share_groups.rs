@@ -1,61 +1,61 @@
 //! The page of a share group: lag, locks, deliveries and dead letters of each partition.
 //!
-//! Owns: its rows, and the explanation of its lag. Never: requests offsets (`sample`).
+//! Builds the rows and explains the lag. The offsets come from `sample`.
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::asking::Asking;
-use crate::history::{self, Waits};
+use crate::context::QueryContext;
+use crate::diagnosis::{Cause, Reason};
+use crate::history::{self, Pending};
 use crate::members::Member;
 use crate::sample::{Group, Sample};
-use crate::why::{Cause, Reason};
 
 /// Partitions for which the age of the oldest record is read.
 const AGES_MAX: usize = 100;
 
-/// What the page shows, besides what all kinds of groups have.
+/// The part of a group's page that depends on the group type.
 #[derive(Debug)]
-pub(crate) struct Details {
-    pub(crate) places: Vec<Value>,
+pub(crate) struct GroupDetails {
+    pub(crate) partitions: Vec<Value>,
     pub(crate) lag: i64,
-    pub(crate) why: Vec<Reason>,
+    pub(crate) reasons: Vec<Reason>,
 }
 
 pub(crate) async fn details(
-    asking: &Asking,
+    context: &QueryContext,
     sample: &Sample,
     group: &Group,
     members: Option<&[Member]>,
-) -> Details {
+) -> GroupDetails {
     let mut lags: Vec<_> = group
         .commits
         .iter()
-        .map(|(place, at)| (place, *at, sample.lag(group, place, *at)))
+        .map(|(partition, offset)| (partition, *offset, sample.lag(group, partition, *offset)))
         .collect();
-    lags.sort_by_key(|(place, _, lag)| (std::cmp::Reverse(*lag), *place));
-    let rows = lags.into_iter().enumerate().map(|(index, (place, start, lag))| async move {
-        let waits = match index < AGES_MAX && lag.is_some_and(|lag| lag > 0) {
+    lags.sort_by_key(|(partition, _, lag)| (std::cmp::Reverse(*lag), *partition));
+    let rows = lags.into_iter().enumerate().map(|(index, (partition, start, lag))| async move {
+        let pending = match index < AGES_MAX && lag.is_some_and(|lag| lag > 0) {
             true => {
-                let reader = (&asking.itself, &asking.room);
-                history::waits_at(reader, place, sample.leader(place), start).await
+                let reader = (&context.internal, &context.budget);
+                history::pending_at(reader, partition, sample.leader(partition), start).await
             }
-            false => Waits::Unknown,
+            false => Pending::Unknown,
         };
-        // Transaction markers are no work.
-        let lag = if waits == Waits::Nothing { Some(0) } else { lag };
-        let since = if let Waits::Since(time) = waits { Some(time) } else { None };
-        let work = group.shares.get(place).and_then(|share| share.work);
+        // Transaction markers do not count as lag.
+        let lag = if pending == Pending::OnlyMarkers { Some(0) } else { lag };
+        let since = if let Pending::Since(time) = pending { Some(time) } else { None };
+        let work = group.shares.get(partition).and_then(|share| share.work);
         let row = json!({
-            "topic": *place.0,
-            "partition": place.1,
+            "topic": *partition.0,
+            "partition": partition.1,
             "committed": start.to_string(),
-            "end": sample.end(place).map(|end| end.to_string()),
+            "end": sample.end(partition).map(|end| end.to_string()),
             "lag": lag,
-            "waits_ms": since.map(|since| (sample.at - since).max(0)),
+            "waits_ms": since.map(|since| (sample.time - since).max(0)),
             "locked": work.map(|work| work.locked),
             "waiting": work.map(|work| work.waiting),
-            "deliveries": work.map(|work| work.deliveries),
+            "deliveries": work.map(|work| work.max_deliveries),
             "dead_letters": work.map(|work| work.dead_letters),
         });
         (row, lag.unwrap_or(0), since)
@@ -75,7 +75,11 @@ pub(crate) async fn details(
         partitions: rows.iter().filter(|(_, lag, _)| *lag > 0).count(),
         since: rows.iter().filter_map(|(_, _, since)| *since).min(),
     };
-    Details { places: rows.into_iter().map(|(row, _, _)| row).collect(), lag, why: vec![reason] }
+    GroupDetails {
+        partitions: rows.into_iter().map(|(row, _, _)| row).collect(),
+        lag,
+        reasons: vec![reason],
+    }
 }
 
 /// The cause, its description, and what to do.

@@ -1,9 +1,10 @@
 //! Slows down password guessing.
 //!
-//! Owns: the count of failed sign-ins by client address and by user name, and the delay that follows from
-//! it. Never: refuses an attempt. Behind a proxy all clients share an address, and anyone can type any name,
-//! so a lockout would let a stranger keep a user out. Attempts wait in order of arrival instead: the HTTP
-//! port has a few dozen connections, so the right password is checked within a minute during any attack.
+//! Counts failed logins by client address and by user name, and delays further attempts accordingly.
+//!
+//! An attempt is never rejected. Behind a proxy all clients share an address, and any client can send any
+//! name, so a lockout would let an attacker keep a user out. Attempts wait in order of arrival instead: the
+//! HTTP port has a few dozen connections, so the right password is checked within a minute during any attack.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -13,19 +14,19 @@ use ottla_platform::clock::Clock;
 use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
 
-use crate::turns::Turns;
+use crate::keyed_lock::KeyedLock;
 
-/// Typing mistakes cost nothing.
+/// Failures that cause no delay, to allow for typing mistakes.
 const FREE_FAILURES: u32 = 5;
 /// The time between two attempts doubles from the first value to the second.
 const DELAY_MIN: Duration = Duration::from_millis(125);
 const DELAY_MAX: Duration = Duration::from_secs(1);
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(15 * 60);
+const FAILURE_TTL: Duration = Duration::from_secs(15 * 60);
 const SOURCES_MAX: usize = 10_000;
-/// Of a name that is counted or logged.
+/// User names are truncated to this length before they are counted or logged.
 const NAME_CHARS_MAX: usize = 200;
 
-/// What failures are counted by.
+/// The key by which failures are counted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     Address(IpAddr),
@@ -36,7 +37,7 @@ enum Source {
 pub(crate) struct SignInDelay {
     /// The number of failures, and the time of the last one.
     failures: Mutex<BTreeMap<Source, (u32, MonoTime)>>,
-    queues: Turns<Source>,
+    queues: KeyedLock<Source>,
 }
 
 /// An attempt that has waited. It counts as failed until [`SignInDelay::succeeded`] is called, so parallel
@@ -44,7 +45,7 @@ pub(crate) struct SignInDelay {
 #[derive(Debug)]
 pub(crate) struct Attempt(Vec<Source>);
 
-pub(crate) fn shortened(name: &str) -> String {
+pub(crate) fn truncate_name(name: &str) -> String {
     name.chars().take(NAME_CHARS_MAX).collect()
 }
 
@@ -65,11 +66,11 @@ impl SignInDelay {
     /// Waits until this attempt may be checked. Tokens and keys have an empty name.
     pub(crate) async fn wait(&self, clock: &Clock, address: IpAddr, name: &str) -> Attempt {
         let mut sources = vec![Source::Address(network_of(address))];
-        sources.extend((!name.is_empty()).then(|| Source::Name(shortened(name))));
-        // Always the address first, so that two attempts never wait for each other.
-        let mut turns = Vec::new();
+        sources.extend((!name.is_empty()).then(|| Source::Name(truncate_name(name))));
+        // Always lock the address first, so that two attempts cannot deadlock.
+        let mut guards = Vec::new();
         for source in &sources {
-            turns.push(self.queues.take(source.clone()).await);
+            guards.push(self.queues.lock(source.clone()).await);
         }
         if let Some(earliest) = self.earliest(&sources).filter(|at| *at > clock.now().mono) {
             clock.sleep_until(earliest).await;
@@ -86,7 +87,7 @@ impl SignInDelay {
 
     fn count_failure(&self, sources: &[Source], now: MonoTime) {
         let mut failures = self.failures.lock();
-        failures.retain(|_, (_, last)| now.since(*last) < FORGOTTEN_AFTER);
+        failures.retain(|_, (_, last)| now.since(*last) < FAILURE_TTL);
         for source in sources {
             let (count, last) = failures.entry(source.clone()).or_insert((0, now));
             (*count, *last) = (count.saturating_add(1), now);
@@ -98,7 +99,8 @@ impl SignInDelay {
         }
     }
 
-    /// Takes back this attempt only: a valid account must not reset the count for guessing at others.
+    /// Removes only this attempt from the counts: logging in to a valid account must not reset the count of
+    /// guesses at other accounts.
     pub(crate) fn succeeded(&self, Attempt(sources): Attempt) {
         let mut failures = self.failures.lock();
         for source in sources {
@@ -140,12 +142,12 @@ mod tests {
         assert!(at_once("192.0.2.1", "ann").is_none(), "the same name");
         assert!(at_once("2001:db8::2", "bob").is_none(), "the same network");
         assert!(at_once("192.0.2.1", "bob").is_some());
-        manual.advance(FORGOTTEN_AFTER);
+        manual.advance(FAILURE_TTL);
         assert!(at_once("2001:db8::1", "ann").is_some() && at_once("2001:db8::1", "ann").is_some());
     }
 
     #[tokio::test]
-    async fn a_user_behind_the_attackers_proxy_gets_a_turn() {
+    async fn a_user_behind_the_attackers_proxy_is_not_locked_out() {
         let ((manual, clock), delay) = (clocks(), SignInDelay::default());
         let attempt = || Box::pin(delay.wait(&clock, address("10.0.0.1"), "ann"));
         let mut attacker: Vec<_> = (0..40).map(|_| attempt()).collect();

@@ -1,7 +1,7 @@
-//! Topics: the list, one with its partitions, settings and readers, and what changes them.
+//! The topic pages: lists, describes, creates and deletes topics, and changes their configs.
 //!
-//! Owns: how the list is sorted and cut into pages, which a browser could not do with 10,000 of them. Never:
-//! a secret setting: Kafka's answer has none.
+//! Lists are sorted and paginated here, because a browser could not do that with 10,000 topics. Sensitive
+//! config values are never shown: the DescribeConfigs response omits them.
 
 use std::sync::Arc;
 
@@ -18,84 +18,84 @@ use kafka_protocol::messages::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::ask::text;
-use crate::asking::Asking;
-use crate::problem::{self, Problem};
+use crate::client::text;
+use crate::context::QueryContext;
+use crate::error::{self, ConsoleError};
 use crate::sample::{Sample, Topic};
 
 /// Rows of one page of any list.
-pub(crate) const ROWS: usize = 100;
+pub(crate) const PAGE_ROWS: usize = 100;
 const TIMEOUT_MS: i32 = 30_000;
 
-/// Kafka's number of topics among resources.
-const TOPIC: i8 = 2;
+/// Kafka's config resource type for topics.
+const TOPIC_RESOURCE: i8 = 2;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
-/// Where a setting comes from that nobody made for the topic.
-const OF_TOPIC: i8 = 1;
+/// The config source of a value that is set on the topic itself.
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 
-/// What a list shows.
+/// The filter, sort order and page of a list.
 #[derive(Debug, Default, Deserialize)]
-pub(crate) struct Listing {
+pub(crate) struct ListArgs {
     #[serde(default)]
     pub(crate) find: String,
-    /// A column; with a `-` before it from the largest on.
+    /// The column to sort by. A leading `-` means descending.
     #[serde(default)]
     pub(crate) sort: String,
     #[serde(default)]
     pub(crate) page: usize,
-    /// Show what the broker keeps for itself, too.
+    /// Include internal topics.
     #[serde(default)]
     pub(crate) internal: bool,
 }
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct Named {
+pub(crate) struct TopicArgs {
     name: String,
 }
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct NewTopic {
     name: String,
-    /// The broker's defaults where it is `None`.
+    /// `None` uses the broker's default.
     partitions: Option<i32>,
     replicas: Option<i16>,
 }
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct Setting {
+pub(crate) struct SetConfigArgs {
     topic: String,
     key: String,
-    /// `None` goes back to the broker's.
+    /// `None` reverts to the broker's value.
     value: Option<String>,
 }
 
-impl Listing {
-    pub(crate) fn has(&self, name: &str) -> bool {
+impl ListArgs {
+    pub(crate) fn matches(&self, name: &str) -> bool {
         self.find.is_empty() || name.to_lowercase().contains(&self.find.to_lowercase())
     }
 
-    /// Sorts by a number, or by name where it is `None`, and cuts out the page.
-    pub(crate) fn cut<T>(
+    /// Sorts by `number`, or by name where that is `None`, and returns the requested page.
+    pub(crate) fn paginate<T>(
         &self,
         mut rows: Vec<(Arc<str>, T)>,
         number: impl Fn(&str, &T) -> Option<f64>,
     ) -> Vec<(Arc<str>, T)> {
         let column = self.sort.trim_start_matches('-');
-        let is_falling = self.sort.starts_with('-');
+        let is_descending = self.sort.starts_with('-');
         rows.sort_by(|(one, a), (other, b)| {
             let by_number = match (number(column, a), number(column, b)) {
                 (Some(a), Some(b)) => a.total_cmp(&b),
                 (a, b) => a.is_some().cmp(&b.is_some()),
             };
             let by_name = one.cmp(other);
-            if is_falling && column == "name" {
+            if is_descending && column == "name" {
                 return by_name.reverse();
             }
-            let by_number = if is_falling { by_number.reverse() } else { by_number };
+            let by_number = if is_descending { by_number.reverse() } else { by_number };
             by_number.then(by_name)
         });
-        rows.into_iter().skip(self.page * ROWS).take(ROWS).collect()
+        rows.into_iter().skip(self.page * PAGE_ROWS).take(PAGE_ROWS).collect()
     }
 }
 
@@ -109,14 +109,14 @@ pub(crate) fn row(name: &str, topic: &Topic, sample: &Sample) -> Value {
         "bytes": sample.has_sizes.then(|| topic.bytes()),
         "rate": topic.records_per_second,
         "readers": topic.readers,
-        "ailing": topic.ailing(),
+        "ailing": topic.unhealthy_count(),
     })
 }
 
-pub(crate) async fn list(asking: &Asking, wanted: Listing) -> Result<Value, Problem> {
-    let sample = asking.sample().await?;
+pub(crate) async fn list(context: &QueryContext, args: ListArgs) -> Result<Value, ConsoleError> {
+    let sample = context.sample().await?;
     let shown = |(name, topic): &(&Arc<str>, &Topic)| {
-        wanted.has(name) && (wanted.internal || !topic.is_internal)
+        args.matches(name) && (args.internal || !topic.is_internal)
     };
     let found: Vec<_> =
         sample.topics.iter().filter(shown).map(|(name, topic)| (Arc::clone(name), topic)).collect();
@@ -129,29 +129,32 @@ pub(crate) async fn list(asking: &Asking, wanted: Listing) -> Result<Value, Prob
         "readers" => Some(topic.readers as f64),
         _ => None,
     };
-    let rows = wanted.cut(found, number);
+    let rows = args.paginate(found, number);
     let rows: Vec<_> = rows.iter().map(|(name, topic)| row(name, topic, &sample)).collect();
     Ok(json!({ "count": count, "rows": rows, "all": sample.topics.len() }))
 }
 
-pub(crate) async fn one(asking: &Asking, wanted: Named) -> Result<Value, Problem> {
-    let sample = asking.sample().await?;
-    let (name, topic) = sample.topic(&wanted.name)?;
+pub(crate) async fn describe(
+    context: &QueryContext,
+    args: TopicArgs,
+) -> Result<Value, ConsoleError> {
+    let sample = context.sample().await?;
+    let (name, topic) = sample.topic(&args.name)?;
     let resource = DescribeConfigsResource::default()
-        .with_resource_type(TOPIC)
+        .with_resource_type(TOPIC_RESOURCE)
         .with_resource_name(text(name))
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default()
         .with_resources(vec![resource])
         .with_include_documentation(true);
-    let settings = asking.user.ask(4, &request).await?.results.into_iter().next();
-    // Whoever may read a topic may not see its settings everywhere.
+    let settings = context.user.send(4, &request).await?.results.into_iter().next();
+    // A user who may read a topic may still lack permission to describe its configs.
     let settings = settings.filter(|of| of.error_code == 0).map(|of| {
         let all = of.configs.into_iter().map(|of| {
             json!({
                 "key": of.name.as_str(),
                 "value": of.value.as_deref(),
-                "own": of.config_source == OF_TOPIC,
+                "own": of.config_source == DYNAMIC_TOPIC_CONFIG,
                 "fixed": of.read_only,
                 "secret": of.is_sensitive,
                 "doc": of.documentation.as_deref(),
@@ -177,53 +180,56 @@ pub(crate) async fn one(asking: &Asking, wanted: Named) -> Result<Value, Problem
     let readers = sample.groups.iter().filter_map(|(group, of)| {
         let mut here = of.commits.iter().filter(|((topic, _), _)| topic == name).peekable();
         here.peek()?;
-        let behind = here.filter_map(|(place, at)| sample.lag(of, place, *at));
+        let behind = here.filter_map(|(partition, at)| sample.lag(of, partition, *at));
         Some(json!({ "name": **group, "state": of.state, "kind": of.kind, "lag": behind.sum::<i64>() }))
     });
     let mut shown = row(name, topic, &sample);
     shown["partition_list"] = partitions.into();
     shown["settings"] = settings.into();
-    shown["groups"] = readers.take(ROWS).collect();
+    shown["groups"] = readers.take(PAGE_ROWS).collect();
     Ok(shown)
 }
 
-pub(crate) async fn create(asking: &Asking, wanted: NewTopic) -> Result<Value, Problem> {
+pub(crate) async fn create(context: &QueryContext, args: NewTopic) -> Result<Value, ConsoleError> {
     let topic = CreatableTopic::default()
-        .with_name(TopicName(text(wanted.name.trim())))
-        .with_num_partitions(wanted.partitions.unwrap_or(-1))
-        .with_replication_factor(wanted.replicas.unwrap_or(-1));
+        .with_name(TopicName(text(args.name.trim())))
+        .with_num_partitions(args.partitions.unwrap_or(-1))
+        .with_replication_factor(args.replicas.unwrap_or(-1));
     let request =
         CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
-    for made in asking.user.ask(7, &request).await?.topics {
-        problem::check(made.error_code, made.error_message.as_deref())?;
+    for result in context.user.send(7, &request).await?.topics {
+        error::check(result.error_code, result.error_message.as_deref())?;
     }
     Ok(json!({}))
 }
 
-pub(crate) async fn delete(asking: &Asking, wanted: Named) -> Result<Value, Problem> {
-    let topic = DeleteTopicState::default().with_name(Some(TopicName(text(&wanted.name))));
+pub(crate) async fn delete(context: &QueryContext, args: TopicArgs) -> Result<Value, ConsoleError> {
+    let topic = DeleteTopicState::default().with_name(Some(TopicName(text(&args.name))));
     let request =
         DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
-    for gone in asking.user.ask(6, &request).await?.responses {
-        problem::check(gone.error_code, gone.error_message.as_deref())?;
+    for result in context.user.send(6, &request).await?.responses {
+        error::check(result.error_code, result.error_message.as_deref())?;
     }
     Ok(json!({}))
 }
 
-/// Changes one setting of a topic, or takes it back.
-pub(crate) async fn set(asking: &Asking, wanted: Setting) -> Result<Value, Problem> {
-    let operation = if wanted.value.is_some() { SET } else { DELETE };
+/// Sets or deletes one config of a topic.
+pub(crate) async fn set_config(
+    context: &QueryContext,
+    args: SetConfigArgs,
+) -> Result<Value, ConsoleError> {
+    let operation = if args.value.is_some() { SET } else { DELETE };
     let setting = AlterableConfig::default()
-        .with_name(text(&wanted.key))
+        .with_name(text(&args.key))
         .with_config_operation(operation)
-        .with_value(wanted.value.as_deref().map(text));
+        .with_value(args.value.as_deref().map(text));
     let resource = AlterConfigsResource::default()
-        .with_resource_type(TOPIC)
-        .with_resource_name(text(&wanted.topic))
+        .with_resource_type(TOPIC_RESOURCE)
+        .with_resource_name(text(&args.topic))
         .with_configs(vec![setting]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    for changed in asking.user.ask(1, &request).await?.responses {
-        problem::check(changed.error_code, changed.error_message.as_deref())?;
+    for result in context.user.send(1, &request).await?.responses {
+        error::check(result.error_code, result.error_message.as_deref())?;
     }
     Ok(json!({}))
 }
@@ -233,20 +239,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_sorted_and_cut() {
+    fn lists_are_sorted_and_paginated() {
         let rows =
             || ["b", "a", "c"].map(|name| (Arc::from(name), name.len() + usize::from(name == "c")));
         let names = |sort: &str, page| {
-            let listing = Listing { sort: sort.to_owned(), page, ..Listing::default() };
+            let listing = ListArgs { sort: sort.to_owned(), page, ..ListArgs::default() };
             let number = |column: &str, size: &usize| (column == "size").then_some(*size as f64);
-            let cut = listing.cut(rows().to_vec(), number);
+            let cut = listing.paginate(rows().to_vec(), number);
             cut.iter().map(|(name, _)| name.to_string()).collect::<String>()
         };
         assert_eq!(names("", 0), "abc");
         assert_eq!(names("-size", 0), "cab");
         assert_eq!(names("-name", 0), "cba");
         assert_eq!(names("name", 1), "");
-        let listing = Listing { find: "ORD".to_owned(), ..Listing::default() };
-        assert!(listing.has("my-orders") && !listing.has("others"));
+        let listing = ListArgs { find: "ORD".to_owned(), ..ListArgs::default() };
+        assert!(listing.matches("my-orders") && !listing.matches("others"));
     }
 }

@@ -1,7 +1,7 @@
-//! The group coordinator of this broker: shards of groups over the partitions of `__consumer_offsets`.
+//! This broker's group coordinator: one shard per partition of `__consumer_offsets`.
 //!
-//! Owns: the settings of the shards, and what the rest of the broker tells and asks of groups. Never:
-//! decides anything about a group (that is `coordinator::group`).
+//! Builds the shards' settings and passes the broker's requests and events to them. The group logic is in
+//! `coordinator::group`.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use ottla_broker_cluster::coordinators::Coordinator;
 use ottla_broker_metadata::topics::Topics;
 use ottla_config::BrokerConfig;
 use ottla_coordinator::group::{
-    Assignor, BATCH_OVERHEAD, ConsumerSettings, ConsumerTimes, DeletedTopic, Event, GroupError,
-    GroupSettings, GroupShard, Input, MigrationPolicy, OffsetValue, Rebalances, Reply,
+    Assignor, BATCH_OVERHEAD, ConsumerSettings, DeletedTopic, Event, GroupError, GroupSettings,
+    GroupShard, GroupTimings, Input, MigrationPolicy, OffsetValue, RebalanceCounters, Reply,
     ShareSettings, StreamsGroupSettings, StreamsSettings, TaskAssignor,
 };
 use ottla_coordinator::metadata::MetadataImage;
@@ -21,13 +21,13 @@ use ottla_platform::host::Host;
 use ottla_protocol::model::{Now, Offset, PartitionId, ProducerId, TopicName, TopicPartition};
 use parking_lot::RwLock;
 
-use super::runtime::{self, Enquiry, Patience, Runtime, RuntimeParts};
+use super::runtime::{self, CommitTimeout, Runtime, RuntimeParts, VerificationTicket};
 
-/// Where groups and their offsets are kept.
+/// The internal topic that stores groups and their offsets.
 pub use ottla_coordinator::metadata::topic_name::CONSUMER_OFFSETS as OFFSETS_TOPIC;
 
-/// What [`GroupService::submit`] gives.
-pub type Answer = runtime::Answer<Reply>;
+/// The reply handle that [`GroupService::submit`] returns.
+pub type GroupReplyHandle = runtime::ReplyHandle<Reply>;
 
 /// A group's committed offset, for metrics.
 #[derive(Clone, Debug)]
@@ -37,22 +37,22 @@ pub struct GroupOffset {
     pub offset: Offset,
 }
 
-/// The same with all that is kept of it, for a backup.
+/// A committed offset with its full stored value, for backups.
 #[derive(Clone, Debug)]
-pub struct KeptOffset {
+pub struct StoredGroupOffset {
     pub group: Arc<str>,
     pub topic: TopicName,
     pub partition: PartitionId,
     pub value: OffsetValue,
 }
 
-/// All groups of this broker.
+/// Serves all groups that this broker coordinates.
 #[derive(Debug)]
 pub struct GroupService {
     settings: GroupSettings,
     runtime: Arc<Runtime<GroupShard>>,
-    rebalances: Arc<Rebalances>,
-    /// The cluster as this broker knows it, for what happens to groups.
+    rebalances: Arc<RebalanceCounters>,
+    /// The current metadata image, attached to every group event.
     image: Arc<RwLock<Arc<MetadataImage>>>,
 }
 
@@ -61,24 +61,27 @@ impl GroupService {
     pub fn new(config: &BrokerConfig, clock: &Clock, host: &Host, topics: &Arc<Topics>) -> Self {
         let partitions = u32::try_from(config.offsets.topic_partitions).ok();
         let settings = settings(config);
-        let of_shards = settings.clone();
+        let shard_settings = settings.clone();
         let image = Arc::new(RwLock::<Arc<MetadataImage>>::default());
-        let known = Arc::clone(&image);
-        let rebalances = Arc::<Rebalances>::default();
+        let shared_image = Arc::clone(&image);
+        let rebalances = Arc::<RebalanceCounters>::default();
         let counts = Arc::clone(&rebalances);
         let runtime = Runtime::new(RuntimeParts {
             topic: OFFSETS_TOPIC,
             partitions_default: partitions.and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN),
             new_shard: Box::new(move |batch_bytes_max| {
-                let mut settings = of_shards.clone();
+                let mut settings = shard_settings.clone();
                 if let Some(bytes) = batch_bytes_max {
                     settings.record_bytes_max = bytes.saturating_sub(BATCH_OVERHEAD);
                 }
-                let shard = GroupShard::new(settings).counting(Arc::clone(&counts));
-                shard.in_cluster(Arc::clone(&known.read()))
+                let shard = GroupShard::new(settings).with_counters(Arc::clone(&counts));
+                shard.with_image(Arc::clone(&shared_image.read()))
             }),
-            outlet: Arc::new(|ordered| match ordered.order {}),
-            patience: Patience { clock: Arc::clone(clock), timeout: config.offsets.commit_timeout },
+            action_sink: Arc::new(|issued| match issued.action {}),
+            commit_timeout: CommitTimeout {
+                clock: Arc::clone(clock),
+                timeout: config.offsets.commit_timeout,
+            },
             host: host.clone(),
             topics: Arc::clone(topics),
         });
@@ -89,13 +92,13 @@ impl GroupService {
         Event { image: Arc::clone(&self.image.read()), input }
     }
 
-    /// What drives the groups.
+    /// The runtime that drives the shards.
     pub fn runtime(&self) -> &Arc<Runtime<GroupShard>> {
         &self.runtime
     }
 
-    /// How often groups here shared their work anew.
-    pub fn rebalances(&self) -> &Rebalances {
+    /// The rebalance counters of this broker's groups.
+    pub fn rebalances(&self) -> &RebalanceCounters {
         &self.rebalances
     }
 
@@ -103,20 +106,20 @@ impl GroupService {
         &self.settings
     }
 
-    /// Gives a request to the shard that owns `group_id`; see [`Runtime::submit`].
+    /// Submits a request to the shard that owns `group_id`; see [`Runtime::submit`].
     ///
     /// # Errors
-    /// When the shard is not here, or still loads.
+    /// The shard is not on this broker, or is still loading.
     pub fn submit(
         &self,
         group_id: &str,
         now: Now,
         input: impl FnOnce(ReplyToken) -> Input,
-    ) -> Result<Answer, GroupError> {
+    ) -> Result<GroupReplyHandle, GroupError> {
         Ok(self.runtime.submit(group_id, now, |token| self.event(input(token)))?)
     }
 
-    /// As [`Self::submit`], for what belongs to a transaction of a producer.
+    /// Like [`Self::submit`], for a request that is part of a producer's transaction.
     ///
     /// # Errors
     /// As [`Self::submit`], or the producer is fenced, or its transaction has ended.
@@ -124,30 +127,34 @@ impl GroupService {
         &self,
         group_id: &str,
         now: Now,
-        producer: (Producer, Option<&Enquiry>),
+        producer: (Producer, Option<&VerificationTicket>),
         input: impl FnOnce(ReplyToken) -> Input,
-    ) -> Result<Answer, GroupError> {
+    ) -> Result<GroupReplyHandle, GroupError> {
         let event = |token| self.event(input(token));
         Ok(self.runtime.submit_in_transaction(group_id, now, producer, event)?)
     }
 
-    /// See [`Runtime::enquire`].
+    /// See [`Runtime::begin_verification`].
     ///
     /// # Errors
     /// As [`Self::submit`].
-    pub fn enquire(&self, group_id: &str, producer: ProducerId) -> Result<Enquiry, GroupError> {
-        Ok(self.runtime.enquire(group_id, producer)?)
+    pub fn begin_verification(
+        &self,
+        group_id: &str,
+        producer: ProducerId,
+    ) -> Result<VerificationTicket, GroupError> {
+        Ok(self.runtime.begin_verification(group_id, producer)?)
     }
 
-    /// Gives a request to every shard of this broker, in the order of partitions.
+    /// Submits a request to every shard on this broker, in partition order.
     ///
     /// # Errors
-    /// When a shard still loads: what it has would be missing.
+    /// A shard is still loading, so the result would be incomplete.
     pub fn submit_to_all(
         &self,
         now: Now,
         mut input: impl FnMut(ReplyToken) -> Input,
-    ) -> Result<Vec<Answer>, GroupError> {
+    ) -> Result<Vec<GroupReplyHandle>, GroupError> {
         Ok(self.runtime.submit_to_all(now, |token| self.event(input(token)))?)
     }
 
@@ -168,17 +175,18 @@ impl GroupService {
 }
 
 impl GroupService {
-    /// What [`Self::committed_offsets`] gives, with all that is kept of each.
+    /// Like [`Self::committed_offsets`], with each offset's full stored value.
     #[must_use]
-    pub fn kept_offsets(&self) -> Vec<KeptOffset> {
+    pub fn stored_offsets(&self) -> Vec<StoredGroupOffset> {
         let offsets = self.runtime.inspect_all(|shard| {
-            let kept = shard.committed().map(|(group, topic, partition, committed)| KeptOffset {
-                group: group.into(),
-                topic: topic.into(),
-                partition: PartitionId(partition),
-                value: committed.value.clone(),
-            });
-            kept.collect::<Vec<_>>()
+            let stored =
+                shard.committed().map(|(group, topic, partition, committed)| StoredGroupOffset {
+                    group: group.into(),
+                    topic: topic.into(),
+                    partition: PartitionId(partition),
+                    value: committed.value.clone(),
+                });
+            stored.collect::<Vec<_>>()
         });
         offsets.into_iter().flatten().collect()
     }
@@ -191,17 +199,17 @@ impl Coordinator for GroupService {
 
     fn topic_changed(&self, topic: &str) {
         if topic == OFFSETS_TOPIC {
-            self.runtime.settle();
+            self.runtime.sync_with_leadership();
         }
     }
 
-    /// Offsets of a topic that is gone are forgotten.
+    /// Deletes the committed offsets of a deleted topic.
     fn topic_deleted(&self, topic: &DeletedTopic, now: Now) {
         if *topic.name == *OFFSETS_TOPIC {
-            self.runtime.forget_all();
+            self.runtime.unload_all();
         } else {
             let deleted = || self.event(Input::TopicsDeleted(vec![topic.clone()]));
-            self.runtime.tell_all(now, deleted);
+            self.runtime.notify_all(now, deleted);
         }
     }
 
@@ -227,22 +235,22 @@ fn settings(config: &BrokerConfig) -> GroupSettings {
 }
 
 fn share_settings(config: &BrokerConfig) -> ShareSettings {
-    let own = &config.shares;
+    let section = &config.shares;
     ShareSettings {
-        max_size: own.size_max as usize,
-        times: ConsumerTimes {
-            session_timeout: own.session_timeout,
-            heartbeat_interval: own.heartbeat_interval,
-            assignment_interval: own.assignment_interval,
+        max_size: section.size_max as usize,
+        timings: GroupTimings {
+            session_timeout: section.session_timeout,
+            heartbeat_interval: section.heartbeat_interval,
+            assignment_interval: section.assignment_interval,
         },
-        initialize_retry: own.initialize_retry,
+        initialize_retry: section.initialize_retry,
     }
 }
 
 fn consumer_settings(config: &BrokerConfig) -> ConsumerSettings {
-    let own = &config.groups.consumers;
+    let section = &config.groups.consumers;
     let mut assignors = Vec::new();
-    for name in &own.assignors {
+    for name in &section.assignors {
         match Assignor::from_name(name) {
             Some(assignor) => assignors.push(assignor),
             None => {
@@ -254,21 +262,21 @@ fn consumer_settings(config: &BrokerConfig) -> ConsumerSettings {
         assignors.push(Assignor::Uniform);
     }
     ConsumerSettings {
-        max_size: own.size_max as usize,
+        max_size: section.size_max as usize,
         assignors,
-        migration: MigrationPolicy::from_name(&own.migration_policy).unwrap_or_default(),
-        times: ConsumerTimes {
-            session_timeout: own.session_timeout,
-            heartbeat_interval: own.heartbeat_interval,
-            assignment_interval: own.assignment_interval,
+        migration: MigrationPolicy::from_name(&section.migration_policy).unwrap_or_default(),
+        timings: GroupTimings {
+            session_timeout: section.session_timeout,
+            heartbeat_interval: section.heartbeat_interval,
+            assignment_interval: section.assignment_interval,
         },
     }
 }
 
 fn streams_settings(config: &BrokerConfig) -> StreamsSettings {
-    let own = &config.groups.streams;
+    let section = &config.groups.streams;
     let mut assignors = Vec::new();
-    for name in &own.assignors {
+    for name in &section.assignors {
         match TaskAssignor::from_name(name) {
             Some(assignor) => assignors.push(assignor),
             None => {
@@ -277,17 +285,17 @@ fn streams_settings(config: &BrokerConfig) -> StreamsSettings {
         }
     }
     StreamsSettings {
-        max_size: own.size_max as usize,
-        of_groups: StreamsGroupSettings {
-            session_timeout: own.session_timeout,
-            heartbeat_interval: own.heartbeat_interval,
-            assignment_interval: own.assignment_interval,
-            initial_delay: own.initial_delay,
-            standby_replicas: own.standby_replicas,
-            rack_aware_tags: own.rack_aware_tags.join(",").into(),
+        max_size: section.size_max as usize,
+        defaults: StreamsGroupSettings {
+            session_timeout: section.session_timeout,
+            heartbeat_interval: section.heartbeat_interval,
+            assignment_interval: section.assignment_interval,
+            initial_delay: section.initial_delay,
+            standby_replicas: section.standby_replicas,
+            rack_aware_tags: section.rack_aware_tags.join(",").into(),
             assignor: assignors.first().copied().unwrap_or_default(),
-            task_offset_interval: own.task_offset_interval,
-            acceptable_recovery_lag: own.acceptable_recovery_lag,
+            task_offset_interval: section.task_offset_interval,
+            acceptable_recovery_lag: section.acceptable_recovery_lag,
         },
         assignors,
     }

@@ -1,18 +1,19 @@
-//! Coordinators: each a pure state machine, driven over the partitions of an internal topic.
+//! Runs the group, transaction and share coordinators. Each is a pure state machine (a shard) per partition
+//! of an internal topic.
 //!
 //! ```text
-//!   groups ───────┐                       ┌── markers: tells partitions how transactions ended
+//!   groups ───────┐                       ┌── markers: sends transaction markers to partitions
 //!                 ├──> runtime <── transactions
-//!   the next one ─┘    (generic)          └── verification: asks about partitions that are written to
+//!   share_state ──┘    (generic)          └── verification: checks that a partition is in a transaction
 //!
-//!   sharing: partitions that this broker leads, as work queues; shares keeps their state
+//!   share_partitions: the share partitions that this broker leads; share_state persists their state
 //! ```
 //!
-//! Owns: when a machine is loaded, what it is given, when its replies leave. Never: decides anything
-//! that a machine decides (`ottla-coordinator`), or knows what a client sent.
+//! This crate controls when a shard is loaded, which inputs it gets and when its replies are sent. It
+//! contains no coordinator logic (see `ottla-coordinator`) and does not parse client requests.
 
 pub mod groups;
 pub mod runtime;
-pub mod shares;
-pub mod sharing;
+pub mod share_partitions;
+pub mod share_state;
 pub mod transactions;

@@ -1,26 +1,27 @@
-//! The runtime of coordinators: shards over the partitions of an internal topic.
+//! The coordinator runtime: loads and drives one shard per partition of an internal topic.
 //!
-//! Owns: which partitions are loaded, the way from a request to its shard and of its reply back, the
-//! timer of all shards, orders to others. Never: decides anything that a shard decides
-//! (`ottla_coordinator::shard`). Invariant: a partition has one shard at most; no reply and no order
-//! leaves before everything its shard had written by then is committed.
+//! It tracks which partitions are loaded, routes requests and replies, runs the timer for all shards and
+//! dispatches their actions. The coordinator logic is in the shards (`ottla_coordinator::shard`).
+//!
+//! Invariants: a partition has at most one shard. A reply or action is released only after all records that
+//! its shard had written by then are committed.
 //!
 //! ```text
 //!   handler ─ submit ─> Driver (lock) ─ step ─> records ─> Partition::append
 //!      ^                   |                                   |
-//!      └──── Answer <──────┴── replies, held until committed <─┤        timers ─ tick ─> Driver
-//!                            service <── orders, likewise <────┘
+//!      └── ReplyHandle <───┴── replies, held until committed <─┤        timers ─ tick ─> Driver
+//!                            service <── actions, likewise <───┘
 //! ```
 
-mod answer;
+mod actions;
+mod commit_tracker;
 mod counts;
 mod driver;
-mod enquiries;
-mod fences;
-mod ledger;
+mod fencing;
 mod load;
-mod orders;
+mod reply_handle;
 mod timers;
+mod verifications;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,33 +31,33 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_broker_metadata::topics::{TopicEntry, Topics};
 use ottla_coordinator::shard::{
-    Producer, ReplyToken, Shard, TransactionMarker, Unserved, partition_for,
+    CoordinatorError, Producer, ReplyToken, Shard, TransactionMarker, partition_for,
 };
 use ottla_platform::host::Host;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{LeaderEpoch, Now, ProducerId};
 use ottla_replication::lock::Mutex;
 use ottla_replication::partition::Partition;
 use tokio::sync::watch;
 
-pub use answer::Answer;
-pub(crate) use answer::Patience;
+pub(crate) use actions::{ActionSink, ShardAction};
 pub use counts::ShardCounts;
-use driver::{Driver, Place};
-pub use enquiries::Enquiry;
-pub(crate) use orders::{Ordered, Outlet};
+use driver::{Driver, DriverContext};
+pub(crate) use reply_handle::CommitTimeout;
+pub use reply_handle::ReplyHandle;
 use timers::Deadlines;
+pub use verifications::VerificationTicket;
 
-/// What makes one runtime differ from another.
+/// The constructor arguments of a runtime.
 pub(crate) struct RuntimeParts<S: Shard> {
     /// The internal topic, which FindCoordinator creates when it is first needed.
     pub(crate) topic: &'static str,
-    /// How many partitions it is going to have, until it exists.
+    /// The partition count to assume until the topic exists.
     pub(crate) partitions_default: NonZeroU32,
-    /// A shard that knows nothing, for a topic that takes batches of this size, if it is known.
+    /// Creates an empty shard, given the topic's maximum batch size if known.
     pub(crate) new_shard: Box<dyn Fn(Option<usize>) -> S + Send + Sync>,
-    pub(crate) outlet: Outlet<S::Order>,
-    pub(crate) patience: Patience,
+    pub(crate) action_sink: ActionSink<S::Action>,
+    pub(crate) commit_timeout: CommitTimeout,
     pub(crate) host: Host,
     pub(crate) topics: Arc<Topics>,
 }
@@ -67,7 +68,7 @@ pub struct Runtime<S: Shard> {
     slots: Mutex<BTreeMap<i32, Slot<S>>>,
     deadlines: Arc<Deadlines>,
     closed: AtomicBool,
-    /// What loads took; the rest is counted when it is asked for.
+    /// Load count and durations. The other counts are computed on demand.
     loads: Mutex<ShardCounts>,
 }
 
@@ -81,32 +82,35 @@ enum Slot<S: Shard> {
     /// The log is being replayed.
     Loading(Loading<S>),
     Ready(Arc<Driver<S>>),
-    /// The log could not be replayed in this epoch: it is not tried again before another, which is a
-    /// new leadership or a restart.
+    /// The replay failed in this leader epoch. It is retried only in a new epoch, after a leader change or a
+    /// restart.
     Failed(Arc<Partition>, LeaderEpoch),
 }
 
 struct Loading<S: Shard> {
     partition: Arc<Partition>,
-    /// What all shards were told meanwhile.
-    missed: Vec<S::Input>,
+    /// Inputs that were broadcast to all shards during the load.
+    queued: Vec<S::Input>,
 }
 
 impl<S: Shard> Slot<S> {
     fn loading(partition: &Arc<Partition>) -> Self {
-        Self::Loading(Loading { partition: Arc::clone(partition), missed: Vec::new() })
+        Self::Loading(Loading { partition: Arc::clone(partition), queued: Vec::new() })
     }
 
-    /// The driver of a partition, or why it is not loaded now; `None` where it may be loaded anew.
-    fn driver(&self, partition: &Arc<Partition>) -> Option<Result<Arc<Driver<S>>, Unserved>> {
+    /// The partition's driver, or the reason why it is unavailable; `None` if the shard may be reloaded.
+    fn driver(
+        &self,
+        partition: &Arc<Partition>,
+    ) -> Option<Result<Arc<Driver<S>>, CoordinatorError>> {
         match self {
             Self::Ready(driver) => driver.serves(partition).then(|| Ok(Arc::clone(driver))),
             Self::Loading(loading) => {
-                Arc::ptr_eq(&loading.partition, partition).then_some(Err(Unserved::Loading))
+                Arc::ptr_eq(&loading.partition, partition).then_some(Err(CoordinatorError::Loading))
             }
             Self::Failed(failed, epoch) => {
                 let same = Arc::ptr_eq(failed, partition) && partition.leader_epoch() == *epoch;
-                same.then_some(Err(Unserved::NotCoordinator))
+                same.then_some(Err(CoordinatorError::NotCoordinator))
             }
         }
     }
@@ -124,13 +128,13 @@ impl<S: Shard> Runtime<S> {
         })
     }
 
-    /// Loads every shard whose log is there, before the broker serves.
+    /// Loads the shards of existing local logs, before the broker serves clients.
     pub async fn start(self: &Arc<Self>) {
         let Some(entry) = self.topic_entry() else { return };
         let loader = Arc::clone(self);
-        let loading = self.parts.host.on_disk(move || {
+        let loading = self.parts.host.run_blocking(move || {
             for (index, partition) in entry.partitions() {
-                // Others are loaded by whoever leads them, once it does.
+                // A replicated partition is loaded by its leader once one is elected.
                 if partition.group().is_none() && partition.is_leader() {
                     loader.slots.lock().insert(index, Slot::loading(partition));
                     loader.load(index, partition);
@@ -143,16 +147,15 @@ impl<S: Shard> Runtime<S> {
         }
     }
 
-    /// Loads what this broker comes to lead and gives up what it leads no more, whenever `leaderships`
-    /// change, until the broker stops.
+    /// Loads and unloads shards whenever `leaderships` changes, until the broker stops.
     pub async fn follow_leadership(
         self: Arc<Self>,
         mut leaderships: watch::Receiver<u64>,
-        mut stopping: Stopping,
+        mut stopping: StopSignal,
     ) {
         loop {
             leaderships.borrow_and_update();
-            self.settle();
+            self.sync_with_leadership();
             tokio::select! {
                 biased;
                 () = stopping.stopped() => return,
@@ -162,8 +165,8 @@ impl<S: Shard> Runtime<S> {
     }
 
     /// Ticks shards when they are due, until the broker stops; then closes them.
-    pub async fn run_timers(self: Arc<Self>, stopping: Stopping) {
-        let clock = &self.parts.patience.clock;
+    pub async fn run_timers(self: Arc<Self>, stopping: StopSignal) {
+        let clock = &self.parts.commit_timeout.clock;
         let tick = |index: i32, now: Now| {
             if let Some(driver) = self.ready(index) {
                 driver.tick(now);
@@ -173,32 +176,32 @@ impl<S: Shard> Runtime<S> {
         self.close();
     }
 
-    /// Gives up what this broker does not lead any more, and loads what it leads.
-    pub fn settle(self: &Arc<Self>) {
+    /// Unloads the shards whose partitions this broker no longer leads, and loads those that it leads.
+    pub fn sync_with_leadership(self: &Arc<Self>) {
         for driver in self.drivers().iter().filter(|driver| driver.is_deposed()) {
-            driver.close(Unserved::NotCoordinator);
+            driver.close(CoordinatorError::NotCoordinator);
         }
         let Some(entry) = self.topic_entry() else { return };
         for (index, partition) in entry.partitions() {
-            if is_established(partition) {
-                // Nobody asked: whether it is there already or loads makes no difference.
+            if is_established_leader(partition) {
+                // No request is waiting, so it does not matter whether the load has finished.
                 let _loaded_or_loading = self.driver(index, partition);
             }
         }
     }
 
-    /// Gives a request to the shard that owns `key`. Its effects on the shard are done when
-    /// this returns; only the reply may take longer.
+    /// Submits a request to the shard that owns `key`. The shard has applied the request when this returns;
+    /// only the reply may be delayed.
     ///
     /// # Errors
-    /// When the shard is not here, or still loads.
+    /// The shard is not on this broker, or is still loading.
     pub fn submit(
         self: &Arc<Self>,
         key: &str,
         now: Now,
         input: impl FnOnce(ReplyToken) -> S::Input,
-    ) -> Result<Answer<S::Reply>, Unserved> {
-        self.owner(key)?.submit(now, input)
+    ) -> Result<ReplyHandle<S::Reply>, CoordinatorError> {
+        self.driver_for_key(key)?.submit(now, input)
     }
 
     /// As [`Self::submit`], for the shard of a partition of the topic.
@@ -210,23 +213,28 @@ impl<S: Shard> Runtime<S> {
         index: i32,
         now: Now,
         input: impl FnOnce(ReplyToken) -> S::Input,
-    ) -> Result<Answer<S::Reply>, Unserved> {
-        let partition = self.open_topic()?.serving(index).map_err(|_| Unserved::NotCoordinator)?;
+    ) -> Result<ReplyHandle<S::Reply>, CoordinatorError> {
+        let partition =
+            self.open_topic()?.serving(index).map_err(|_| CoordinatorError::NotCoordinator)?;
         self.driver(index, &partition)?.submit(now, input)
     }
 
-    /// To be called before a transaction's coordinator is asked whether the partition of `key` belongs to
-    /// it; for [`Self::submit_in_transaction`].
+    /// Returns a ticket for [`Self::submit_in_transaction`]. Call this before verifying with the transaction
+    /// coordinator that the partition of `key` is in the transaction.
     ///
     /// # Errors
     /// As [`Self::submit`].
-    pub fn enquire(self: &Arc<Self>, key: &str, producer: ProducerId) -> Result<Enquiry, Unserved> {
-        self.owner(key)?.enquire(producer)
+    pub fn begin_verification(
+        self: &Arc<Self>,
+        key: &str,
+        producer: ProducerId,
+    ) -> Result<VerificationTicket, CoordinatorError> {
+        self.driver_for_key(key)?.begin_verification(producer)
     }
 
-    /// As [`Self::submit`], for what belongs to a transaction of a producer: the records of the step carry
-    /// its id and epoch, and count once the transaction is committed. Where its coordinator was asked, a
-    /// marker that came since then voids the answer.
+    /// Like [`Self::submit`], for a request that is part of a producer's transaction. The step's records
+    /// carry the producer id and epoch, and take effect when the transaction commits. A marker that arrived
+    /// after the ticket was taken invalidates the verification.
     ///
     /// # Errors
     /// As [`Self::submit`], or a later epoch of the producer has written to the partition, or the transaction
@@ -235,14 +243,14 @@ impl<S: Shard> Runtime<S> {
         self: &Arc<Self>,
         key: &str,
         now: Now,
-        producer: (Producer, Option<&Enquiry>),
+        producer: (Producer, Option<&VerificationTicket>),
         input: impl FnOnce(ReplyToken) -> S::Input,
-    ) -> Result<Answer<S::Reply>, Unserved> {
-        self.owner(key)?.submit_in_transaction(now, producer, input)
+    ) -> Result<ReplyHandle<S::Reply>, CoordinatorError> {
+        self.driver_for_key(key)?.submit_in_transaction(now, producer, input)
     }
 
-    /// Ends a transaction on a partition: writes the marker, and tells the shard. One that has an epoch of
-    /// its own, above that of its transaction, ends no later one.
+    /// Ends a transaction on a partition: writes the marker and applies it to the shard. A marker with a
+    /// bumped epoch, above that of its transaction, cannot end a later transaction.
     ///
     /// # Errors
     /// As [`Self::submit_in_transaction`], or a later transaction coordinator has written a marker.
@@ -251,62 +259,63 @@ impl<S: Shard> Runtime<S> {
         index: i32,
         now: Now,
         marker: (TransactionMarker, bool),
-    ) -> Result<Answer<()>, Unserved> {
+    ) -> Result<ReplyHandle<()>, CoordinatorError> {
         let entry = self.open_topic()?;
-        let partition = entry.serving(index).map_err(|_| Unserved::NotCoordinator)?;
+        let partition = entry.serving(index).map_err(|_| CoordinatorError::NotCoordinator)?;
         self.driver(index, &partition)?.end_transaction(now, marker)
     }
 
-    /// Gives a request to every shard of this broker, in the order of partitions.
+    /// Submits a request to every shard on this broker, in partition order.
     ///
     /// # Errors
-    /// When a shard still loads: what it has would be missing.
+    /// A shard is still loading, so the result would be incomplete.
     pub fn submit_to_all(
         self: &Arc<Self>,
         now: Now,
         mut input: impl FnMut(ReplyToken) -> S::Input,
-    ) -> Result<Vec<Answer<S::Reply>>, Unserved> {
+    ) -> Result<Vec<ReplyHandle<S::Reply>>, CoordinatorError> {
         let entry = match self.open_topic() {
             Ok(entry) => entry,
-            Err(Unserved::NotCoordinator) => return Ok(Vec::new()),
+            Err(CoordinatorError::NotCoordinator) => return Ok(Vec::new()),
             Err(error) => return Err(error),
         };
-        let mut answers = Vec::with_capacity(entry.partition_count());
+        let mut replies = Vec::with_capacity(entry.partition_count());
         for (index, partition) in entry.partitions() {
-            let answer =
+            let reply =
                 self.driver(index, partition).and_then(|driver| driver.submit(now, &mut input));
-            match answer {
-                Ok(answer) => answers.push(answer),
-                Err(Unserved::NotCoordinator) => {}
+            match reply {
+                Ok(reply) => replies.push(reply),
+                Err(CoordinatorError::NotCoordinator) => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(answers)
+        Ok(replies)
     }
 
-    /// Tells a shard what became of an order of its. One of another epoch has given the order anew.
-    pub fn tell(&self, (index, epoch): (i32, LeaderEpoch), now: Now, input: S::Input) {
+    /// Reports the outcome of an action to its shard. Does nothing if the epoch has changed, because the new
+    /// shard has reissued the action.
+    pub fn notify(&self, (index, epoch): (i32, LeaderEpoch), now: Now, input: S::Input) {
         if let Some(driver) = self.ready(index).filter(|driver| driver.epoch() == epoch) {
-            driver.tell(now, input);
+            driver.notify(now, input);
         }
     }
 
-    /// Tells every shard something that nobody waits for, those that still load as soon as they have.
-    pub fn tell_all(&self, now: Now, input: impl Fn() -> S::Input) {
+    /// Sends an input that has no reply to every shard. Loading shards get it when the load finishes.
+    pub fn notify_all(&self, now: Now, input: impl Fn() -> S::Input) {
         let mut ready = Vec::new();
         for slot in self.slots.lock().values_mut() {
             match slot {
                 Slot::Ready(driver) => ready.push(Arc::clone(driver)),
-                Slot::Loading(loading) => loading.missed.push(input()),
+                Slot::Loading(loading) => loading.queued.push(input()),
                 Slot::Failed(..) => {}
             }
         }
         for driver in ready {
-            driver.tell(now, input());
+            driver.notify(now, input());
         }
     }
 
-    /// How the shards are.
+    /// The number of shards in each state, and load statistics.
     #[must_use]
     pub fn counts(&self) -> ShardCounts {
         let mut counts = *self.loads.lock();
@@ -323,13 +332,13 @@ impl<S: Shard> Runtime<S> {
     }
 
     /// Reads every shard that is loaded.
-    pub fn inspect<T>(&self, look: impl Fn(&S) -> T) -> Vec<T> {
-        self.drivers().iter().filter_map(|driver| driver.try_inspect(&look)).collect()
+    pub fn inspect<T>(&self, read: impl Fn(&S) -> T) -> Vec<T> {
+        self.drivers().iter().filter_map(|driver| driver.try_inspect(&read)).collect()
     }
 
     /// As [`Self::inspect`], but waits for shards that a hanging disk keeps locked instead of skipping them.
-    pub(crate) fn inspect_all<T>(&self, look: impl Fn(&S) -> T) -> Vec<T> {
-        self.drivers().iter().filter_map(|driver| driver.inspect(&look)).collect()
+    pub(crate) fn inspect_all<T>(&self, read: impl Fn(&S) -> T) -> Vec<T> {
+        self.drivers().iter().filter_map(|driver| driver.inspect(&read)).collect()
     }
 
     /// The partition that a key belongs to.
@@ -347,28 +356,28 @@ impl<S: Shard> Runtime<S> {
         })
     }
 
-    /// Log directories failed: shards whose partitions are in them are not served any more.
+    /// Closes the shards whose partitions are in failed log directories.
     pub fn close_offline(&self) {
         for driver in self.drivers().iter().filter(|driver| driver.is_offline()) {
-            driver.close(Unserved::NotCoordinator);
+            driver.close(CoordinatorError::NotCoordinator);
         }
     }
 
-    /// The internal topic is gone, and every shard with it.
-    pub fn forget_all(&self) {
+    /// Drops all shards because the internal topic was deleted.
+    pub fn unload_all(&self) {
         let slots = std::mem::take(&mut *self.slots.lock());
         for slot in slots.into_values() {
             if let Slot::Ready(driver) = slot {
-                driver.close(Unserved::NotCoordinator);
+                driver.close(CoordinatorError::NotCoordinator);
             }
         }
     }
 
-    /// The broker stops: nobody waits for others any longer, and nothing begins.
+    /// Fails the waiting requests and rejects new ones, because the broker is stopping.
     fn close(&self) {
         self.closed.store(true, Ordering::Release);
         for driver in self.drivers() {
-            driver.close(Unserved::NotCoordinator);
+            driver.close(CoordinatorError::NotCoordinator);
         }
     }
 
@@ -376,11 +385,11 @@ impl<S: Shard> Runtime<S> {
         self.parts.topics.by_name(self.parts.topic)
     }
 
-    fn open_topic(&self) -> Result<Arc<TopicEntry>, Unserved> {
+    fn open_topic(&self) -> Result<Arc<TopicEntry>, CoordinatorError> {
         if self.closed.load(Ordering::Acquire) {
-            return Err(Unserved::NotAvailable);
+            return Err(CoordinatorError::NotAvailable);
         }
-        self.topic_entry().ok_or(Unserved::NotCoordinator)
+        self.topic_entry().ok_or(CoordinatorError::NotCoordinator)
     }
 
     fn partition_count(&self, entry: Option<&TopicEntry>) -> NonZeroU32 {
@@ -406,89 +415,95 @@ impl<S: Shard> Runtime<S> {
         }
     }
 
-    fn owner(self: &Arc<Self>, key: &str) -> Result<Arc<Driver<S>>, Unserved> {
+    fn driver_for_key(self: &Arc<Self>, key: &str) -> Result<Arc<Driver<S>>, CoordinatorError> {
         let entry = self.open_topic()?;
         let index = partition_for(key, self.partition_count(Some(&entry))).get();
-        let partition = entry.serving(index).map_err(|_| Unserved::NotCoordinator)?;
+        let partition = entry.serving(index).map_err(|_| CoordinatorError::NotCoordinator)?;
         self.driver(index, &partition)
     }
 
-    /// The driver of a partition. One that is not loaded yet, or whose log has failed and may be
-    /// read again, is loaded on the way: at once if its log is empty, else in the background.
+    /// Returns the partition's driver. Loads the shard if it is not loaded yet or may be reloaded after a log
+    /// failure: inline if the log is empty, otherwise in the background.
     fn driver(
         self: &Arc<Self>,
         index: i32,
         partition: &Arc<Partition>,
-    ) -> Result<Arc<Driver<S>>, Unserved> {
-        let before = {
+    ) -> Result<Arc<Driver<S>>, CoordinatorError> {
+        let previous = {
             let mut slots = self.slots.lock();
             if let Some(driver) = slots.get(&index).and_then(|slot| slot.driver(partition)) {
                 return driver;
             }
             if partition.is_offline() || !partition.is_leader() {
-                return Err(Unserved::NotCoordinator);
+                return Err(CoordinatorError::NotCoordinator);
             }
-            // What came before this leader is read only once all of it is committed.
-            if !is_established(partition) {
-                return Err(Unserved::Loading);
+            // Replay only after all records of earlier leaders are committed.
+            if !is_established_leader(partition) {
+                return Err(CoordinatorError::Loading);
             }
             slots.insert(index, Slot::loading(partition))
         };
-        let before = match before {
+        let previous = match previous {
             Some(Slot::Ready(driver)) => Some(driver),
             _ => None,
         };
-        if let Some(driver) = &before {
-            driver.close(Unserved::NotCoordinator);
+        if let Some(driver) = &previous {
+            driver.close(CoordinatorError::NotCoordinator);
         }
-        let under_way = before.filter(|driver| !driver.ledger().is_settled());
+        let draining = previous.filter(|driver| !driver.tracker().is_idle());
         let marks = partition.watermarks();
-        if under_way.is_none() && marks.log_start == marks.log_end {
+        if draining.is_none() && marks.log_start == marks.log_end {
             self.load(index, partition);
             return self.loaded(index, partition);
         }
         let (loader, partition) = (Arc::clone(self), Arc::clone(partition));
         let load = move || loader.load(index, &partition);
-        match under_way {
-            None => self.parts.host.start_on_disk(load),
+        match draining {
+            None => self.parts.host.spawn_blocking(load),
             Some(driver) => {
                 let host = self.parts.host.clone();
                 tokio::spawn(async move {
-                    // What is to be in the log must be there before it is read.
-                    driver.ledger().settled().await;
-                    host.start_on_disk(load);
+                    // The previous shard's in-flight batches must complete before the log is replayed.
+                    driver.tracker().wait_until_idle().await;
+                    host.spawn_blocking(load);
                 });
             }
         }
-        Err(Unserved::Loading)
+        Err(CoordinatorError::Loading)
     }
 
-    fn loaded(&self, index: i32, partition: &Arc<Partition>) -> Result<Arc<Driver<S>>, Unserved> {
+    fn loaded(
+        &self,
+        index: i32,
+        partition: &Arc<Partition>,
+    ) -> Result<Arc<Driver<S>>, CoordinatorError> {
         match self.slots.lock().get(&index) {
             Some(Slot::Ready(driver)) if driver.serves(partition) => Ok(Arc::clone(driver)),
-            _ => Err(Unserved::NotCoordinator),
+            _ => Err(CoordinatorError::NotCoordinator),
         }
     }
 
-    /// Replays a partition's log and puts its shard to work, in the slot that was taken for it. Blocks
-    /// on the disk.
+    /// Replays a partition's log and installs the shard in its reserved slot. Blocks on disk I/O.
     fn load(&self, index: i32, partition: &Arc<Partition>) {
-        let clock = &self.parts.patience.clock;
+        let clock = &self.parts.commit_timeout.clock;
         let (epoch, began) = (partition.leader_epoch(), clock.now().mono);
         let read = load::load(partition, self.new_shard());
-        self.loads.lock().note_load(clock.now().mono.since(began));
+        self.loads.lock().record_load(clock.now().mono.since(began));
         let loaded = match read {
             Ok(shard) => {
-                let place = Place {
+                let context = DriverContext {
                     index,
                     partition: Arc::clone(partition),
                     epoch,
                     deadlines: Arc::clone(&self.deadlines),
-                    patience: self.parts.patience.clone(),
-                    metrics: self.topic_entry().map(|of| of.metrics.clone()).unwrap_or_default(),
+                    commit_timeout: self.parts.commit_timeout.clone(),
+                    metrics: self
+                        .topic_entry()
+                        .map(|entry| entry.metrics.clone())
+                        .unwrap_or_default(),
                 };
-                let driver = Driver::new(place, &self.parts.outlet);
-                driver.begin(shard, clock.now());
+                let driver = Driver::new(context, &self.parts.action_sink);
+                driver.activate(shard, clock.now());
                 Some(Arc::new(driver))
             }
             Err(error) => {
@@ -497,7 +512,7 @@ impl<S: Shard> Runtime<S> {
                 None
             }
         };
-        self.put(index, partition, epoch, loaded, || clock.now());
+        self.install(index, partition, epoch, loaded, || clock.now());
     }
 
     fn new_shard(&self) -> S {
@@ -505,8 +520,8 @@ impl<S: Shard> Runtime<S> {
         (self.parts.new_shard)(entry.map(|entry| entry.config.max_message_bytes.to_usize()))
     }
 
-    /// Puts what a load came to into its slot, unless that is another's by now.
-    fn put(
+    /// Installs the result of a load in its slot, unless the slot was reassigned meanwhile.
+    fn install(
         &self,
         index: i32,
         partition: &Arc<Partition>,
@@ -515,15 +530,15 @@ impl<S: Shard> Runtime<S> {
         now: impl Fn() -> Now,
     ) {
         loop {
-            let missed = {
+            let queued = {
                 let mut slots = self.slots.lock();
-                let missed = match slots.get_mut(&index) {
-                    Some(Slot::Loading(own)) if Arc::ptr_eq(&own.partition, partition) => {
-                        std::mem::take(&mut own.missed)
+                let queued = match slots.get_mut(&index) {
+                    Some(Slot::Loading(loading)) if Arc::ptr_eq(&loading.partition, partition) => {
+                        std::mem::take(&mut loading.queued)
                     }
                     _ => return,
                 };
-                if missed.is_empty() || loaded.is_none() {
+                if queued.is_empty() || loaded.is_none() {
                     slots.insert(
                         index,
                         match loaded {
@@ -533,20 +548,20 @@ impl<S: Shard> Runtime<S> {
                     );
                     return;
                 }
-                missed
+                queued
             };
             if let Some(driver) = &loaded {
-                missed.into_iter().for_each(|input| driver.tell(now(), input));
+                queued.into_iter().for_each(|input| driver.notify(now(), input));
             }
         }
     }
 }
 
-/// Whether this broker leads a partition and everything before its time is committed.
-fn is_established(partition: &Partition) -> bool {
+/// Whether this broker leads the partition and all records of earlier leaders are committed.
+fn is_established_leader(partition: &Partition) -> bool {
     match partition.group() {
         None => partition.is_leader(),
-        Some(group) => group.leadership().here && partition.is_leader(),
+        Some(group) => group.leadership().leads_here && partition.is_leader(),
     }
 }
 

@@ -1,7 +1,7 @@
-//! The transaction coordinator of this broker: shards of transactional ids over `__transaction_state`.
+//! This broker's transaction coordinator: one shard per partition of `__transaction_state`.
 //!
-//! Owns: the settings of the shards, and what the rest of the broker tells and asks of transactions. Never:
-//! decides anything about a transaction (that is `coordinator::transaction`).
+//! Builds the shards' settings and passes the broker's requests and events to them. The transaction logic is
+//! in `coordinator::transaction`.
 
 pub mod markers;
 pub mod verification;
@@ -19,7 +19,7 @@ use ottla_coordinator::group::DeletedTopic;
 use ottla_coordinator::metadata::{MetadataImage, TRANSACTION_VERSION};
 use ottla_coordinator::shard::ReplyToken;
 use ottla_coordinator::transaction::{
-    Input, Order, Reply, TransactionError, TransactionSettings, TransactionShard, TransactionState,
+    Action, Input, Reply, TransactionError, TransactionSettings, TransactionShard, TransactionState,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
@@ -27,25 +27,25 @@ use ottla_protocol::model::Now;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::runtime::{self, Ordered, Patience, Runtime, RuntimeParts};
+use super::runtime::{self, CommitTimeout, Runtime, RuntimeParts, ShardAction};
 
-/// Where transactional ids are kept.
+/// The internal topic that stores the state of transactional ids.
 pub use ottla_coordinator::metadata::topic_name::TRANSACTION_STATE;
 
 /// How long a record may take to be committed (Kafka's `request.timeout.ms`).
-const COMMITTED_WITHIN: Duration = Duration::from_secs(30);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What [`TransactionService::submit`] gives.
-pub type Answer = runtime::Answer<Reply>;
+/// The reply handle that [`TransactionService::submit`] returns.
+pub type TxnReplyHandle = runtime::ReplyHandle<Reply>;
 
-/// All transactional ids of this broker.
+/// Serves all transactional ids that this broker coordinates.
 pub struct TransactionService {
     runtime: Arc<Runtime<TransactionShard>>,
-    /// As new shards get them, too.
+    /// The current settings, also used for new shards.
     settings: Arc<Mutex<TransactionSettings>>,
-    /// Until somebody carries them out.
-    orders: Mutex<Option<mpsc::UnboundedReceiver<Ordered<Order>>>>,
-    markers_put_off: AtomicUsize,
+    /// The receiver of the shards' actions, until the marker sender takes it.
+    actions: Mutex<Option<mpsc::UnboundedReceiver<ShardAction<Action>>>>,
+    markers_deferred: AtomicUsize,
 }
 
 impl fmt::Debug for TransactionService {
@@ -59,81 +59,81 @@ impl TransactionService {
     pub fn new(config: &BrokerConfig, clock: &Clock, host: &Host, topics: &Arc<Topics>) -> Self {
         let partitions = u32::try_from(config.transactions.topic_partitions).ok();
         let settings = Arc::new(Mutex::new(settings(config)));
-        let of_shards = Arc::clone(&settings);
-        let (ordered, orders) = mpsc::unbounded_channel();
+        let shard_settings = Arc::clone(&settings);
+        let (sender, actions) = mpsc::unbounded_channel();
         let runtime = Runtime::new(RuntimeParts {
             topic: TRANSACTION_STATE,
             partitions_default: partitions.and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN),
-            new_shard: Box::new(move |_| TransactionShard::new(of_shards.lock().clone())),
-            outlet: Arc::new(move |order| {
-                // Nobody takes orders any more when the broker stops: its successor gives them anew.
-                let _stopped = ordered.send(order);
+            new_shard: Box::new(move |_| TransactionShard::new(shard_settings.lock().clone())),
+            action_sink: Arc::new(move |action| {
+                // The receiver is dropped when the broker stops. The next coordinator reissues the action.
+                let _stopped = sender.send(action);
             }),
-            patience: Patience { clock: Arc::clone(clock), timeout: COMMITTED_WITHIN },
+            commit_timeout: CommitTimeout { clock: Arc::clone(clock), timeout: COMMIT_TIMEOUT },
             host: host.clone(),
             topics: Arc::clone(topics),
         });
         Self {
             runtime,
             settings,
-            orders: Mutex::new(Some(orders)),
-            markers_put_off: AtomicUsize::new(0),
+            actions: Mutex::new(Some(actions)),
+            markers_deferred: AtomicUsize::new(0),
         }
     }
 
-    /// What drives the transactions.
+    /// The runtime that drives the shards.
     pub fn runtime(&self) -> &Arc<Runtime<TransactionShard>> {
         &self.runtime
     }
 
-    /// The orders of all shards, for the one who carries them out.
-    pub(crate) fn take_orders(&self) -> Option<mpsc::UnboundedReceiver<Ordered<Order>>> {
-        self.orders.lock().take()
+    /// Takes the receiver of all shards' actions, for the task that executes them.
+    pub(crate) fn take_actions(&self) -> Option<mpsc::UnboundedReceiver<ShardAction<Action>>> {
+        self.actions.lock().take()
     }
 
-    /// Gives a request to the shard that owns `transactional_id`; see [`Runtime::submit`].
+    /// Submits a request to the shard that owns `transactional_id`; see [`Runtime::submit`].
     ///
     /// # Errors
-    /// When the shard is not here, or still loads.
+    /// The shard is not on this broker, or is still loading.
     pub fn submit(
         &self,
         transactional_id: &str,
         now: Now,
         input: impl FnOnce(ReplyToken) -> Input,
-    ) -> Result<Answer, TransactionError> {
+    ) -> Result<TxnReplyHandle, TransactionError> {
         Ok(self.runtime.submit(transactional_id, now, input)?)
     }
 
-    /// Gives a request to every shard of this broker, in the order of partitions.
+    /// Submits a request to every shard on this broker, in partition order.
     ///
     /// # Errors
-    /// When a shard still loads: what it has would be missing.
+    /// A shard is still loading, so the result would be incomplete.
     pub fn submit_to_all(
         &self,
         now: Now,
         input: impl FnMut(ReplyToken) -> Input,
-    ) -> Result<Vec<Answer>, TransactionError> {
+    ) -> Result<Vec<TxnReplyHandle>, TransactionError> {
         Ok(self.runtime.submit_to_all(now, input)?)
     }
 
-    /// Transactions that are open, and markers that nobody can be given now.
+    /// The number of open transactions, and of markers that wait for a retry.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         let open = self.runtime.inspect(|shard| shard.count_in(TransactionState::Ongoing));
-        (open.into_iter().sum(), self.markers_put_off.load(Ordering::Relaxed))
+        (open.into_iter().sum(), self.markers_deferred.load(Ordering::Relaxed))
     }
 }
 
 impl Coordinator for TransactionService {
     fn topic_changed(&self, topic: &str) {
         if topic == TRANSACTION_STATE {
-            self.runtime.settle();
+            self.runtime.sync_with_leadership();
         }
     }
 
     fn topic_deleted(&self, topic: &DeletedTopic, _now: Now) {
         if *topic.name == *TRANSACTION_STATE {
-            self.runtime.forget_all();
+            self.runtime.unload_all();
         }
     }
 
@@ -147,7 +147,7 @@ impl Coordinator for TransactionService {
             changed.then(|| settings.clone())
         };
         if let Some(settings) = changed {
-            self.runtime.tell_all(now, || Input::Settings(settings.clone()));
+            self.runtime.notify_all(now, || Input::Settings(settings.clone()));
         }
     }
 

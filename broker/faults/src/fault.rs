@@ -1,6 +1,6 @@
-//! What a test asks for: which requests, how often, and what becomes of them.
+//! Fault definitions: which requests a fault matches, how often it fires, and its effect.
 //!
-//! Owns: [`Which`] and [`Fault`], and the check that a fault can ever be hit. Never: state.
+//! [`Which`] and [`Fault`] hold no runtime state. Validation rejects a fault that can never be hit.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,56 +8,56 @@ use std::time::Duration;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::guard;
 
-use crate::answers;
-use crate::seen::Seen;
+use crate::error_fields;
+use crate::history::Seen;
 
-/// Certain requests; whatever is left open is any.
+/// A request filter. An unset field matches any request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Which {
-    /// Kafka's name, such as `Produce`.
+    /// Kafka's name of the API, such as `Produce`.
     pub api: Option<String>,
     pub topic: Option<String>,
-    /// Of Produce and Fetch.
+    /// Only for Produce and Fetch.
     pub partition: Option<i32>,
     pub group: Option<String>,
     /// A transactional id.
     pub transaction: Option<String>,
     /// A client id.
     pub client: Option<String>,
-    /// The broker that is asked, by its node id.
+    /// The node id of the broker that receives the request.
     pub broker: Option<i32>,
 }
 
-/// What becomes of a request in the end.
+/// The outcome of a request after any delay or hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum End {
-    /// It is served.
+    /// The request is served normally.
     #[default]
     Served,
     Error(ErrorCode),
-    /// The connection is lost.
+    /// The connection is closed.
     Disconnect,
-    /// There is never an answer, nor one to what comes behind it.
+    /// Neither this request nor later ones on the connection get a response.
     Silence,
 }
 
-/// Requests that go wrong. Made with [`on`]; happens once unless told otherwise.
+/// A fault to inject into matching requests. Created with [`on`]; fires once by default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub which: Which,
-    /// So many requests pass before it begins.
+    /// How many matching requests pass before the fault fires.
     pub skip: u64,
-    /// How often it happens; `None` for always.
+    /// How many times the fault fires; `None` for no limit.
     pub times: Option<u64>,
     pub delay: Duration,
     /// Whether a request waits until it is released.
     pub hold: bool,
     pub end: End,
-    /// Whether the request takes effect first.
+    /// Whether the request takes effect before the fault fires.
     pub after: bool,
 }
 
-/// Requests of an API, by Kafka's name for it: `on("Produce").error(ErrorCode::NotLeaderOrFollower)`.
+/// Starts a fault for the API with this Kafka name: `on("Produce").error(ErrorCode::NotLeaderOrFollower)`.
 #[must_use]
 pub fn on(api: &str) -> Fault {
     Fault { which: Which { api: Some(api.to_owned()), ..Which::default() }, ..Fault::default() }
@@ -77,9 +77,9 @@ impl Default for Fault {
     }
 }
 
-/// Why a fault, or a look at what was seen, makes no sense.
+/// Why a fault or a request filter is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unsound {
+pub enum InvalidFault {
     #[error("there is no API {0:?}: write Kafka's name, such as Produce{1}")]
     Api(String, String),
     #[error("partition goes with api Produce or Fetch: other requests are matched by topic")]
@@ -92,21 +92,23 @@ pub enum Unsound {
 
 impl Which {
     /// # Errors
-    /// No request is like that.
-    pub fn check(&self) -> Result<(), Unsound> {
-        if let Some(name) = self.api.as_deref().filter(|name| key_of(name).is_none()) {
-            let near = answers::known().filter_map(name_of).find(|known| is_near(known, name));
-            let near = near.map(|known| format!(", or {known}?")).unwrap_or_default();
-            return Err(Unsound::Api(name.to_owned(), near));
+    /// The filter can never match a request.
+    pub fn check(&self) -> Result<(), InvalidFault> {
+        if let Some(name) = self.api.as_deref().filter(|name| api_key(name).is_none()) {
+            let similar = error_fields::supported_api_keys()
+                .filter_map(api_name)
+                .find(|known| is_similar(known, name));
+            let similar = similar.map(|known| format!(", or {known}?")).unwrap_or_default();
+            return Err(InvalidFault::Api(name.to_owned(), similar));
         }
         let has_partitions = |name: &str| ["produce", "fetch"].contains(&&*name.to_lowercase());
         if self.partition.is_some() && !self.api.as_deref().is_none_or(has_partitions) {
-            return Err(Unsound::Partition);
+            return Err(InvalidFault::Partition);
         }
         Ok(())
     }
 
-    /// Whether a request is among them.
+    /// Whether the filter matches a request.
     #[must_use]
     pub fn takes(&self, seen: &Seen) -> bool {
         let is = |wanted: &Option<String>, found: Option<&str>| {
@@ -121,65 +123,67 @@ impl Which {
             && among(&self.group, &seen.names.groups)
             && among(&self.transaction, &seen.names.transactions)
             && (self.topic.is_none() && self.partition.is_none()
-                || seen.names.topics.iter().any(|topic| self.takes_part(topic)))
+                || seen.names.topics.iter().any(|topic| self.matches_topic(topic)))
     }
 
-    fn takes_part(&self, topic: &crate::TopicNames) -> bool {
+    fn matches_topic(&self, topic: &crate::TopicNames) -> bool {
         let all = self.partition.is_none();
         self.topic.as_ref().is_none_or(|wanted| *wanted == topic.name)
-            && (all || topic.partitions.iter().any(|of| self.concerns(&topic.name, *of)))
+            && (all || topic.partitions.iter().any(|index| self.concerns(&topic.name, *index)))
     }
 
-    /// Whether one partition of such a request is meant.
+    /// Whether the filter selects this partition of a matching request.
     pub(crate) fn concerns(&self, topic: &str, partition: i32) -> bool {
         self.topic.as_ref().is_none_or(|wanted| wanted == topic)
             && self.partition.is_none_or(|wanted| wanted == partition)
     }
 }
 
-/// The API of a name, however it is capitalised.
-fn key_of(name: &str) -> Option<i16> {
-    answers::known().find(|key| name_of(*key).is_some_and(|of| of.eq_ignore_ascii_case(name)))
+/// The key of the API with this name, ignoring case.
+fn api_key(name: &str) -> Option<i16> {
+    error_fields::supported_api_keys()
+        .find(|key| api_name(*key).is_some_and(|known| known.eq_ignore_ascii_case(name)))
 }
 
-fn name_of(key: i16) -> Option<&'static str> {
+fn api_name(key: i16) -> Option<&'static str> {
     guard::shape(key).map(guard::RequestShape::name)
 }
 
-/// Whether one may have been written for the other: `Commit` for `OffsetCommit`, `Produced` for `Produce`.
-fn is_near(known: &str, name: &str) -> bool {
+/// Whether `name` is a likely mistake for `supported_api_keys`: `Commit` for `OffsetCommit`, `Produced` for
+/// `Produce`.
+fn is_similar(known: &str, name: &str) -> bool {
     let (known, name) = (known.to_lowercase(), name.to_lowercase());
     name.len() >= 4 && (known.contains(&name) || name.contains(&known))
 }
 
 impl Fault {
-    /// The error of a name such as `NOT_LEADER_OR_FOLLOWER`.
+    /// The error code with a name such as `NOT_LEADER_OR_FOLLOWER`.
     #[must_use]
     pub fn code_of(name: &str) -> Option<ErrorCode> {
         ErrorCode::all().find(|code| code.name() == name && !code.is_none())
     }
 
     /// # Errors
-    /// It could never be hit, or would do nothing.
-    pub fn check(&self) -> Result<(), Unsound> {
+    /// The fault can never be hit, or has no effect.
+    pub fn check(&self) -> Result<(), InvalidFault> {
         self.which.check()?;
         if self.times == Some(0) {
-            return Err(Unsound::Never);
+            return Err(InvalidFault::Never);
         }
         if self.end == End::Served && !self.hold && self.delay.is_zero() {
-            return Err(Unsound::Nothing);
+            return Err(InvalidFault::Nothing);
         }
         Ok(())
     }
 
-    /// Only requests that name this topic; what else they name is served.
+    /// Only requests that name this topic. Their other topics are served.
     #[must_use]
     pub fn topic(mut self, topic: &str) -> Self {
         self.which.topic = Some(topic.to_owned());
         self
     }
 
-    /// Only this partition, of Produce and Fetch.
+    /// Only this partition. Applies to Produce and Fetch.
     #[must_use]
     pub fn partition(mut self, partition: i32) -> Self {
         self.which.partition = Some(partition);
@@ -199,7 +203,7 @@ impl Fault {
         self
     }
 
-    /// Only requests of this client id.
+    /// Only requests with this client id.
     #[must_use]
     pub fn client(mut self, id: &str) -> Self {
         self.which.client = Some(id.to_owned());
@@ -213,7 +217,7 @@ impl Fault {
         self
     }
 
-    /// Lets so many requests pass first.
+    /// Lets this many matching requests pass first.
     #[must_use]
     pub fn skip(mut self, requests: u64) -> Self {
         self.skip = requests;
@@ -226,14 +230,14 @@ impl Fault {
         self
     }
 
-    /// Each time, until it is removed.
+    /// Fires on every matching request until the fault is removed.
     #[must_use]
     pub fn always(mut self) -> Self {
         self.times = None;
         self
     }
 
-    /// Answers with this error.
+    /// Responds with this error.
     #[must_use]
     pub fn error(mut self, code: ErrorCode) -> Self {
         self.end = End::Error(code);
@@ -246,28 +250,28 @@ impl Fault {
         self
     }
 
-    /// Keeps requests until [`crate::FaultHandle::release`].
+    /// Holds requests until [`crate::FaultHandle::release`].
     #[must_use]
     pub fn hold(mut self) -> Self {
         self.hold = true;
         self
     }
 
-    /// Cuts the connection instead of an answer.
+    /// Closes the connection instead of responding.
     #[must_use]
     pub fn disconnect(mut self) -> Self {
         self.end = End::Disconnect;
         self
     }
 
-    /// Never answers.
+    /// Never responds.
     #[must_use]
     pub fn silence(mut self) -> Self {
         self.end = End::Silence;
         self
     }
 
-    /// The request takes effect first.
+    /// Lets the request take effect before the fault fires.
     #[must_use]
     pub fn after(mut self) -> Self {
         self.after = true;
@@ -275,21 +279,21 @@ impl Fault {
     }
 }
 
-/// As a failed test tells it.
+/// The description used in test failure messages.
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Which { api, topic, partition, group, transaction, client, broker } = &self.which;
         f.write_str(api.as_deref().unwrap_or("any request"))?;
-        for (what, name) in
+        for (label, name) in
             [("topic", topic), ("group", group), ("transaction", transaction), ("client", client)]
         {
             if let Some(name) = name {
-                write!(f, ", {what} {name}")?;
+                write!(f, ", {label} {name}")?;
             }
         }
-        for (what, number) in [("partition", partition), ("broker", broker)] {
+        for (label, number) in [("partition", partition), ("broker", broker)] {
             if let Some(number) = number {
-                write!(f, ", {what} {number}")?;
+                write!(f, ", {label} {number}")?;
             }
         }
         match self.end {
@@ -307,17 +311,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_could_never_be_hit_is_refused() {
-        let refused = on("Commit").hold().check().expect_err("no API");
-        assert!(refused.to_string().ends_with("or OffsetCommit?"), "{refused}");
-        assert_eq!(on("Heartbeat").partition(1).hold().check(), Err(Unsound::Partition));
-        assert_eq!(on("Produce").check(), Err(Unsound::Nothing));
-        assert_eq!(on("Produce").hold().times(0).check(), Err(Unsound::Never));
+    fn a_fault_that_can_never_be_hit_is_rejected() {
+        let error = on("Commit").hold().check().expect_err("no API");
+        assert!(error.to_string().ends_with("or OffsetCommit?"), "{error}");
+        assert_eq!(on("Heartbeat").partition(1).hold().check(), Err(InvalidFault::Partition));
+        assert_eq!(on("Produce").check(), Err(InvalidFault::Nothing));
+        assert_eq!(on("Produce").hold().times(0).check(), Err(InvalidFault::Never));
         assert_eq!(on("produce").partition(1).hold().check(), Ok(()));
     }
 
     #[test]
-    fn a_fault_says_what_it_is() {
+    fn a_fault_displays_its_filter_and_effect() {
         let fault =
             on("Produce").topic("orders").partition(1).error(ErrorCode::NotLeaderOrFollower);
         assert_eq!(fault.to_string(), "Produce, topic orders, partition 1: NOT_LEADER_OR_FOLLOWER");

@@ -1,7 +1,6 @@
-//! Fetch: a partition can be refused by itself.
+//! Injects errors into single partitions of a Fetch request.
 //!
-//! Owns: the refusal of some partitions of a Fetch request, and that there are no sessions, so that each
-//! request names its partitions. Never: reads a record.
+//! Also disables fetch sessions, so that every request names its partitions. It does not read records.
 
 use std::any::Any;
 
@@ -12,79 +11,79 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::{Decodable as _, Encodable as _};
 use ottla_protocol::error_code::ErrorCode;
 
-use crate::answers::{Origin, changed};
-use crate::asked::Asked;
+use crate::error_fields::{ResponseSource, edit_response};
 use crate::fault::Which;
+use crate::history::RequestDetails;
 use crate::names::TopicNames;
-use crate::refusal::{Refusal, answer, served};
-use crate::seen::Looked;
+use crate::raw_request::RawRequest;
+use crate::responses::{Injection, error_response, serve_remainder};
 
 pub(crate) const KEY: i16 = 1;
-/// What is left of a request waits no longer for records: its client shall hear of the error.
-const WAIT_MS: i32 = 10;
+/// The longest that the remaining partitions wait for records, so that the client gets the error promptly.
+const PARTIAL_WAIT_MS: i32 = 10;
 
-fn name(asked: &Asked<'_>, topic: &FetchTopic) -> String {
-    let by_id = asked.topics.name_of(topic.topic_id);
+fn topic_name(raw: &RawRequest<'_>, topic: &FetchTopic) -> String {
+    let by_id = raw.topics.name_of(topic.topic_id);
     by_id.unwrap_or_else(|| topic.topic.0.to_string())
 }
 
-pub(crate) fn look(asked: &Asked<'_>) -> Looked {
-    let Ok(request) = FetchRequest::decode(&mut asked.body.clone(), asked.version) else {
-        return Looked::default();
+pub(crate) fn inspect(raw: &RawRequest<'_>) -> RequestDetails {
+    let Ok(request) = FetchRequest::decode(&mut raw.body.clone(), raw.version) else {
+        return RequestDetails::default();
     };
-    let mut looked = Looked::default();
-    looked.names.topics.extend(request.topics.iter().map(|topic| TopicNames {
-        name: name(asked, topic),
-        partitions: topic.partitions.iter().map(|of| of.partition).collect(),
+    let mut details = RequestDetails::default();
+    details.names.topics.extend(request.topics.iter().map(|topic| TopicNames {
+        name: topic_name(raw, topic),
+        partitions: topic.partitions.iter().map(|it| it.partition).collect(),
     }));
-    looked
+    details
 }
 
-pub(crate) fn refuse(asked: &Asked<'_>, which: &Which, code: ErrorCode) -> Refusal {
-    let Ok(mut request) = FetchRequest::decode(&mut asked.body.clone(), asked.version) else {
-        return Refusal::Closed;
+pub(crate) fn inject_error(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode) -> Injection {
+    let Ok(mut request) = FetchRequest::decode(&mut raw.body.clone(), raw.version) else {
+        return Injection::Closed;
     };
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for topic in &mut request.topics {
-        let name = name(asked, topic);
+        let name = topic_name(raw, topic);
         let all = std::mem::take(&mut topic.partitions);
-        let (out, kept): (Vec<_>, Vec<_>) =
-            all.into_iter().partition(|of| which.concerns(&name, of.partition));
+        let (matched, kept): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|it| filter.concerns(&name, it.partition));
         topic.partitions = kept;
-        let partitions = out.iter().map(|of| {
+        let partitions = matched.iter().map(|it| {
             PartitionData::default()
-                .with_partition_index(of.partition)
+                .with_partition_index(it.partition)
                 .with_error_code(code.code())
                 .with_high_watermark(-1)
                 .with_records(Some(Bytes::new()))
         });
-        refused.push(
+        rejected.push(
             FetchableTopicResponse::default()
                 .with_topic(topic.topic.clone())
                 .with_topic_id(topic.topic_id)
                 .with_partitions(partitions.collect()),
         );
     }
-    refused.retain(|topic| !topic.partitions.is_empty());
+    rejected.retain(|topic| !topic.partitions.is_empty());
     request.topics.retain(|topic| !topic.partitions.is_empty());
     if request.topics.is_empty() {
-        let refused = move |told: &mut dyn Any| {
-            if let Some(response) = told.downcast_mut::<FetchResponse>() {
-                response.responses = refused;
+        let rejected = move |fields: &mut dyn Any| {
+            if let Some(response) = fields.downcast_mut::<FetchResponse>() {
+                response.responses = rejected;
             }
         };
-        return answer(asked, Some(Box::new(refused)), code);
+        return error_response(raw, Some(Box::new(rejected)), code);
     }
-    request.max_wait_ms = request.max_wait_ms.min(WAIT_MS);
-    let mut rest = BytesMut::with_capacity(asked.body.len());
-    if request.encode(&mut rest, asked.version).is_err() {
-        return Refusal::Closed;
+    request.max_wait_ms = request.max_wait_ms.min(PARTIAL_WAIT_MS);
+    let mut rest = BytesMut::with_capacity(raw.body.len());
+    if request.encode(&mut rest, raw.version).is_err() {
+        return Injection::Closed;
     }
-    served(asked, rest.freeze(), move |told| {
-        let Some(response) = told.any().downcast_mut::<FetchResponse>() else { return };
-        for topic in refused {
-            let is_same = |of: &&mut FetchableTopicResponse| {
-                of.topic == topic.topic && of.topic_id == topic.topic_id
+    serve_remainder(raw, rest.freeze(), move |fields| {
+        let Some(response) = fields.as_any_mut().downcast_mut::<FetchResponse>() else { return };
+        for topic in rejected {
+            let is_same = |it: &&mut FetchableTopicResponse| {
+                it.topic == topic.topic && it.topic_id == topic.topic_id
             };
             match response.responses.iter_mut().find(is_same) {
                 Some(same) => same.partitions.extend(topic.partitions),
@@ -94,13 +93,13 @@ pub(crate) fn refuse(asked: &Asked<'_>, which: &Which, code: ErrorCode) -> Refus
     })
 }
 
-/// From this version on there are sessions, in which a request does not name what it is about.
+/// The first version with fetch sessions, in which a request may omit its partitions.
 const SESSIONS_FROM: i16 = 7;
 
-/// A Fetch request outside of any session, so that it names all its partitions.
+/// Rewrites a Fetch request as sessionless, so that the client always names all its partitions.
 ///
 /// # Errors
-/// The answer by which a client that has a session begins without one.
+/// The client already has a session. The error holds the response that makes it drop the session.
 pub fn without_session(version: i16, correlation_id: i32, body: &Bytes) -> Result<Bytes, Bytes> {
     if version < SESSIONS_FROM {
         return Ok(body.clone());
@@ -109,17 +108,18 @@ pub fn without_session(version: i16, correlation_id: i32, body: &Bytes) -> Resul
         return Ok(body.clone());
     };
     if request.session_id != 0 {
-        let answer = changed((KEY, version), Origin::Empty(correlation_id), |told| {
-            if let Some(response) = told.any().downcast_mut::<FetchResponse>() {
-                response.error_code = ErrorCode::FetchSessionIdNotFound.code();
-            }
-        });
-        return Err(answer.unwrap_or_default());
+        let frame =
+            edit_response((KEY, version), ResponseSource::Empty(correlation_id), |fields| {
+                if let Some(response) = fields.as_any_mut().downcast_mut::<FetchResponse>() {
+                    response.error_code = ErrorCode::FetchSessionIdNotFound.code();
+                }
+            });
+        return Err(frame.unwrap_or_default());
     }
     request.session_epoch = -1;
-    let mut plain = BytesMut::with_capacity(body.len());
-    match request.encode(&mut plain, version) {
-        Ok(()) => Ok(plain.freeze()),
+    let mut sessionless = BytesMut::with_capacity(body.len());
+    match request.encode(&mut sessionless, version) {
+        Ok(()) => Ok(sessionless.freeze()),
         Err(_) => Ok(body.clone()),
     }
 }

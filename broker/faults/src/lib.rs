@@ -1,40 +1,40 @@
-//! Requests that tests want to go wrong, and what clients sent: the part of a broker that a test steers.
+//! Fault injection and request recording for tests.
 //!
 //! ```text
-//!   request ──Faults::meet──> Step: wait, then an error, no connection, no answer, or as usual
-//!                └──> what was seen, with the answer's error once there is one
+//!   request ──intercept──> action: wait, then fail, disconnect, never respond, or serve normally
+//!                └──> request history, with the response's error once it is known
 //! ```
 //!
-//! Owns: which request a [`Fault`] is for, how often it happens, its hits; the list of requests; answers
-//! with any error for every API, in the answer's own shape. Never: a socket, a clock, or a request that is
-//! carried out. Invariants: a request that is refused had no effect, because no handler saw it; a broker
-//! without a test has none of this.
+//! Matches requests against each [`Fault`], counts hits, records requests, and builds a response with any
+//! error code for any API. This crate uses no socket or clock and does not execute requests.
+//! Invariants: a rejected request has no effect, because no handler sees it. A broker that is not under test
+//! uses none of this.
 
-mod answers;
-mod asked;
+mod error_fields;
 mod fault;
-mod faults;
 mod fetch;
 mod frame;
-mod looking;
+mod history;
+mod injection;
+mod inspection;
 mod metadata;
 mod names;
 mod produce;
+mod raw_request;
 mod readers;
-mod refusal;
-mod refusing;
-mod seen;
+mod registry;
+mod responses;
 
-pub use answers::known;
-pub use asked::Asked;
-pub use fault::{End, Fault, Unsound, Which, on};
-pub use faults::{FaultHandle, Faults, Hold, Met, Step};
+pub use error_fields::supported_api_keys;
+pub use fault::{End, Fault, InvalidFault, Which, on};
 pub use fetch::without_session;
+pub use history::{Batch, Seen};
+pub use injection::inject_error;
 pub use names::{Names, TopicNames};
+pub use raw_request::RawRequest;
 pub use readers::Readers;
-pub use refusal::{Refusal, overwritten};
-pub use refusing::refuse;
-pub use seen::{Batch, Seen};
+pub use registry::{FaultAction, FaultHandle, Faults, Hold, Intercepted};
+pub use responses::{Injection, with_error};
 
-/// The client id of whoever steers a test: its requests go wrong nowhere, and are not seen.
-pub const OWN_CLIENT: &str = "ottla-testkit";
+/// The client id of the test controls. Its requests hit no fault and are not recorded.
+pub const TESTKIT_CLIENT_ID: &str = "ottla-testkit";

@@ -1,17 +1,17 @@
-//! What a request is about: the topics, groups and transactions that it names.
+//! Collects the topics, groups and transactional ids that a request names.
 //!
-//! Owns: asking `ottla_rights`, whose rules know where every API has its names. Never: a list of APIs.
+//! The rules in `ottla_rights` know where each API has its names, so this module needs no list of APIs.
 
 use std::sync::Arc;
 
-use ottla_rights::{Audit, Rights};
+use ottla_rights::{Audit, Permissions};
 use ottla_security::Principal;
 use ottla_security::acl::{
-    ANY, Acl, AclSet, Authorizer, Operation, PatternKind, Permission, ResourceKind,
+    Acl, AclSet, Authorizer, Operation, PatternKind, Permission, ResourceKind, WILDCARD,
 };
 use parking_lot::Mutex;
 
-/// What a request names, each once, in its order.
+/// The resources that a request names, in request order and without duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
     pub topics: Vec<TopicNames>,
@@ -19,28 +19,28 @@ pub struct Names {
     pub transactions: Vec<String>,
 }
 
-/// A topic, with its partitions where the request is Produce or Fetch.
+/// A topic, with its partitions if the request is Produce or Fetch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicNames {
     pub name: String,
     pub partitions: Vec<i32>,
 }
 
-/// Notes down what it is asked about.
+/// Records the resource name of every authorization check.
 #[derive(Debug, Default)]
-pub(crate) struct Recorder(Mutex<Names>);
+pub(crate) struct NameCollector(Mutex<Names>);
 
-impl Recorder {
+impl NameCollector {
     pub(crate) fn take(&self) -> Names {
         std::mem::take(&mut *self.0.lock())
     }
 }
 
-impl Audit for Recorder {
-    fn note(&self, asked: &ottla_rights::Asked<'_>) {
-        let (kind, name) = (asked.question.resource, asked.question.name);
+impl Audit for NameCollector {
+    fn record(&self, event: &ottla_rights::AuditEvent<'_>) {
+        let (kind, name) = (event.query.resource, event.query.name);
         let mut names = self.0.lock();
-        let of_kind = match kind {
+        let list = match kind {
             ResourceKind::Topic => {
                 if names.topics.iter().all(|topic| topic.name != name) {
                     let name = name.to_owned();
@@ -52,17 +52,17 @@ impl Audit for Recorder {
             ResourceKind::TransactionalId => &mut names.transactions,
             _ => return,
         };
-        if !of_kind.iter().any(|known| known == name) {
-            of_kind.push(name.to_owned());
+        if !list.iter().any(|known| known == name) {
+            list.push(name.to_owned());
         }
     }
 }
 
-/// The rights of somebody who may do everything but what has to do with these; with `None`, nothing.
-pub(crate) fn rights(
+/// Permissions that allow everything except on the `denied` resources. `None` allows nothing.
+pub(crate) fn permissions_except(
     denied: Option<&[(ResourceKind, &str)]>,
     audit: Option<Arc<dyn Audit>>,
-) -> Arc<Rights> {
+) -> Arc<Permissions> {
     let mut acls = AclSet::default();
     for (resource, name) in denied.unwrap_or_default() {
         acls.insert(Acl {
@@ -70,12 +70,18 @@ pub(crate) fn rights(
             name: (*name).to_owned(),
             pattern: PatternKind::Literal,
             principal: "User:*".to_owned(),
-            host: ANY.to_owned(),
+            host: WILDCARD.to_owned(),
             operation: Operation::All,
             permission: Permission::Deny,
         });
     }
     let authorizer = Authorizer { allow_without_acl: denied.is_some(), ..Authorizer::default() };
     let principal = Arc::new(Principal::anonymous());
-    Arc::new(Rights::new(principal, String::new(), Arc::new(authorizer), Arc::new(acls), audit))
+    Arc::new(Permissions::new(
+        principal,
+        String::new(),
+        Arc::new(authorizer),
+        Arc::new(acls),
+        audit,
+    ))
 }

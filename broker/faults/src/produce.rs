@@ -1,6 +1,6 @@
-//! Produce: a partition can be refused by itself.
+//! Extracts the batches of a Produce request and injects errors into single partitions.
 //!
-//! Owns: what a Produce request brings, and the refusal of some of its partitions. Never: reads a record.
+//! It does not decode records.
 
 use std::any::Any;
 
@@ -11,52 +11,52 @@ use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::{Decodable as _, Encodable as _};
 use ottla_protocol::error_code::ErrorCode;
 
-use crate::asked::Asked;
 use crate::fault::Which;
+use crate::history::{Batch, RequestDetails};
 use crate::names::{Names, TopicNames};
-use crate::refusal::{Refusal, answer, served};
-use crate::seen::{Batch, Looked};
+use crate::raw_request::RawRequest;
+use crate::responses::{Injection, error_response, serve_remainder};
 
 pub(crate) const KEY: i16 = 0;
 
-fn name(asked: &Asked<'_>, topic: &TopicProduceData) -> String {
-    let by_id = asked.topics.name_of(topic.topic_id);
+fn topic_name(raw: &RawRequest<'_>, topic: &TopicProduceData) -> String {
+    let by_id = raw.topics.name_of(topic.topic_id);
     by_id.unwrap_or_else(|| topic.name.0.to_string())
 }
 
-pub(crate) fn look(asked: &Asked<'_>) -> Looked {
-    let Ok(request) = ProduceRequest::decode(&mut asked.body.clone(), asked.version) else {
-        return Looked::default();
+pub(crate) fn inspect(raw: &RawRequest<'_>) -> RequestDetails {
+    let Ok(request) = ProduceRequest::decode(&mut raw.body.clone(), raw.version) else {
+        return RequestDetails::default();
     };
-    let mut looked = Looked { acks: Some(request.acks), ..Looked::default() };
+    let mut details = RequestDetails { acks: Some(request.acks), ..RequestDetails::default() };
     for topic in &request.topic_data {
-        let name = name(asked, topic);
+        let name = topic_name(raw, topic);
         let partitions = topic.partition_data.iter().map(|data| data.index).collect();
         let batches = topic.partition_data.iter().map(|data| Batch {
             topic: name.clone(),
             partition: data.index,
             records: data.records.clone().unwrap_or_default(),
         });
-        looked.batches.extend(batches);
-        looked.names.topics.push(TopicNames { name, partitions });
+        details.batches.extend(batches);
+        details.names.topics.push(TopicNames { name, partitions });
     }
     let transactions = request.transactional_id.iter().map(|id| id.0.to_string()).collect();
-    looked.names = Names { transactions, ..looked.names };
-    looked
+    details.names = Names { transactions, ..details.names };
+    details
 }
 
-pub(crate) fn refuse(asked: &Asked<'_>, which: &Which, code: ErrorCode) -> Refusal {
-    let Ok(mut request) = ProduceRequest::decode(&mut asked.body.clone(), asked.version) else {
-        return Refusal::Closed;
+pub(crate) fn inject_error(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode) -> Injection {
+    let Ok(mut request) = ProduceRequest::decode(&mut raw.body.clone(), raw.version) else {
+        return Injection::Closed;
     };
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for topic in &mut request.topic_data {
-        let name = name(asked, topic);
+        let name = topic_name(raw, topic);
         let data = std::mem::take(&mut topic.partition_data);
-        let (out, kept): (Vec<_>, Vec<_>) =
-            data.into_iter().partition(|data| which.concerns(&name, data.index));
+        let (matched, kept): (Vec<_>, Vec<_>) =
+            data.into_iter().partition(|data| filter.concerns(&name, data.index));
         topic.partition_data = kept;
-        let partitions = out.iter().map(|data| {
+        let partitions = matched.iter().map(|data| {
             PartitionProduceResponse::default()
                 .with_index(data.index)
                 .with_error_code(code.code())
@@ -64,36 +64,36 @@ pub(crate) fn refuse(asked: &Asked<'_>, which: &Which, code: ErrorCode) -> Refus
                 .with_log_append_time_ms(-1)
                 .with_log_start_offset(-1)
         });
-        refused.push(
+        rejected.push(
             TopicProduceResponse::default()
                 .with_name(topic.name.clone())
                 .with_topic_id(topic.topic_id)
                 .with_partition_responses(partitions.collect()),
         );
     }
-    refused.retain(|topic| !topic.partition_responses.is_empty());
+    rejected.retain(|topic| !topic.partition_responses.is_empty());
     request.topic_data.retain(|topic| !topic.partition_data.is_empty());
     if request.acks == 0 {
-        // As Kafka does, which has no other way to tell.
-        return Refusal::Closed;
+        // As in Kafka: with `acks=0`, closing the connection is the only way to report an error.
+        return Injection::Closed;
     }
     if request.topic_data.is_empty() {
-        let refused = move |told: &mut dyn Any| {
-            if let Some(response) = told.downcast_mut::<ProduceResponse>() {
-                response.responses = refused;
+        let rejected = move |fields: &mut dyn Any| {
+            if let Some(response) = fields.downcast_mut::<ProduceResponse>() {
+                response.responses = rejected;
             }
         };
-        return answer(asked, Some(Box::new(refused)), code);
+        return error_response(raw, Some(Box::new(rejected)), code);
     }
-    let mut rest = BytesMut::with_capacity(asked.body.len());
-    if request.encode(&mut rest, asked.version).is_err() {
-        return Refusal::Closed;
+    let mut rest = BytesMut::with_capacity(raw.body.len());
+    if request.encode(&mut rest, raw.version).is_err() {
+        return Injection::Closed;
     }
-    served(asked, rest.freeze(), move |told| {
-        let Some(response) = told.any().downcast_mut::<ProduceResponse>() else { return };
-        for topic in refused {
-            let is_same = |of: &&mut TopicProduceResponse| {
-                of.name == topic.name && of.topic_id == topic.topic_id
+    serve_remainder(raw, rest.freeze(), move |fields| {
+        let Some(response) = fields.as_any_mut().downcast_mut::<ProduceResponse>() else { return };
+        for topic in rejected {
+            let is_same = |it: &&mut TopicProduceResponse| {
+                it.name == topic.name && it.topic_id == topic.topic_id
             };
             match response.responses.iter_mut().find(is_same) {
                 Some(same) => same.partition_responses.extend(topic.partition_responses),

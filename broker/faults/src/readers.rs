@@ -1,7 +1,7 @@
-//! Which consumers have fetched their partitions since their group last assigned them.
+//! Finds, in the recorded requests, the consumers that have fetched since their group's last assignment.
 //!
-//! Owns: finding that in the recorded requests. A consumer that fetches has chosen its start offset, so it
-//! reads whatever is produced afterwards. Never: waits, or knows the members of a group.
+//! A consumer that fetches has chosen its start offset, so it reads everything produced afterwards. This
+//! module does not wait and does not know a group's members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,24 +11,27 @@ use kafka_protocol::messages::ConsumerGroupHeartbeatResponse;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::StreamsGroupHeartbeatResponse;
 
-use crate::answers::{Origin, changed};
-use crate::seen::Seen;
+use crate::error_fields::{ResponseSource, edit_response};
+use crate::history::Seen;
 
 const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 
 /// A client id, a topic and a partition.
-type Fetched = (Arc<str>, String, i32);
+type FetchKey = (Arc<str>, String, i32);
 
 /// The connections that have fetched each partition since a group's latest assignment.
 ///
 /// A Fetch request names no group and no member, so a client id and a connection are all there is to tell
 /// consumers apart.
 #[derive(Debug, Default)]
-pub struct Readers(BTreeMap<Fetched, BTreeSet<(i32, u16)>>);
+pub struct Readers(BTreeMap<FetchKey, BTreeSet<(i32, u16)>>);
 
 impl Readers {
-    pub(crate) fn of<'a>(group: &str, newest_first: impl Iterator<Item = &'a Seen>) -> Self {
+    pub(crate) fn from_history<'a>(
+        group: &str,
+        newest_first: impl Iterator<Item = &'a Seen>,
+    ) -> Self {
         let mut readers = Self::default();
         let since = newest_first.take_while(|seen| !may_assign(seen, group));
         // After OFFSET_OUT_OF_RANGE the consumer chooses its offset again.
@@ -64,14 +67,14 @@ fn may_assign(seen: &Seen, group: &str) -> bool {
     may && seen.names.groups.iter().any(|name| name == group)
 }
 
-/// Whether a response is a heartbeat's that carries an assignment.
+/// Whether this is a group heartbeat response that carries an assignment.
 pub(crate) fn has_assignment(key: i16, version: i16, response: Bytes) -> bool {
     if ![CONSUMER_GROUP_HEARTBEAT, STREAMS_GROUP_HEARTBEAT].contains(&key) {
         return false;
     }
     let mut has = false;
-    changed((key, version), Origin::Answer(response), |told| {
-        let response = told.any();
+    edit_response((key, version), ResponseSource::Frame(response), |fields| {
+        let response = fields.as_any_mut();
         if let Some(response) = response.downcast_ref::<ConsumerGroupHeartbeatResponse>() {
             has = response.assignment.is_some();
         } else if let Some(response) = response.downcast_ref::<StreamsGroupHeartbeatResponse>() {

@@ -1,6 +1,6 @@
-//! Every API in every version can be answered with an error by force.
+//! Tests that an error can be injected into every version of every API.
 //!
-//! Owns: requests made from the protocol's own table, and what their refusals tell. Never: a broker.
+//! The requests are generated from the protocol's schema table. No broker is started.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
@@ -8,15 +8,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
-use ottla_faults::{Asked, Faults, Refusal, Which, known, on, refuse};
+use ottla_faults::{Faults, Injection, RawRequest, Which, inject_error, on, supported_api_keys};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::guard::{self, sample};
 use ottla_protocol::model::Uuid;
-use ottla_rights::Topics;
+use ottla_rights::TopicLookup;
 
-struct NoTopics;
+struct MockTopics;
 
-impl Topics for NoTopics {
+impl TopicLookup for MockTopics {
     fn name_of(&self, _id: Uuid) -> Option<String> {
         Some("orders".to_owned())
     }
@@ -25,25 +25,28 @@ impl Topics for NoTopics {
         true
     }
 
-    fn is_missing(&self, _name: &str) -> bool {
+    fn would_auto_create(&self, _name: &str) -> bool {
         false
     }
 }
 
-/// What a client is told: a request that is served in part tells it in the answer to that.
-fn told(asked: &Asked<'_>, code: ErrorCode) -> Option<Option<ErrorCode>> {
+/// The error in the injected response. The outer `None` means that the request is partly served or the
+/// connection is closed.
+fn injected_error(raw: &RawRequest<'_>, code: ErrorCode) -> Option<Option<ErrorCode>> {
     let faults = Arc::new(Faults::default());
-    faults.begin();
-    let met = faults.meet(asked);
-    let Refusal::Answer(frame) = refuse(asked, &Which::default(), code) else { return None };
-    faults.answered(met.number, (asked.key, asked.version), Some(frame));
-    let api = on(asked.api);
+    faults.start_recording();
+    let intercepted = faults.intercept(raw);
+    let Injection::Response(frame) = inject_error(raw, &Which::default(), code) else {
+        return None;
+    };
+    faults.record_response(intercepted.number, (raw.key, raw.version), Some(frame));
+    let api = on(raw.api);
     Some(faults.seen(&api.which).unwrap().last().unwrap().error)
 }
 
 #[test]
-fn every_version_of_every_api_tells_the_error() {
-    let topics: Arc<dyn Topics> = Arc::new(NoTopics);
+fn every_version_of_every_api_returns_the_injected_error() {
+    let topics: Arc<dyn TopicLookup> = Arc::new(MockTopics);
     let mut state = 7_u64;
     let mut random = || {
         state =
@@ -51,16 +54,16 @@ fn every_version_of_every_api_tells_the_error() {
         state >> 33
     };
     let mut silent = Vec::new();
-    for key in known() {
+    for key in supported_api_keys() {
         let shape = guard::shape(key).unwrap();
-        // What kafka-protocol reads; of messages that it does not know, all.
+        // The versions that kafka-protocol decodes, or all versions of an API that it does not know.
         let read = ApiKey::try_from(key).map(|key| key.valid_versions());
         let (from, to) = read.map_or_else(|_| shape.versions(), |read| (read.min, read.max));
         for version in from..=to {
-            let mut refused = 0;
+            let mut rejected = 0;
             for _ in 0..30 {
                 let body = Bytes::from(sample::body(key, version, &mut random).unwrap());
-                let asked = Asked {
+                let raw = RawRequest {
                     key,
                     api: shape.name(),
                     version,
@@ -72,21 +75,21 @@ fn every_version_of_every_api_tells_the_error() {
                     topics: &topics,
                     at_ms: 0,
                 };
-                match told(&asked, ErrorCode::NotController) {
-                    Some(Some(ErrorCode::NotController)) => refused += 1,
-                    // Nothing was asked for, or the connection ends, or the rest is served.
+                match injected_error(&raw, ErrorCode::NotController) {
+                    Some(Some(ErrorCode::NotController)) => rejected += 1,
+                    // The request was empty, the connection is closed, or the rest is served.
                     Some(None) | None => {}
                     other => panic!("{} v{version}: {other:?}", shape.name()),
                 }
             }
-            if refused == 0 {
+            if rejected == 0 {
                 silent.push((shape.name(), version));
             }
         }
     }
-    // Metadata is served, and the error put into its answer.
+    // Metadata is served, and the error is then written into its response.
     silent.retain(|(api, _)| *api != "Metadata");
-    // Of the first, kafka-protocol reads the answer alone; the others have no place for an error.
+    // kafka-protocol decodes only the response of the first. The others have no field for the error.
     let known = [("InitProducerId", 6), ("DescribeLogDirs", 1), ("DescribeLogDirs", 2)];
     assert_eq!(silent, known, "these tell no error");
 }

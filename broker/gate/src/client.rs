@@ -1,6 +1,6 @@
-//! The way into a listener from outside: what tools do, and brokers among themselves.
+//! The client side of TLS and SASL, for tools and inter-broker connections.
 //!
-//! Owns: TLS and SASL towards a server, and what a broker makes of its own settings for that. Never: dials.
+//! Also derives a broker's client credentials from its listener settings. The caller opens the connection.
 
 use std::io;
 
@@ -16,82 +16,82 @@ use ottla_security::sasl::client::{Login, LoginExchange};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::entrance::EntranceError;
-use crate::files::Stamps;
-use crate::obstacle::Obstacle;
+use crate::authenticator::AuthSetupError;
+use crate::diagnosis::SecurityProblem;
+use crate::file_stamps::FileStamps;
 use crate::sasl::negotiation::nonce;
-use crate::sasl::{SaslSetupError, jaas_key, module};
+use crate::sasl::{SaslSetupError, jaas_key, parse_login_module};
 use crate::tls::{HostCheck, TlsClient, stamps};
 
-/// No answer to an authentication is longer.
-const ANSWER_BYTES_MAX: u32 = 1 << 20;
+/// The size limit of a SASL response.
+const RESPONSE_BYTES_MAX: u32 = 1 << 20;
 
-/// What a client needs for a listener that asks for something.
+/// A client's TLS settings and SASL credentials.
 #[derive(Clone, Debug, Default)]
-pub struct Knock {
+pub struct ClientSecurity {
     pub tls: Option<TlsClient>,
     pub login: Option<Login>,
 }
 
-/// The way into the listeners of other brokers, which have this one's settings.
+/// The security settings for connecting to other brokers, whose listeners are configured like this broker's.
 #[derive(Debug)]
-pub struct PeerWay {
+pub struct PeerSecurity {
     listener: String,
     security: ListenerSecurity,
     peers: PeerConfig,
-    /// Stores take a while to decrypt: they are read again when a file has changed.
-    held: Mutex<(Stamps, Knock)>,
+    /// Key stores are slow to decrypt, so they are reloaded only when a file has changed.
+    cached: Mutex<(FileStamps, ClientSecurity)>,
 }
 
-impl PeerWay {
+impl PeerSecurity {
     /// # Errors
-    /// What is wrong with the settings, or with a file that they name.
+    /// A setting is invalid, or a file that it names cannot be loaded.
     pub fn new(
         listener: String,
         security: ListenerSecurity,
         peers: PeerConfig,
-    ) -> Result<Self, EntranceError> {
+    ) -> Result<Self, AuthSetupError> {
         let stamps = security.tls.as_ref().map(stamps).unwrap_or_default();
-        let held = Mutex::new((stamps, Knock::of_peer(&listener, &security, &peers)?));
-        Ok(Self { listener, security, peers, held })
+        let cached = Mutex::new((stamps, ClientSecurity::for_peer(&listener, &security, &peers)?));
+        Ok(Self { listener, security, peers, cached })
     }
 
-    /// By the files as they are now; by those before where they cannot be read.
+    /// Returns the client settings, reloading changed files. Keeps the previous settings if reloading fails.
     #[must_use]
-    pub fn knock(&self) -> Knock {
-        let mut held = self.held.lock();
-        if held.0.have_changed() {
-            held.0 = self.security.tls.as_ref().map(stamps).unwrap_or_default();
-            match Knock::of_peer(&self.listener, &self.security, &self.peers) {
-                Ok(knock) => held.1 = knock,
+    pub fn current(&self) -> ClientSecurity {
+        let mut cached = self.cached.lock();
+        if cached.0.have_changed() {
+            cached.0 = self.security.tls.as_ref().map(stamps).unwrap_or_default();
+            match ClientSecurity::for_peer(&self.listener, &self.security, &self.peers) {
+                Ok(client) => cached.1 = client,
                 Err(error) => tracing::error!(%error, "the certificates before stay in force"),
             }
         }
-        held.1.clone()
+        cached.1.clone()
     }
 }
 
-impl Knock {
-    fn of_peer(
+impl ClientSecurity {
+    fn for_peer(
         listener: &str,
         security: &ListenerSecurity,
         peers: &PeerConfig,
-    ) -> Result<Self, EntranceError> {
+    ) -> Result<Self, AuthSetupError> {
         let name = || listener.to_owned();
-        let host = if peers.checks_host { HostCheck::Strict } else { HostCheck::Off };
+        let host = if peers.verifies_hostname { HostCheck::Strict } else { HostCheck::Off };
         let tls = security.tls.as_ref().map(|tls| TlsClient::new(tls, host)).transpose();
-        let tls = tls.map_err(|error| EntranceError::Tls { listener: name(), error })?;
+        let tls = tls.map_err(|error| AuthSetupError::Tls { listener: name(), error })?;
         let login = security.sasl.as_ref().map(|sasl| login(listener, sasl, &peers.mechanism));
         let login = login.transpose();
-        let login = login.map_err(|error| EntranceError::Sasl { listener: name(), error })?;
+        let login = login.map_err(|error| AuthSetupError::Sasl { listener: name(), error })?;
         Ok(Self { tls, login })
     }
 
-    /// Makes an open connection one that requests can be sent on.
+    /// Runs the TLS and SASL handshakes, after which the connection is ready for requests.
     ///
     /// # Errors
-    /// Either side refuses the other, with the reason.
-    pub async fn enter(&self, host: &str, mut stream: Stream) -> io::Result<Stream> {
+    /// Either side rejects the other. The error gives the reason.
+    pub async fn handshake(&self, host: &str, mut stream: Stream) -> io::Result<Stream> {
         if let Some(tls) = &self.tls {
             stream = tls.connect(host, stream).await?;
         }
@@ -99,11 +99,11 @@ impl Knock {
         Ok(stream)
     }
 
-    /// What comes after TLS.
+    /// Runs the SASL exchange, which follows TLS.
     ///
     /// # Errors
-    /// The listener does not believe that somebody is who they say, or asks nobody; [`Obstacle::of`] says
-    /// what to do about it.
+    /// The listener rejects the credentials or does not use SASL. [`SecurityProblem::from_io_error`] suggests
+    /// a fix.
     pub async fn log_in(&self, stream: &mut Stream) -> io::Result<()> {
         match &self.login {
             Some(login) => authenticate(login, stream, self.tls.is_some()).await,
@@ -112,23 +112,24 @@ impl Knock {
     }
 }
 
-/// The mechanisms of a listener that asks who somebody is; `None` where it asks nobody.
+/// Queries a listener's SASL mechanisms. Returns `None` if it does not use SASL.
 ///
 /// # Errors
-/// It does not answer.
-pub async fn mechanisms_of(stream: &mut Stream) -> io::Result<Option<Vec<String>>> {
-    let answer = ask(stream, 1, &SaslHandshakeRequest::default()).await?;
-    let is_asking = ErrorCode::from_code(answer.error_code) != ErrorCode::IllegalSaslState;
-    Ok(is_asking.then(|| answer.mechanisms.iter().map(|name| name.to_string()).collect()))
+/// The listener does not respond.
+pub async fn probe_mechanisms(stream: &mut Stream) -> io::Result<Option<Vec<String>>> {
+    let response = send_request(stream, 1, &SaslHandshakeRequest::default()).await?;
+    let has_sasl = ErrorCode::from_code(response.error_code) != ErrorCode::IllegalSaslState;
+    Ok(has_sasl.then(|| response.mechanisms.iter().map(|name| name.to_string()).collect()))
 }
 
-/// Whom a broker says it is: the `username` and `password` of a mechanism's JAAS line.
+/// The broker's credentials: the `username` and `password` in a mechanism's JAAS config.
 fn login(listener: &str, sasl: &SaslConfig, wanted: &str) -> Result<Login, SaslSetupError> {
-    let named = sasl.mechanisms.iter().find(|of| of.name == wanted);
-    let of = named.or_else(|| sasl.mechanisms.first());
-    let mechanism = of.and_then(|of| Mechanism::of_name(&of.name)).unwrap_or(Mechanism::Plain);
+    let named = sasl.mechanisms.iter().find(|config| config.name == wanted);
+    let config = named.or_else(|| sasl.mechanisms.first());
+    let mechanism =
+        config.and_then(|config| Mechanism::from_name(&config.name)).unwrap_or(Mechanism::Plain);
     let key = jaas_key(listener, mechanism);
-    let module = of.map(|of| module(of, &key)).transpose()?.flatten();
+    let module = config.map(|config| parse_login_module(config, &key)).transpose()?.flatten();
     let option = |name: &str| module.as_ref()?.options.get(name).cloned();
     match (option("username"), option("password")) {
         (Some(user), Some(secret)) => Ok(Login { mechanism, user, secret, is_delegated: false }),
@@ -138,43 +139,52 @@ fn login(listener: &str, sasl: &SaslConfig, wanted: &str) -> Result<Login, SaslS
 
 async fn authenticate(login: &Login, stream: &mut Stream, is_encrypted: bool) -> io::Result<()> {
     let mechanism = StrBytes::from_static_str(login.mechanism.name());
-    let hello = SaslHandshakeRequest::default().with_mechanism(mechanism);
-    let answer = ask(stream, 1, &hello).await?;
-    match ErrorCode::from_code(answer.error_code) {
+    let handshake = SaslHandshakeRequest::default().with_mechanism(mechanism);
+    let response = send_request(stream, 1, &handshake).await?;
+    match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
-        ErrorCode::IllegalSaslState => return Err(refused(Obstacle::unasked(is_encrypted))),
+        ErrorCode::IllegalSaslState => {
+            return Err(io_error(SecurityProblem::sasl_disabled(is_encrypted)));
+        }
         _ => {
-            let served: Vec<&str> = answer.mechanisms.iter().map(|name| &**name).collect();
-            return Err(refused(Obstacle::no_mechanism(login.mechanism, &served)));
+            let enabled: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
+            return Err(io_error(SecurityProblem::unsupported_mechanism(
+                login.mechanism,
+                &enabled,
+            )));
         }
     }
     let nonce = nonce().ok_or_else(|| io::Error::other("the system gives no random numbers"))?;
     let (mut exchange, mut message) = LoginExchange::begin(login, nonce);
     loop {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
-        let answer = ask(stream, 2, &request).await?;
-        if answer.error_code != 0 {
-            let code = ErrorCode::from_code(answer.error_code);
-            let told = answer.error_message.as_deref().unwrap_or_else(|| code.message());
-            let obstacle = Obstacle::unbelieved(login.mechanism, told);
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, obstacle));
+        let response = send_request(stream, 2, &request).await?;
+        if response.error_code != 0 {
+            let code = ErrorCode::from_code(response.error_code);
+            let reason = response.error_message.as_deref().unwrap_or_else(|| code.message());
+            let problem = SecurityProblem::authentication_failed(login.mechanism, reason);
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, problem));
         }
-        match exchange.step(&answer.auth_bytes) {
+        match exchange.step(&response.auth_bytes) {
             Ok(Some(next)) => message = next,
             Ok(None) => return Ok(()),
             Err(error) => {
-                let cure = "make sure that this is the server that you mean";
-                return Err(refused(Obstacle::new(error.to_string(), cure)));
+                let hint = "make sure that this is the server that you mean";
+                return Err(io_error(SecurityProblem::new(error.to_string(), hint)));
             }
         }
     }
 }
 
-fn refused(obstacle: Obstacle) -> io::Error {
-    io::Error::other(obstacle)
+fn io_error(problem: SecurityProblem) -> io::Error {
+    io::Error::other(problem)
 }
 
-async fn ask<R: Request>(stream: &mut Stream, version: i16, request: &R) -> io::Result<R::Response>
+async fn send_request<R: Request>(
+    stream: &mut Stream,
+    version: i16,
+    request: &R,
+) -> io::Result<R::Response>
 where
     R::Response: Decodable + HeaderVersion,
 {
@@ -182,16 +192,16 @@ where
     stream.write_all(&frame.map_err(io::Error::other)?).await?;
     stream.flush().await?;
     let size = stream.read_u32().await?;
-    if size > ANSWER_BYTES_MAX {
-        return Err(refused(Obstacle::of_length(size)));
+    if size > RESPONSE_BYTES_MAX {
+        return Err(io_error(SecurityProblem::from_frame_length(size)));
     }
-    let mut answer = vec![0; size as usize];
-    stream.read_exact(&mut answer).await?;
-    let mut answer = Bytes::from(answer);
+    let mut response = vec![0; size as usize];
+    stream.read_exact(&mut response).await?;
+    let mut response = Bytes::from(response);
     let header = if R::Response::header_version(version) >= 1 { 5 } else { 4 };
-    if answer.len() < header {
+    if response.len() < header {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    answer.advance(header);
-    R::Response::decode(&mut answer, version).map_err(io::Error::other)
+    response.advance(header);
+    R::Response::decode(&mut response, version).map_err(io::Error::other)
 }

@@ -1,38 +1,37 @@
-//! What a connection passes before its first request: TLS, then SASL.
+//! Connection authentication: TLS, then SASL, before the first request.
 //!
 //! ```text
-//!   accepted stream ──Entrance::admit──> Guest { stream, session }, or the reason why not
-//!                       TLS handshake      the session says who it is, and until when
-//!                       SASL messages
+//!   accepted stream ──authenticate──> stream and session, or an error
+//!                     TLS handshake   the session holds the principal and its expiry
+//!                     SASL exchange
 //! ```
 //!
-//! Owns: both sides of it: the rules of one listener made out of its settings, certificates that are read
-//! again when their files change, the messages before somebody is known, and sessions that are proven again
-//! (KIP-368).
-//! Never: serves a request. Invariants: what is not known yet is bounded in bytes and in time; nobody is a
-//! guest who has not kept every rule of the listener.
+//! Covers the server and client sides: per-listener settings, reloading certificates when their files change,
+//! the messages before authentication, and re-authentication (KIP-368). This crate does not serve requests.
+//! Invariants: an unauthenticated connection is limited in bytes and time. A client gets a session only after
+//! it has passed every check of the listener.
 
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 
+mod authenticator;
 mod client;
-mod entrance;
-mod files;
-mod obstacle;
+mod diagnosis;
+mod file_stamps;
 pub mod sasl;
 mod session;
 #[cfg(test)]
 mod testing;
 pub mod tls;
 
-pub use client::{Knock, PeerWay, mechanisms_of};
-pub use entrance::{Entrance, EntranceError, Guest, Refused, Versions};
-pub use obstacle::Obstacle;
+pub use authenticator::{ApiVersionsFn, AuthError, AuthSetupError, Authenticated, Authenticator};
+pub use client::{ClientSecurity, PeerSecurity, probe_mechanisms};
+pub use diagnosis::SecurityProblem;
 pub use ottla_platform::stream::Stream;
 pub use sasl::accounts::Credentials;
-pub use session::Session;
+pub use session::AuthSession;
 
-/// What a listener needs of the machine: the time, and the way to a server of keys.
+/// The clock and the network access that a listener needs, the latter to reach a JWKS endpoint.
 #[derive(Clone, Debug)]
 pub struct Machine {
     pub clock: Clock,

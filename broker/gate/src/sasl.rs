@@ -1,7 +1,8 @@
-//! SASL of one listener: its mechanisms with their accounts, and the exchange of messages.
+//! The SASL setup of one listener: its enabled mechanisms and their accounts.
 //!
-//! Owns: [`SaslRules`], made of a [`SaslConfig`]. Never: the mechanisms' own messages (`ottla_security::sasl`
-//! has them). Invariant: a mechanism that is not enabled is not served.
+//! [`SaslServer`] is built from a [`SaslConfig`]. The mechanisms' message formats are in
+//! `ottla_security::sasl`.
+//! Invariant: only enabled mechanisms are accepted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +14,15 @@ use ottla_security::sasl::Mechanism;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 pub mod accounts;
+mod jwks;
 pub(crate) mod negotiation;
-mod tokens;
 
-use accounts::{Credentials, Known};
-use tokens::Tokens;
+use accounts::{Credentials, JaasUsers};
+use jwks::JwksSource;
 
 use crate::Machine;
 
-/// Why a listener's SASL cannot be served.
+/// Why a listener's SASL cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum SaslSetupError {
     #[error("{key}: {error}")]
@@ -32,7 +33,7 @@ pub enum SaslSetupError {
     )]
     NoAccounts { mechanism: &'static str, key: String },
     #[error("{key} is for {found}; {mechanism} has {wanted}")]
-    OtherModule { key: String, mechanism: &'static str, found: String, wanted: &'static str },
+    WrongModule { key: String, mechanism: &'static str, found: String, wanted: &'static str },
     #[error(
         "{key} has no username=\"NAME\" password=\"PASSWORD\": brokers say by them who they are to \
          each other"
@@ -49,89 +50,89 @@ pub enum SaslSetupError {
     Random,
 }
 
-/// What a listener asks of those who authenticate.
-pub struct SaslRules {
-    mechanisms: Vec<MechanismRules>,
+/// The mechanisms, accounts and limits with which a listener authenticates clients.
+pub struct SaslServer {
+    mechanisms: Vec<EnabledMechanism>,
     pub(crate) message_bytes_max: usize,
-    tokens: Tokens,
+    tokens: JwksSource,
     credentials: Arc<dyn Credentials>,
     secret: [u8; 32],
 }
 
-struct MechanismRules {
+struct EnabledMechanism {
     mechanism: Mechanism,
     session_max: Option<Duration>,
-    known: Known,
+    users: JaasUsers,
 }
 
-impl std::fmt::Debug for SaslRules {
+impl std::fmt::Debug for SaslServer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SaslRules").finish_non_exhaustive()
     }
 }
 
-impl SaslRules {
+impl SaslServer {
     /// # Errors
-    /// What is wrong with the settings.
+    /// A setting is invalid.
     pub fn new(
         listener: &str,
         config: &SaslConfig,
         credentials: Arc<dyn Credentials>,
         machine: &Machine,
     ) -> Result<Self, SaslSetupError> {
-        let (mut mechanisms, mut tokens) = (Vec::new(), Tokens::Nowhere);
-        for of in &config.mechanisms {
-            let Some(mechanism) = Mechanism::of_name(&of.name) else { continue };
+        let (mut mechanisms, mut tokens) = (Vec::new(), JwksSource::Unconfigured);
+        for entry in &config.mechanisms {
+            let Some(mechanism) = Mechanism::from_name(&entry.name) else { continue };
             let key = jaas_key(listener, mechanism);
-            let module = module(of, &key)?;
+            let module = parse_login_module(entry, &key)?;
             check_module(mechanism, module.as_ref(), &key)?;
             if mechanism == Mechanism::OAuthBearer {
-                tokens = Tokens::new(&config.tokens, module.as_ref(), machine)?;
+                tokens = JwksSource::new(&config.tokens, module.as_ref(), machine)?;
             }
-            let known = Known::of(mechanism, module.as_ref(), &key)?;
-            mechanisms.push(MechanismRules { mechanism, session_max: of.session_max, known });
+            let users = JaasUsers::from_module(mechanism, module.as_ref(), &key)?;
+            mechanisms.push(EnabledMechanism { mechanism, session_max: entry.session_max, users });
         }
         Ok(Self {
             mechanisms,
             message_bytes_max: config.message_bytes_max as usize,
             tokens,
             credentials,
-            secret: random()?,
+            secret: random_bytes()?,
         })
     }
 
     /// The names of the enabled mechanisms.
-    pub(crate) fn names(&self) -> Vec<StrBytes> {
-        let names = self.mechanisms.iter().map(|of| of.mechanism.name());
+    pub(crate) fn mechanism_names(&self) -> Vec<StrBytes> {
+        let names = self.mechanisms.iter().map(|entry| entry.mechanism.name());
         names.map(StrBytes::from_static_str).collect()
     }
 
-    /// Waits for what a client's message is judged by, where that has to be fetched: not for long.
+    /// Waits briefly for the signing key needed to verify a client's message, if it has to be fetched.
     pub(crate) async fn prepare_for(&self, mechanism: Mechanism, message: &[u8]) {
         if mechanism == Mechanism::OAuthBearer {
-            self.tokens.arrive_for(message).await;
+            self.tokens.wait_for_key(message).await;
         }
     }
 
-    fn of_name(&self, name: &str) -> Option<&MechanismRules> {
-        self.mechanisms.iter().find(|of| of.mechanism.name() == name)
+    fn find_by_name(&self, name: &str) -> Option<&EnabledMechanism> {
+        self.mechanisms.iter().find(|entry| entry.mechanism.name() == name)
     }
 
-    fn of(&self, mechanism: Mechanism) -> Option<&MechanismRules> {
-        self.mechanisms.iter().find(|of| of.mechanism == mechanism)
+    fn find(&self, mechanism: Mechanism) -> Option<&EnabledMechanism> {
+        self.mechanisms.iter().find(|entry| entry.mechanism == mechanism)
     }
 }
 
-/// The line of a mechanism, read.
-pub(crate) fn module(
-    of: &MechanismConfig,
+/// Parses a mechanism's JAAS config.
+pub(crate) fn parse_login_module(
+    entry: &MechanismConfig,
     key: &str,
 ) -> Result<Option<LoginModule>, SaslSetupError> {
-    let module = of.jaas.as_ref().map(|line| LoginModule::parse(line.expose())).transpose();
+    let module = entry.jaas.as_ref().map(|line| LoginModule::parse(line.expose())).transpose();
     module.map_err(|error| SaslSetupError::Jaas { key: key.to_owned(), error })
 }
 
-/// Where Kafka's users write the line.
+/// Kafka's config key for the JAAS config of a listener and mechanism.
 pub(crate) fn jaas_key(listener: &str, mechanism: Mechanism) -> String {
     let (listener, mechanism) = (listener.to_lowercase(), mechanism.name().to_lowercase());
     format!("listener.name.{listener}.{mechanism}.sasl.jaas.config")
@@ -152,7 +153,7 @@ fn check_module(
         None if mechanism == Mechanism::Plain => {
             Err(SaslSetupError::NoAccounts { mechanism: mechanism_name, key })
         }
-        Some(module) if module.simple_name() != wanted => Err(SaslSetupError::OtherModule {
+        Some(module) if module.simple_name() != wanted => Err(SaslSetupError::WrongModule {
             key,
             mechanism: mechanism_name,
             found: module.simple_name().to_owned(),
@@ -162,8 +163,8 @@ fn check_module(
     }
 }
 
-/// Bytes that nobody foresees.
-fn random<const N: usize>() -> Result<[u8; N], SaslSetupError> {
+/// Cryptographically secure random bytes.
+fn random_bytes<const N: usize>() -> Result<[u8; N], SaslSetupError> {
     let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).map_err(|_| SaslSetupError::Random)?;
     Ok(bytes)

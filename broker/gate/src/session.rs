@@ -1,8 +1,8 @@
-//! Who a connection is.
+//! The authenticated identity of a connection: its principal, expiry and re-authentication (KIP-368).
 //!
-//! Owns: the principal of a connection, the end of its proof, and the proof that takes its place (KIP-368).
-//! Never: what somebody may do. Invariants: a principal does not change while the connection is open; a proof
-//! that fails is the last thing that the connection hears of.
+//! It does not authorize requests.
+//! Invariants: the principal does not change while the connection is open. The response to a failed
+//! re-authentication is the last on the connection.
 
 use std::sync::{Arc, OnceLock};
 
@@ -14,57 +14,58 @@ use ottla_protocol::model::{MonoTime, Now};
 use ottla_security::Principal;
 use parking_lot::Mutex;
 
-use crate::sasl::SaslRules;
-use crate::sasl::negotiation::{Negotiation, Proof};
+use crate::sasl::SaslServer;
+use crate::sasl::negotiation::{Negotiation, SaslIdentity};
 
 /// One connection's identity.
 #[derive(Debug)]
-pub struct Session {
+pub struct AuthSession {
     principal: Arc<Principal>,
-    /// Set where it was proven by SASL.
-    proven: Option<Proven>,
-    /// Where it was not: whether somebody is known well enough for delegation tokens.
+    /// Set if the client authenticated with SASL.
+    sasl: Option<SaslSession>,
+    /// Without SASL: whether the client is authenticated well enough to manage delegation tokens.
     may_delegate: bool,
 }
 
 #[derive(Debug)]
-struct Proven {
-    rules: Arc<SaslRules>,
+struct SaslSession {
+    rules: Arc<SaslServer>,
     state: Mutex<State>,
-    /// Why it could not be proven again.
+    /// Why re-authentication failed.
     failure: OnceLock<String>,
 }
 
 #[derive(Debug)]
 struct State {
-    proof: Proof,
-    next: Option<Negotiation>,
+    identity: SaslIdentity,
+    reauth: Option<Negotiation>,
 }
 
-impl Session {
-    /// Of somebody who is not asked, or whose certificate says who it is.
+impl AuthSession {
+    /// A session for an anonymous client, or one identified by its certificate.
     #[must_use]
-    pub fn of(principal: Principal) -> Self {
+    pub fn new(principal: Principal) -> Self {
         let may_delegate = principal != Principal::anonymous();
-        Self::spoken_for(principal, may_delegate)
+        Self::forwarded(principal, may_delegate)
     }
 
-    /// Of somebody for whom another broker speaks, which says what [`Self::may_delegate`] is there.
+    /// A session for a client whose request another broker forwarded. That broker supplies
+    /// [`Self::may_delegate`].
     #[must_use]
-    pub fn spoken_for(principal: Principal, may_delegate: bool) -> Self {
-        Self { principal: Arc::new(principal), proven: None, may_delegate }
+    pub fn forwarded(principal: Principal, may_delegate: bool) -> Self {
+        Self { principal: Arc::new(principal), sasl: None, may_delegate }
     }
 
     #[must_use]
     pub fn anonymous() -> Self {
-        Self::of(Principal::anonymous())
+        Self::new(Principal::anonymous())
     }
 
-    pub(crate) fn proven(proof: Proof, rules: Arc<SaslRules>) -> Self {
-        let principal = Arc::new(proof.principal.clone());
-        let state = Mutex::new(State { proof, next: None });
-        let proven = Some(Proven { rules, state, failure: OnceLock::new() });
-        Self { principal, proven, may_delegate: true }
+    pub(crate) fn sasl(identity: SaslIdentity, rules: Arc<SaslServer>) -> Self {
+        let principal = Arc::new(identity.principal.clone());
+        let state = Mutex::new(State { identity, reauth: None });
+        let sasl = Some(SaslSession { rules, state, failure: OnceLock::new() });
+        Self { principal, sasl, may_delegate: true }
     }
 
     #[must_use]
@@ -72,71 +73,72 @@ impl Session {
         &self.principal
     }
 
-    /// Whether a delegation token proved it.
+    /// Whether the client authenticated with a delegation token.
     #[must_use]
     pub fn is_delegated(&self) -> bool {
-        self.proven.as_ref().is_some_and(|of| of.state.lock().proof.is_delegated)
+        self.sasl.as_ref().is_some_and(|sasl| sasl.state.lock().identity.is_delegated)
     }
 
-    /// Whether somebody may make, see or change delegation tokens (KIP-48): nobody without a name, and nobody
-    /// who came by such a token.
+    /// Whether the client may create, describe or change delegation tokens (KIP-48). Anonymous clients and
+    /// clients that authenticated with such a token may not.
     #[must_use]
     pub fn may_delegate(&self) -> bool {
         self.may_delegate && !self.is_delegated()
     }
 
-    /// Whether the proof has ended: nothing is answered any more but a new one.
+    /// Whether the session has expired. An expired session may only re-authenticate.
     #[must_use]
     pub fn is_expired(&self, now: MonoTime) -> bool {
-        let expires = self.proven.as_ref().and_then(|of| of.state.lock().proof.expires);
+        let expires = self.sasl.as_ref().and_then(|sasl| sasl.state.lock().identity.expires);
         expires.is_some_and(|end| now >= end)
     }
 
-    /// Why the connection is to end once what was asked is answered.
+    /// The reason to close the connection once its pending responses are sent, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
-        self.proven.as_ref()?.failure.get().map(String::as_str)
+        self.sasl.as_ref()?.failure.get().map(String::as_str)
     }
 
-    /// SaslHandshake on a connection that is known already.
+    /// Handles SaslHandshake on an authenticated connection.
     #[must_use]
     pub fn handshake(&self, mechanism: &str) -> SaslHandshakeResponse {
         let response = SaslHandshakeResponse::default();
-        let Some(proven) = &self.proven else {
+        let Some(sasl) = &self.sasl else {
             return response.with_error_code(ErrorCode::IllegalSaslState.code());
         };
-        let mut state = proven.state.lock();
-        // Where a proof holds for ever there is no other (KIP-368).
-        if state.proof.expires.is_none() {
+        let mut state = sasl.state.lock();
+        // A session that never expires cannot re-authenticate (KIP-368).
+        if state.identity.expires.is_none() {
             return response.with_error_code(ErrorCode::IllegalSaslState.code());
         }
-        // Whoever begins anew before the end has learned something, and would try again.
-        if state.next.is_some() {
-            proven.fail("SaslHandshake came before the last one was over");
+        // A client that restarts an unfinished exchange has already learned something, and could keep
+        // guessing.
+        if state.reauth.is_some() {
+            sasl.fail("SaslHandshake came before the last one was over");
             return response.with_error_code(ErrorCode::IllegalSaslState.code());
         }
-        let mut next = Negotiation::new(Arc::clone(&proven.rules), Some(state.proof.clone()));
-        let response = response.with_mechanisms(proven.rules.names());
-        if !next.begin(mechanism) {
-            proven.fail(format!("Unsupported SASL mechanism {mechanism}"));
+        let mut reauth = Negotiation::new(Arc::clone(&sasl.rules), Some(state.identity.clone()));
+        let response = response.with_mechanisms(sasl.rules.mechanism_names());
+        if !reauth.begin(mechanism) {
+            sasl.fail(format!("Unsupported SASL mechanism {mechanism}"));
             return response.with_error_code(ErrorCode::UnsupportedSaslMechanism.code());
         }
-        state.next = Some(next);
+        state.reauth = Some(reauth);
         response
     }
 
-    /// Waits for what [`Self::authenticate`] judges a message by, where that has to be fetched: not for long.
+    /// Waits briefly for the signing key that [`Self::authenticate`] needs, if it has to be fetched.
     pub async fn prepare(&self, message: &[u8]) {
-        let Some(proven) = &self.proven else { return };
-        // A new proof is by the same mechanism.
-        let mechanism = proven.state.lock().proof.mechanism;
-        proven.rules.prepare_for(mechanism, message).await;
+        let Some(sasl) = &self.sasl else { return };
+        // Re-authentication uses the same mechanism.
+        let mechanism = sasl.state.lock().identity.mechanism;
+        sasl.rules.prepare_for(mechanism, message).await;
     }
 
-    /// SaslAuthenticate on a connection that is known already.
+    /// Handles SaslAuthenticate on an authenticated connection.
     ///
     /// # Errors
-    /// The answer after which the connection ends.
+    /// Re-authentication failed. The error is the response to send before closing the connection.
     pub fn authenticate(
         &self,
         message: &Bytes,
@@ -144,39 +146,39 @@ impl Session {
     ) -> Result<SaslAuthenticateResponse, SaslAuthenticateResponse> {
         let response = SaslAuthenticateResponse::default();
         let text = |text: String| Some(StrBytes::from_string(text));
-        let Some((proven, mut state, mut next)) = self.proven.as_ref().and_then(|proven| {
-            let mut state = proven.state.lock();
-            let next = state.next.take()?;
-            Some((proven, state, next))
+        let Some((sasl, mut state, mut reauth)) = self.sasl.as_ref().and_then(|sasl| {
+            let mut state = sasl.state.lock();
+            let reauth = state.reauth.take()?;
+            Some((sasl, state, reauth))
         }) else {
             let message = "SaslAuthenticate request received after successful authentication";
             return Ok(response
                 .with_error_code(ErrorCode::IllegalSaslState.code())
                 .with_error_message(text(message.to_owned())));
         };
-        match next.step(message, now) {
-            Ok(answer) => {
-                match answer.proof {
-                    Some(proof) => state.proof = proof,
-                    None => state.next = Some(next),
+        match reauth.step(message, now) {
+            Ok(reply) => {
+                match reply.identity {
+                    Some(identity) => state.identity = identity,
+                    None => state.reauth = Some(reauth),
                 }
                 Ok(response
-                    .with_auth_bytes(answer.bytes)
-                    .with_session_lifetime_ms(answer.lifetime_ms))
+                    .with_auth_bytes(reply.bytes)
+                    .with_session_lifetime_ms(reply.lifetime_ms))
             }
-            Err(sentence) => {
-                proven.fail(sentence.as_str());
+            Err(reason) => {
+                sasl.fail(reason.as_str());
                 Err(response
                     .with_error_code(ErrorCode::SaslAuthenticationFailed.code())
-                    .with_error_message(text(sentence)))
+                    .with_error_message(text(reason)))
             }
         }
     }
 }
 
-impl Proven {
+impl SaslSession {
     fn fail(&self, reason: impl Into<String>) {
-        // The first one ends the connection.
+        // Only the first failure matters, because it closes the connection.
         let _first = self.failure.set(reason.into());
     }
 }

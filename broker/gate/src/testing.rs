@@ -1,4 +1,4 @@
-//! An identity provider for tests, on a port of its own: its keys change, and it signs tokens.
+//! A mock OAuth identity provider that serves a JWKS on its own port, rotates keys and signs tokens.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -6,29 +6,29 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use ottla_config::security::TokenConfig;
+use ottla_config::security::OAuthBearerConfig;
 use parking_lot::Mutex;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-/// The keys of a [`Provider`], by their ids.
+/// The keys of a [`MockProvider`], by their ids.
 type Signers = Vec<(&'static str, EcdsaKeyPair)>;
 
-pub(crate) struct Provider {
+pub(crate) struct MockProvider {
     url: String,
     keys: Mutex<Signers>,
-    asked: AtomicU32,
+    requests: AtomicU32,
 }
 
-impl Provider {
-    /// Without any key it is out of order.
+impl MockProvider {
+    /// Starts the provider. It responds with 503 while it has no keys.
     pub(crate) async fn start(ids: &[&'static str]) -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/keys", listener.local_addr().unwrap());
-        let provider = Arc::new(Self { url, keys: Mutex::default(), asked: AtomicU32::new(0) });
-        provider.have(ids);
+        let provider = Arc::new(Self { url, keys: Mutex::default(), requests: AtomicU32::new(0) });
+        provider.rotate_keys(ids);
         let serving = Arc::clone(&provider);
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
@@ -37,15 +37,15 @@ impl Provider {
                     stream.read_buf(&mut request).await.unwrap();
                 }
                 assert!(request.starts_with(b"GET /keys HTTP/1.1\r\nhost: 127.0.0.1:"));
-                let answer = serving.answer();
-                stream.write_all(answer.as_bytes()).await.unwrap();
+                let response = serving.jwks_response();
+                stream.write_all(response.as_bytes()).await.unwrap();
             }
         });
         provider
     }
 
-    /// From now on it has new keys with these ids, and no others.
-    pub(crate) fn have(&self, ids: &[&'static str]) {
+    /// Replaces all keys with new ones that have these ids.
+    pub(crate) fn rotate_keys(&self, ids: &[&'static str]) {
         let (kind, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
         let key = |id: &&'static str| {
             let document = EcdsaKeyPair::generate_pkcs8(kind, &random).unwrap();
@@ -54,14 +54,14 @@ impl Provider {
         *self.keys.lock() = ids.iter().map(key).collect();
     }
 
-    /// How often it was asked for its keys.
-    pub(crate) fn asked(&self) -> u32 {
-        self.asked.load(Ordering::Relaxed)
+    /// The number of JWKS requests so far.
+    pub(crate) fn requests(&self) -> u32 {
+        self.requests.load(Ordering::Relaxed)
     }
 
-    /// What a broker is told of it.
-    pub(crate) fn config(&self) -> TokenConfig {
-        TokenConfig {
+    /// The broker settings for this provider.
+    pub(crate) fn config(&self) -> OAuthBearerConfig {
+        OAuthBearerConfig {
             jwks_url: Some(self.url.clone()),
             jwks_refresh: Duration::from_secs(3_600),
             jwks_retry: Duration::from_millis(10),
@@ -75,8 +75,8 @@ impl Provider {
         }
     }
 
-    fn answer(&self) -> String {
-        self.asked.fetch_add(1, Ordering::Relaxed);
+    fn jwks_response(&self) -> String {
+        self.requests.fetch_add(1, Ordering::Relaxed);
         let keys = self.keys.lock();
         if keys.is_empty() {
             return "HTTP/1.1 503 Later\r\n\r\n".to_owned();
@@ -89,12 +89,13 @@ impl Provider {
         format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())
     }
 
-    /// What a client begins with that has a token of this user until the year 2100, signed with the last key.
+    /// A client's first OAUTHBEARER message, with a token for `user` that is signed with the last key and
+    /// expires in 2100.
     pub(crate) fn first_message(&self, user: &str) -> Vec<u8> {
         self.first_message_with(&format!(r#""sub":"{user}""#))
     }
 
-    /// The same with these claims.
+    /// Like `first_message`, with these claims.
     pub(crate) fn first_message_with(&self, claims: &str) -> Vec<u8> {
         let keys = self.keys.lock();
         let (id, pair) = keys.last().unwrap();

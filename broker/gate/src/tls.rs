@@ -1,21 +1,21 @@
-//! TLS of one listener, or towards one: rustls with the settings of Kafka's users.
+//! TLS for listeners and clients: rustls, configured from Kafka's `ssl.*` settings.
 //!
-//! Owns: [`TlsServer`] and [`TlsClient`], made of a [`TlsConfig`], and made anew when the setting or one of
-//! its files changes. Never: a connection's bytes after the handshake. Invariant: a change that cannot be
-//! carried out leaves what was in force, and says so.
+//! [`TlsServer`] and [`TlsClient`] are built from a [`TlsConfig`], and rebuilt when a setting or one of its
+//! files changes. This file does not handle traffic after the handshake.
+//! Invariant: a failed reload is logged and keeps the previous configuration.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::security::{ClientAuth, StoreConfig, StoreFormat, TlsConfig};
+use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
 use ottla_platform::stream::Stream;
 use ottla_protocol::model::MonoTime;
 use ottla_security::Principal;
 use ottla_security::certificate::Certificate;
-use ottla_security::mapping::MappingRules;
-use ottla_security::stores::{Identity, KeyForm, Passwords, PrivateKey, Store, StoreError};
+use ottla_security::principal_mapping::MappingRules;
+use ottla_security::stores::{KeyEntry, KeyFormat, KeyStore, Passwords, PrivateKey, StoreError};
 use parking_lot::Mutex;
 use rustls::client::UnbufferedClientConnection;
 use rustls::crypto::CryptoProvider;
@@ -27,22 +27,22 @@ use rustls::server::UnbufferedServerConnection;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error, InconsistentKeys, ServerConfig};
 
-use crate::files::Stamps;
-use crate::obstacle::Obstacle;
+use crate::diagnosis::SecurityProblem;
+use crate::file_stamps::FileStamps;
 
-mod choice;
-mod look;
+mod probe;
+mod protocols;
 mod stream;
 mod trust;
 
-pub use look::certificate_of;
+pub use probe::probe_certificate;
 use stream::TlsStream;
-use trust::Trusted;
+use trust::TrustStore;
 
-/// How often files are looked at, while connections come.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The minimum interval between checks of the files. Only new connections trigger a check.
+const RELOAD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why there is no TLS with these settings.
+/// Why TLS cannot be set up with these settings.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("{setting}: {path} cannot be read: {error}")]
@@ -60,31 +60,31 @@ pub enum TlsError {
     )]
     NoTrust,
     #[error("none of {setting}={values} is served: {served} are")]
-    Choice { setting: &'static str, values: String, served: String },
+    Unsupported { setting: &'static str, values: String, served: String },
     #[error("ssl.principal.mapping.rules: {0}")]
-    Mapping(#[from] ottla_security::mapping::MappingError),
+    Mapping(#[from] ottla_security::principal_mapping::MappingError),
     #[error("the certificate and its key are refused: {0}")]
-    Refused(#[from] rustls::Error),
+    Rejected(#[from] rustls::Error),
 }
 
-/// The side that listens.
+/// The server side of TLS for one listener.
 #[derive(Debug)]
-pub struct TlsServer(Mutex<Held>);
+pub struct TlsServer(Mutex<ServerState>);
 
 #[derive(Debug)]
-struct Held {
+struct ServerState {
     config: TlsConfig,
-    stamps: Stamps,
-    looked: MonoTime,
+    stamps: FileStamps,
+    checked_at: MonoTime,
     acceptor: Acceptor,
 }
 
-/// What one handshake goes by.
+/// The configuration used for one handshake.
 #[derive(Clone)]
 struct Acceptor {
     server: Arc<ServerConfig>,
     mapping: Arc<MappingRules>,
-    /// Seconds since 1970.
+    /// The certificate's expiry, in seconds since the Unix epoch.
     not_after: i64,
 }
 
@@ -96,47 +96,56 @@ impl std::fmt::Debug for Acceptor {
 
 impl TlsServer {
     /// # Errors
-    /// What is wrong with the settings or with a store.
+    /// A setting, key store or trust store is invalid.
     pub fn new(config: &TlsConfig, now: MonoTime) -> Result<Self, TlsError> {
-        for note in choice::notes(config) {
+        for note in protocols::config_warnings(config) {
             tracing::warn!("{note}");
         }
         let stamps = stamps(config);
         let acceptor = Acceptor::new(config)?;
-        Ok(Self(Mutex::new(Held { config: config.clone(), stamps, looked: now, acceptor })))
+        Ok(Self(Mutex::new(ServerState {
+            config: config.clone(),
+            stamps,
+            checked_at: now,
+            acceptor,
+        })))
     }
 
-    /// When the listener's certificate ends, in seconds since 1970.
+    /// When the listener's certificate expires, in seconds since the Unix epoch.
     #[must_use]
     pub fn not_after(&self) -> i64 {
         self.0.lock().acceptor.not_after
     }
 
-    /// Brings it in line with its settings and files.
+    /// Returns the acceptor, after rebuilding it if the settings or files have changed.
     fn current(&self, config: &TlsConfig, now: MonoTime) -> Acceptor {
-        let mut held = self.0.lock();
-        let is_due = held.config != *config || now.since(held.looked) >= LOOK_EVERY;
-        if is_due && (held.config != *config || held.stamps.have_changed()) {
-            held.stamps = stamps(config);
-            held.config = config.clone();
+        let mut state = self.0.lock();
+        let is_due =
+            state.config != *config || now.since(state.checked_at) >= RELOAD_CHECK_INTERVAL;
+        if is_due && (state.config != *config || state.stamps.have_changed()) {
+            state.stamps = stamps(config);
+            state.config = config.clone();
             match Acceptor::new(config) {
                 Ok(acceptor) => {
-                    held.acceptor = acceptor;
-                    tracing::info!(not_after = held.acceptor.not_after, "certificates are renewed");
+                    state.acceptor = acceptor;
+                    tracing::info!(
+                        not_after = state.acceptor.not_after,
+                        "certificates are renewed"
+                    );
                 }
                 Err(error) => tracing::error!(%error, "the certificates before stay in force"),
             }
         }
         if is_due {
-            held.looked = now;
+            state.checked_at = now;
         }
-        held.acceptor.clone()
+        state.acceptor.clone()
     }
 
-    /// Takes a connection's handshake; gives who its certificate says it is.
+    /// Runs the server handshake. Returns the principal of the client certificate, if there is one.
     ///
     /// # Errors
-    /// The handshake fails, or no rule gives the certificate's name a user.
+    /// The handshake fails, or no mapping rule matches the certificate's subject.
     pub async fn accept(
         &self,
         config: &TlsConfig,
@@ -144,47 +153,47 @@ impl TlsServer {
         stream: Stream,
     ) -> io::Result<(Stream, Option<Principal>)> {
         let Acceptor { server, mapping, .. } = self.current(config, now);
-        let side = UnbufferedServerConnection::new(server).map_err(io::Error::other)?;
-        let stream = TlsStream::open(side, stream).await?;
-        let shown = stream.state().peer_certificates().and_then(<[_]>::first);
-        let principal = shown.map(|der| name(der, &mapping)).transpose()?;
+        let connection = UnbufferedServerConnection::new(server).map_err(io::Error::other)?;
+        let stream = TlsStream::handshake(connection, stream).await?;
+        let presented = stream.state().peer_certificates().and_then(<[_]>::first);
+        let principal = presented.map(|der| map_principal(der, &mapping)).transpose()?;
         Ok((Stream::Wrapped(Box::new(stream)), principal))
     }
 }
 
-fn name(der: &CertificateDer<'_>, mapping: &MappingRules) -> io::Result<Principal> {
+fn map_principal(der: &CertificateDer<'_>, mapping: &MappingRules) -> io::Result<Principal> {
     let certificate = Certificate::parse(der);
     let subject = certificate.map(|of| of.subject).unwrap_or_default();
     let user = mapping.apply(&subject);
-    let refused = || format!("no rule of ssl.principal.mapping.rules is for {subject}");
-    user.map(Principal::user).ok_or_else(|| io::Error::other(refused()))
+    let no_rule = || format!("no rule of ssl.principal.mapping.rules is for {subject}");
+    user.map(Principal::user).ok_or_else(|| io::Error::other(no_rule()))
 }
 
 impl Acceptor {
     fn new(config: &TlsConfig) -> Result<Self, TlsError> {
         let mapping = Arc::new(MappingRules::parse(&config.mapping_rules)?);
-        let identity = identity(config)?.ok_or(TlsError::NoIdentity)?;
+        let identity = load_identity(config)?.ok_or(TlsError::NoIdentity)?;
         let first = identity.chain.first().and_then(|der| Certificate::parse(der));
-        let provider = Arc::new(choice::provider(config)?);
+        let provider = Arc::new(protocols::provider(config)?);
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(&choice::versions(config)?)?;
+            .with_protocol_versions(&protocols::versions(config)?)?;
         let builder = match config.client_auth {
             ClientAuth::None => builder.with_no_client_auth(),
-            asked => {
-                let chain = if config.trusts_chain { Chain::Whole } else { Chain::Own };
-                let trusted = trusted(config, chain)?.ok_or(TlsError::NoTrust)?;
-                let verifier =
-                    trusted.for_clients(asked == ClientAuth::Required, Arc::clone(&provider))?;
+            mode => {
+                let chain = if config.trusts_chain { ChainTrust::Whole } else { ChainTrust::Leaf };
+                let trusted = load_trust_store(config, chain)?.ok_or(TlsError::NoTrust)?;
+                let verifier = trusted
+                    .into_client_verifier(mode == ClientAuth::Required, Arc::clone(&provider))?;
                 builder.with_client_cert_verifier(verifier)
             }
         };
-        let key = Arc::new(certified(identity, &provider)?);
+        let key = Arc::new(certified_key(identity, &provider)?);
         let server = Arc::new(builder.with_cert_resolver(key));
         Ok(Self { server, mapping, not_after: first.map_or(0, |first| first.not_after) })
     }
 }
 
-/// The side that connects.
+/// The client side of TLS.
 #[derive(Clone)]
 pub struct TlsClient(Arc<ClientConfig>);
 
@@ -194,7 +203,7 @@ impl std::fmt::Debug for TlsClient {
     }
 }
 
-/// Whether the name of a server has to be that of its certificate.
+/// Whether the server's host name must match its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HostCheck {
     Strict,
@@ -203,68 +212,72 @@ pub enum HostCheck {
 }
 
 impl TlsClient {
-    /// Believes the trust store, or the authorities that the machine knows where there is none.
+    /// Uses the configured trust store, or the system's CA certificates if there is none.
     ///
     /// # Errors
-    /// What is wrong with the settings or with a store.
+    /// A setting, key store or trust store is invalid.
     pub fn new(config: &TlsConfig, host: HostCheck) -> Result<Self, TlsError> {
-        let provider = Arc::new(choice::provider(config)?);
-        let trusted = match trusted(config, Chain::Whole)? {
+        let provider = Arc::new(protocols::provider(config)?);
+        let trusted = match load_trust_store(config, ChainTrust::Whole)? {
             Some(trusted) => trusted,
-            None => Trusted::of_machine().ok_or(TlsError::NoTrust)?,
+            None => TrustStore::from_system().ok_or(TlsError::NoTrust)?,
         };
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(&choice::versions(config)?)?
+            .with_protocol_versions(&protocols::versions(config)?)?
             .dangerous()
-            .with_custom_certificate_verifier(trusted.for_servers(host, Arc::clone(&provider))?);
-        let client = match identity(config)? {
+            .with_custom_certificate_verifier(
+                trusted.into_server_verifier(host, Arc::clone(&provider))?,
+            );
+        let client = match load_identity(config)? {
             None => builder.with_no_client_auth(),
             Some(identity) => {
-                builder.with_client_cert_resolver(Arc::new(certified(identity, &provider)?))
+                builder.with_client_cert_resolver(Arc::new(certified_key(identity, &provider)?))
             }
         };
         Ok(Self(Arc::new(client)))
     }
 
-    /// Makes the handshake with a server that is called `host`.
+    /// Runs the handshake with the server named `host`.
     ///
     /// # Errors
-    /// The handshake fails; [`Obstacle::of`] says what to do about it.
+    /// The handshake fails. [`SecurityProblem::from_io_error`] suggests a fix.
     pub async fn connect(&self, host: &str, stream: Stream) -> io::Result<Stream> {
-        self.meet(host, stream).await.map(|(stream, _)| stream)
+        self.connect_with_certificate(host, stream).await.map(|(stream, _)| stream)
     }
 
-    /// As [`Self::connect`], with the certificate that the server has shown.
+    /// Like [`Self::connect`], but also returns the server's certificate.
     ///
     /// # Errors
     /// The handshake fails.
-    pub async fn meet(
+    pub async fn connect_with_certificate(
         &self,
         host: &str,
         stream: Stream,
     ) -> io::Result<(Stream, Option<Certificate>)> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let side = UnbufferedClientConnection::new(Arc::clone(&self.0), name);
-        let stream = TlsStream::open(side.map_err(io::Error::other)?, stream).await;
-        let stream = stream.map_err(|error| Obstacle::of_handshake(host, error))?;
-        let shown = stream.state().peer_certificates().and_then(<[_]>::first);
-        let shown = shown.and_then(|der| Certificate::parse(der));
-        Ok((Stream::Wrapped(Box::new(stream)), shown))
+        let connection = UnbufferedClientConnection::new(Arc::clone(&self.0), name);
+        let stream = TlsStream::handshake(connection.map_err(io::Error::other)?, stream).await;
+        let stream = stream.map_err(|error| SecurityProblem::wrap_handshake_error(host, error))?;
+        let presented = stream.state().peer_certificates().and_then(<[_]>::first);
+        let presented = presented.and_then(|der| Certificate::parse(der));
+        Ok((Stream::Wrapped(Box::new(stream)), presented))
     }
 }
 
-/// A key with certificates of any version: those that `openssl x509 -req` makes without extensions are of
-/// version 1, and Java's clients take them.
-fn certified(identity: Identity, provider: &CryptoProvider) -> Result<SingleCertAndKey, Error> {
+/// Pairs a key with certificates of any X.509 version. `openssl x509 -req` without extensions creates version
+/// 1 certificates, and Java clients accept them.
+fn certified_key(identity: KeyEntry, provider: &CryptoProvider) -> Result<SingleCertAndKey, Error> {
     let (chain, key) = for_rustls(identity);
     let certified = CertifiedKey::new(chain, provider.key_provider.load_private_key(key)?);
     match certified.keys_match() {
         Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => {}
         Err(Error::InvalidCertificate(_)) => {
-            // What rustls does not read has the public key in it all the same.
-            let own = certified.key.public_key();
+            // rustls cannot parse this certificate, but its bytes must still contain the public key.
+            let public_key = certified.key.public_key();
             let der = certified.end_entity_cert()?;
-            if own.is_some_and(|own| !der.windows(own.len()).any(|part| part == own.as_ref())) {
+            if public_key.is_some_and(|public_key| {
+                !der.windows(public_key.len()).any(|part| part == public_key.as_ref())
+            }) {
                 return Err(InconsistentKeys::KeyMismatch.into());
             }
         }
@@ -273,37 +286,37 @@ fn certified(identity: Identity, provider: &CryptoProvider) -> Result<SingleCert
     Ok(SingleCertAndKey::from(certified))
 }
 
-fn for_rustls(identity: Identity) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
-    let Identity { key: PrivateKey { form, der }, chain } = identity;
-    let key = match form {
-        KeyForm::Pkcs8 => PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(der)),
-        KeyForm::Pkcs1 => PrivateKeyDer::Pkcs1(PrivatePkcs1KeyDer::from(der)),
-        KeyForm::Sec1 => PrivateKeyDer::Sec1(PrivateSec1KeyDer::from(der)),
+fn for_rustls(identity: KeyEntry) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
+    let KeyEntry { key: PrivateKey { format, der }, chain } = identity;
+    let key = match format {
+        KeyFormat::Pkcs8 => PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(der)),
+        KeyFormat::Pkcs1 => PrivateKeyDer::Pkcs1(PrivatePkcs1KeyDer::from(der)),
+        KeyFormat::Sec1 => PrivateKeyDer::Sec1(PrivateSec1KeyDer::from(der)),
     };
     (chain.into_iter().map(CertificateDer::from).collect(), key)
 }
 
-fn identity(config: &TlsConfig) -> Result<Option<Identity>, TlsError> {
+fn load_identity(config: &TlsConfig) -> Result<Option<KeyEntry>, TlsError> {
     let Some(store) = &config.key_store else { return Ok(None) };
     let key = config.key_password.as_ref().map(|password| password.expose());
-    let (found, place) = read(store, "ssl.keystore.location", key)?;
+    let (found, place) = read_store(store, "ssl.keystore.location", key)?;
     found.identity.map(Some).ok_or(TlsError::NoKey { place })
 }
 
-/// What a key in a trust store speaks for.
+/// Which certificates of a private key entry in a trust store are trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Chain {
-    /// Its own certificate, as in Java: its authority has signed others, too.
-    Own,
+enum ChainTrust {
+    /// Only the key's own certificate, as in Java, because its CA has also signed others.
+    Leaf,
     Whole,
 }
 
-fn trusted(config: &TlsConfig, chain: Chain) -> Result<Option<Trusted>, TlsError> {
+fn load_trust_store(config: &TlsConfig, chain: ChainTrust) -> Result<Option<TrustStore>, TlsError> {
     let Some(store) = &config.trust_store else { return Ok(None) };
-    let (found, _) = read(store, "ssl.truststore.location", None)?;
-    // PEM has no entries: whatever stands there is meant.
-    let is_whole = chain == Chain::Whole || is_pem(store);
-    let most = if is_whole { usize::MAX } else { 1 };
+    let (found, _) = read_store(store, "ssl.truststore.location", None)?;
+    // PEM has no key entries, so every certificate in it is trusted.
+    let is_whole = chain == ChainTrust::Whole || is_pem(store);
+    let max = if is_whole { usize::MAX } else { 1 };
     let chain_len = found.identity.as_ref().map_or(0, |identity| identity.chain.len());
     if config.trusts_chain
         && config.client_auth != ClientAuth::None
@@ -316,44 +329,48 @@ fn trusted(config: &TlsConfig, chain: Chain) -> Result<Option<Trusted>, TlsError
              brokers alone in listener.name.CONTROLLER.ssl.truststore.location"
         );
     }
-    let own = found.identity.into_iter().flat_map(|identity| identity.chain.into_iter().take(most));
-    Ok(Some(Trusted::new(found.certificates.into_iter().chain(own))))
+    let key_chain =
+        found.identity.into_iter().flat_map(|identity| identity.chain.into_iter().take(max));
+    Ok(Some(TrustStore::new(found.certificates.into_iter().chain(key_chain))))
 }
 
-const fn is_pem(store: &StoreConfig) -> bool {
-    matches!(store, StoreConfig::Inline { .. } | StoreConfig::File { format: StoreFormat::Pem, .. })
+const fn is_pem(store: &KeyStoreConfig) -> bool {
+    matches!(
+        store,
+        KeyStoreConfig::Inline { .. } | KeyStoreConfig::File { format: KeyStoreFormat::Pem, .. }
+    )
 }
 
-fn read(
-    store: &StoreConfig,
+fn read_store(
+    store: &KeyStoreConfig,
     setting: &'static str,
     key_password: Option<&str>,
-) -> Result<(Store, String), TlsError> {
+) -> Result<(KeyStore, String), TlsError> {
     let (bytes, password, place) = match store {
-        StoreConfig::File { path, password, .. } => {
+        KeyStoreConfig::File { path, password, .. } => {
             let read = std::fs::read(path);
             let bytes =
                 read.map_err(|error| TlsError::File { setting, path: path.clone(), error })?;
             (bytes, password.as_ref(), path.display().to_string())
         }
-        StoreConfig::Inline { certificates, key } => {
+        KeyStoreConfig::Inline { certificates, key } => {
             let key = key.as_ref().map_or("", |key| key.expose());
             let text = format!("{key}\n{}", certificates.expose());
             (text.into_bytes(), None, "PEM in the settings".to_owned())
         }
     };
     let passwords = Passwords { store: password.map(|of| of.expose()), key: key_password };
-    match Store::read(&bytes, passwords) {
+    match KeyStore::read(&bytes, passwords) {
         Ok(found) => Ok((found, place)),
         Err(error) => Err(TlsError::Store { setting, place, error }),
     }
 }
 
-pub(crate) fn stamps(config: &TlsConfig) -> Stamps {
+pub(crate) fn stamps(config: &TlsConfig) -> FileStamps {
     let stores = config.key_store.iter().chain(&config.trust_store);
-    Stamps::of(stores.filter_map(|store| match store {
-        StoreConfig::File { path, .. } => Some(Path::to_owned(path)),
-        StoreConfig::Inline { .. } => None,
+    FileStamps::new(stores.filter_map(|store| match store {
+        KeyStoreConfig::File { path, .. } => Some(Path::to_owned(path)),
+        KeyStoreConfig::Inline { .. } => None,
     }))
 }
 

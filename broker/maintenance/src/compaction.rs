@@ -1,60 +1,64 @@
-//! The driver of compaction.
+//! Runs log compaction.
 //!
-//! Owns: the order of cleanings, `log.cleaner.io.max.bytes.per.second`, and that a stop ends one soon.
-//! Never: what survives.
+//! Cleans the logs in order, enforces `log.cleaner.io.max.bytes.per.second` and aborts promptly at shutdown.
+//! It does not decide which records are kept.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use ottla_broker_metadata::topics::Topics;
-use ottla_platform::memory::MemoryShares;
+use ottla_platform::memory::MemoryBudgets;
 use ottla_protocol::model::{MonoTime, Now, TopicPartition};
-use ottla_storage::cleaner::MapMemory;
+use ottla_storage::cleaner::OffsetMapOptions;
 use ottla_storage::cleaner::range::CompactionSettings;
 
-use crate::Upkeep;
+use crate::Maintenance;
 
 /// Cleans log after log until none is due.
-pub(super) fn run(upkeep: &Upkeep) {
-    clean(upkeep, || upkeep.clock.now(), |name| settings_of(&upkeep.topics, name));
+pub(super) fn run(context: &Maintenance) {
+    clean(context, || context.clock.now(), |name| settings_of(&context.topics, name));
 }
 
-/// Cleans some logs as if it were later, however little there is to clean.
-pub(super) fn run_for(upkeep: &Upkeep, then: Now, is_meant: impl Fn(&TopicPartition) -> bool) {
+/// Cleans the selected logs as if the time were `then`, ignoring the minimum dirty ratio.
+pub(super) fn run_for(
+    context: &Maintenance,
+    then: Now,
+    is_selected: impl Fn(&TopicPartition) -> bool,
+) {
     let settings = |name: &TopicPartition| {
-        let settings = is_meant(name).then(|| settings_of(&upkeep.topics, name)).flatten()?;
+        let settings = is_selected(name).then(|| settings_of(&context.topics, name)).flatten()?;
         Some(CompactionSettings { dirty_ratio_min: 0.0, ..settings })
     };
-    clean(upkeep, || then, settings);
+    clean(context, || then, settings);
 }
 
 fn clean(
-    upkeep: &Upkeep,
+    context: &Maintenance,
     time: impl Fn() -> Now,
     settings: impl Fn(&TopicPartition) -> Option<CompactionSettings>,
 ) {
-    let config = upkeep.config.get();
+    let config = context.config.get();
     let cleaner = &config.broker.log.cleaner;
-    let memory = MapMemory {
-        bytes: cleaner.dedupe_buffer.to_usize().min(MemoryShares::here().keys),
-        seeds: [upkeep.random.next_u64(), upkeep.random.next_u64()],
+    let memory = OffsetMapOptions {
+        bytes: cleaner.dedupe_buffer.to_usize().min(MemoryBudgets::detect().compaction_keys),
+        seeds: [context.random.next_u64(), context.random.next_u64()],
     };
-    let clock = || upkeep.clock.now().mono;
-    let mut rate = Rate::of(cleaner.io_bytes_per_second_max, clock());
+    let clock = || context.clock.now().mono;
+    let mut rate = Throttler::new(cleaner.io_bytes_per_second_max, clock());
     loop {
         let now = time();
         let mut budget = |bytes: u64| {
             rate.spend(bytes, clock, |wait| {
-                if upkeep.stopping.has_begun() {
+                if context.stopping.is_triggered() {
                     return ControlFlow::Break(());
                 }
                 std::thread::sleep(wait);
-                // A cleaning may take hours, and somebody may want it done sooner.
-                let config = upkeep.config.get();
+                // A cleaning may take hours, and the operator may raise the rate meanwhile.
+                let config = context.config.get();
                 ControlFlow::Continue(config.broker.log.cleaner.io_bytes_per_second_max)
             })
         };
-        if !upkeep.replicas.compact_one(&settings, memory, now, &mut budget) {
+        if !context.replicas.compact_one(&settings, memory, now, &mut budget) {
             return;
         }
     }
@@ -72,26 +76,26 @@ fn settings_of(topics: &Topics, name: &TopicPartition) -> Option<CompactionSetti
 }
 
 /// Keeps reading and writing below a rate.
-struct Rate {
+struct Throttler {
     bytes_per_second: f64,
     started: MonoTime,
     spent: f64,
 }
 
-impl Rate {
-    fn of(bytes_per_second: f64, now: MonoTime) -> Self {
+impl Throttler {
+    fn new(bytes_per_second: f64, now: MonoTime) -> Self {
         Self { bytes_per_second, started: now, spent: 0.0 }
     }
 
-    /// Waits until the bytes spent so far fit the rate. `pause` waits for a while, and says which rate
-    /// holds by now, or that nothing is to be waited for any more.
+    /// Waits until the bytes spent so far fit the rate. `pause` sleeps and returns the current rate, or
+    /// breaks to abort the wait.
     fn spend(
         &mut self,
         bytes: u64,
         now: impl Fn() -> MonoTime,
         mut pause: impl FnMut(Duration) -> ControlFlow<(), f64>,
     ) -> ControlFlow<()> {
-        /// Longest pause, so that a stop is seen.
+        /// The longest pause, so that a shutdown is noticed.
         const PAUSE_MAX: Duration = Duration::from_secs(1);
         #[allow(clippy::cast_precision_loss, reason = "a rate needs no more than 53 bits")]
         let bytes = bytes as f64;
@@ -102,7 +106,7 @@ impl Rate {
             let rate = pause(left.min(PAUSE_MAX))?;
             let is_new = rate.to_bits() != self.bytes_per_second.to_bits();
             if is_new {
-                *self = Self::of(rate, now());
+                *self = Self::new(rate, now());
             }
             if is_new || left <= PAUSE_MAX {
                 return ControlFlow::Continue(());
@@ -117,11 +121,11 @@ mod tests {
 
     use super::*;
 
-    /// Spends a MiB at a time; answers how long each took, and the longest pause.
+    /// Spends one MiB at a time. Returns how long each took, and the longest pause.
     fn spend(rates: &[f64]) -> (Vec<u64>, Duration) {
         let (time, longest) = (Cell::new(Duration::ZERO), Cell::new(Duration::ZERO));
         let now = || MonoTime::from_start(time.get());
-        let mut rate = Rate::of(rates[0], now());
+        let mut rate = Throttler::new(rates[0], now());
         let seconds = rates.iter().map(|wanted| {
             let begin = time.get();
             let pause = |wait| {
@@ -136,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_below_what_is_read_at_once_holds() {
+    fn a_rate_below_the_read_size_is_enforced() {
         const MIB: f64 = 1_048_576.0;
         assert_eq!(spend(&[f64::MAX; 3]), (vec![0; 3], Duration::ZERO));
         assert_eq!(spend(&[MIB / 64.0; 3]), (vec![64; 3], Duration::from_secs(1)));
@@ -145,8 +149,8 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_is_not_waited_for() {
-        let mut rate = Rate::of(1.0, MonoTime::default());
+    fn shutdown_interrupts_the_throttle() {
+        let mut rate = Throttler::new(1.0, MonoTime::default());
         let mut pauses = 0;
         let stopped = rate.spend(1 << 20, MonoTime::default, |_| {
             pauses += 1;

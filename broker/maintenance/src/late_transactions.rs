@@ -1,7 +1,6 @@
-//! Transactions that hold readers of committed records back for longer than any may take.
+//! Detects and logs hanging transactions, which block `read_committed` consumers beyond the maximum timeout.
 //!
-//! Owns: when a transaction is late, and the line that names its producer. Never: ends one; a person does,
-//! with what the line tells.
+//! It never aborts a transaction. The log line names the producer, so that an operator can.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +9,13 @@ use ottla_broker_metadata::topics::Topics;
 use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_replication::partition::Partition;
 
-use crate::Upkeep;
+use crate::Maintenance;
 
-/// Beyond `transaction.max.timeout.ms`, after which the coordinator ends a transaction, until it is late.
+/// A transaction is late this long after `transaction.max.timeout.ms`, by which the coordinator should have
+/// ended it.
 const GRACE: Duration = Duration::from_secs(5 * 60);
-/// Lines for one look at all partitions: a coordinator that is away holds up many.
-const NAMED_MAX: usize = 10;
+/// The maximum number of log lines per scan: an unavailable coordinator blocks many partitions.
+const LOGGED_MAX: usize = 10;
 
 /// The transaction that holds back a partition's last stable offset.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub struct LateTransaction {
     last_write: Timestamp,
 }
 
-/// Those of all partitions that this broker leads, where a transaction may take `timeout_max`.
+/// The late transactions of all partitions that this broker leads, given the maximum timeout `timeout_max`.
 pub fn all(
     topics: &Topics,
     timeout_max: Duration,
@@ -50,19 +50,19 @@ pub fn all(
     })
 }
 
-/// Names them in the log.
-pub(crate) fn report(upkeep: &Upkeep) {
-    let timeout_max = upkeep.config.get().broker.transactions.timeout_max;
-    let mut late = all(&upkeep.topics, timeout_max, upkeep.clock.now().wall);
-    for one in late.by_ref().take(NAMED_MAX) {
-        let waits = one.partition.watermarks();
+/// Logs the late transactions.
+pub(crate) fn report(context: &Maintenance) {
+    let timeout_max = context.config.get().broker.transactions.timeout_max;
+    let mut late = all(&context.topics, timeout_max, context.clock.now().wall);
+    for transaction in late.by_ref().take(LOGGED_MAX) {
+        let watermarks = transaction.partition.watermarks();
         tracing::warn!(
-            partition = %one.partition.name(),
-            producer_id = %one.producer_id,
-            producer_epoch = %one.epoch,
-            first_offset = %one.first_offset,
-            last_write_ms = one.last_write.0,
-            held_back = waits.high_watermark.0 - waits.last_stable.0,
+            partition = %transaction.partition.name(),
+            producer_id = %transaction.producer_id,
+            producer_epoch = %transaction.epoch,
+            first_offset = %transaction.first_offset,
+            last_write_ms = transaction.last_write.0,
+            held_back = watermarks.high_watermark.0 - watermarks.last_stable.0,
             "a transaction is open for too long: consumers of committed records do not get past it; \
              `kafka-transactions abort` ends it"
         );

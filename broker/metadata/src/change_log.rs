@@ -1,7 +1,8 @@
-//! The log lines about changes of the metadata: topics, configs, brokers, ACLs, users and quotas.
+//! Logs metadata changes: topics, configs, brokers, ACLs, users and quotas.
 //!
-//! Owns: their texts and fields, and their limit. Never: leaders and ISRs, which the metadata of replicated
-//! partitions does not hold (`cluster::leader_log`). Invariant: no line holds a secret.
+//! The number of lines is limited. Leaders and ISRs of replicated partitions are not in the metadata;
+//! `cluster::leader_log` logs them.
+//! Invariant: no line contains a secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,12 +13,12 @@ use ottla_coordinator::metadata::{
 };
 use tracing::info;
 
-/// Lines of one kind for one change; the rest is counted in one more.
+/// The maximum number of lines of one kind per change. One more line counts the rest.
 const LINES_MAX: usize = 20;
-/// Characters of a config value. A list of throttled replicas may name every partition.
+/// The maximum characters of a logged config value. A list of throttled replicas may name every partition.
 const VALUE_MAX: usize = 200;
 
-/// Logs what differs between two images.
+/// Logs the differences between two images.
 pub(crate) fn log(before: &MetadataImage, after: &MetadataImage, delta: &MetadataDelta) {
     if !tracing::enabled!(tracing::Level::INFO) {
         return;
@@ -35,7 +36,7 @@ pub(crate) fn log(before: &MetadataImage, after: &MetadataImage, delta: &Metadat
     }
 }
 
-fn limited<T>(kind: &str, items: impl IntoIterator<Item = T>, log: impl FnMut(T)) {
+fn log_limited<T>(kind: &str, items: impl IntoIterator<Item = T>, log: impl FnMut(T)) {
     let mut items = items.into_iter();
     items.by_ref().take(LINES_MAX).for_each(log);
     let count = items.count();
@@ -67,12 +68,12 @@ fn broker_event(old: Option<&BrokerImage>, new: Option<&BrokerImage>) -> Option<
 }
 
 fn log_topics(before: &MetadataImage, after: &MetadataImage, delta: &MetadataDelta) {
-    limited("topics deleted", &delta.deleted_topics, |topic| {
+    log_limited("topics deleted", &delta.deleted_topics, |topic| {
         info!(topic = &*topic.name, partitions = topic.partitions.len(), "topic deleted");
     });
     let changed = delta.partitions.keys().filter_map(|id| after.topic_by_id(*id));
     let created = changed.clone().filter(|topic| before.topic_by_id(topic.id).is_none());
-    limited("topics created", created, |topic| {
+    log_limited("topics created", created, |topic| {
         info!(
             topic = &*topic.name,
             partitions = topic.partitions.len(),
@@ -83,7 +84,7 @@ fn log_topics(before: &MetadataImage, after: &MetadataImage, delta: &MetadataDel
     });
     let pairs = changed.filter_map(|new| Some((before.topic_by_id(new.id)?, new)));
     let grown = pairs.clone().filter(|(old, new)| new.partitions.len() > old.partitions.len());
-    limited("topics got partitions", grown, |(old, new)| {
+    log_limited("topics got partitions", grown, |(old, new)| {
         let (from, to) = (old.partitions.len(), new.partitions.len());
         info!(topic = &*new.name, from, to, "partitions added");
     });
@@ -91,9 +92,13 @@ fn log_topics(before: &MetadataImage, after: &MetadataImage, delta: &MetadataDel
         let both = old.partitions.iter().zip(&new.partitions);
         (new, both.filter(|(old, new)| !old.is_reassigning() && new.is_reassigning()).count())
     });
-    limited("topics are reassigned", moved.filter(|(_, count)| *count > 0), |(topic, count)| {
-        info!(topic = &*topic.name, partitions = count, "partition reassignment started");
-    });
+    log_limited(
+        "topics are reassigned",
+        moved.filter(|(_, count)| *count > 0),
+        |(topic, count)| {
+            info!(topic = &*topic.name, partitions = count, "partition reassignment started");
+        },
+    );
 }
 
 fn log_configs(before: &MetadataImage, after: &MetadataImage, delta: &MetadataDelta) {
@@ -103,7 +108,7 @@ fn log_configs(before: &MetadataImage, after: &MetadataImage, delta: &MetadataDe
         resource.kind != ResourceType::Topic
             || id(before, &resource.name) == id(after, &resource.name)
     });
-    limited("configs changed", changed, |resource| {
+    log_limited("configs changed", changed, |resource| {
         let (name, configs) = (&*resource.name, config_changes(Some(before), after, resource));
         match resource.kind {
             ResourceType::Topic => info!(topic = name, configs, "topic config changed"),
@@ -134,12 +139,12 @@ fn config_changes(
     let change = |key: &String| match after.config(resource, key) {
         value if value == before.and_then(|image| image.config(resource, key)) => None,
         None => Some(format!("{key} (removed)")),
-        Some(value) => Some(format!("{key}={}", shown(resource.kind, key, value))),
+        Some(value) => Some(format!("{key}={}", display_value(resource.kind, key, value))),
     };
     keys.into_iter().filter_map(change).collect::<Vec<_>>().join(", ")
 }
 
-fn shown(kind: ResourceType, key: &str, value: &str) -> String {
+fn display_value(kind: ResourceType, key: &str, value: &str) -> String {
     // A URL may hold a password or a token, although its key is not a sensitive one.
     if kind == ResourceType::Broker && (is_sensitive(key) || value.contains(['@', '?'])) {
         return "(hidden)".to_owned();
@@ -156,18 +161,22 @@ fn log_acls(before: &MetadataImage, after: &MetadataImage) {
         return;
     }
     for (verb, all, others) in [("deleted", old, new), ("created", new, old)] {
-        limited(&format!("ACLs {verb}"), all.iter().filter(|acl| !others.contains(acl)), |acl| {
-            info!(
-                principal = acl.principal,
-                permission = acl.permission.name(),
-                operation = acl.operation.name(),
-                resource_type = acl.resource.name(),
-                resource = acl.name,
-                pattern = acl.pattern.name(),
-                host = acl.host,
-                "ACL {verb}"
-            );
-        });
+        log_limited(
+            &format!("ACLs {verb}"),
+            all.iter().filter(|acl| !others.contains(acl)),
+            |acl| {
+                info!(
+                    principal = acl.principal,
+                    permission = acl.permission.name(),
+                    operation = acl.operation.name(),
+                    resource_type = acl.resource.name(),
+                    resource = acl.name,
+                    pattern = acl.pattern.name(),
+                    host = acl.host,
+                    "ACL {verb}"
+                );
+            },
+        );
     }
 }
 
@@ -185,7 +194,7 @@ fn log_users(before: &MetadataImage, after: &MetadataImage) {
             events.insert((user, hash), verb);
         }
     }
-    limited("SCRAM credentials changed", events, |((user, hash), verb)| {
+    log_limited("SCRAM credentials changed", events, |((user, hash), verb)| {
         info!(user, mechanism = hash.mechanism(), "SCRAM credential {verb}");
     });
 }
@@ -194,7 +203,7 @@ fn log_quotas(before: &MetadataImage, after: &MetadataImage) {
     let (old, new) = (before.security().quotas(), after.security().quotas());
     let entities: BTreeSet<_> = old.keys().chain(new.keys()).collect();
     let changed = entities.into_iter().filter(|entity| old.get(*entity) != new.get(*entity));
-    limited("quotas changed", changed, |entity| {
+    log_limited("quotas changed", changed, |entity| {
         let values = new.get(entity).into_iter().flatten();
         let quotas: Vec<String> = values.map(|(key, value)| format!("{key}={}", value.0)).collect();
         info!(entity = entity.to_string(), quotas = quotas.join(", "), "client quota changed");
@@ -207,13 +216,16 @@ mod tests {
 
     #[test]
     fn secrets_are_hidden_and_long_values_are_cut() {
-        let broker = |key, value| shown(ResourceType::Broker, key, value);
+        let broker = |key, value| display_value(ResourceType::Broker, key, value);
         assert_eq!(broker("log.retention.ms", "1000"), "1000");
         assert_eq!(broker("listener.name.a.ssl.key.password", "1000"), "(hidden)");
         assert_eq!(broker("plugin.of.somebody", "x"), "(hidden)");
         assert_eq!(broker("sasl.oauthbearer.jwks.endpoint.url", "https://a:b@host"), "(hidden)");
-        let long =
-            shown(ResourceType::Topic, "leader.replication.throttled.replicas", &"é".repeat(900));
+        let long = display_value(
+            ResourceType::Topic,
+            "leader.replication.throttled.replicas",
+            &"é".repeat(900),
+        );
         assert_eq!(long.chars().count(), VALUE_MAX + 3);
     }
 }

@@ -1,8 +1,7 @@
-//! What the cluster has decided, and what of it is on this node.
+//! The cluster metadata on this node: the metadata log, its image, and the topics that this broker serves.
 //!
-//! Owns: the metadata log and its image, the topics that this broker serves. Never: a rule of a command
-//! (`coordinator::metadata`), or what the rest of the broker does about an image
-//! ([`service::Audience`]).
+//! The rules of commands are in `coordinator::metadata`. The rest of the broker reacts to a new image through
+//! [`service::MetadataListener`].
 
 mod change_log;
 pub mod replay;

@@ -1,8 +1,8 @@
-//! Reading a log of our own from its start to its end.
+//! Replays an internal log from start to end, to load state from it.
 //!
-//! Owns: the loop over reads, batches and records that loads state from a log, and the checks of each
-//! batch. Never: what a record says. Invariant: what cannot be read is an error, never skipped: state
-//! with holes would be wrong without a word.
+//! Iterates over batches and records and validates each batch. It does not interpret records.
+//! Invariant: unreadable data is an error and is never skipped, because state with gaps would be silently
+//! wrong.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ use ottla_storage::MinOneBatch;
 pub struct ReplayLimits {
     /// How much of the log is read at once.
     pub read_bytes: u32,
-    /// How far one batch may expand.
+    /// The maximum decompressed size of a batch.
     pub expanded_bytes_max: usize,
 }
 
@@ -36,10 +36,10 @@ impl ReplayError {
     }
 }
 
-/// Gives `visit` every record from the log's start to its end, with the header of its batch.
+/// Calls `visit` with every record of the log and its batch header.
 ///
 /// # Errors
-/// The first that the disk, a batch or `visit` has.
+/// The first error from the disk, a batch or `visit`.
 pub fn replay<E: From<ReplayError>>(
     log: &Partition,
     limits: ReplayLimits,
@@ -49,7 +49,7 @@ pub fn replay<E: From<ReplayError>>(
     replay_from(log, (from, Isolation::LogEnd), limits, visit).map(|_| ())
 }
 
-/// Gives `visit` every record from an offset up to the bound of an isolation; the offset after them.
+/// Calls `visit` with every record from an offset up to the isolation level's bound. Returns the next offset.
 ///
 /// # Errors
 /// As [`replay`].
@@ -73,7 +73,7 @@ pub fn replay_from<E: From<ReplayError>>(
             let damaged =
                 |error: &dyn fmt::Display| ReplayError::damaged(header.base_offset, error);
             if let Err(error) = batch.check_crc() {
-                log.give_up(header.base_offset);
+                log.repair_from_peers(header.base_offset);
                 return Err(damaged(&error).into());
             }
             let records =

@@ -1,13 +1,13 @@
-//! The cluster's metadata on this node: the log, the image, and the one writer.
+//! The metadata service: the only writer of `__cluster_metadata-0`, and the publisher of its image.
 //!
-//! Owns: `__cluster_metadata-0`, the order of commands, the published image. Never: a rule of a command
-//! (those are pure, in `coordinator::metadata`), or what this node does about an image ([`Audience`]).
-//! Invariants: one command at a time; a reply leaves only after its records are durable and applied;
-//! readers see whole images.
+//! The rules of commands are pure and live in `coordinator::metadata`. This node reacts to a new image
+//! through its [`MetadataListener`].
+//! Invariants: one command runs at a time; a reply is sent only after its records are durable and applied;
+//! readers see only complete images.
 //!
-//! A command goes: decide on the image, append the records as one batch, wait until they are committed;
-//! then, on every node alike, the committed records are read from the log and applied, the audience
-//! prepares for the new image, it is published; the command is answered.
+//! A command is decided on the current image, and its records are appended as one batch. Once they are
+//! committed, every node reads them from the log, applies them, lets the listener prepare and publishes the
+//! new image. Then the command returns its reply.
 
 mod log;
 
@@ -25,10 +25,10 @@ use ottla_coordinator::metadata::{
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::random::RandomSource;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, Now, Offset};
-use ottla_replication::partition::{Copies, Partition, PartitionError};
+use ottla_replication::partition::{Partition, PartitionError, ReplicationMode};
 use ottla_replication::raft::Group;
 use ottla_replication::replicas::{History, OpenError, Replicas};
 use parking_lot::{Mutex, RwLock};
@@ -40,14 +40,14 @@ use crate::change_log;
 use crate::replay::ReplayError;
 use crate::topics::Topics;
 
-/// A log is shortened when it has this many records for each of a snapshot, and
-const LOG_PER_SNAPSHOT: usize = 4;
-/// this many more.
-const SHORT_LOG: usize = 2_000;
-/// How long a command of a broker itself may take before it is made again.
-const COMMAND_MAX: Duration = Duration::from_secs(10);
-/// Between two attempts where there is no controller, or no majority.
-pub const ATTEMPT_EVERY: Duration = Duration::from_millis(20);
+/// A snapshot is written once the log has this many times the records of a snapshot, plus `SNAPSHOT_SLACK`.
+const SNAPSHOT_RATIO: usize = 4;
+/// The additional records that the log may have before a snapshot is written.
+const SNAPSHOT_SLACK: usize = 2_000;
+/// The timeout of a broker's own command, after which it is retried.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay between attempts while there is no controller or no majority.
+pub const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// Why the metadata could not be loaded or changed.
 #[derive(Debug, thiserror::Error)]
@@ -79,31 +79,31 @@ pub enum MetadataError {
     Register(ControllerError),
 }
 
-/// One step from an image to the next.
+/// The transition from one image to the next.
 #[derive(Clone, Copy, Debug)]
-pub struct Change<'a> {
+pub struct ImageChange<'a> {
     pub image: &'a Arc<MetadataImage>,
     pub delta: &'a MetadataDelta,
-    /// What partitions are that this process did not load yet.
+    /// Whether partitions that this process has not loaded yet are new or should exist on disk.
     pub unseen: History,
     pub now: Now,
 }
 
-/// Who brings this node in line with what was decided.
-pub trait Audience: Send + Sync + fmt::Debug {
-    /// Before an image is published: whoever sees a topic can use it.
-    fn prepare<'a>(self: Arc<Self>, change: Change<'a>) -> BoxFuture<'a, ()>;
-    /// Once it is.
-    fn published(&self, change: Change<'_>);
+/// Updates this node to match each new metadata image.
+pub trait MetadataListener: Send + Sync + fmt::Debug {
+    /// Called before an image is published, so that every visible topic is ready for use.
+    fn prepare<'a>(self: Arc<Self>, change: ImageChange<'a>) -> BoxFuture<'a, ()>;
+    /// Called after the image is published.
+    fn published(&self, change: ImageChange<'_>);
 }
 
-/// What the metadata are kept with.
+/// Constructor arguments of `MetadataService`.
 #[derive(Clone, Debug)]
 pub struct MetadataParts {
     pub settings: ControllerSettings,
     pub clock: Clock,
     pub random: Arc<RandomSource>,
-    pub stopping: Stopping,
+    pub stopping: StopSignal,
 }
 
 /// The metadata of the cluster.
@@ -112,54 +112,54 @@ pub struct MetadataService {
     log: MetadataLog,
     image: RwLock<Arc<MetadataImage>>,
     parts: MetadataParts,
-    audience: OnceLock<Arc<dyn Audience>>,
-    /// Commands, one at a time.
-    turn: tokio::sync::Mutex<()>,
-    /// Steps from one image to the next, one at a time.
-    applying: tokio::sync::Mutex<()>,
+    listener: OnceLock<Arc<dyn MetadataListener>>,
+    /// Serializes commands.
+    command_lock: tokio::sync::Mutex<()>,
+    /// Serializes image updates.
+    apply_lock: tokio::sync::Mutex<()>,
     loaded: AtomicBool,
-    /// Off while the broker starts and catches up: what it reads then has happened before.
+    /// Off while the broker starts and catches up, because the changes it reads then are old.
     logs_changes: AtomicBool,
-    /// The end of the published image, for those who wait for it.
+    /// The end offset of the published image, for waiters.
     applied: watch::Sender<Offset>,
     /// How much must be committed before the first image is loaded; `None` until that is known.
     first_image: watch::Sender<Option<Offset>>,
-    /// How many changes were committed here, and what that took in all.
+    /// The number and total duration of this node's commits.
     commits: Mutex<(u64, Duration)>,
-    /// Keeps the log together with others; empty where this node keeps it alone.
+    /// The Raft group that replicates the log; empty on a standalone node.
     group: OnceLock<Arc<Group>>,
 }
 
-/// A command without its type, so that the task that commits it is compiled once for all commands.
+/// A type-erased command, so that the task that commits it is compiled once for all commands.
 type Decide = Box<dyn FnOnce(&MetadataService) -> Vec<MetadataRecord> + Send>;
 
 impl MetadataService {
-    /// Opens the log and reads what is committed.
+    /// Opens the log and reads the committed records.
     ///
     /// # Errors
-    /// When the disk fails or the log is damaged.
+    /// The disk fails or the log is corrupt.
     pub fn open(replicas: &Replicas, parts: MetadataParts) -> Result<Arc<Self>, MetadataError> {
-        Self::open_log(replicas, Copies::One, parts)
+        Self::open_log(replicas, ReplicationMode::Single, parts)
     }
 
-    /// As [`Self::open`], for a log that several nodes keep: nothing happens before [`Self::join`].
+    /// Like [`Self::open`], for a replicated log. The service is idle until [`Self::join`].
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub fn open_one_of_several(
+    pub fn open_replicated(
         replicas: &Replicas,
         parts: MetadataParts,
     ) -> Result<Arc<Self>, MetadataError> {
-        Self::open_log(replicas, Copies::Several, parts)
+        Self::open_log(replicas, ReplicationMode::Raft, parts)
     }
 
     fn open_log(
         replicas: &Replicas,
-        copies: Copies,
+        copies: ReplicationMode,
         parts: MetadataParts,
     ) -> Result<Arc<Self>, MetadataError> {
         let log = MetadataLog::open(replicas, copies, parts.clock.now())?;
-        let image = log.beyond(&MetadataImage::starting_at(log.start()))?.image;
+        let image = log.read_committed(&MetadataImage::starting_at(log.start_offset()))?.image;
         let (named, held) = (replicas.cluster_id(), image.cluster_id());
         if !held.is_empty() && held != named {
             let (named, held) = (named.to_owned(), held.to_owned());
@@ -173,9 +173,9 @@ impl MetadataService {
             group: OnceLock::new(),
             image: RwLock::new(Arc::new(image)),
             parts,
-            audience: OnceLock::new(),
-            turn: tokio::sync::Mutex::new(()),
-            applying: tokio::sync::Mutex::new(()),
+            listener: OnceLock::new(),
+            command_lock: tokio::sync::Mutex::new(()),
+            apply_lock: tokio::sync::Mutex::new(()),
             loaded: AtomicBool::new(false),
             logs_changes: AtomicBool::new(false),
         }))
@@ -193,16 +193,16 @@ impl MetadataService {
         self.log.partition()
     }
 
-    /// How many changes this node has committed, and what that took in all.
+    /// The number and total duration of this node's commits.
     #[must_use]
     pub fn commit_times(&self) -> (u64, Duration) {
         *self.commits.lock()
     }
 
-    /// From now on every image is prepared for here, before it is published.
-    pub fn set_audience(&self, audience: Arc<dyn Audience>) {
-        // Only the first counts, and there is one.
-        let _first = self.audience.set(audience);
+    /// Sets the listener that prepares for every later image before it is published.
+    pub fn set_listener(&self, listener: Arc<dyn MetadataListener>) {
+        // Called only once; a second call would be ignored.
+        let _first = self.listener.set(listener);
     }
 
     /// From now on every change is logged.
@@ -210,9 +210,9 @@ impl MetadataService {
         self.logs_changes.store(true, Ordering::Release);
     }
 
-    /// From now on the group says what is committed, and who may decide.
+    /// Attaches the Raft group, which from now on determines the commits and the active controller.
     pub fn join(&self, group: Arc<Group>) {
-        // Only the first counts, and there is one.
+        // Called only once; a second call would be ignored.
         let _first = self.group.set(group);
     }
 
@@ -227,7 +227,7 @@ impl MetadataService {
         self.first_image.send_modify(|first| *first = first.or(Some(end)));
     }
 
-    async fn may_load(&self) {
+    async fn await_loadable(&self) {
         let mut first = self.first_image.subscribe();
         let end = first.wait_for(Option::is_some).await.ok().and_then(|end| *end);
         loop {
@@ -235,18 +235,18 @@ impl MetadataService {
             if Some(committed) >= end {
                 return;
             }
-            self.log.grown_beyond(committed).await;
+            self.log.await_commit_after(committed).await;
         }
     }
 
-    /// Applies what the group commits, until the broker stops.
-    pub async fn follow(self: Arc<Self>, mut stopping: Stopping) {
-        /// After the log could not be read.
+    /// Applies the records that the group commits, until the broker stops.
+    pub async fn follow(self: Arc<Self>, mut stopping: StopSignal) {
+        /// The delay after a failed read of the log.
         const RETRY: Duration = Duration::from_secs(1);
         tokio::select! {
             biased;
             () = stopping.stopped() => return,
-            () = self.may_load() => {}
+            () = self.await_loadable() => {}
         }
         loop {
             if let Err(error) = self.catch_up().await {
@@ -257,24 +257,24 @@ impl MetadataService {
             tokio::select! {
                 biased;
                 () = stopping.stopped() => return,
-                () = self.log.grown_beyond(seen) => {}
+                () = self.log.await_commit_after(seen) => {}
             }
         }
     }
 
     /// Completes once an image is published that ends beyond `seen`.
-    pub async fn changed_beyond(&self, seen: Offset) {
+    pub async fn await_change_after(&self, seen: Offset) {
         let mut applied = self.applied.subscribe();
-        // The sender lives as long as this.
+        // Cannot fail: the sender lives as long as `self`.
         let _changed = applied.wait_for(|end| *end > seen).await;
     }
 
-    /// Waits until the published image shows everything below `offset`; not for ever.
+    /// Waits, with a timeout, until the published image includes everything below `offset`.
     pub async fn applied(&self, offset: Offset) {
-        const MOST: Duration = Duration::from_secs(10);
+        const TIMEOUT: Duration = Duration::from_secs(10);
         let mut applied = self.applied.subscribe();
-        let shown = applied.wait_for(|end| *end >= offset);
-        if !matches!(tokio::time::timeout(MOST, shown).await, Ok(Ok(_))) {
+        let reached = applied.wait_for(|end| *end >= offset);
+        if !matches!(tokio::time::timeout(TIMEOUT, reached).await, Ok(Ok(_))) {
             tracing::warn!(%offset, "this broker's metadata lags behind the controller's");
         }
     }
@@ -284,18 +284,18 @@ impl MetadataService {
         self.loaded.load(Ordering::Acquire)
     }
 
-    /// Registers this start of a broker that keeps the metadata alone, in a new cluster of this id if there
-    /// is none yet, then shows the first image.
+    /// Registers a standalone broker at startup, forming a cluster with this id if there is none, and
+    /// publishes the first image.
     ///
     /// # Errors
-    /// When the registration cannot be made durable.
-    pub async fn start_alone(
+    /// The registration cannot be made durable.
+    pub async fn start_standalone(
         &self,
         cluster_id: &str,
         registration: RegisterBroker,
     ) -> Result<(), MetadataError> {
         let now = self.parts.clock.now();
-        let _turn = self.turn.lock().await;
+        let _guard = self.command_lock.lock().await;
         let mut image = MetadataImage::clone(&self.image());
         let cluster_id = Some(cluster_id.to_owned());
         let mut start = Startup { service: self, image: &mut image, records: Vec::new() };
@@ -305,7 +305,7 @@ impl MetadataService {
         self.commit(&records, now).await
     }
 
-    /// Carries out a command of this broker's own, in the time that such a one may take.
+    /// Executes one of this broker's own commands with the default timeout.
     ///
     /// # Errors
     /// As [`Self::submit_until`].
@@ -314,15 +314,15 @@ impl MetadataService {
         C: Command + Send + 'static,
         C::Reply: Send + 'static,
     {
-        let deadline = self.parts.clock.now().mono.plus(COMMAND_MAX);
+        let deadline = self.parts.clock.now().mono.plus(COMMAND_TIMEOUT);
         self.submit_until(command, deadline).await
     }
 
-    /// Carries out a command. Once begun it runs to its end, even if the caller goes away.
+    /// Executes a command. Once started it runs to completion, even if the caller is cancelled.
     ///
     /// # Errors
-    /// `KafkaStorageError` when the records cannot be made durable; `RequestTimedOut` at the deadline: a
-    /// command that had begun may still be carried out, one that had not is not.
+    /// `KafkaStorageError` if the records cannot be made durable. `RequestTimedOut` at the deadline: a
+    /// command that had started may still take effect, any other does not.
     pub async fn submit_until<C>(
         self: &Arc<Self>,
         command: C,
@@ -335,7 +335,7 @@ impl MetadataService {
         let (sender, reply) = tokio::sync::oneshot::channel();
         let decide = move |service: &Self| {
             let decision = service.decide(&service.image(), command);
-            // The caller may have gone away.
+            // The caller may have been cancelled.
             let _unread = sender.send(decision.reply);
             decision.records
         };
@@ -348,29 +348,25 @@ impl MetadataService {
         decide: Decide,
         deadline: MonoTime,
     ) -> Result<(), ErrorCode> {
-        let carried_out = tokio::spawn(Arc::clone(self).carry_out(decide, deadline));
+        let task = tokio::spawn(Arc::clone(self).execute(decide, deadline));
         tokio::select! {
             biased;
-            done = carried_out => done.unwrap_or(Err(ErrorCode::UnknownServerError)),
+            result = task => result.unwrap_or(Err(ErrorCode::UnknownServerError)),
             () = self.parts.clock.sleep_until(deadline) => Err(ErrorCode::RequestTimedOut),
         }
     }
 
-    async fn carry_out(
-        self: Arc<Self>,
-        decide: Decide,
-        deadline: MonoTime,
-    ) -> Result<(), ErrorCode> {
-        let _turn = self.turn.lock().await;
-        // Who asked was told that it is not done: a controller that was cut off does not do it later.
+    async fn execute(self: Arc<Self>, decide: Decide, deadline: MonoTime) -> Result<(), ErrorCode> {
+        let _guard = self.command_lock.lock().await;
+        // The caller already got a timeout, so a controller that was cut off must not run the command late.
         if self.parts.clock.now().mono >= deadline {
             return Err(ErrorCode::RequestTimedOut);
         }
         if let Some(group) = self.group.get() {
-            if !group.leadership().here {
+            if !group.leadership().leads_here {
                 return Err(ErrorCode::NotController);
             }
-            // Everything before this term is committed: decisions see all of it.
+            // Everything before this term is committed, and the decision must see all of it.
             if let Err(error) = self.catch_up().await {
                 tracing::error!(%error, "metadata is not applied");
                 return Err(ErrorCode::KafkaStorageError);
@@ -396,7 +392,7 @@ impl MetadataService {
         command.decide(image, &mut DecideContext::new(&self.parts.settings, seed))
     }
 
-    /// As [`Self::commit`], again and again while this node is the controller and the others are silent.
+    /// Like [`Self::commit`], but retries while this node is the controller and no majority responds.
     async fn commit_until(
         &self,
         records: &[MetadataRecord],
@@ -406,21 +402,20 @@ impl MetadataService {
         let leadership = || self.group.get().map(|group| group.leadership());
         let began = leadership();
         loop {
-            let done = self.commit(records, clock.now()).await;
+            let result = self.commit(records, clock.now()).await;
             let now = clock.now().mono;
-            let goes_on = now < deadline && !self.parts.stopping.has_begun();
-            if !matches!(done, Err(MetadataError::NoMajority)) || !goes_on {
-                return done;
+            let may_retry = now < deadline && !self.parts.stopping.is_triggered();
+            if !matches!(result, Err(MetadataError::NoMajority)) || !may_retry {
+                return result;
             }
-            clock.sleep_until(now.plus(ATTEMPT_EVERY)).await;
+            clock.sleep_until(now.plus(RETRY_BACKOFF)).await;
             if leadership() != began {
                 return Err(MetadataError::NotController);
             }
         }
     }
 
-    /// Appends records and applies them; then a snapshot, where the log has grown long beside what it
-    /// says.
+    /// Appends and applies records. Then writes a snapshot if the log is much longer than one.
     async fn commit(&self, records: &[MetadataRecord], now: Now) -> Result<(), MetadataError> {
         let began = self.parts.clock.now().mono;
         self.log.append(records, now).await?;
@@ -431,33 +426,33 @@ impl MetadataService {
         }
         self.catch_up().await?;
         let image = self.image();
-        let length = image.end().since(self.log.start());
-        let worth = image.snapshot_len().saturating_mul(LOG_PER_SNAPSHOT) + SHORT_LOG;
-        if usize::try_from(length).unwrap_or(0) < worth {
+        let length = image.end().since(self.log.start_offset());
+        let threshold = image.snapshot_len().saturating_mul(SNAPSHOT_RATIO) + SNAPSHOT_SLACK;
+        if usize::try_from(length).unwrap_or(0) < threshold {
             return Ok(());
         }
-        // A failure leaves the log as it was, which is long but right.
+        // A failure leaves the log unchanged: long, but correct.
         if let Err(error) = self.log.append(&image.snapshot(), now).await {
             tracing::warn!(%error, "the metadata log is not shortened");
         }
         self.catch_up().await
     }
 
-    /// Applies what is committed: has this node prepare for the image, then publishes it.
+    /// Applies the committed records, lets the listener prepare, and publishes the image.
     ///
     /// # Errors
-    /// When the log cannot be read; what was published stays.
+    /// The log cannot be read. The published image is then unchanged.
     async fn catch_up(&self) -> Result<(), MetadataError> {
-        let _applying = self.applying.lock().await;
+        let _applying = self.apply_lock.lock().await;
         let before = self.image();
-        let applied = self.log.beyond(&before)?;
+        let applied = self.log.read_committed(&before)?;
         let first = !self.is_loaded();
         if applied.records == 0 && !first {
             return Ok(());
         }
         let image = Arc::new(applied.image);
         let (delta, unseen) = if first {
-            (MetadataDelta::everything(&image), History::Existing)
+            (MetadataDelta::full(&image), History::Existing)
         } else {
             (MetadataDelta::between(&before, &image), History::New)
         };
@@ -465,39 +460,38 @@ impl MetadataService {
             change_log::log(&before, &image, &delta);
         }
         let now = self.parts.clock.now();
-        let change = Change { image: &image, delta: &delta, unseen, now };
+        let change = ImageChange { image: &image, delta: &delta, unseen, now };
         self.prepare(change).await;
         let end = image.end();
         *self.image.write() = Arc::clone(&image);
         self.loaded.store(true, Ordering::Release);
         self.applied.send_replace(end);
-        if let Some(audience) = self.audience.get() {
-            audience.published(change);
+        if let Some(listener) = self.listener.get() {
+            listener.published(change);
         }
         if let Some(snapshot) = applied.snapshot_at {
-            self.log.begin_at(snapshot).await;
+            self.log.truncate_before(snapshot).await;
         }
         Ok(())
     }
 
-    async fn prepare(&self, change: Change<'_>) {
-        if let Some(audience) = self.audience.get() {
-            Arc::clone(audience).prepare(change).await;
+    async fn prepare(&self, change: ImageChange<'_>) {
+        if let Some(listener) = self.listener.get() {
+            Arc::clone(listener).prepare(change).await;
         }
     }
 
-    /// Opens the logs for which there was no room when their topics came.
+    /// Opens the logs for which there was no disk space when their topics were created.
     pub async fn open_waiting(&self, topics: &Topics) {
-        let _applying = self.applying.lock().await;
+        let _applying = self.apply_lock.lock().await;
         let waiting = topics.waiting().into_iter();
         let partitions = waiting.map(|id| (id, BTreeSet::new())).collect();
         let delta = MetadataDelta { partitions, ..MetadataDelta::default() };
         let (image, now) = (self.image(), self.parts.clock.now());
-        self.prepare(Change { image: &image, delta: &delta, unseen: History::New, now }).await;
+        self.prepare(ImageChange { image: &image, delta: &delta, unseen: History::New, now }).await;
     }
 
-    /// Creates topics that a client named and that do not exist, where this node decides; gives those that
-    /// could not be.
+    /// On the controller, auto-creates missing topics that a client named. Returns those that failed.
     ///
     /// # Errors
     /// As [`Self::submit`].
@@ -506,8 +500,9 @@ impl MetadataService {
         names: Vec<String>,
     ) -> Result<Vec<(String, ErrorCode)>, ErrorCode> {
         let (image, settings) = (self.image(), &self.parts.settings);
-        let brokers = image.brokers().filter(|of| !image.is_cordoned(of.registration.id)).count();
-        let topics = names.iter().map(|name| settings.automatic_topic(&image, name, brokers));
+        let brokers =
+            image.brokers().filter(|broker| !image.is_cordoned(broker.registration.id)).count();
+        let topics = names.iter().map(|name| settings.auto_created_topic(&image, name, brokers));
         let topics = topics.collect();
         let command = CreateTopics { topics, ..CreateTopics::default() };
         let reply = self.submit(command).await?;
@@ -515,13 +510,13 @@ impl MetadataService {
             .topics
             .into_iter()
             .filter_map(|(name, result)| Some((name, result.err()?.code())))
-            // Somebody else was faster, which is just as well.
+            // Another request created the topic first, which is fine.
             .filter(|(_, code)| *code != ErrorCode::TopicAlreadyExists)
             .collect())
     }
 }
 
-/// The commands of a start, decided one after the other and appended together.
+/// The startup commands, decided in sequence and appended together.
 struct Startup<'a> {
     service: &'a MetadataService,
     image: &'a mut MetadataImage,
@@ -538,8 +533,8 @@ impl Startup<'_> {
 
     fn register(&mut self, registration: RegisterBroker) -> Result<(), MetadataError> {
         let id = registration.id;
-        // The start before this one may have ended without a word: its leadership ends here, so that
-        // leader epochs grow with every start.
+        // The previous process may have crashed. Fencing it ends its leaderships, so that leader epochs grow
+        // with every start.
         if let Some(epoch) = self.image.broker(id).map(|broker| broker.registration.epoch) {
             let fence = ChangeBrokerState { id, epoch, state: BrokerState::Fenced };
             self.decide(fence)?.map_err(MetadataError::Register)?;

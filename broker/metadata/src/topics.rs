@@ -1,8 +1,8 @@
-//! The topics that this broker serves, as the request path needs them.
+//! The request path's lookup table of the topics that this broker serves, by name and by id.
 //!
-//! Owns: the lookup by name and by id, and what is derived once per topic: its partitions, typed
-//! settings, validation rules, metric handles. Never: decides that a topic exists (the metadata image
-//! does), or touches a disk (the replicas do). Invariant: an entry is immutable; a change replaces it.
+//! An entry caches a topic's partitions, typed config, validation rules and metric handles. The metadata
+//! image decides which topics exist, and the replicas do the disk I/O.
+//! Invariant: an entry is immutable; a change replaces it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -20,81 +20,83 @@ use parking_lot::RwLock;
 use tokio::sync::Notify;
 
 /// From this Produce version on zstd may be used (KIP-110).
-const ZSTD_FROM: i16 = 7;
+const ZSTD_MIN_VERSION: i16 = 7;
 
-/// One topic, as of one moment.
+/// An immutable snapshot of one topic.
 #[derive(Debug)]
 pub struct TopicEntry {
     pub name: TopicName,
     pub id: Uuid,
     pub config: TopicConfig,
     pub metrics: TopicMetrics,
-    partitions: Vec<Slot>,
+    partitions: Vec<PartitionSlot>,
     rules: ValidationRules,
     /// The rules for versions that may not use zstd.
     rules_before_zstd: ValidationRules,
 }
 
 impl TopicEntry {
-    /// Partitions by index.
+    /// `partitions` is ordered by partition index.
     #[must_use]
     pub fn new(
         name: TopicName,
         id: Uuid,
         config: TopicConfig,
-        partitions: Vec<Slot>,
+        partitions: Vec<PartitionSlot>,
         metrics: TopicMetrics,
     ) -> Self {
-        let rules = rules(&config, ZSTD_FROM);
-        let rules_before_zstd = self::rules(&config, ZSTD_FROM - 1);
+        let rules = rules(&config, ZSTD_MIN_VERSION);
+        let rules_before_zstd = self::rules(&config, ZSTD_MIN_VERSION - 1);
         Self { name, id, config, metrics, partitions, rules, rules_before_zstd }
     }
 
     /// A partition by its index.
-    pub fn partition(&self, index: i32) -> Result<Arc<Partition>, NoPartition> {
+    pub fn partition(&self, index: i32) -> Result<Arc<Partition>, PartitionUnavailable> {
         let slot = usize::try_from(index).ok().and_then(|index| self.partitions.get(index));
         match slot {
-            Some(Slot::Here(partition)) => Ok(Arc::clone(partition)),
-            Some(Slot::Offline | Slot::Waiting) => Err(NoPartition::Offline),
-            Some(Slot::Elsewhere) => Err(NoPartition::Elsewhere),
-            None => Err(NoPartition::Unknown),
+            Some(PartitionSlot::Local(partition)) => Ok(Arc::clone(partition)),
+            Some(PartitionSlot::Offline | PartitionSlot::Waiting) => {
+                Err(PartitionUnavailable::Offline)
+            }
+            Some(PartitionSlot::Elsewhere) => Err(PartitionUnavailable::NotLeader),
+            None => Err(PartitionUnavailable::Unknown),
         }
     }
 
-    /// A partition that takes requests: its disk does not hang.
-    pub fn serving(&self, index: i32) -> Result<Arc<Partition>, NoPartition> {
+    /// A partition that accepts requests because its disk is not stalled.
+    pub fn serving(&self, index: i32) -> Result<Arc<Partition>, PartitionUnavailable> {
         match self.partition(index)? {
             partition if !partition.is_suspended() => Ok(partition),
-            partition if partition.is_leader() => Err(NoPartition::Offline),
-            _ => Err(NoPartition::Elsewhere),
+            partition if partition.is_leader() => Err(PartitionUnavailable::Offline),
+            _ => Err(PartitionUnavailable::NotLeader),
         }
     }
 
     /// A partition that this broker leads, by its index.
-    pub fn led(&self, index: i32) -> Result<Arc<Partition>, NoPartition> {
+    pub fn leader_partition(&self, index: i32) -> Result<Arc<Partition>, PartitionUnavailable> {
         self.serving(index).and_then(|partition| {
-            if partition.is_leader() { Ok(partition) } else { Err(NoPartition::Elsewhere) }
+            if partition.is_leader() { Ok(partition) } else { Err(PartitionUnavailable::NotLeader) }
         })
     }
 
     /// Whether the log of a partition is yet to be opened.
     #[must_use]
-    pub fn waits(&self, index: i32) -> bool {
+    pub fn is_waiting(&self, index: i32) -> bool {
         let slot = usize::try_from(index).ok().and_then(|index| self.partitions.get(index));
-        matches!(slot, Some(Slot::Waiting))
+        matches!(slot, Some(PartitionSlot::Waiting))
     }
 
     /// Whether there is a partition of this index, served or not.
     #[must_use]
-    pub fn has(&self, index: i32) -> bool {
+    pub fn has_partition(&self, index: i32) -> bool {
         usize::try_from(index).is_ok_and(|index| index < self.partitions.len())
     }
 
     /// Every partition that is served, with its index.
     pub fn partitions(&self) -> impl Iterator<Item = (i32, &Arc<Partition>)> {
         (0..).zip(&self.partitions).filter_map(|(index, slot)| match slot {
-            Slot::Here(partition) => Some((index, partition)),
-            Slot::Offline | Slot::Waiting | Slot::Elsewhere => None,
+            PartitionSlot::Local(partition) => Some((index, partition)),
+            PartitionSlot::Offline | PartitionSlot::Waiting | PartitionSlot::Elsewhere => None,
         })
     }
 
@@ -109,43 +111,43 @@ impl TopicEntry {
         ottla_coordinator::metadata::topic_name::is_internal(&self.name)
     }
 
-    /// What Produce of this version is checked against.
+    /// The validation rules for this Produce version.
     #[must_use]
     pub fn rules_for(&self, version: i16) -> &ValidationRules {
-        if version >= ZSTD_FROM { &self.rules } else { &self.rules_before_zstd }
+        if version >= ZSTD_MIN_VERSION { &self.rules } else { &self.rules_before_zstd }
     }
 }
 
-/// A partition's place in its topic.
+/// The state of a partition on this broker.
 #[derive(Clone, Debug)]
-pub enum Slot {
-    /// It has a replica here.
-    Here(Arc<Partition>),
-    /// Its replica here cannot be served.
+pub enum PartitionSlot {
+    /// The partition has a local replica.
+    Local(Arc<Partition>),
+    /// The local replica cannot be served.
     Offline,
-    /// Nor can this one, until there is room on its disk.
+    /// The local replica cannot be served until its disk has space.
     Waiting,
-    /// Other brokers hold it.
+    /// Only other brokers have replicas.
     Elsewhere,
 }
 
-/// Why a topic has no partition to give.
+/// Why a partition lookup failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum NoPartition {
-    /// It does not exist.
+pub enum PartitionUnavailable {
+    /// The partition does not exist.
     Unknown,
-    /// It exists, in a log directory that is out of use.
+    /// The partition's log directory is offline.
     Offline,
-    /// Another broker leads it.
-    Elsewhere,
+    /// Another broker leads the partition.
+    NotLeader,
 }
 
-impl KafkaError for NoPartition {
+impl KafkaError for PartitionUnavailable {
     fn code(&self) -> ErrorCode {
         match self {
             Self::Unknown => ErrorCode::UnknownTopicOrPartition,
             Self::Offline => ErrorCode::KafkaStorageError,
-            Self::Elsewhere => ErrorCode::NotLeaderOrFollower,
+            Self::NotLeader => ErrorCode::NotLeaderOrFollower,
         }
     }
 }
@@ -154,7 +156,7 @@ impl KafkaError for NoPartition {
 #[derive(Debug, Default)]
 pub struct Topics {
     state: RwLock<State>,
-    tiers_changed: Notify,
+    tiering_changed: Notify,
 }
 
 /// A topic's settings as the rules of record validation.
@@ -193,7 +195,7 @@ fn compression(config: CompressionType) -> TopicCompression {
 struct State {
     by_name: HashMap<TopicName, Arc<TopicEntry>>,
     by_id: HashMap<Uuid, Arc<TopicEntry>>,
-    /// Those with logs that are yet to be opened.
+    /// Topics with logs that are yet to be opened.
     waiting: BTreeSet<Uuid>,
 }
 
@@ -222,12 +224,13 @@ impl Topics {
         self.state.read().waiting.clone()
     }
 
-    /// Returns once the settings of a second tier have changed since it returned last. One task waits.
-    pub async fn tiers_changed(&self) {
-        self.tiers_changed.notified().await;
+    /// Returns once a topic's tiered storage config has changed since the last return. Supports one waiting
+    /// task.
+    pub async fn tiering_changed(&self) {
+        self.tiering_changed.notified().await;
     }
 
-    /// Adds a topic or puts a changed one in its place.
+    /// Adds or replaces a topic.
     pub fn put(&self, entry: TopicEntry) {
         let entry = Arc::new(entry);
         let mut state = self.state.write();
@@ -237,13 +240,13 @@ impl Topics {
                 state.waiting.remove(&old.id);
             }
             if old.config.tier != entry.config.tier {
-                self.tiers_changed.notify_one();
+                self.tiering_changed.notify_one();
             }
         } else if entry.config.tier.is_some() {
-            // Its upload bound may be shorter than the time until the next look.
-            self.tiers_changed.notify_one();
+            // The topic's upload time limit may be shorter than the time until the next scan.
+            self.tiering_changed.notify_one();
         }
-        if entry.partitions.iter().any(|slot| matches!(slot, Slot::Waiting)) {
+        if entry.partitions.iter().any(|slot| matches!(slot, PartitionSlot::Waiting)) {
             state.waiting.insert(entry.id);
         } else {
             state.waiting.remove(&entry.id);
@@ -251,7 +254,7 @@ impl Topics {
         state.by_id.insert(entry.id, entry);
     }
 
-    /// Takes a topic out; its partitions are the caller's to stop.
+    /// Removes a topic. The caller has to stop its partitions.
     pub fn remove(&self, id: Uuid) -> Option<Arc<TopicEntry>> {
         let mut state = self.state.write();
         state.waiting.remove(&id);

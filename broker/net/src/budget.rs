@@ -1,14 +1,14 @@
-//! The byte budget that all connections of a broker share.
+//! The memory budget for request frames, shared by all connections of a broker.
 //!
-//! Owns: how many bytes of request frames may be in memory at once. Never: who is refused; a
-//! connection that finds no room stops reading, so the pressure reaches the client through TCP.
+//! No request is rejected. When the budget is exhausted a connection stops reading, and TCP applies
+//! backpressure to the client.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// One permit stands for this many bytes, so that the semaphore's 32-bit counts reach far enough.
-const GRAIN: usize = 1024;
+const BYTES_PER_PERMIT: usize = 1024;
 
 /// A pool of bytes. Cloning shares the pool.
 #[derive(Clone, Debug)]
@@ -17,32 +17,36 @@ pub struct ByteBudget {
     capacity: u32,
 }
 
-/// Bytes taken from the pool; given back on drop.
+/// Bytes reserved from the pool. Released on drop.
 #[derive(Debug)]
 pub struct Reservation(#[allow(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
 
 impl ByteBudget {
     #[must_use]
     pub fn new(bytes: usize) -> Self {
-        let capacity = u32::try_from(bytes.div_ceil(GRAIN)).unwrap_or(u32::MAX >> 4).max(1);
+        let capacity =
+            u32::try_from(bytes.div_ceil(BYTES_PER_PERMIT)).unwrap_or(u32::MAX >> 4).max(1);
         Self { permits: Arc::new(Semaphore::new(capacity as usize)), capacity }
     }
 
     /// A frame larger than the whole pool takes all of it, so that it can still be served alone.
-    fn grains(&self, bytes: usize) -> u32 {
-        u32::try_from(bytes.div_ceil(GRAIN)).unwrap_or(u32::MAX).min(self.capacity)
+    fn permits_for(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes.div_ceil(BYTES_PER_PERMIT)).unwrap_or(u32::MAX).min(self.capacity)
     }
 
-    /// Takes `bytes` if they are there now.
+    /// Reserves `bytes` if they are available now.
     #[must_use]
-    pub fn try_take(&self, bytes: usize) -> Option<Reservation> {
-        Arc::clone(&self.permits).try_acquire_many_owned(self.grains(bytes)).ok().map(Reservation)
+    pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
+        Arc::clone(&self.permits)
+            .try_acquire_many_owned(self.permits_for(bytes))
+            .ok()
+            .map(Reservation)
     }
 
-    /// Waits, in turn, until `bytes` are there.
-    pub async fn take(&self, bytes: usize) -> Option<Reservation> {
+    /// Waits, in FIFO order, until `bytes` are available and reserves them.
+    pub async fn reserve(&self, bytes: usize) -> Option<Reservation> {
         let permits = Arc::clone(&self.permits);
-        permits.acquire_many_owned(self.grains(bytes)).await.ok().map(Reservation)
+        permits.acquire_many_owned(self.permits_for(bytes)).await.ok().map(Reservation)
     }
 }
 
@@ -51,19 +55,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_pool_refuses_until_bytes_come_back() {
-        let budget = ByteBudget::new(10 * GRAIN);
-        let held = budget.try_take(9 * GRAIN).expect("room for nine");
-        assert!(budget.try_take(2 * GRAIN).is_none());
+    fn an_exhausted_budget_grants_nothing_until_bytes_are_released() {
+        let budget = ByteBudget::new(10 * BYTES_PER_PERMIT);
+        let held = budget.try_reserve(9 * BYTES_PER_PERMIT).expect("room for nine");
+        assert!(budget.try_reserve(2 * BYTES_PER_PERMIT).is_none());
         drop(held);
-        assert!(budget.try_take(2 * GRAIN).is_some());
+        assert!(budget.try_reserve(2 * BYTES_PER_PERMIT).is_some());
     }
 
     #[test]
     fn a_frame_larger_than_the_pool_is_served_alone() {
-        let budget = ByteBudget::new(4 * GRAIN);
-        let held = budget.try_take(100 * GRAIN).expect("takes all of it");
-        assert!(budget.try_take(1).is_none());
+        let budget = ByteBudget::new(4 * BYTES_PER_PERMIT);
+        let held = budget.try_reserve(100 * BYTES_PER_PERMIT).expect("takes all of it");
+        assert!(budget.try_reserve(1).is_none());
         drop(held);
     }
 }

@@ -1,47 +1,46 @@
-//! Frames out of a socket's bytes.
+//! Reads a connection's bytes into a buffer and splits them into request frames, without decoding them.
 //!
-//! Owns: the read buffer of one connection, how it grows, and the cut into frames. Never: decodes.
-//! Invariant: memory grows with the bytes that came, not with the length that was announced; a frame of the
-//! size that producers fill gets all of its memory at once, of a pool.
+//! Invariant: memory grows with the bytes received, not with the announced length. As an exception, a frame
+//! of the size of a full Produce request gets its whole buffer at once, from a pool.
 
 use std::io;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::EdgeLimits;
-use super::frames::{FramePool, LargeFrame};
-use ottla_platform::stream::{Amount, MANY_BYTES, Stream};
+use super::RequestLimits;
+use super::frame_pool::{FramePool, LargeFrame};
+use ottla_platform::stream::{LOW_WATER_BYTES, Stream, WakeThreshold};
 
-/// What is read at least at once.
+/// The minimum read size.
 const READ_MIN: usize = 16 * 1024;
 /// Up to this length a frame's announced size is trusted for one allocation.
-const TRUSTED_LEN: usize = 1024 * 1024;
+const PREALLOCATE_MAX: usize = 1024 * 1024;
 /// Length of the size prefix.
 const PREFIX: usize = 4;
 
-/// The bytes that were read and not yet cut into frames.
+/// The bytes that were read but not yet split into frames.
 #[derive(Debug)]
 pub struct Inbound {
     buffer: BytesMut,
-    /// The frame at the head, if it is a large one; then there is nothing else.
+    /// The next frame, if it uses a pooled buffer. `buffer` is then empty.
     large: Option<LargeFrame>,
     frames: FramePool,
-    /// What the stream was told last.
-    wakes_for: Amount,
-    /// Nothing came for so long that the next byte counts.
-    is_last_look: bool,
+    /// The wake threshold last set on the stream.
+    wake_threshold: WakeThreshold,
+    /// Set when the connection has been idle for so long that even one byte must wake the task.
+    is_final_read: bool,
     frame_bytes_max: usize,
 }
 
-/// What stands at the head of the buffer.
+/// How much of the next frame has arrived.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Head {
+pub enum FrameStatus {
     /// A whole frame of this many bytes (without prefix) can be taken.
-    Frame(usize),
+    Complete(usize),
     /// A frame of this many bytes was announced and is not complete.
     Partial(usize),
-    /// Not even a prefix.
+    /// The size prefix is incomplete.
     Empty,
 }
 
@@ -63,7 +62,7 @@ pub enum FrameError {
 }
 
 impl FrameError {
-    /// What the first bytes of another protocol look like, taken for a length.
+    /// The error for an oversized length, which may really be the first bytes of TLS or HTTP.
     fn too_large(prefix: [u8; PREFIX], max: usize) -> Self {
         match &prefix {
             // A handshake record of TLS 1.0 to 1.3.
@@ -75,19 +74,32 @@ impl FrameError {
 }
 
 impl Inbound {
-    /// For a stream of which these bytes were read already.
-    pub fn beginning_with(first: BytesMut, limits: &EdgeLimits) -> Self {
+    /// `first` holds the bytes already read from the stream.
+    pub fn new(first: BytesMut, limits: &RequestLimits) -> Self {
         let (frames, frame_bytes_max) = (limits.frames.clone(), limits.frame_bytes_max);
-        let wakes_for = Amount::Any;
-        Self { buffer: first, large: None, frames, wakes_for, is_last_look: false, frame_bytes_max }
+        let wake_threshold = WakeThreshold::Any;
+        Self {
+            buffer: first,
+            large: None,
+            frames,
+            wake_threshold,
+            is_final_read: false,
+            frame_bytes_max,
+        }
     }
 
-    pub fn head(&self) -> Result<Head, FrameError> {
+    pub fn head(&self) -> Result<FrameStatus, FrameError> {
         if let Some(large) = &self.large {
             let size = large.size();
-            return Ok(if large.is_complete() { Head::Frame(size) } else { Head::Partial(size) });
+            return Ok(if large.is_complete() {
+                FrameStatus::Complete(size)
+            } else {
+                FrameStatus::Partial(size)
+            });
         }
-        let Some(prefix) = self.buffer.first_chunk::<PREFIX>() else { return Ok(Head::Empty) };
+        let Some(prefix) = self.buffer.first_chunk::<PREFIX>() else {
+            return Ok(FrameStatus::Empty);
+        };
         let len = i32::from_be_bytes(*prefix);
         let Ok(size) = usize::try_from(len) else {
             return Err(FrameError::Negative { len: i64::from(len) });
@@ -96,10 +108,10 @@ impl Inbound {
             return Err(FrameError::too_large(*prefix, self.frame_bytes_max));
         }
         let complete = self.buffer.len() - PREFIX >= size;
-        Ok(if complete { Head::Frame(size) } else { Head::Partial(size) })
+        Ok(if complete { FrameStatus::Complete(size) } else { FrameStatus::Partial(size) })
     }
 
-    /// Takes a frame that [`Self::head`] said is whole.
+    /// Takes a frame that [`Self::head`] reported as complete.
     pub fn take(&mut self, size: usize) -> Bytes {
         if let Some(large) = self.large.take() {
             return large.freeze();
@@ -108,62 +120,67 @@ impl Inbound {
         self.buffer.split_to(size).freeze()
     }
 
-    /// Gives the buffer back while nothing is in it: an idle connection holds none.
+    /// Frees the buffer if it is empty, so that an idle connection holds none.
     fn release(&mut self) {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
         }
     }
 
-    /// Reads once. Ready with 0 is the end of the stream; pending, the task is woken for more.
+    /// Reads once. 0 means end of stream. If pending, the task is woken when more data arrives.
     pub fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
         stream: &mut Stream,
     ) -> Poll<io::Result<usize>> {
-        self.make_room();
+        self.reserve();
         let read = match &mut self.large {
-            Some(large) => stream.poll_read_buf(cx, &mut large.room()),
+            Some(large) => stream.poll_read_buf(cx, &mut large.unfilled()),
             None => stream.poll_read_buf(cx, &mut self.buffer),
         };
         if read.is_ready() {
-            self.is_last_look = false;
+            self.is_final_read = false;
         } else {
             self.release();
-            let lacks_many = |large: &LargeFrame| large.missing() >= 2 * MANY_BYTES;
+            let lacks_many = |large: &LargeFrame| large.missing() >= 2 * LOW_WATER_BYTES;
             let is_far = self.large.as_ref().is_some_and(lacks_many);
-            let wakes_for = if is_far && !self.is_last_look { Amount::Many } else { Amount::Any };
-            if wakes_for != self.wakes_for {
-                stream.wake_for(wakes_for);
-                self.wakes_for = wakes_for;
+            let wake_threshold = if is_far && !self.is_final_read {
+                WakeThreshold::Many
+            } else {
+                WakeThreshold::Any
+            };
+            if wake_threshold != self.wake_threshold {
+                stream.set_wake_threshold(wake_threshold);
+                self.wake_threshold = wake_threshold;
             }
         }
         read
     }
 
-    /// Has the task woken for the next byte, however much is missing. False if it is already.
+    /// Lowers the wake threshold to one byte, however much is missing. Returns false if it was already one
+    /// byte.
     pub fn wake_for_any(&mut self, stream: &Stream) -> bool {
-        let changes = self.wakes_for != Amount::Any;
+        let changes = self.wake_threshold != WakeThreshold::Any;
         if changes {
-            stream.wake_for(Amount::Any);
-            self.wakes_for = Amount::Any;
-            self.is_last_look = true;
+            stream.set_wake_threshold(WakeThreshold::Any);
+            self.wake_threshold = WakeThreshold::Any;
+            self.is_final_read = true;
         }
         changes
     }
 
-    fn make_room(&mut self) {
+    fn reserve(&mut self) {
         let wanted = match self.head() {
-            Ok(Head::Partial(_)) if self.large.is_some() => return,
-            Ok(Head::Partial(size)) => {
-                self.large = self.frames.begin(size, &self.buffer[PREFIX..]);
+            Ok(FrameStatus::Partial(_)) if self.large.is_some() => return,
+            Ok(FrameStatus::Partial(size)) => {
+                self.large = self.frames.acquire(size, &self.buffer[PREFIX..]);
                 if self.large.is_some() {
                     self.buffer = BytesMut::new();
                     return;
                 }
                 let missing = (size + PREFIX).saturating_sub(self.buffer.len());
                 // Beyond the trusted length the buffer at most doubles per read.
-                missing.clamp(1, TRUSTED_LEN.max(self.buffer.len()))
+                missing.clamp(1, PREALLOCATE_MAX.max(self.buffer.len()))
             }
             _ => READ_MIN,
         };
@@ -181,28 +198,28 @@ mod tests {
 
     fn with(bytes: &[u8], max: usize) -> Inbound {
         let (buffer, frames) = (BytesMut::from(bytes), FramePool::default());
-        let wakes_for = Amount::Any;
+        let wake_threshold = WakeThreshold::Any;
         Inbound {
             buffer,
             large: None,
             frames,
-            wakes_for,
-            is_last_look: false,
+            wake_threshold,
+            is_final_read: false,
             frame_bytes_max: max,
         }
     }
 
     #[test]
-    fn frames_are_cut_in_order() {
+    fn frames_are_split_in_order() {
         let mut inbound = with(&[0, 0, 0, 2, 7, 8, 0, 0, 0, 0, 0, 0, 0, 9, 1], 100);
-        assert_eq!(inbound.head(), Ok(Head::Frame(2)));
+        assert_eq!(inbound.head(), Ok(FrameStatus::Complete(2)));
         assert_eq!(&inbound.take(2)[..], &[7, 8]);
-        assert_eq!(inbound.head(), Ok(Head::Frame(0)));
+        assert_eq!(inbound.head(), Ok(FrameStatus::Complete(0)));
         assert_eq!(inbound.take(0).len(), 0);
-        assert_eq!(inbound.head(), Ok(Head::Partial(9)));
+        assert_eq!(inbound.head(), Ok(FrameStatus::Partial(9)));
     }
 
-    /// A frame of its own buffer ends where it ends, whatever is sent behind it.
+    /// A pooled buffer receives no bytes of the following frame.
     #[tokio::test]
     async fn a_large_frame_takes_nothing_of_the_next_one() {
         let mut wire = 300_000_u32.to_be_bytes().to_vec();
@@ -213,7 +230,7 @@ mod tests {
         let sent = tokio::spawn(async move { far.write_all(&wire).await });
         let mut inbound = with(&[], 1 << 20);
         let mut next = async || loop {
-            if let Ok(Head::Frame(size)) = inbound.head() {
+            if let Ok(FrameStatus::Complete(size)) = inbound.head() {
                 return inbound.take(size);
             }
             let read = std::future::poll_fn(|cx| inbound.poll_read(cx, &mut stream)).await;
@@ -228,9 +245,9 @@ mod tests {
         sent.await.unwrap().unwrap();
     }
 
-    /// Over a socket, which wakes nobody for a piece of it, and then for a single byte again.
+    /// Uses a real socket, whose wake threshold rises during a large frame and must then return to one byte.
     #[tokio::test]
-    async fn a_large_frame_in_pieces_holds_nothing_up() {
+    async fn a_large_frame_sent_in_chunks_does_not_stall_reads() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut far = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         far.set_nodelay(true).unwrap();
@@ -240,12 +257,12 @@ mod tests {
             let (size, mut sent) = (700_000_u32, 0);
             let mut frame = size.to_be_bytes().to_vec();
             frame.resize(4 + size as usize, round);
-            while !matches!(inbound.head(), Ok(Head::Frame(_))) {
+            while !matches!(inbound.head(), Ok(FrameStatus::Complete(_))) {
                 let read = std::future::poll_fn(|cx| inbound.poll_read(cx, &mut stream));
                 tokio::select! {
                     biased;
                     read = read => assert!(read.unwrap() > 0),
-                    // Whoever reads waits for what comes now.
+                    // The reader is waiting when this chunk arrives.
                     written = far.write_all(&frame[sent..frame.len().min(sent + 9_000)]), if sent < frame.len() => {
                         written.unwrap();
                         sent = frame.len().min(sent + 9_000);
@@ -254,16 +271,16 @@ mod tests {
             }
             assert!(inbound.take(size as usize).iter().all(|byte| *byte == round));
             far.write_all(&[0, 0, 0, 1, 9]).await.unwrap();
-            while !matches!(inbound.head(), Ok(Head::Frame(1))) {
+            while !matches!(inbound.head(), Ok(FrameStatus::Complete(1))) {
                 std::future::poll_fn(|cx| inbound.poll_read(cx, &mut stream)).await.unwrap();
             }
             assert_eq!(&inbound.take(1)[..], [9]);
         }
     }
 
-    /// Whatever came while nobody was to be woken for so little.
+    /// The bytes arrived while the wake threshold was too high for them.
     #[tokio::test]
-    async fn a_slow_client_is_heard_when_it_is_asked_for() {
+    async fn lowering_the_wake_threshold_delivers_pending_bytes() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut far = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut stream = Stream::Tcp(listener.accept().await.unwrap().0);
@@ -280,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn absurd_lengths_are_refused_before_any_memory_is_taken() {
+    fn invalid_lengths_are_rejected_before_allocating() {
         assert_eq!(
             with(&[0x7f, 0xff, 0xff, 0xff], 100).head(),
             Err(FrameError::TooLarge { len: i64::from(i32::MAX), max: 100 })
@@ -298,7 +315,7 @@ mod tests {
     #[test]
     fn an_announced_length_does_not_grow_the_buffer_beyond_the_trusted_length() {
         let mut inbound = with(&(100 * 1024 * 1024_i32).to_be_bytes(), 200 << 20);
-        inbound.make_room();
-        assert!(inbound.buffer.capacity() <= 2 * TRUSTED_LEN, "{}", inbound.buffer.capacity());
+        inbound.reserve();
+        assert!(inbound.buffer.capacity() <= 2 * PREALLOCATE_MAX, "{}", inbound.buffer.capacity());
     }
 }

@@ -1,24 +1,24 @@
-//! Bytes of clients, in and out, what all connections share, and what is kept of clients between requests.
+//! Network I/O for client connections, their shared limits, and client state kept between requests.
 //!
-//! Owns: buffers, budgets, how many connections there may be, frames, the segments of responses, and the
-//! memory behind handlers. Never: the answer to a request, or the task of a connection.
+//! Contains buffers, memory budgets, connection limits, framing, response segments and the state that
+//! handlers keep. It does not handle requests or run connection tasks.
 
 pub mod budget;
-pub mod frames;
+pub mod client_state;
+pub mod frame_pool;
 pub mod inbound;
 pub mod limits;
 pub mod outbound;
-pub mod remembered;
 pub mod response;
 
 use std::time::Duration;
 
 use self::budget::ByteBudget;
-use self::frames::FramePool;
+use self::frame_pool::FramePool;
 
-/// The limits of the protocol edge.
+/// The request limits and memory pools that all connections share.
 #[derive(Debug)]
-pub struct EdgeLimits {
+pub struct RequestLimits {
     /// `socket.request.max.bytes`
     pub frame_bytes_max: usize,
     /// `fetch.max.bytes`

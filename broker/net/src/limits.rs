@@ -1,12 +1,12 @@
-//! How many connections there may be, and how fast they may come.
+//! Limits on the number of connections and their creation rate (Kafka's `ConnectionQuotas`, KIP-402,
+//! KIP-612).
 //!
-//! Owns: counting open connections in all, by listener and by address, and the pace of accepting them
-//! (Kafka's `ConnectionQuotas`, KIP-402, KIP-612). Never: accepts or closes a socket.
-//! Invariant: every admitted connection is counted once and uncounted when its admission is dropped.
+//! Counts open connections in total, per listener and per IP address. It does not accept or close sockets.
+//! Invariant: every admitted connection is counted once, until its permit is dropped.
 //!
-//! As in Kafka a full broker or listener keeps new connections waiting, and one address with too many has the
-//! next closed. Who comes to a full broker by the listener of brokers and administrators has another
-//! connection closed. All limits can change while the broker runs.
+//! As in Kafka, new connections wait when the broker or listener is full, and are closed when their address
+//! has too many. A connection to the inter-broker listener of a full broker evicts a client connection. All
+//! limits can change at runtime.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::Future;
@@ -24,19 +24,19 @@ use ottla_storage::fs::os::DescriptorBudget;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-mod seats;
+mod eviction;
 
-pub use seats::{Guest, Seat, Seats};
+pub use eviction::{Evictable, EvictionHandle, EvictionList};
 
 /// How many connections are allowed.
 #[derive(Clone, Debug)]
 pub struct ConnectionLimits {
     /// `max.connections` and `max.connection.creation.rate`
     pub broker: ListenerLimits,
-    /// The same under `listener.name.X.`
+    /// The same limits per listener, from `listener.name.X.`
     pub listeners: BTreeMap<String, ListenerLimits>,
-    /// The listener of brokers and administrators, where clients have another one: what the others use up
-    /// does not keep anybody out of it.
+    /// The inter-broker listener, which administrators also use, if clients have another one. Connections on
+    /// other listeners cannot block it.
     pub protected: Option<String>,
     /// `max.connections.per.ip`
     pub per_ip: usize,
@@ -45,8 +45,8 @@ pub struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// Of a configuration; may ask the name service for the hosts of exceptions.
-    pub fn of(config: &BrokerConfig) -> Self {
+    /// Reads the limits from a configuration. May resolve the host names of overrides through DNS.
+    pub fn from_config(config: &BrokerConfig) -> Self {
         let connections = &config.connections;
         let all = config.listeners.listeners.iter();
         let clients = all.filter(|listener| listener.role == ListenerRole::Broker).count();
@@ -55,17 +55,17 @@ impl ConnectionLimits {
                 // Clients must not take the descriptors that logs and links between brokers need.
                 connections_max: connections
                     .connections_max
-                    .min(DescriptorBudget::here().connections),
+                    .min(DescriptorBudget::for_process().connections),
                 connection_rate_max: connections.connection_rate_max,
             },
             listeners: connections.listeners.clone(),
             protected: (clients > 1).then(|| config.listeners.inter_broker.clone()),
             per_ip: connections.connections_per_ip_max as usize,
-            per_ip_overrides: resolved(&connections.connections_per_ip_overrides),
+            per_ip_overrides: resolve_overrides(&connections.connections_per_ip_overrides),
         }
     }
 
-    fn of_listener(&self, name: &str) -> ListenerLimits {
+    fn for_listener(&self, name: &str) -> ListenerLimits {
         self.listeners.get(name).copied().unwrap_or(self.broker)
     }
 
@@ -75,7 +75,7 @@ impl ConnectionLimits {
 }
 
 /// Limits by address; a host name stands for all of its addresses.
-fn resolved(overrides: &BTreeMap<String, u32>) -> BTreeMap<IpAddr, usize> {
+fn resolve_overrides(overrides: &BTreeMap<String, u32>) -> BTreeMap<IpAddr, usize> {
     let mut limits = BTreeMap::new();
     for (host, limit) in overrides {
         match (host.as_str(), 0).to_socket_addrs() {
@@ -92,13 +92,13 @@ fn resolved(overrides: &BTreeMap<String, u32>) -> BTreeMap<IpAddr, usize> {
 
 /// Why a connection is not admitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum NotAdmitted {
+pub enum LimitExceeded {
     #[error("max.connections={0} is reached; the next connections wait (`ulimit -n` also caps it)")]
     Full(u32),
     #[error("max.connections.per.ip={allowed} is reached for {ip}")]
-    Address { ip: IpAddr, allowed: usize },
+    PerIp { ip: IpAddr, allowed: usize },
     #[error("connection_creation_rate of {ip} is reached: it is cut off after {wait:?}")]
-    TooFast { ip: IpAddr, wait: Duration },
+    RateLimited { ip: IpAddr, wait: Duration },
 }
 
 /// Open connections, for the limits and the metrics.
@@ -108,9 +108,9 @@ pub struct ConnectionTable {
     next_id: AtomicU64,
     open: AtomicU64,
     freed: Notify,
-    paces: Mutex<Paces>,
-    /// Connections that make room for those of the protected listener.
-    pub seats: Seats,
+    rates: Mutex<CreationRates>,
+    /// The connections that can be evicted for those of the protected listener.
+    pub eviction: EvictionList,
 }
 
 #[derive(Debug, Default)]
@@ -119,16 +119,16 @@ struct Counts {
     by_listener: HashMap<Arc<str>, u32>,
 }
 
-/// How fast connections came.
+/// The connection creation rates of the broker and each listener.
 #[derive(Debug)]
-struct Paces {
+struct CreationRates {
     windows: Windows,
     broker: SampledRate,
     listeners: HashMap<Arc<str>, SampledRate>,
 }
 
-impl Paces {
-    /// Counts connections of a listener, or takes some back.
+impl CreationRates {
+    /// Records new connections on a listener. A negative `count` undoes that.
     fn record(
         &mut self,
         listener: &Arc<str>,
@@ -148,7 +148,7 @@ impl Paces {
 }
 
 impl ConnectionTable {
-    /// Rates are taken over these windows.
+    /// Creation rates are measured over `windows`.
     pub fn new(windows: Windows) -> Self {
         let broker = SampledRate::new(windows);
         Self {
@@ -156,100 +156,110 @@ impl ConnectionTable {
             next_id: AtomicU64::default(),
             open: AtomicU64::default(),
             freed: Notify::default(),
-            paces: Mutex::new(Paces { windows, broker, listeners: HashMap::new() }),
-            seats: Seats::default(),
+            rates: Mutex::new(CreationRates { windows, broker, listeners: HashMap::new() }),
+            eviction: EvictionList::default(),
         }
     }
 
-    /// Connections that are open now.
+    /// The number of open connections.
     #[must_use]
     pub fn open(&self) -> u64 {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// A number for the next connection.
+    /// Allocates a connection id.
     pub fn next_id(&self) -> u64 {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Counts a connection in.
+    /// Counts a new connection and returns its permit.
     ///
     /// # Errors
-    /// The limit that it would break.
+    /// The connection would exceed a limit.
     pub fn admit(
         self: &Arc<Self>,
         listener: &Arc<str>,
         ip: IpAddr,
         limits: &ConnectionLimits,
-    ) -> Result<Admission, NotAdmitted> {
+    ) -> Result<ConnectionPermit, LimitExceeded> {
         let ip = ip.to_canonical();
         let mut counts = self.counts.lock();
-        let of_listener = counts.by_listener.get(listener).copied().unwrap_or_default();
-        let listener_max = limits.of_listener(listener).connections_max;
-        if of_listener >= listener_max {
-            return Err(NotAdmitted::Full(listener_max));
+        let listener_count = counts.by_listener.get(listener).copied().unwrap_or_default();
+        let listener_max = limits.for_listener(listener).connections_max;
+        if listener_count >= listener_max {
+            return Err(LimitExceeded::Full(listener_max));
         }
         let broker_max = limits.broker.connections_max;
         if !limits.protects(listener) && self.open() >= broker_max.into() {
-            return Err(NotAdmitted::Full(broker_max));
+            return Err(LimitExceeded::Full(broker_max));
         }
         let allowed = limits.per_ip_overrides.get(&ip).copied().unwrap_or(limits.per_ip);
         let count = counts.by_ip.get(&ip).copied().unwrap_or_default();
         if count >= allowed {
-            return Err(NotAdmitted::Address { ip, allowed });
+            return Err(LimitExceeded::PerIp { ip, allowed });
         }
         counts.by_ip.insert(ip, count + 1);
-        counts.by_listener.insert(Arc::clone(listener), of_listener + 1);
+        counts.by_listener.insert(Arc::clone(listener), listener_count + 1);
         let before = self.open.fetch_add(1, Ordering::Relaxed);
         drop(counts);
         let is_protected = limits.protects(listener);
         if is_protected && before >= broker_max.into() {
-            self.seats.free_one();
+            self.eviction.evict_idlest();
         }
-        let makes_room = limits.protected.is_some() && !is_protected;
-        Ok(Admission { table: Arc::clone(self), listener: Arc::clone(listener), ip, makes_room })
+        let is_evictable = limits.protected.is_some() && !is_protected;
+        Ok(ConnectionPermit {
+            table: Arc::clone(self),
+            listener: Arc::clone(listener),
+            ip,
+            is_evictable,
+        })
     }
 
-    /// Completes when a connection ended after this call.
+    /// Completes when a connection closes after this call.
     pub fn freed(&self) -> impl Future<Output = ()> + '_ {
         let mut freed = Box::pin(self.freed.notified());
         freed.as_mut().enable();
         freed
     }
 
-    /// Notes a connection that just came. Answers for how long it waits, and all behind it on its listener:
-    /// until the rate is within the limit, or for one window.
-    pub fn pace(&self, listener: &Arc<str>, limits: &ConnectionLimits, now: MonoTime) -> Duration {
+    /// Records a new connection. Returns how long it and later connections on its listener must wait: until
+    /// the rate is within the limit, but at most one window.
+    pub fn throttle(
+        &self,
+        listener: &Arc<str>,
+        limits: &ConnectionLimits,
+        now: MonoTime,
+    ) -> Duration {
         let now = millis(now);
         let is_protected = limits.protects(listener);
-        let mut paces = self.paces.lock();
-        let limit = limits.of_listener(listener).connection_rate_max;
-        let rate = paces.record(listener, 1.0, is_protected, now);
+        let mut rates = self.rates.lock();
+        let limit = limits.for_listener(listener).connection_rate_max;
+        let rate = rates.record(listener, 1.0, is_protected, now);
         let mut wait = rate.throttle_ms(limit.into(), now);
         if !is_protected {
             let limit = limits.broker.connection_rate_max;
-            wait = wait.max(paces.broker.throttle_ms(limit.into(), now));
+            wait = wait.max(rates.broker.throttle_ms(limit.into(), now));
         }
-        Duration::from_millis(wait.clamp(0, paces.windows.each_ms).unsigned_abs())
+        Duration::from_millis(wait.clamp(0, rates.windows.size_ms).unsigned_abs())
     }
 
-    /// Takes a connection back that was paced, and counts for nobody.
-    pub fn forget(&self, listener: &Arc<str>, limits: &ConnectionLimits, now: MonoTime) {
-        self.paces.lock().record(listener, -1.0, limits.protects(listener), millis(now));
+    /// Removes a connection recorded by `throttle` from the creation rates.
+    pub fn unrecord(&self, listener: &Arc<str>, limits: &ConnectionLimits, now: MonoTime) {
+        self.rates.lock().record(listener, -1.0, limits.protects(listener), millis(now));
     }
 }
 
-/// One counted connection; uncounted on drop.
+/// Counts one connection against the limits until dropped.
 #[derive(Debug)]
-pub struct Admission {
+pub struct ConnectionPermit {
     table: Arc<ConnectionTable>,
     listener: Arc<str>,
     ip: IpAddr,
-    /// It may have to go for one of the protected listener.
-    pub makes_room: bool,
+    /// Whether the connection can be evicted for one on the protected listener.
+    pub is_evictable: bool,
 }
 
-impl Drop for Admission {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut counts = self.table.counts.lock();
         if let Some(count) = counts.by_ip.get_mut(&self.ip) {
@@ -267,7 +277,7 @@ impl Drop for Admission {
     }
 }
 
-/// On the broker's clock.
+/// Milliseconds on the broker's monotonic clock.
 #[must_use]
 pub fn millis(now: MonoTime) -> i64 {
     i64::try_from(now.since_start().as_millis()).unwrap_or(i64::MAX)
@@ -307,10 +317,13 @@ mod tests {
     fn limits_hold_until_a_connection_ends() {
         let (table, listener) = (table(), name("A"));
         let first = table.admit(&listener, HERE, &limits(9, 1)).unwrap();
-        let refused = table.admit(&listener, HERE, &limits(9, 1)).unwrap_err();
-        assert_eq!(refused, NotAdmitted::Address { ip: HERE, allowed: 1 });
+        let error = table.admit(&listener, HERE, &limits(9, 1)).unwrap_err();
+        assert_eq!(error, LimitExceeded::PerIp { ip: HERE, allowed: 1 });
         let other = IpAddr::V6(std::net::Ipv6Addr::LOCALHOST);
-        assert_eq!(table.admit(&listener, other, &limits(1, 1)).unwrap_err(), NotAdmitted::Full(1));
+        assert_eq!(
+            table.admit(&listener, other, &limits(1, 1)).unwrap_err(),
+            LimitExceeded::Full(1)
+        );
         drop(first);
         assert_eq!(table.open(), 0);
         assert!(table.admit(&listener, HERE, &limits(1, 1)).is_ok());
@@ -329,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_has_limits_and_one_is_open_in_a_full_broker() {
+    fn the_protected_listener_is_exempt_from_the_broker_limit() {
         let (table, clients, brokers) = (table(), name("CLIENTS"), name("BROKERS"));
         let mut limits = limits(2, 99);
         let two = ListenerLimits { connections_max: 2, ..NO_LIMIT };
@@ -338,14 +351,14 @@ mod tests {
             .into();
         limits.protected = Some("BROKERS".to_owned());
         let held: Vec<_> = (0..2).map(|_| table.admit(&clients, HERE, &limits).unwrap()).collect();
-        assert_eq!(table.admit(&clients, HERE, &limits).unwrap_err(), NotAdmitted::Full(2));
+        assert_eq!(table.admit(&clients, HERE, &limits).unwrap_err(), LimitExceeded::Full(2));
         let _first = table.admit(&brokers, HERE, &limits).unwrap();
         let _second = table.admit(&brokers, HERE, &limits).unwrap();
         drop(held);
-        assert_eq!(table.admit(&brokers, HERE, &limits).unwrap_err(), NotAdmitted::Full(2));
+        assert_eq!(table.admit(&brokers, HERE, &limits).unwrap_err(), LimitExceeded::Full(2));
     }
 
-    /// Ten seconds' worth may come at once; from then on the limit is the rate.
+    /// A burst of ten seconds' quota is allowed. After that the rate limit applies.
     #[test]
     fn connections_beyond_the_rate_wait() {
         let (table, listener) = (table(), name("A"));
@@ -353,12 +366,12 @@ mod tests {
         limits.broker.connection_rate_max = 2;
         let mut now = 5_000;
         for _ in 0..20 {
-            assert_eq!(table.pace(&listener, &limits, at(now)), Duration::ZERO);
+            assert_eq!(table.throttle(&listener, &limits, at(now)), Duration::ZERO);
         }
-        assert_eq!(table.pace(&listener, &limits, at(now)), Duration::from_millis(500));
+        assert_eq!(table.throttle(&listener, &limits, at(now)), Duration::from_millis(500));
         let mut came = 0;
         while now < 125_000 {
-            let wait = table.pace(&listener, &limits, at(now));
+            let wait = table.throttle(&listener, &limits, at(now));
             now += u64::try_from(wait.as_millis()).unwrap().max(1);
             came += 1;
         }
@@ -372,11 +385,11 @@ mod tests {
         let one = ListenerLimits { connection_rate_max: 1, ..NO_LIMIT };
         limits.listeners.insert("SLOW".to_owned(), one);
         for _ in 0..10 {
-            assert_eq!(table.pace(&slow, &limits, at(0)), Duration::ZERO);
+            assert_eq!(table.throttle(&slow, &limits, at(0)), Duration::ZERO);
         }
-        table.forget(&slow, &limits, at(0));
-        assert_eq!(table.pace(&slow, &limits, at(0)), Duration::ZERO);
-        assert_eq!(table.pace(&slow, &limits, at(0)), Duration::from_secs(1));
-        assert_eq!(table.pace(&fast, &limits, at(0)), Duration::ZERO);
+        table.unrecord(&slow, &limits, at(0));
+        assert_eq!(table.throttle(&slow, &limits, at(0)), Duration::ZERO);
+        assert_eq!(table.throttle(&slow, &limits, at(0)), Duration::from_secs(1));
+        assert_eq!(table.throttle(&fast, &limits, at(0)), Duration::ZERO);
     }
 }

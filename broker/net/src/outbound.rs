@@ -1,12 +1,12 @@
-//! Response bytes into a socket.
+//! Writes queued responses to a socket.
 //!
-//! Owns: the queue of segments that wait for the socket, vectored writes, `sendfile` of file ranges
-//! that are in the page cache, and the reading of those that are not, off the worker threads. Never:
-//! builds responses or reorders them. Invariant: a frame that a file cannot complete ends the
-//! connection, as in Kafka: its length is on the wire already, so that there is no honest answer.
-//! The file's directory is told, for everybody else.
+//! Memory is sent with vectored writes, and file ranges in the page cache with `sendfile`. Other ranges are
+//! read off the worker threads. This module does not build or reorder responses.
+//! Invariant: as in Kafka, a file read error within a frame closes the connection, because the frame's length
+//! is already sent and no valid response is possible. The error is also reported to the log directory, for
+//! the sake of its other users.
 
-mod ahead;
+mod read_ahead;
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -21,22 +21,22 @@ use tokio::io::{AsyncWrite as _, Interest};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
-use self::ahead::ReadAhead;
+use self::read_ahead::ReadAhead;
 use super::response::{ResponseFrame, Segment};
 use ottla_platform::stream::Stream;
 
 /// How many segments one vectored write takes.
 const PARTS_MAX: usize = 64;
-/// How much of a file range one `sendfile`, or one read of a cold file, asks for.
+/// The most bytes for one `sendfile` call, or one read of an uncached file.
 const CHUNK_MAX: usize = 512 * 1024;
-/// What the log reads to find a batch.
-const ONE_LOOK_MAX: usize = 16 * 1024;
+/// How many bytes the log reads to locate a batch.
+const BATCH_LOOKUP_BYTES: usize = 16 * 1024;
 
-/// What an attempt to send a file came to.
+/// The result of an attempt to send a file range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Sent {
-    /// There was progress, be it that a read has begun.
-    Some,
+enum SendOutcome {
+    /// Bytes were sent, or a read has started.
+    Progress,
     /// The socket has to drain first.
     SocketFull,
 }
@@ -47,30 +47,30 @@ pub struct Outbound {
     queue: VecDeque<Segment>,
     /// Bytes of all segments in the queue.
     len: usize,
-    /// A stream of ours holds something that it has not given to the network.
+    /// Whether a wrapping stream, such as TLS, may hold bytes that it has not yet sent.
     unflushed: bool,
     /// The head of the file range at the front of the queue, being read from the disk.
     loading: Option<JoinHandle<io::Result<Bytes>>>,
-    /// From the first cold file on.
-    ahead: Option<Box<ReadAhead>>,
+    /// Created at the first page cache miss.
+    read_ahead: Option<Box<ReadAhead>>,
 }
 
 impl Outbound {
     pub fn push(&mut self, frame: ResponseFrame) {
         self.len += frame.len();
         let segments = frame.into_segments();
-        if let Some(ahead) = &mut self.ahead {
-            let wanted = segments.iter().filter_map(|segment| {
+        if let Some(ahead) = &mut self.read_ahead {
+            let ranges = segments.iter().filter_map(|segment| {
                 let Segment::File { file, position, len, .. } = segment else { return None };
-                ahead.follow(file, &(*position..position + u64::from(*len)))
+                ahead.advance(file, &(*position..position + u64::from(*len)))
             });
-            let wanted = wanted.collect();
-            ahead.begin(wanted);
+            let ranges = ranges.collect();
+            ahead.prefetch(ranges);
         }
         self.queue.extend(segments);
     }
 
-    /// Bytes that wait.
+    /// The number of queued bytes.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -95,13 +95,13 @@ impl Outbound {
                 Some(Segment::File { file, position, len, .. }) => {
                     let (file, position, len) = (Arc::clone(file), *position, *len as usize);
                     match self.write_file(stream, &file, position, len) {
-                        Ok(Sent::Some) => {}
-                        Ok(Sent::SocketFull) => {
+                        Ok(SendOutcome::Progress) => {}
+                        Ok(SendOutcome::SocketFull) => {
                             if let Some(socket) = stream.socket() {
                                 ready!(socket.poll_write_ready(cx))?;
                             }
                         }
-                        Err(error) => return Poll::Ready(Err(self.unreadable(error))),
+                        Err(error) => return Poll::Ready(Err(self.report_read_error(error))),
                     }
                 }
             }
@@ -146,31 +146,34 @@ impl Outbound {
         }
     }
 
-    /// Sends some of the file range at the front, or begins to read it. An error is the file's.
+    /// Sends part of the file range at the front, or starts reading it. Errors come from the file, not the
+    /// socket.
     fn write_file(
         &mut self,
         stream: &Stream,
         file: &Arc<dyn File>,
         position: u64,
         len: usize,
-    ) -> io::Result<Sent> {
+    ) -> io::Result<SendOutcome> {
         let Some(os_file) = file.os_file() else {
-            // A file in memory hands out what it holds.
+            // An in-memory file returns its bytes directly.
             let bytes = file.read_bytes_at(position, len)?;
-            return self.replace_head(bytes).map(|()| Sent::Some);
+            return self.replace_head(bytes).map(|()| SendOutcome::Progress);
         };
         let chunk = len.min(CHUNK_MAX);
-        // The last byte alone may be cached because the log has looked at the batch behind it.
-        let is_here = |at: usize| is_cached(&os_file, position + at as u64);
-        if !(is_here(chunk - 1) && (chunk <= ONE_LOOK_MAX || is_here(chunk / 2))) {
-            self.ahead.get_or_insert_default().found_cold(file, &(position..position + len as u64));
-            self.load(file, position, chunk);
-            return Ok(Sent::Some);
+        // The last byte alone may be cached because the log has read the start of the next batch.
+        let cached_at = |at: usize| is_cached(&os_file, position + at as u64);
+        if !(cached_at(chunk - 1) && (chunk <= BATCH_LOOKUP_BYTES || cached_at(chunk / 2))) {
+            self.read_ahead
+                .get_or_insert_default()
+                .record_miss(file, &(position..position + len as u64));
+            self.start_load(file, position, chunk);
+            return Ok(SendOutcome::Progress);
         }
         let Some(socket) = stream.socket() else {
-            // What is encrypted passes through memory.
+            // TLS needs the bytes in memory to encrypt them.
             let bytes = file.read_bytes_at(position, chunk)?;
-            return self.replace_head(bytes).map(|()| Sent::Some);
+            return self.replace_head(bytes).map(|()| SendOutcome::Progress);
         };
         let send = || send_file(socket, &os_file, position, chunk);
         match socket.try_io(Interest::WRITABLE, send) {
@@ -178,33 +181,33 @@ impl Outbound {
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(sent) => {
                 self.consume_file(sent);
-                Ok(Sent::Some)
+                Ok(SendOutcome::Progress)
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(Sent::SocketFull),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(Sent::Some),
-            // It does not say which of the two failed. A read tells of the file, and writing what
-            // was read of the socket.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(SendOutcome::SocketFull),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(SendOutcome::Progress),
+            // `sendfile` does not report whether the file or the socket failed. A separate read and write
+            // will show which.
             Err(_) => {
-                self.load(file, position, chunk);
-                Ok(Sent::Some)
+                self.start_load(file, position, chunk);
+                Ok(SendOutcome::Progress)
             }
         }
     }
 
     /// Begins to read a chunk off this thread.
-    fn load(&mut self, file: &Arc<dyn File>, position: u64, chunk: usize) {
+    fn start_load(&mut self, file: &Arc<dyn File>, position: u64, chunk: usize) {
         let file = Arc::clone(file);
         let load =
-            move || ottla_replication::workers::outside(|| file.read_bytes_at(position, chunk));
+            move || ottla_replication::workers::off_worker(|| file.read_bytes_at(position, chunk));
         self.loading = Some(tokio::task::spawn_blocking(load));
     }
 
-    /// The file at the front cannot be read: whoever its disk concerns is told.
-    fn unreadable(&self, error: io::Error) -> io::Error {
+    /// Logs that the file at the front cannot be read, and reports the error to its log directory.
+    fn report_read_error(&self, error: io::Error) -> io::Error {
         if let Some(Segment::File { home, .. }) = self.queue.front() {
             tracing::warn!(%error, "closing a connection: stored bytes of its answer cannot be read");
             if let Some(home) = home {
-                home.unreadable(&error);
+                home.on_read_error(&error);
             }
         }
         error
@@ -227,10 +230,10 @@ impl Outbound {
         self.loading = None;
         let read = loaded.map_err(io::Error::other)?;
         let replaced = read.and_then(|bytes| self.replace_head(bytes));
-        Poll::Ready(replaced.map_err(|error| self.unreadable(error)))
+        Poll::Ready(replaced.map_err(|error| self.report_read_error(error)))
     }
 
-    /// Puts bytes in the place of the head of the file range at the front.
+    /// Replaces the start of the file range at the front with its bytes.
     fn replace_head(&mut self, bytes: Bytes) -> io::Result<()> {
         if bytes.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());

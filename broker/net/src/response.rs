@@ -1,55 +1,55 @@
-//! A response as it goes to the socket: segments of memory and of files.
+//! Encodes a response frame as segments of memory and file ranges.
 //!
-//! Owns: frames made of encoded fields and of stored bytes that are sent where they lie. Never: writes
-//! to a socket.
+//! Stored records are referenced instead of copied. This module does not write to sockets.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
-use ottla_platform::host::{Host, Unfinished};
+use ottla_platform::host::{BlockingTaskFailed, Host};
 use ottla_protocol::frame::ResponseHead;
 use ottla_protocol::rope::{self, EncodeError, Rope};
-use ottla_replication::home::Home;
+use ottla_replication::dir_handle::LogDirHandle;
 use ottla_storage::LogSlice;
 use ottla_storage::fs::File;
 
-/// Of one read of a file. Linux lets no other thread have the core while it copies large pages of the cache,
-/// however low the reader ranks: a read of 8 MiB keeps clients waiting for milliseconds.
+/// The size limit of one file read. Linux does not preempt even a low-priority thread while it copies large
+/// pages from the page cache, so an 8 MiB read delays clients by milliseconds.
 const READ_MAX: usize = 64 << 10;
 
 /// Slices up to this length are copied between the encoded fields: cheaper than a segment each.
 const COPIED_MAX: usize = 1024;
-const SHORT_MAX: usize = 16 * 1024;
+const SMALL_MAX: usize = 16 * 1024;
 
 /// A part of a response.
 #[derive(Clone, Debug)]
 pub enum Segment {
     Bytes(Bytes),
-    /// `home` is told when the file cannot be read.
+    /// Read errors are reported to `home`.
     File {
         file: Arc<dyn File>,
         position: u64,
         len: u32,
-        home: Option<Home>,
+        home: Option<LogDirHandle>,
     },
 }
 
-/// What is stored of one partition and goes into a response.
+/// The stored records of one partition in a response.
 #[derive(Debug)]
-struct Stored {
+struct PartitionSlices {
     slices: Vec<LogSlice>,
-    home: Option<Home>,
+    home: Option<LogDirHandle>,
 }
 
-/// The stored bytes of one response. Encoding fails unless its fields carry each of them once.
+/// The stored records of one response. Encoding fails unless the message contains each placeholder exactly
+/// once.
 #[derive(Debug, Default)]
-pub struct Bulk {
-    rope: Rope<Stored>,
+pub struct StoredRecords {
+    rope: Rope<PartitionSlices>,
     len: usize,
 }
 
-impl Bulk {
+impl StoredRecords {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0
@@ -61,14 +61,14 @@ impl Bulk {
         self.len
     }
 
-    /// Takes slices over and gives the value that stands for them in the message. `home` is where
-    /// those lie that are ranges of files.
-    pub fn keep(&mut self, slices: Vec<LogSlice>, home: Option<Home>) -> Bytes {
+    /// Adds slices and returns their placeholder for the message. `home` is the log directory of the file
+    /// ranges among them.
+    pub fn attach(&mut self, slices: Vec<LogSlice>, home: Option<LogDirHandle>) -> Bytes {
         let len: usize = slices.iter().map(LogSlice::len).sum();
         self.len += len;
         match slices.as_slice() {
             [LogSlice::Memory(bytes)] if len <= COPIED_MAX => bytes.clone(),
-            _ => self.rope.keep_file(Stored { slices, home }, len),
+            _ => self.rope.register_file(PartitionSlices { slices, home }, len),
         }
     }
 }
@@ -85,17 +85,19 @@ impl ResponseFrame {
         response: &R,
         version: i16,
         correlation_id: i32,
-        bulk: Bulk,
+        records: StoredRecords,
     ) -> Result<Self, EncodeError> {
         let head = ResponseHead { correlation_id, flexible: R::header_version(version) >= 1 };
-        let encoded = bulk.rope.encode(head, response, version)?;
+        let encoded = records.rope.encode(head, response, version)?;
         let mut segments = Vec::with_capacity(encoded.segments.len());
         for segment in encoded.segments {
             match segment {
                 rope::Segment::Bytes(bytes) => segments.push(Segment::Bytes(bytes)),
                 rope::Segment::File { range, .. } => {
-                    let Stored { slices, home } = range;
-                    segments.extend(slices.into_iter().map(|slice| of_slice(slice, home.as_ref())));
+                    let PartitionSlices { slices, home } = range;
+                    segments.extend(
+                        slices.into_iter().map(|slice| slice_to_segment(slice, home.as_ref())),
+                    );
                 }
             }
         }
@@ -103,18 +105,18 @@ impl ResponseFrame {
     }
 
     /// A frame that another broker encoded.
-    pub fn of_bytes(frame: Bytes) -> Self {
+    pub fn from_bytes(frame: Bytes) -> Self {
         Self { len: frame.len(), segments: vec![Segment::Bytes(frame)] }
     }
 
-    /// Whether it may have records that are yet to come from a disk, or takes long to copy: the threads that
-    /// serve clients do not wait for that.
+    /// Whether copying the frame may wait for a disk or take long, and so must not run on a thread that
+    /// serves clients.
     #[must_use]
-    pub const fn is_long(&self) -> bool {
-        self.len > SHORT_MAX
+    pub const fn is_large(&self) -> bool {
+        self.len > SMALL_MAX
     }
 
-    /// The frame in one piece. Waits for the disk.
+    /// Copies the frame into one buffer. Blocks on disk reads.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(self.len);
@@ -122,19 +124,19 @@ impl ResponseFrame {
         bytes.freeze()
     }
 
-    /// The same; a long one is read where that holds up nobody.
+    /// Like `to_bytes`, but reads a large frame on a blocking thread.
     ///
     /// # Errors
-    /// The broker stops.
-    pub async fn into_bytes(self, host: &Host) -> Result<Bytes, Unfinished> {
-        if self.is_long() {
-            host.on_disk(move || self.to_bytes()).await
+    /// The broker is shutting down.
+    pub async fn into_bytes(self, host: &Host) -> Result<Bytes, BlockingTaskFailed> {
+        if self.is_large() {
+            host.run_blocking(move || self.to_bytes()).await
         } else {
             Ok(self.to_bytes())
         }
     }
 
-    /// Appends the frame's bytes. Waits for the disk.
+    /// Appends the frame's bytes. Blocks on disk reads.
     pub fn copy_to(&self, to: &mut BytesMut) {
         for segment in &self.segments {
             match segment {
@@ -142,10 +144,10 @@ impl ResponseFrame {
                 Segment::File { file, position, len, .. } => {
                     let at = to.len();
                     to.resize(at + *len as usize, 0);
-                    let pieces = to[at..].chunks_mut(READ_MAX);
-                    let read = pieces
+                    let chunks = to[at..].chunks_mut(READ_MAX);
+                    let read = chunks
                         .zip((*position..).step_by(READ_MAX))
-                        .try_for_each(|(piece, from)| file.read_exact_at(piece, from));
+                        .try_for_each(|(chunk, from)| file.read_exact_at(chunk, from));
                     if let Err(error) = read {
                         tracing::error!(%error, "an answer is cut short");
                         to.truncate(at);
@@ -171,7 +173,7 @@ impl ResponseFrame {
     }
 }
 
-fn of_slice(slice: LogSlice, home: Option<&Home>) -> Segment {
+fn slice_to_segment(slice: LogSlice, home: Option<&LogDirHandle>) -> Segment {
     match slice {
         LogSlice::Memory(bytes) => Segment::Bytes(bytes),
         LogSlice::File { file, position, len } => {
@@ -186,11 +188,11 @@ mod tests {
 
     use super::*;
 
-    /// So many bytes, each its position modulo 251. It refuses long reads.
+    /// A file of this length in which each byte is its position modulo 251. Panics on large reads.
     #[derive(Debug)]
-    struct Counting(u64);
+    struct PatternFile(u64);
 
-    impl File for Counting {
+    impl File for PatternFile {
         fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
             assert!(buf.len() <= 64 << 10, "a read of {} bytes", buf.len());
             let filled = buf.iter_mut().zip(position..self.0);
@@ -215,9 +217,9 @@ mod tests {
     }
 
     #[test]
-    fn a_long_range_is_read_in_pieces_and_whole_or_not_at_all() {
+    fn a_large_range_is_read_in_chunks_and_omitted_on_error() {
         let copied = |file_bytes: u64| {
-            let file = Arc::new(Counting(file_bytes));
+            let file = Arc::new(PatternFile(file_bytes));
             let range = Segment::File { file, position: 7, len: 200_000, home: None };
             let segments = vec![Segment::Bytes(Bytes::from_static(b"head")), range];
             ResponseFrame { segments, len: 200_004 }.to_bytes()

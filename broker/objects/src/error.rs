@@ -1,94 +1,102 @@
-//! What an object store has against a request, in words, with the cure.
+//! Defines [`StoreError`]: the kind and cause of a failed object store request, with a hint for the operator.
 //!
-//! Owns: [`StoreError`]. Never: holds a secret, or decides whether something is tried again.
+//! An error never contains a secret. Callers decide whether to retry.
 
 use std::io;
 
-/// What kind of trouble it is.
+/// The category of a store error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
-    /// There is no such object; where a store shows objects late, not yet.
-    Absent,
-    /// It asks for patience.
+pub enum StoreErrorKind {
+    /// The object does not exist, or is not yet visible in an eventually consistent store.
+    NotFound,
+    /// The store is throttling or overloaded.
     Busy,
-    /// Nobody answers, or not in time.
-    Away,
-    /// An answer that ends early, or is none.
-    Broken,
-    /// It has no room.
+    /// The store does not respond, or not in time.
+    Unavailable,
+    /// The response is truncated or malformed.
+    BadResponse,
+    /// The store is out of space.
     Full,
-    /// It does not know the key, or wants one.
-    Key,
-    /// The key may not do this.
-    Right,
-    /// The clocks of the two sides differ too much for signatures.
-    Clock,
+    /// The key is missing or not accepted.
+    Credentials,
+    /// The credentials lack the permission.
+    AccessDenied,
+    /// The clocks of broker and store differ too much for request signatures.
+    ClockSkew,
     /// The bucket is in another region.
-    Region,
+    WrongRegion,
     /// There is no such bucket.
-    Bucket,
+    NoSuchBucket,
     /// It is not the store that the cluster uses, such as an empty mount point.
     WrongStore,
     /// A setting is wrong.
-    Setting,
-    /// The object could not be read here.
+    InvalidConfig,
+    /// The local data to upload could not be read.
     Source,
     Other,
 }
 
-/// Why a request came to nothing.
+/// Why a store request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{cause}; {cure}")]
+#[error("{cause}; {hint}")]
 pub struct StoreError {
-    pub trouble: Trouble,
+    pub kind: StoreErrorKind,
     pub cause: String,
-    /// What to do about it.
-    pub cure: String,
+    /// What the operator can do about the error.
+    pub hint: String,
 }
 
 impl StoreError {
-    pub fn new(trouble: Trouble, cause: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self { trouble, cause: cause.into(), cure: cure.into() }
+    pub fn new(kind: StoreErrorKind, cause: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self { kind, cause: cause.into(), hint: hint.into() }
     }
 
-    /// Whether it goes by itself.
+    /// Whether the error may go away without intervention.
     #[must_use]
     pub const fn is_temporary(&self) -> bool {
-        matches!(self.trouble, Trouble::Busy | Trouble::Away | Trouble::Broken)
+        matches!(
+            self.kind,
+            StoreErrorKind::Busy | StoreErrorKind::Unavailable | StoreErrorKind::BadResponse
+        )
     }
 
-    /// Whether the store works but refuses this request, as a write-once bucket refuses to replace or delete.
+    /// Whether the store works but rejects this request, as a write-once bucket rejects overwrites and
+    /// deletes.
     #[must_use]
-    pub const fn is_refused(&self) -> bool {
-        matches!(self.trouble, Trouble::Right | Trouble::Other)
+    pub const fn is_rejected(&self) -> bool {
+        matches!(self.kind, StoreErrorKind::AccessDenied | StoreErrorKind::Other)
     }
 
     #[must_use]
-    pub const fn is_absent(&self) -> bool {
-        matches!(self.trouble, Trouble::Absent)
+    pub const fn is_not_found(&self) -> bool {
+        matches!(self.kind, StoreErrorKind::NotFound)
     }
 
-    pub(crate) fn absent(name: &str) -> Self {
-        let cure =
+    pub(crate) fn not_found(name: &str) -> Self {
+        let hint =
             "somebody else deleted it, or the store shows it late; keep others out of the bucket";
-        Self::new(Trouble::Absent, format!("there is no object {name}"), cure)
+        Self::new(StoreErrorKind::NotFound, format!("there is no object {name}"), hint)
     }
 
-    /// What is to be written cannot be read.
+    /// The data to upload cannot be read.
     #[must_use]
-    pub fn source(name: &str, error: &io::Error) -> Self {
+    pub fn unreadable_source(name: &str, error: &io::Error) -> Self {
         let cause = format!("what is to be written as {name} cannot be read: {error}");
-        Self::new(Trouble::Source, cause, "look after the disk of this broker")
+        Self::new(StoreErrorKind::Source, cause, "look after the disk of this broker")
     }
 
-    /// The parts of an object are not as long as they were said to be.
-    pub(crate) fn length(name: &str, said: u64, came: u64) -> Self {
-        let cause = format!("{name} was to have {said} bytes, and {came} came");
-        Self::new(Trouble::Source, cause, "nothing was written; it is tried again")
+    /// The upload source supplied a different length than it declared.
+    pub(crate) fn length_mismatch(name: &str, expected: u64, actual: u64) -> Self {
+        let cause = format!("{name} was to have {expected} bytes, and {actual} came");
+        Self::new(StoreErrorKind::Source, cause, "nothing was written; it is tried again")
     }
 
     pub(crate) fn too_long(name: &str, bytes: u64) -> Self {
         let cause = format!("{name} has {bytes} bytes, which is too much to be read at once");
-        Self::new(Trouble::Other, cause, "it is none of Ottla's; keep others out of the bucket")
+        Self::new(
+            StoreErrorKind::Other,
+            cause,
+            "it is none of Ottla's; keep others out of the bucket",
+        )
     }
 }

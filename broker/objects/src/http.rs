@@ -1,9 +1,8 @@
-//! The way to a server of objects: hyper, over the sockets and the TLS that the broker has.
+//! The HTTP transport for object stores: hyper over the broker's sockets and TLS.
 //!
-//! Owns: connections that are used again, limits on time and bytes, and who is never asked. Never: tries
-//! again, or knows what is asked for. Invariants: an answer is whole when it is given on, unless it is
-//! wanted [`WhileItComes`]; no metadata address of a cloud is contacted unless a setting asks for the
-//! machine's role.
+//! Pools connections and enforces timeouts and size limits. It does not retry or interpret requests.
+//! Invariants: a response is fully buffered unless the request is marked with [`StreamResponse`]; a cloud's
+//! instance metadata address is contacted only if the config enables the machine's role.
 
 use std::collections::HashMap;
 use std::io;
@@ -34,91 +33,91 @@ use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
 
 use crate::SMALL_BYTES_MAX;
-use crate::refusal::Refusal;
+use crate::error_response::ErrorResponse;
 
-const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// Until an answer begins, and between two pieces of it. What is sent gets more time.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The slowest way on which a part still arrives.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for the start of a response, and between two frames of it. Sending a request body adds time.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// The lowest upload throughput at which a request does not time out.
 const BYTES_PER_SECOND_MIN: u64 = 64 * 1024;
-/// No answer that is kept whole is longer.
-const ANSWER_BYTES_MAX: u64 = SMALL_BYTES_MAX + 1024 * 1024;
+/// The maximum size of a buffered response.
+const RESPONSE_BYTES_MAX: u64 = SMALL_BYTES_MAX + 1024 * 1024;
 const IDLE_MAX: usize = 16;
-/// A connection that rested for longer may be gone without a word: servers end them after 20 s and more, and
-/// routers between forget them.
-const REST_MAX: Duration = Duration::from_secs(15);
+/// A connection that was idle for longer may have been dropped silently: servers close them after 20 s or
+/// more, and routers forget them.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Where requests leave the broker.
+/// Sends HTTP requests over pooled connections.
 #[derive(Clone, Debug)]
-pub(crate) struct Way(Arc<Shared>);
+pub(crate) struct HttpTransport(Arc<Shared>);
 
 struct Shared {
     machine: Machine,
     tls: Option<TlsClient>,
-    asks_for_role: bool,
-    /// By `host:port`, the last one used behind the others.
-    idle: Mutex<HashMap<String, Vec<Idle>>>,
+    uses_machine_role: bool,
+    /// Idle connections by `host:port`, the most recently used last.
+    idle: Mutex<HashMap<String, Vec<IdleConnection>>>,
 }
 
-/// Marks a request whose answer is given on in the portions in which it comes, unless it is a refusal.
+/// A request extension that streams a successful response instead of buffering it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct WhileItComes {
-    /// How long that answer may be.
+pub(crate) struct StreamResponse {
+    /// The allowed size of the response.
     pub(crate) bytes: u64,
 }
 
-/// An answer of which the head has come.
-struct Answer {
-    way: Way,
-    dialed: String,
-    /// Goes back with the last byte.
-    link: Option<Link>,
+/// Reads the body of a response whose headers have arrived.
+struct BodyReader {
+    transport: HttpTransport,
+    address: String,
+    /// Returned to the pool after the last byte.
+    conn: Option<HttpConnection>,
     body: Incoming,
-    /// How many more bytes are taken.
-    room: u64,
+    /// How many more bytes are accepted.
+    budget: u64,
 }
 
-impl Answer {
-    /// What comes next; `None` at the end.
+impl BodyReader {
+    /// The next buffer; `None` at the end.
     async fn next(&mut self) -> Result<Option<Bytes>, HttpError> {
-        while let Some(Link { connection, is_ended, .. }) = &mut self.link {
-            let frame = drive(connection, is_ended, self.body.frame());
-            let frame = self.way.in_time(SILENCE_MAX, frame).await?;
-            let frame = frame.transpose().map_err(of_hyper)?;
+        while let Some(HttpConnection { connection, is_closed, .. }) = &mut self.conn {
+            let frame = drive(connection, is_closed, self.body.frame());
+            let frame = self.transport.with_timeout(READ_TIMEOUT, frame).await?;
+            let frame = frame.transpose().map_err(from_hyper_error)?;
             if (frame.is_none() || self.body.is_end_stream())
-                && let Some(link) = self.link.take().filter(|link| !link.is_ended)
+                && let Some(conn) = self.conn.take().filter(|conn| !conn.is_closed)
             {
-                self.way.give_back(std::mem::take(&mut self.dialed), link);
+                self.transport.return_to_pool(std::mem::take(&mut self.address), conn);
             }
             let Some(data) = frame.and_then(|frame| frame.into_data().ok()) else { continue };
-            let room = self.room.checked_sub(data.len() as u64);
-            self.room = room.ok_or_else(|| unasked(Unasked::TooLong))?;
+            let budget = self.budget.checked_sub(data.len() as u64);
+            self.budget = budget.ok_or_else(|| http_error(TransportError::TooLong))?;
             return Ok(Some(data));
         }
         Ok(None)
     }
 
-    async fn whole(mut self) -> Result<Bytes, HttpError> {
-        let said = usize::try_from(self.body.size_hint().lower()).unwrap_or(0);
-        let mut whole = Vec::with_capacity(said);
+    async fn read_to_end(mut self) -> Result<Bytes, HttpError> {
+        let declared = usize::try_from(self.body.size_hint().lower()).unwrap_or(0);
+        let mut whole = Vec::with_capacity(declared);
         while let Some(data) = self.next().await? {
             whole.extend_from_slice(&data);
         }
         Ok(whole.into())
     }
 
-    fn portions(self) -> HttpResponseBody {
-        let portions = stream::try_unfold(self, async |mut answer| {
-            Ok(answer.next().await?.map(|data| (Frame::data(data), answer)))
+    fn into_streaming_body(self) -> HttpResponseBody {
+        let frames = stream::try_unfold(self, async |mut reader| {
+            Ok(reader.next().await?.map(|data| (Frame::data(data), reader)))
         });
-        HttpResponseBody::new(Portions(Mutex::new(portions.boxed())))
+        HttpResponseBody::new(StreamingBody(Mutex::new(frames.boxed())))
     }
 }
 
-/// The lock is never taken: a body has to be `Sync`.
-struct Portions(Mutex<BoxStream<'static, Result<Frame<Bytes>, HttpError>>>);
+/// A streamed response body. The mutex is never locked; it only makes the body `Sync`.
+struct StreamingBody(Mutex<BoxStream<'static, Result<Frame<Bytes>, HttpError>>>);
 
-impl Body for Portions {
+impl Body for StreamingBody {
     type Data = Bytes;
     type Error = HttpError;
 
@@ -130,228 +129,233 @@ impl Body for Portions {
     }
 }
 
-/// A connection that has nothing to do.
-struct Idle {
-    link: Link,
+/// A connection in the pool.
+struct IdleConnection {
+    conn: HttpConnection,
     since: MonoTime,
 }
 
-/// A connection. It gets on while [`Self::drive`] is waited for, in the task of whoever asked: with a task of
-/// its own, every few KiB of an answer would wait until the other task's turn comes.
-struct Link {
+/// An HTTP/1 connection. It makes progress only while the requesting task awaits `drive`. With a task of its
+/// own, every few KiB of a response would wait for a task switch.
+struct HttpConnection {
     sender: SendRequest<HttpRequestBody>,
     connection: Pin<Box<Connection<TokioIo<Stream>, HttpRequestBody>>>,
-    is_ended: bool,
+    is_closed: bool,
 }
 
-impl Link {
-    /// Whether the other side has not ended it meanwhile.
+impl HttpConnection {
+    /// Whether the server has kept the connection open.
     async fn is_usable(&mut self) -> bool {
         if poll!(self.connection.as_mut()).is_ready() {
             return false;
         }
-        // Its last answer came whole, so that it is free, or about to be.
+        // The last response was read completely, so the connection is ready or about to be.
         let ready = self.sender.ready();
-        drive(&mut self.connection, &mut self.is_ended, ready).await.is_ok() && !self.is_ended
+        drive(&mut self.connection, &mut self.is_closed, ready).await.is_ok() && !self.is_closed
     }
 }
 
-/// Waits for `work`, which needs the connection.
+/// Polls the connection until `work` completes.
 async fn drive<T>(
     connection: &mut Pin<Box<Connection<TokioIo<Stream>, HttpRequestBody>>>,
-    is_ended: &mut bool,
+    is_closed: &mut bool,
     work: impl Future<Output = T>,
 ) -> T {
     let mut work = pin!(work);
     tokio::select! {
         biased;
         done = &mut work => return done,
-        ended = connection, if !*is_ended => {
-            *is_ended = true;
+        ended = connection, if !*is_closed => {
+            *is_closed = true;
             if let Err(error) = ended {
                 tracing::debug!(%error, "a connection to the object store ended");
             }
         }
     }
-    // What it brought before is still there.
+    // Data received before the close can still be read.
     work.await
 }
 
 impl std::fmt::Debug for Shared {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Shared").field("asks_for_role", &self.asks_for_role).finish_non_exhaustive()
+        f.debug_struct("Shared")
+            .field("asks_for_role", &self.uses_machine_role)
+            .finish_non_exhaustive()
     }
 }
 
-/// Nobody was there, or not whom one wanted to meet.
+/// The TCP connection or the TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{address}: {error}")]
-pub(crate) struct Unreached {
+pub(crate) struct ConnectError {
     pub(crate) address: String,
     pub(crate) error: io::Error,
 }
 
-/// Why a request came to nothing on this side.
+/// Why a request failed on the client side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Unasked {
+pub(crate) enum TransportError {
     #[error("no key is known, and the role of this machine is not asked for")]
-    NoKey,
+    NoCredentials,
     #[error("the address has no host")]
     NoHost,
     #[error("the address asks for TLS, and no authority is believed here")]
     NoTls,
     #[error("nobody answers in time")]
-    Late,
+    Timeout,
     #[error("the answer is longer than any that was asked for")]
     TooLong,
 }
 
-impl Way {
-    /// Without `tls` only plain addresses are reached. `asks_for_role` lets the machine's own role be asked
-    /// for, at the cloud's metadata address.
-    pub(crate) fn new(machine: Machine, tls: Option<TlsClient>, asks_for_role: bool) -> Self {
-        Self(Arc::new(Shared { machine, tls, asks_for_role, idle: Mutex::default() }))
+impl HttpTransport {
+    /// Without `tls`, only plain HTTP endpoints are reachable. `uses_machine_role` allows fetching the
+    /// machine's credentials from the cloud's instance metadata address.
+    pub(crate) fn new(machine: Machine, tls: Option<TlsClient>, uses_machine_role: bool) -> Self {
+        Self(Arc::new(Shared { machine, tls, uses_machine_role, idle: Mutex::default() }))
     }
 }
 
-impl HttpConnector for Way {
+impl HttpConnector for HttpTransport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        // Only those who ask for a machine's role want plain HTTP of themselves.
+        // Only the clients that fetch a machine's credentials enable plain HTTP on their own.
         let allow_http = object_store::ClientConfigKey::AllowHttp;
         let is_for_role = options.get_config_value(&allow_http).as_deref() == Some("true");
-        Ok(if is_for_role && !self.0.asks_for_role {
-            HttpClient::new(Nobody)
+        Ok(if is_for_role && !self.0.uses_machine_role {
+            HttpClient::new(DisabledMetadataService)
         } else {
             HttpClient::new(self.clone())
         })
     }
 }
 
-/// In the place of a metadata address.
+/// Stands in for the instance metadata service, and fails every request.
 #[derive(Debug)]
-struct Nobody;
+struct DisabledMetadataService;
 
 #[async_trait]
-impl HttpService for Nobody {
+impl HttpService for DisabledMetadataService {
     async fn call(&self, _: HttpRequest) -> Result<HttpResponse, HttpError> {
-        Err(unasked(Unasked::NoKey))
+        Err(http_error(TransportError::NoCredentials))
     }
 }
 
-fn unasked(why: Unasked) -> HttpError {
+fn http_error(why: TransportError) -> HttpError {
     let kind = match why {
-        Unasked::Late => HttpErrorKind::Timeout,
+        TransportError::Timeout => HttpErrorKind::Timeout,
         _ => HttpErrorKind::Unknown,
     };
     HttpError::new(kind, why)
 }
 
-/// Whom to dial, and what that server knows itself by.
-struct Peer {
+/// The address to connect to, and the server's host name.
+struct Endpoint {
     is_https: bool,
     host: String,
-    dialed: String,
+    address: String,
     authority: String,
 }
 
-impl Peer {
-    fn of(uri: &Uri) -> Option<Self> {
+impl Endpoint {
+    fn from_uri(uri: &Uri) -> Option<Self> {
         let is_https = uri.scheme_str() == Some("https");
-        let usual = if is_https { 443 } else { 80 };
+        let default_port = if is_https { 443 } else { 80 };
         let authority = uri.authority()?;
-        let port = authority.port_u16().unwrap_or(usual);
-        let dialed = format!("{}:{port}", authority.host());
-        // Signatures are made over the name without the usual port.
-        let named = if port == usual { authority.host().to_owned() } else { dialed.clone() };
+        let port = authority.port_u16().unwrap_or(default_port);
+        let address = format!("{}:{port}", authority.host());
+        // Signatures cover the host name without the default port.
+        let named =
+            if port == default_port { authority.host().to_owned() } else { address.clone() };
         let host = authority.host().trim_matches(['[', ']']).to_owned();
-        Some(Self { is_https, host, dialed, authority: named })
+        Some(Self { is_https, host, address, authority: named })
     }
 
-    fn unreached(&self, kind: HttpErrorKind, error: io::Error) -> HttpError {
-        HttpError::new(kind, Unreached { address: self.dialed.clone(), error })
+    fn connect_error(&self, kind: HttpErrorKind, error: io::Error) -> HttpError {
+        HttpError::new(kind, ConnectError { address: self.address.clone(), error })
     }
 }
 
 #[async_trait]
-impl HttpService for Way {
+impl HttpService for HttpTransport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let peer = Peer::of(request.uri()).ok_or_else(|| unasked(Unasked::NoHost))?;
+        let endpoint =
+            Endpoint::from_uri(request.uri()).ok_or_else(|| http_error(TransportError::NoHost))?;
         let method = request.method().clone();
-        let early = request.extensions().get::<WhileItComes>().copied();
-        let request = origin_form(request, &peer)?;
-        let mut link = match self.take(&peer.dialed).await {
-            Some(link) => link,
-            None => self.in_time(CONNECT_MAX, self.dial(&peer)).await??,
+        let streamed = request.extensions().get::<StreamResponse>().copied();
+        let request = origin_form(request, &endpoint)?;
+        let mut conn = match self.take_from_pool(&endpoint.address).await {
+            Some(conn) => conn,
+            None => self.with_timeout(CONNECT_TIMEOUT, self.dial(&endpoint)).await??,
         };
         let sent = request.body().content_length() as u64;
-        let patience = SILENCE_MAX + Duration::from_secs(sent / BYTES_PER_SECOND_MIN);
-        let Link { sender, connection, is_ended } = &mut link;
-        let answered = drive(connection, is_ended, sender.send_request(request));
-        let (parts, body) = self.in_time(patience, answered).await?.map_err(of_hyper)?.into_parts();
-        let early = early.filter(|_| parts.status.is_success());
-        let room = early.map_or(0, |early| early.bytes).max(ANSWER_BYTES_MAX);
-        if body.size_hint().lower() > room {
-            return Err(unasked(Unasked::TooLong));
+        let timeout = READ_TIMEOUT + Duration::from_secs(sent / BYTES_PER_SECOND_MIN);
+        let HttpConnection { sender, connection, is_closed } = &mut conn;
+        let response = drive(connection, is_closed, sender.send_request(request));
+        let (parts, body) =
+            self.with_timeout(timeout, response).await?.map_err(from_hyper_error)?.into_parts();
+        let streamed = streamed.filter(|_| parts.status.is_success());
+        let budget = streamed.map_or(0, |streamed| streamed.bytes).max(RESPONSE_BYTES_MAX);
+        if body.size_hint().lower() > budget {
+            return Err(http_error(TransportError::TooLong));
         }
-        let (way, dialed) = (self.clone(), peer.dialed);
-        let answer = Answer { way, dialed, link: Some(link), body, room };
-        if early.is_some() {
-            return Ok(HttpResponse::from_parts(parts, answer.portions()));
+        let (transport, address) = (self.clone(), endpoint.address);
+        let reader = BodyReader { transport, address, conn: Some(conn), body, budget };
+        if streamed.is_some() {
+            return Ok(HttpResponse::from_parts(parts, reader.into_streaming_body()));
         }
-        let body = answer.whole().await?;
+        let body = reader.read_to_end().await?;
         let now = self.0.machine.clock.now().wall;
-        match Refusal::of(&method, parts.status, &parts.headers, &body, now) {
-            // What is busy now is asked again.
-            Some(refusal) if refusal.is_busy() => {
-                Err(HttpError::new(HttpErrorKind::Request, refusal))
-            }
-            Some(refusal) => Err(HttpError::new(HttpErrorKind::Unknown, refusal)),
+        match ErrorResponse::parse(&method, parts.status, &parts.headers, &body, now) {
+            // With this error kind, `object_store` retries the request.
+            Some(error) if error.is_busy() => Err(HttpError::new(HttpErrorKind::Request, error)),
+            Some(error) => Err(HttpError::new(HttpErrorKind::Unknown, error)),
             None => Ok(HttpResponse::from_parts(parts, body.into())),
         }
     }
 }
 
-impl Way {
-    /// A connection that is open and has nothing to do.
-    async fn take(&self, dialed: &str) -> Option<Link> {
+impl HttpTransport {
+    /// Takes an open, idle connection from the pool.
+    async fn take_from_pool(&self, address: &str) -> Option<HttpConnection> {
         let now = self.0.machine.clock.now().mono;
         loop {
-            let mut link = {
+            let mut conn = {
                 let mut idle = self.0.idle.lock();
-                let known = idle.get_mut(dialed)?;
-                known.retain(|idle| now.since(idle.since) < REST_MAX);
-                known.pop()?.link
+                let pool = idle.get_mut(address)?;
+                pool.retain(|idle| now.since(idle.since) < IDLE_TIMEOUT);
+                pool.pop()?.conn
             };
-            if link.is_usable().await {
-                return Some(link);
+            if conn.is_usable().await {
+                return Some(conn);
             }
         }
     }
 
-    fn give_back(&self, dialed: String, link: Link) {
+    fn return_to_pool(&self, address: String, conn: HttpConnection) {
         let since = self.0.machine.clock.now().mono;
         let mut idle = self.0.idle.lock();
-        let known = idle.entry(dialed).or_default();
-        if known.len() < IDLE_MAX {
-            known.push(Idle { link, since });
+        let pool = idle.entry(address).or_default();
+        if pool.len() < IDLE_MAX {
+            pool.push(IdleConnection { conn, since });
         }
     }
 
-    async fn dial(&self, peer: &Peer) -> Result<Link, HttpError> {
-        let dialed = self.0.machine.host.dial(&peer.dialed).await;
-        let mut stream = dialed.map_err(|error| peer.unreached(HttpErrorKind::Connect, error))?;
-        if peer.is_https {
-            let tls = self.0.tls.as_ref().ok_or_else(|| unasked(Unasked::NoTls))?;
-            let met = tls.connect(&peer.host, stream).await;
-            // A certificate that is refused once is refused again.
-            stream = met.map_err(|error| peer.unreached(HttpErrorKind::Unknown, error))?;
+    async fn dial(&self, endpoint: &Endpoint) -> Result<HttpConnection, HttpError> {
+        let connected = self.0.machine.host.dial(&endpoint.address).await;
+        let mut stream =
+            connected.map_err(|error| endpoint.connect_error(HttpErrorKind::Connect, error))?;
+        if endpoint.is_https {
+            let tls = self.0.tls.as_ref().ok_or_else(|| http_error(TransportError::NoTls))?;
+            let handshake = tls.connect(&endpoint.host, stream).await;
+            // Not retriable: a rejected certificate would be rejected again.
+            stream =
+                handshake.map_err(|error| endpoint.connect_error(HttpErrorKind::Unknown, error))?;
         }
         let (sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(of_hyper)?;
-        Ok(Link { sender, connection: Box::pin(connection), is_ended: false })
+            http1::handshake(TokioIo::new(stream)).await.map_err(from_hyper_error)?;
+        Ok(HttpConnection { sender, connection: Box::pin(connection), is_closed: false })
     }
 
-    async fn in_time<T>(
+    async fn with_timeout<T>(
         &self,
         limit: Duration,
         work: impl Future<Output = T> + Send,
@@ -360,31 +364,31 @@ impl Way {
         tokio::select! {
             biased;
             done = work => Ok(done),
-            () = clock.sleep_until(clock.now().mono.plus(limit)) => Err(unasked(Unasked::Late)),
+            () = clock.sleep_until(clock.now().mono.plus(limit)) => Err(http_error(TransportError::Timeout)),
         }
     }
 }
 
-/// The request as the server itself gets it, without a proxy.
-fn origin_form(request: HttpRequest, peer: &Peer) -> Result<HttpRequest, HttpError> {
+/// Rewrites a request to origin form, as it is sent to a server without a proxy.
+fn origin_form(request: HttpRequest, endpoint: &Endpoint) -> Result<HttpRequest, HttpError> {
     let (mut parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
     let origin = Uri::builder().path_and_query(path).build();
     parts.uri = origin.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-    let host = HeaderValue::try_from(&peer.authority);
+    let host = HeaderValue::try_from(&endpoint.authority);
     let host = host.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
     parts.headers.insert(HOST, host);
     parts.headers.insert(USER_AGENT, HeaderValue::from_static("ottla"));
     Ok(HttpRequest::from_parts(parts, body))
 }
 
-/// Which errors mean that another connection may do better.
-fn of_hyper(error: hyper::Error) -> HttpError {
-    let is_ended = error.is_canceled()
+/// Converts a hyper error. It is retriable if another connection may succeed.
+fn from_hyper_error(error: hyper::Error) -> HttpError {
+    let is_closed = error.is_canceled()
         || error.is_closed()
         || error.is_incomplete_message()
         || error.is_body_write_aborted();
-    let mut kind = if is_ended { HttpErrorKind::Request } else { HttpErrorKind::Unknown };
+    let mut kind = if is_closed { HttpErrorKind::Request } else { HttpErrorKind::Unknown };
     let inner = std::error::Error::source(&error);
     if inner.is_some_and(|inner| inner.is::<io::Error>()) {
         kind = HttpErrorKind::Interrupted;

@@ -1,34 +1,34 @@
-//! The keys of what is encrypted in a store, as Aiven's plugin for Kafka has them: pairs of RSA keys, one of
-//! which wraps the key of every segment.
+//! Loads RSA key pairs, and wraps and unwraps segment data keys with them, compatibly with Aiven's plugin for
+//! Kafka.
 //!
-//! Owns: reading them, wrapping and unwrapping. Never: what is encrypted with a segment's key, or shows one.
-//! Invariant: a pair whose halves do not belong together is refused before anything is written with it.
+//! It does not encrypt segment data, and never prints a key. Invariant: a pair whose public and private key
+//! do not match is rejected before anything is written with it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use ottla_config::remote::{EncryptionConfig, KeyPairConfig};
+use ottla_config::tiered_storage::{EncryptionConfig, KeyPairConfig};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use rsa::pkcs8::{DecodePrivateKey as _, DecodePublicKey as _};
 use rsa::{PrivateKey, PublicKey};
 use sha3::Sha3_512;
 
-use crate::{StoreError, Trouble};
+use crate::{StoreError, StoreErrorKind};
 
 const KEY_BYTES: usize = 32;
 
-/// All pairs that the settings name. Without any, nothing that is encrypted can be read.
+/// All configured key pairs. Without any, encrypted segments cannot be read.
 #[derive(Default)]
 pub struct KeyRing {
-    pairs: BTreeMap<String, Pair>,
+    pairs: BTreeMap<String, KeyPair>,
     /// The pair that wraps new keys.
     active: Option<String>,
 }
 
 /// The private key, which has the public one in it.
-struct Pair(PrivateKey);
+struct KeyPair(PrivateKey);
 
 impl std::fmt::Debug for KeyRing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -40,9 +40,9 @@ impl std::fmt::Debug for KeyRing {
 /// A key for one segment.
 pub struct NewKey {
     pub key: [u8; KEY_BYTES],
-    /// What each chunk is bound to.
+    /// The additional authenticated data of each chunk.
     pub aad: [u8; KEY_BYTES],
-    /// The key as the store may see it: `PAIR:BASE64`.
+    /// The wrapped key, which is safe to store: `PAIR:BASE64`.
     pub wrapped: String,
 }
 
@@ -53,25 +53,25 @@ impl std::fmt::Debug for NewKey {
 }
 
 impl KeyRing {
-    /// Reads the files of the settings.
+    /// Reads the configured key files.
     ///
     /// # Errors
-    /// One cannot be read, or is no key.
+    /// A file cannot be read, or contains no key.
     pub fn read(config: &EncryptionConfig) -> Result<Self, StoreError> {
-        let pair = |of: &KeyPairConfig| Ok((of.name.clone(), Pair::read(of)?));
+        let pair = |of: &KeyPairConfig| Ok((of.name.clone(), KeyPair::read(of)?));
         let pairs = config.pairs.iter().map(pair).collect::<Result<_, StoreError>>()?;
         Ok(Self { pairs, active: config.active.clone() })
     }
 
-    /// A segment's own key, of what its manifest says.
+    /// Unwraps the data key from a segment's manifest.
     ///
     /// # Errors
-    /// The pair is not here, or another one than wrapped it.
+    /// The named pair is not configured, or is not the pair that wrapped the key.
     pub fn unwrap_key(&self, wrapped: &str) -> Result<Vec<u8>, StoreError> {
         let (name, key) = wrapped.split_once(':').unwrap_or((wrapped, ""));
         let Some(pair) = self.pairs.get(name) else {
             return Err(StoreError::new(
-                Trouble::Key,
+                StoreErrorKind::Credentials,
                 format!(
                     "it is encrypted, and its key needs the pair of RSA keys `{name}`, which is not here"
                 ),
@@ -87,25 +87,26 @@ impl KeyRing {
             let cause =
                 format!("the pair of RSA keys `{name}` is another one than it is encrypted with");
             StoreError::new(
-                Trouble::Key,
+                StoreErrorKind::Credentials,
                 cause,
                 "give each pair of keys a name of its own, and keep old ones",
             )
         })
     }
 
-    /// A key for a new segment; `None` where they are not encrypted.
+    /// Generates the data key for a new segment; `None` if encryption is off.
     ///
     /// # Errors
-    /// The system has no random numbers.
+    /// The system's random source fails.
     pub fn new_key(&self) -> Result<Option<NewKey>, StoreError> {
         let Some((name, pair)) =
             self.active.as_ref().and_then(|name| self.pairs.get_key_value(name))
         else {
             return Ok(None);
         };
-        let failed =
-            |cause: String| StoreError::new(Trouble::Setting, cause, "use a longer RSA key");
+        let failed = |cause: String| {
+            StoreError::new(StoreErrorKind::InvalidConfig, cause, "use a longer RSA key")
+        };
         let (mut key, mut aad) = ([0; KEY_BYTES], [0; KEY_BYTES]);
         let random = SystemRandom::new();
         let filled = random.fill(&mut key).and_then(|()| random.fill(&mut aad));
@@ -118,7 +119,7 @@ impl KeyRing {
     }
 }
 
-impl Pair {
+impl KeyPair {
     fn read(config: &KeyPairConfig) -> Result<Self, StoreError> {
         let KeyPairConfig { name, public_key, private_key } = config;
         let private = key(private_key, |text| PrivateKey::from_pkcs8_pem(text).ok())?;
@@ -127,19 +128,23 @@ impl Pair {
         if named.transpose()?.is_some_and(|public| private.as_ref() != &public) {
             let cause =
                 format!("the two files of the pair of RSA keys `{name}` do not belong together");
-            return Err(StoreError::new(Trouble::Setting, cause, "name the files of one pair"));
+            return Err(StoreError::new(
+                StoreErrorKind::InvalidConfig,
+                cause,
+                "name the files of one pair",
+            ));
         }
         Ok(Self(private))
     }
 }
 
 fn key<K>(path: &Path, read: impl Fn(&str) -> Option<K>) -> Result<K, StoreError> {
-    let wrong = |cause: String| {
-        let cure = "make it with openssl genpkey -algorithm RSA, and its other half with openssl pkey -pubout";
-        StoreError::new(Trouble::Setting, format!("{}: {cause}", path.display()), cure)
+    let invalid = |cause: String| {
+        let hint = "make it with openssl genpkey -algorithm RSA, and its other half with openssl pkey -pubout";
+        StoreError::new(StoreErrorKind::InvalidConfig, format!("{}: {cause}", path.display()), hint)
     };
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
-    read(&text).ok_or_else(|| wrong("it has no RSA key in PEM".to_owned()))
+    let text = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
+    read(&text).ok_or_else(|| invalid("it has no RSA key in PEM".to_owned()))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! A broker's lease on the object store, and a store that is changed only under it.
+//! Wraps an object store so that every write and delete requires the broker's store lease.
 //!
-//! Owns: when the lease expires, and the check at every write and delete. Never: renews the lease
-//! (`ottla-backup` does). Invariant: no write or delete starts, or goes on, without a valid lease, so a
-//! cluster that was cut off cannot damage the cluster that was restored from its objects.
+//! Tracks when the lease expires; `ottla-backup` renews it. Invariant: no write or delete starts or continues
+//! without a valid lease, so a cluster that was cut off cannot damage the cluster that was restored from its
+//! objects.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -17,7 +17,9 @@ use ottla_platform::clock::Clock;
 use ottla_protocol::model::{MonoTime, Now};
 use tokio::sync::watch;
 
-use crate::{Flow, Found, KeyRing, ObjectStore, Parts, StoreError, Trouble};
+use crate::{
+    KeyRing, ObjectInfo, ObjectStore, ObjectStream, StoreError, StoreErrorKind, UploadSource,
+};
 
 /// How long a lease lasts after the cluster's last heartbeat in the store.
 pub const LEASE_DURATION: Duration = Duration::from_secs(120);
@@ -35,39 +37,39 @@ struct State {
 pub struct LeasedStore {
     store: Arc<dyn ObjectStore>,
     clock: Clock,
-    /// A folder can be unmounted, and another appear in its place, between any two requests.
-    is_folder: bool,
+    /// A directory can be unmounted, and another appear in its place, between any two requests.
+    is_directory: bool,
     state: watch::Sender<State>,
 }
 
 fn no_lease() -> StoreError {
     let cause = "this broker has no lease on the object store, so it uploads and deletes nothing";
-    let cure = "the lease is renewed when the store answers; `ottla doctor` says why it does not";
-    StoreError::new(Trouble::Away, cause, cure)
+    let hint = "the lease is renewed when the store answers; `ottla doctor` says why it does not";
+    StoreError::new(StoreErrorKind::Unavailable, cause, hint)
 }
 
 /// Checks that a store is the one that has this marker object.
 ///
 /// # Errors
-/// The store's; [`Trouble::WrongStore`] if the marker is missing.
+/// A store request fails; [`StoreErrorKind::WrongStore`] if the marker is missing.
 pub async fn check_marker(store: &dyn ObjectStore, marker: &str) -> Result<(), StoreError> {
-    // Not `size`: the response to a HEAD request has no body that says why it was refused.
+    // Not `size`: the response to a HEAD request has no body that says why it was rejected.
     match store.get_small(marker).await {
-        Err(error) if error.is_absent() => {}
+        Err(error) if error.is_not_found() => {}
         found => return found.map(drop),
     }
     let cause = format!("the object store is not the one this cluster uses: {marker} is missing");
-    let cure = "mount its disk, or correct ottla.remote.store: all brokers must see the same folder or \
+    let hint = "mount its disk, or correct ottla.remote.store: all brokers must see the same folder or \
                 bucket. To go on with this store without the old one's records, create that object, empty";
-    Err(StoreError::new(Trouble::WrongStore, cause, cure))
+    Err(StoreError::new(StoreErrorKind::WrongStore, cause, hint))
 }
 
 impl LeasedStore {
     /// Starts without a lease.
     #[must_use]
-    pub fn new(store: Arc<dyn ObjectStore>, clock: Clock, is_folder: bool) -> Self {
+    pub fn new(store: Arc<dyn ObjectStore>, clock: Clock, is_directory: bool) -> Self {
         let state = watch::Sender::new(State { granted: Err(no_lease()), marker: None });
-        Self { store, clock, is_folder, state }
+        Self { store, clock, is_directory, state }
     }
 
     /// The store without the checks, for the requests that renew the lease.
@@ -114,7 +116,7 @@ impl LeasedStore {
         let Some(marker) = self.state.borrow().marker.clone() else { return Ok(()) };
         let found = check_marker(&*self.store, &marker).await;
         if let Err(error) = &found
-            && error.trouble == Trouble::WrongStore
+            && error.kind == StoreErrorKind::WrongStore
         {
             self.revoke(error.clone());
         }
@@ -122,12 +124,12 @@ impl LeasedStore {
     }
 
     /// Runs a write or a delete for as long as the lease is valid.
-    async fn change<T>(
+    async fn run_leased<T>(
         &self,
         mut request: BoxFuture<'_, Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         self.lease()?;
-        if self.is_folder {
+        if self.is_directory {
             self.find_marker().await?;
         }
         let mut lost = pin!(self.lease_lost());
@@ -142,11 +144,11 @@ impl LeasedStore {
         .await
     }
 
-    /// An object is not absent just because its folder is unmounted.
-    async fn read<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
-        if self.is_folder && result.as_ref().is_err_and(StoreError::is_absent) {
+    /// Keeps an unmounted directory from being reported as a missing object.
+    async fn check_read<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+        if self.is_directory && result.as_ref().is_err_and(StoreError::is_not_found) {
             if let Err(error) = self.lease()
-                && error.trouble == Trouble::WrongStore
+                && error.kind == StoreErrorKind::WrongStore
             {
                 return Err(error);
             }
@@ -167,31 +169,35 @@ impl ObjectStore for LeasedStore {
         self.lease().map(drop)
     }
 
-    async fn put(&self, name: &str, parts: &mut dyn Parts) -> Result<(), StoreError> {
-        self.change(self.store.put(name, parts)).await
+    async fn put(&self, name: &str, parts: &mut dyn UploadSource) -> Result<(), StoreError> {
+        self.run_leased(self.store.put(name, parts)).await
     }
 
     async fn put_small(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.change(self.store.put_small(name, bytes)).await
+        self.run_leased(self.store.put_small(name, bytes)).await
     }
 
     async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, StoreError> {
-        self.change(self.store.create(name, bytes)).await
+        self.run_leased(self.store.create(name, bytes)).await
     }
 
     async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        self.read(self.store.get(name, range).await).await
+        self.check_read(self.store.get(name, range).await).await
     }
 
-    async fn flow<'a>(&'a self, name: &'a str, range: Range<u64>) -> Result<Flow<'a>, StoreError> {
-        if self.is_folder {
-            return Ok(crate::in_steps(self, name, range));
+    async fn get_stream<'a>(
+        &'a self,
+        name: &'a str,
+        range: Range<u64>,
+    ) -> Result<ObjectStream<'a>, StoreError> {
+        if self.is_directory {
+            return Ok(crate::stream_by_ranges(self, name, range));
         }
-        self.store.flow(name, range).await
+        self.store.get_stream(name, range).await
     }
 
     async fn get_small(&self, name: &str) -> Result<Bytes, StoreError> {
-        self.read(self.store.get_small(name).await).await
+        self.check_read(self.store.get_small(name).await).await
     }
 
     async fn size(&self, name: &str) -> Result<Option<u64>, StoreError> {
@@ -199,16 +205,16 @@ impl ObjectStore for LeasedStore {
     }
 
     async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        self.change(self.store.delete(name)).await
+        self.run_leased(self.store.delete(name)).await
     }
 
-    async fn clear(&self, name: &str) -> Result<(), StoreError> {
-        self.change(self.store.clear(name)).await
+    async fn abort_and_delete(&self, name: &str) -> Result<(), StoreError> {
+        self.run_leased(self.store.abort_and_delete(name)).await
     }
 
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<Found>, StoreError> {
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<ObjectInfo>, StoreError> {
         let found = self.store.list(prefix, after).await?;
-        if self.is_folder && found.is_empty() {
+        if self.is_directory && found.is_empty() {
             self.find_marker().await?;
         }
         Ok(found)
@@ -239,7 +245,10 @@ mod tests {
         for _ in 0..2 {
             assert!(store.put_small("a", "x".into()).await.is_err());
             assert!(store.create("a", "x".into()).await.is_err());
-            assert!(store.delete("list").await.is_err() && store.clear("list").await.is_err());
+            assert!(
+                store.delete("list").await.is_err()
+                    && store.abort_and_delete("list").await.is_err()
+            );
             assert!(store.verify().await.is_err() && store.get_small("list").await.is_ok());
             assert_eq!(bucket.names(), ["list", "marker"]);
             store.grant(clock.now(), "marker".to_owned());
@@ -254,21 +263,21 @@ mod tests {
         let (clock, bucket, store) = leased().await;
         store.grant(clock.now(), "marker".to_owned());
         // The marker check takes two steps.
-        bucket.stand_still_after(bucket.steps() + 2);
+        bucket.pause_after(bucket.steps() + 2);
         let mut delete = store.delete("list");
         assert!(poll!(&mut delete).is_pending());
         clock.advance(LEASE_DURATION);
-        bucket.go_on();
-        assert!(delete.await.is_err() && bucket.held("list").is_some());
+        bucket.resume();
+        assert!(delete.await.is_err() && bucket.peek("list").is_some());
     }
 
     #[tokio::test]
-    async fn a_folder_without_the_marker_is_not_written_to() {
+    async fn a_directory_without_the_marker_is_not_written_to() {
         let (clock, bucket, store) = leased().await;
         store.grant(clock.now(), "marker".to_owned());
         bucket.delete("marker").await.unwrap();
-        let refused = store.put_small("a", "x".into()).await.unwrap_err();
-        assert_eq!((refused.trouble, bucket.held("a")), (Trouble::WrongStore, None));
-        assert_eq!(store.get_small("b").await.unwrap_err().trouble, Trouble::WrongStore);
+        let rejected = store.put_small("a", "x".into()).await.unwrap_err();
+        assert_eq!((rejected.kind, bucket.peek("a")), (StoreErrorKind::WrongStore, None));
+        assert_eq!(store.get_small("b").await.unwrap_err().kind, StoreErrorKind::WrongStore);
     }
 }

@@ -1,7 +1,7 @@
-//! An object store in memory, which fails in every way that stores have: for tests and the simulation.
+//! An in-memory object store with fault injection, for tests and the simulation.
 //!
-//! Owns: the objects of one bucket, and what goes wrong for each of its clients, as a seed decides. Never:
-//! asks another clock than the one it is given. One seed and one order of requests give one history.
+//! Holds the objects of one bucket. Each client has its own faults, driven by a seed. Only the given clock is
+//! used, so the same seed and request order give the same history.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,45 +17,44 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{
-    FOUND_MAX, Flow, Found, KeyRing, ObjectStore, PART_BYTES_MAX, Parts, SMALL_BYTES_MAX,
-    StoreError, Trouble,
+    KeyRing, LIST_PAGE_MAX, ObjectInfo, ObjectStore, ObjectStream, PART_BYTES_MAX, SMALL_BYTES_MAX,
+    StoreError, StoreErrorKind, UploadSource,
 };
 
-/// What a flow gives at once: no batch ends with it.
-const PORTION_BYTES: usize = 100_003;
+/// The buffer size of a stream, chosen not to align with batch boundaries.
+const STREAM_BUFFER_BYTES: usize = 100_003;
 
-/// What goes wrong. Shares are in a thousand requests; an upload is one request for each part, and one
-/// more.
+/// The faults to inject. Rates are per thousand requests; an upload counts as one request per part, plus one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// What a request takes.
-    pub takes: Range<Duration>,
-    /// Refused with "slow down" (503).
+    /// The latency of a request.
+    pub latency: Range<Duration>,
+    /// Requests rejected with "slow down" (503).
     pub busy: u32,
-    /// Carried out, and told as failed.
+    /// Requests that are applied but reported as failed.
     pub lost: u32,
-    /// Answers that end early.
-    pub cut: u32,
-    /// Answers with a wrong byte.
-    pub garbled: u32,
-    /// New objects of which only the beginning is kept, though they are told as written.
+    /// Truncated responses.
+    pub truncated: u32,
+    /// Responses with a corrupt byte.
+    pub corrupted: u32,
+    /// Writes that are acknowledged although only a prefix is stored.
     pub torn: u32,
-    /// How long others see nothing of a change.
-    pub late: Duration,
-    /// Nobody answers.
-    pub away: bool,
-    /// Nothing more is taken.
+    /// How long a change stays invisible.
+    pub visibility_delay: Duration,
+    /// The store does not respond.
+    pub unavailable: bool,
+    /// The store is full and rejects writes.
     pub full: bool,
     /// No object is replaced or deleted.
     pub write_once: bool,
 }
 
-/// What was asked for by one client.
+/// The request counters of one client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Asked {
+pub struct RequestCounts {
     pub puts: u64,
     pub gets: u64,
-    /// What the gets brought.
+    /// The bytes returned by gets.
     pub bytes: u64,
     pub deletes: u64,
     pub lists: u64,
@@ -68,24 +67,24 @@ pub struct MemoryStore {
     bucket: Arc<Mutex<Bucket>>,
     client: Mutex<Client>,
     keys: Arc<KeyRing>,
-    /// Steps up to this number are taken, the others wait.
+    /// Steps up to this number run; later ones wait.
     steps_max: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
 struct Bucket {
     objects: BTreeMap<String, Versions>,
-    /// Names of what is being written.
+    /// The object names of uploads in progress.
     uploads: BTreeMap<u64, String>,
     uploads_begun: u64,
 }
 
-/// An object, and what others see of it until its time comes.
+/// An object's current version, and the previous one that readers see until the change is visible.
 #[derive(Clone, Debug)]
 struct Versions {
-    before: Option<Bytes>,
-    now: Option<Bytes>,
-    seen_from: MonoTime,
+    previous: Option<Bytes>,
+    current: Option<Bytes>,
+    visible_from: MonoTime,
     written: Timestamp,
 }
 
@@ -94,7 +93,7 @@ struct Client {
     random: RandomSource,
     faults: Faults,
     steps: u64,
-    asked: Asked,
+    request_counts: RequestCounts,
     gets: BTreeMap<String, u64>,
 }
 
@@ -102,77 +101,78 @@ impl MemoryStore {
     /// An empty bucket with one client.
     #[must_use]
     pub fn new(clock: Clock, seed: u64) -> Self {
-        Self::client_of(Arc::default(), clock, seed)
+        Self::for_bucket(Arc::default(), clock, seed)
     }
 
-    /// Another client of the same bucket, for which nothing goes wrong yet.
+    /// Creates another client of the same bucket, without faults.
     #[must_use]
-    pub fn another(&self, seed: u64) -> Self {
-        Self::client_of(Arc::clone(&self.bucket), Clock::clone(&self.clock), seed)
+    pub fn new_client(&self, seed: u64) -> Self {
+        Self::for_bucket(Arc::clone(&self.bucket), Clock::clone(&self.clock), seed)
     }
 
-    fn client_of(bucket: Arc<Mutex<Bucket>>, clock: Clock, seed: u64) -> Self {
+    fn for_bucket(bucket: Arc<Mutex<Bucket>>, clock: Clock, seed: u64) -> Self {
         let random = RandomSource::seeded(seed);
-        let (faults, asked, gets) = (Faults::default(), Asked::default(), BTreeMap::new());
-        let client = Mutex::new(Client { random, faults, steps: 0, asked, gets });
+        let (faults, request_counts, gets) =
+            (Faults::default(), RequestCounts::default(), BTreeMap::new());
+        let client = Mutex::new(Client { random, faults, steps: 0, request_counts, gets });
         let keys = Arc::default();
         Self { clock, bucket, client, keys, steps_max: watch::Sender::new(u64::MAX) }
     }
 
-    /// The same client with keys for what is encrypted.
+    /// Sets the client's encryption keys.
     #[must_use]
     pub fn with_keys(self, keys: Arc<KeyRing>) -> Self {
         Self { keys, ..self }
     }
 
-    /// From now on this goes wrong.
+    /// Sets the faults for subsequent requests.
     pub fn set_faults(&self, faults: Faults) {
         self.client.lock().faults = faults;
     }
 
-    /// How many steps were taken or are waited for: each request has one before it is carried out and one
-    /// before its answer.
+    /// The number of steps taken or waiting. Each request has one step before it is applied and one before
+    /// its response.
     #[must_use]
     pub fn steps(&self) -> u64 {
         self.client.lock().steps
     }
 
-    /// Lets nothing happen after this step, as where a process is stopped or killed there. Whoever drops
-    /// what waits has killed it; with [`Self::go_on`] it was only asleep.
-    pub fn stand_still_after(&self, step: u64) {
+    /// Blocks all steps after this one. Dropping the blocked future simulates a killed process; calling
+    /// [`Self::resume`] simulates a paused one.
+    pub fn pause_after(&self, step: u64) {
         self.steps_max.send_replace(step);
     }
 
-    pub fn go_on(&self) {
-        self.stand_still_after(u64::MAX);
+    pub fn resume(&self) {
+        self.pause_after(u64::MAX);
     }
 
     #[must_use]
-    pub fn asked(&self) -> Asked {
-        self.client.lock().asked
+    pub fn request_counts(&self) -> RequestCounts {
+        self.client.lock().request_counts
     }
 
-    /// How often this client got something of one object.
+    /// The number of this client's gets for one object.
     #[must_use]
     pub fn gets_of(&self, name: &str) -> u64 {
         self.client.lock().gets.get(name).copied().unwrap_or(0)
     }
 
-    /// The names of all objects, also of those that nobody sees yet.
+    /// The names of all objects, including those not yet visible.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         let bucket = self.bucket.lock();
-        let held = bucket.objects.iter().filter(|(_, versions)| versions.now.is_some());
+        let held = bucket.objects.iter().filter(|(_, versions)| versions.current.is_some());
         held.map(|(name, _)| name.clone()).collect()
     }
 
-    /// What an object holds, without a request.
+    /// Returns an object's content without a request.
     #[must_use]
-    pub fn held(&self, name: &str) -> Option<Bytes> {
-        self.bucket.lock().objects.get(name)?.now.clone()
+    pub fn peek(&self, name: &str) -> Option<Bytes> {
+        self.bucket.lock().objects.get(name)?.current.clone()
     }
 
-    /// The names of what was begun and neither completed nor given up.
+    /// The object names of uploads that were neither completed nor aborted.
     #[must_use]
     pub fn unfinished(&self) -> Vec<String> {
         self.bucket.lock().uploads.values().cloned().collect()
@@ -184,30 +184,30 @@ impl MemoryStore {
             client.steps += 1;
             client.steps
         };
-        let mut most = self.steps_max.subscribe();
-        // The sender is this store's own.
-        let _taken = most.wait_for(|most| step <= *most).await;
+        let mut limit = self.steps_max.subscribe();
+        // This cannot fail: the store owns the sender.
+        let _taken = limit.wait_for(|limit| step <= *limit).await;
     }
 
-    /// What comes before a request is carried out.
-    async fn ask(&self, count: impl FnOnce(&mut Client)) -> Result<(), StoreError> {
+    /// Counts a request, and injects latency and errors before it is applied.
+    async fn begin_request(&self, count: impl FnOnce(&mut Client)) -> Result<(), StoreError> {
         self.step().await;
-        let (takes, refused) = {
+        let (latency, error) = {
             let mut client = self.client.lock();
             count(&mut client);
-            (client.takes(), client.refusal())
+            (client.latency(), client.injected_error())
         };
-        if !takes.is_zero() {
-            self.clock.sleep_until(self.clock.now().mono.plus(takes)).await;
+        if !latency.is_zero() {
+            self.clock.sleep_until(self.clock.now().mono.plus(latency)).await;
         }
-        refused.map_or(Ok(()), Err)
+        error.map_or(Ok(()), Err)
     }
 
     fn check_mutable(&self, name: &str) -> Result<(), StoreError> {
         let is_write_once = self.client.lock().faults.write_once;
-        if is_write_once && self.held(name).is_some() {
+        if is_write_once && self.peek(name).is_some() {
             return Err(StoreError::new(
-                Trouble::Right,
+                StoreErrorKind::AccessDenied,
                 format!("{name} is immutable"),
                 "leave it",
             ));
@@ -215,77 +215,86 @@ impl MemoryStore {
         Ok(())
     }
 
-    /// Keeps an object, or a part of it.
+    /// Stores an object, or only a prefix for a torn write.
     fn write(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
-        let is_there = self.held(name).is_some_and(|held| held == bytes);
-        if !is_there {
+        let is_unchanged = self.peek(name).is_some_and(|held| held == bytes);
+        if !is_unchanged {
             self.check_mutable(name)?;
         }
         let kept = {
             let mut client = self.client.lock();
             if client.faults.full {
-                return Err(StoreError::new(Trouble::Full, "the store is full", "make room there"));
+                return Err(StoreError::new(
+                    StoreErrorKind::Full,
+                    "the store is full",
+                    "make room there",
+                ));
             }
-            if is_there { bytes } else { client.tear(bytes) }
+            if is_unchanged { bytes } else { client.tear(bytes) }
         };
         self.change(name, Some(kept));
         Ok(())
     }
 
-    /// What there is of `range`, once the store has answered.
-    async fn part(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        self.ask(|client| client.asked.gets += 1).await?;
-        let bytes = self.seen(name).ok_or_else(|| StoreError::absent(name))?;
+    /// Runs a get request for the part of `range` that exists.
+    async fn read_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
+        self.begin_request(|client| client.request_counts.gets += 1).await?;
+        let bytes = self.visible(name).ok_or_else(|| StoreError::not_found(name))?;
         let end = range.end.min(bytes.len() as u64);
         let part = bytes.slice(range.start.min(end) as usize..end as usize);
-        self.answer().await.map(|()| part)
+        self.finish_request().await.map(|()| part)
     }
 
-    /// What comes before its answer.
-    async fn answer(&self) -> Result<(), StoreError> {
+    /// Takes the step before the response, which may be lost.
+    async fn finish_request(&self) -> Result<(), StoreError> {
         self.step().await;
         let mut client = self.client.lock();
         let lost = client.faults.lost;
-        if client.chance(lost) { Err(away()) } else { Ok(()) }
+        if client.chance(lost) { Err(unavailable()) } else { Ok(()) }
     }
 
-    fn seen(&self, name: &str) -> Option<Bytes> {
+    fn visible(&self, name: &str) -> Option<Bytes> {
         let now = self.clock.now().mono;
-        self.bucket.lock().objects.get(name)?.seen(now).cloned()
+        self.bucket.lock().objects.get(name)?.visible(now).cloned()
     }
 
     fn change(&self, name: &str, to: Option<Bytes>) {
         let now = self.clock.now();
-        let late = self.client.lock().faults.late;
+        let delay = self.client.lock().faults.visibility_delay;
         let mut bucket = self.bucket.lock();
-        let before = bucket.objects.get(name).and_then(|versions| versions.seen(now.mono).cloned());
-        if to.is_none() && (before.is_none() || late.is_zero()) {
+        let previous =
+            bucket.objects.get(name).and_then(|versions| versions.visible(now.mono).cloned());
+        if to.is_none() && (previous.is_none() || delay.is_zero()) {
             bucket.objects.remove(name);
             return;
         }
-        let versions =
-            Versions { before, now: to, seen_from: now.mono.plus(late), written: now.wall };
+        let versions = Versions {
+            previous,
+            current: to,
+            visible_from: now.mono.plus(delay),
+            written: now.wall,
+        };
         bucket.objects.insert(name.to_owned(), versions);
     }
 
-    async fn receive(&self, name: &str, parts: &mut dyn Parts) -> Result<Bytes, StoreError> {
+    async fn receive(&self, name: &str, parts: &mut dyn UploadSource) -> Result<Bytes, StoreError> {
         let mut whole = BytesMut::new();
         while let Some(part) =
-            parts.next().await.map_err(|error| StoreError::source(name, &error))?
+            parts.next().await.map_err(|error| StoreError::unreadable_source(name, &error))?
         {
-            self.ask(|client| client.asked.puts += 1).await?;
+            self.begin_request(|client| client.request_counts.puts += 1).await?;
             whole.extend_from_slice(&part);
         }
         if whole.len() as u64 != parts.bytes() {
-            return Err(StoreError::length(name, parts.bytes(), whole.len() as u64));
+            return Err(StoreError::length_mismatch(name, parts.bytes(), whole.len() as u64));
         }
         Ok(whole.freeze())
     }
 }
 
 impl Versions {
-    fn seen(&self, now: MonoTime) -> Option<&Bytes> {
-        if now >= self.seen_from { self.now.as_ref() } else { self.before.as_ref() }
+    fn visible(&self, now: MonoTime) -> Option<&Bytes> {
+        if now >= self.visible_from { self.current.as_ref() } else { self.previous.as_ref() }
     }
 }
 
@@ -294,12 +303,12 @@ impl Client {
         in_thousand > 0 && self.random.next_u64() % 1_000 < u64::from(in_thousand)
     }
 
-    fn below(&mut self, end: usize) -> usize {
+    fn random_below(&mut self, end: usize) -> usize {
         (self.random.next_u64() % (end.max(1) as u64)) as usize
     }
 
-    fn takes(&mut self) -> Duration {
-        let Range { start, end } = self.faults.takes.clone();
+    fn latency(&mut self) -> Duration {
+        let Range { start, end } = self.faults.latency.clone();
         let spread = u64::try_from(end.saturating_sub(start).as_micros()).unwrap_or(u64::MAX);
         if spread == 0 {
             return start;
@@ -307,56 +316,64 @@ impl Client {
         start + Duration::from_micros(self.random.next_u64() % spread)
     }
 
-    fn refusal(&mut self) -> Option<StoreError> {
-        if self.faults.away {
-            return Some(away());
+    fn injected_error(&mut self) -> Option<StoreError> {
+        if self.faults.unavailable {
+            return Some(unavailable());
         }
         let busy = self.faults.busy;
         self.chance(busy).then(|| {
-            StoreError::new(Trouble::Busy, "the store asks to slow down", "it is tried again later")
+            StoreError::new(
+                StoreErrorKind::Busy,
+                "the store asks to slow down",
+                "it is tried again later",
+            )
         })
     }
 
-    /// What is kept of an object.
+    /// Randomly truncates an object that is being written.
     fn tear(&mut self, bytes: Bytes) -> Bytes {
         let torn = self.faults.torn;
         if !self.chance(torn) {
             return bytes;
         }
-        let end = self.below(bytes.len());
+        let end = self.random_below(bytes.len());
         bytes.slice(..end)
     }
 
-    /// What becomes of an answer on its way.
-    fn spoil(&mut self, bytes: Bytes) -> Bytes {
-        let (cut, garbled) = (self.faults.cut, self.faults.garbled);
-        if self.chance(cut) {
-            let end = self.below(bytes.len());
+    /// Randomly truncates or corrupts a response.
+    fn corrupt(&mut self, bytes: Bytes) -> Bytes {
+        let (truncated, corrupted) = (self.faults.truncated, self.faults.corrupted);
+        if self.chance(truncated) {
+            let end = self.random_below(bytes.len());
             return bytes.slice(..end);
         }
-        if !bytes.is_empty() && self.chance(garbled) {
+        if !bytes.is_empty() && self.chance(corrupted) {
             let mut wrong = bytes.to_vec();
-            let at = self.below(wrong.len());
-            wrong[at] ^= 1 << self.below(8);
+            let at = self.random_below(wrong.len());
+            wrong[at] ^= 1 << self.random_below(8);
             return wrong.into();
         }
         bytes
     }
 
-    fn got(&mut self, name: &str, bytes: Bytes) -> Bytes {
-        self.asked.bytes += bytes.len() as u64;
-        self.begin(name, bytes)
+    fn record_get(&mut self, name: &str, bytes: Bytes) -> Bytes {
+        self.request_counts.bytes += bytes.len() as u64;
+        self.begin_get(name, bytes)
     }
 
-    /// An answer whose bytes count as they are taken.
-    fn begin(&mut self, name: &str, bytes: Bytes) -> Bytes {
+    /// Starts a response whose bytes are counted as they are consumed.
+    fn begin_get(&mut self, name: &str, bytes: Bytes) -> Bytes {
         *self.gets.entry(name.to_owned()).or_default() += 1;
-        self.spoil(bytes)
+        self.corrupt(bytes)
     }
 }
 
-fn away() -> StoreError {
-    StoreError::new(Trouble::Away, "the store does not answer", "it is tried again later")
+fn unavailable() -> StoreError {
+    StoreError::new(
+        StoreErrorKind::Unavailable,
+        "the store does not answer",
+        "it is tried again later",
+    )
 }
 
 #[async_trait]
@@ -365,8 +382,8 @@ impl ObjectStore for MemoryStore {
         &self.keys
     }
 
-    async fn put(&self, name: &str, parts: &mut dyn Parts) -> Result<(), StoreError> {
-        self.ask(|client| client.asked.puts += 1).await?;
+    async fn put(&self, name: &str, parts: &mut dyn UploadSource) -> Result<(), StoreError> {
+        self.begin_request(|client| client.request_counts.puts += 1).await?;
         let upload = {
             let mut bucket = self.bucket.lock();
             bucket.uploads_begun += 1;
@@ -375,84 +392,88 @@ impl ObjectStore for MemoryStore {
             upload
         };
         let received = self.receive(name, parts).await;
-        // Given up by `clear`, it cannot be completed.
+        // An upload aborted by `abort_and_delete` cannot complete.
         let is_known = self.bucket.lock().uploads.remove(&upload).is_some();
         let whole = received?;
         if !is_known {
-            return Err(StoreError::absent(name));
+            return Err(StoreError::not_found(name));
         }
         self.write(name, whole)?;
-        self.answer().await
+        self.finish_request().await
     }
 
     async fn put_small(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.ask(|client| client.asked.puts += 1).await?;
+        self.begin_request(|client| client.request_counts.puts += 1).await?;
         self.write(name, bytes)?;
-        self.answer().await
+        self.finish_request().await
     }
 
     async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, StoreError> {
-        self.ask(|client| client.asked.puts += 1).await?;
-        let is_new = self.held(name).is_none();
+        self.begin_request(|client| client.request_counts.puts += 1).await?;
+        let is_new = self.peek(name).is_none();
         if is_new {
             self.write(name, bytes)?;
         }
-        self.answer().await.map(|()| is_new)
+        self.finish_request().await.map(|()| is_new)
     }
 
     async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         if range.end - range.start > PART_BYTES_MAX {
             return Err(StoreError::too_long(name, range.end - range.start));
         }
-        let part = self.part(name, range).await?;
-        Ok(self.client.lock().got(name, part))
+        let part = self.read_range(name, range).await?;
+        Ok(self.client.lock().record_get(name, part))
     }
 
-    async fn flow<'a>(&'a self, name: &'a str, range: Range<u64>) -> Result<Flow<'a>, StoreError> {
-        let part = self.part(name, range).await?;
-        let whole = self.client.lock().begin(name, part);
-        let starts = (0..whole.len()).step_by(PORTION_BYTES);
-        let portion = move |at: usize| {
-            let portion = whole.slice(at..whole.len().min(at + PORTION_BYTES));
-            self.client.lock().asked.bytes += portion.len() as u64;
-            Ok(portion)
+    async fn get_stream<'a>(
+        &'a self,
+        name: &'a str,
+        range: Range<u64>,
+    ) -> Result<ObjectStream<'a>, StoreError> {
+        let part = self.read_range(name, range).await?;
+        let whole = self.client.lock().begin_get(name, part);
+        let starts = (0..whole.len()).step_by(STREAM_BUFFER_BYTES);
+        let buffer = move |at: usize| {
+            let buffer = whole.slice(at..whole.len().min(at + STREAM_BUFFER_BYTES));
+            self.client.lock().request_counts.bytes += buffer.len() as u64;
+            Ok(buffer)
         };
-        Ok(Box::pin(futures_util::stream::iter(starts.map(portion))))
+        Ok(Box::pin(futures_util::stream::iter(starts.map(buffer))))
     }
 
     async fn get_small(&self, name: &str) -> Result<Bytes, StoreError> {
-        self.ask(|client| client.asked.gets += 1).await?;
-        let bytes = self.seen(name).ok_or_else(|| StoreError::absent(name))?;
+        self.begin_request(|client| client.request_counts.gets += 1).await?;
+        let bytes = self.visible(name).ok_or_else(|| StoreError::not_found(name))?;
         if bytes.len() as u64 > SMALL_BYTES_MAX {
             return Err(StoreError::too_long(name, bytes.len() as u64));
         }
-        self.answer().await?;
-        Ok(self.client.lock().got(name, bytes))
+        self.finish_request().await?;
+        Ok(self.client.lock().record_get(name, bytes))
     }
 
     async fn size(&self, name: &str) -> Result<Option<u64>, StoreError> {
-        self.ask(|client| client.asked.gets += 1).await?;
-        let size = self.seen(name).map(|bytes| bytes.len() as u64);
-        self.answer().await.map(|()| size)
+        self.begin_request(|client| client.request_counts.gets += 1).await?;
+        let size = self.visible(name).map(|bytes| bytes.len() as u64);
+        self.finish_request().await.map(|()| size)
     }
 
     async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        self.ask(|client| client.asked.deletes += 1).await?;
+        self.begin_request(|client| client.request_counts.deletes += 1).await?;
         self.check_mutable(name)?;
         self.change(name, None);
-        self.answer().await
+        self.finish_request().await
     }
 
-    async fn clear(&self, name: &str) -> Result<(), StoreError> {
-        self.ask(|client| client.asked.deletes += 1).await?;
-        self.bucket.lock().uploads.retain(|_, of| of != name);
+    async fn abort_and_delete(&self, name: &str) -> Result<(), StoreError> {
+        self.begin_request(|client| client.request_counts.deletes += 1).await?;
+        self.bucket.lock().uploads.retain(|_, key| key != name);
         self.check_mutable(name)?;
         self.change(name, None);
-        self.answer().await
+        self.finish_request().await
     }
 
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<Found>, StoreError> {
-        self.ask(|client| client.asked.lists += 1).await?;
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<ObjectInfo>, StoreError> {
+        self.begin_request(|client| client.request_counts.lists += 1).await?;
         let now = self.clock.now().mono;
         let found = {
             let bucket = self.bucket.lock();
@@ -461,12 +482,12 @@ impl ObjectStore for MemoryStore {
                 bucket.objects.range(from..).take_while(|(name, _)| name.starts_with(prefix));
             let later = named.filter(|(name, _)| after.is_none_or(|after| name.as_str() > after));
             let found = |(name, versions): (&String, &Versions)| {
-                let bytes = versions.seen(now)?.len() as u64;
-                Some(Found { name: name.clone(), bytes, written: versions.written })
+                let bytes = versions.visible(now)?.len() as u64;
+                Some(ObjectInfo { name: name.clone(), bytes, written: versions.written })
             };
-            later.filter_map(found).take(FOUND_MAX).collect()
+            later.filter_map(found).take(LIST_PAGE_MAX).collect()
         };
-        self.answer().await.map(|()| found)
+        self.finish_request().await.map(|()| found)
     }
 }
 

@@ -1,7 +1,6 @@
-//! From the settings to a store.
+//! Builds the object store client for an address, with its credentials, trusted CAs and retry policy.
 //!
-//! Owns: which client is made for an address, with which key, trust and patience. Never: asks a store
-//! anything.
+//! No request is sent to the store.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,88 +12,104 @@ use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 use ottla_config::Secret;
-use ottla_config::remote::{AWS_KEY_FILE, EncryptionConfig};
-use ottla_config::security::{ClientAuth, StoreConfig, StoreFormat, TlsConfig};
+use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
+use ottla_config::tiered_storage::{AWS_KEY_FILE, EncryptionConfig};
 use ottla_gate::Machine;
 use ottla_gate::tls::{HostCheck, TlsClient};
 
-use crate::cloud::{Cloud, Own, Pages};
-use crate::explain::{explain, explain_io};
-use crate::http::Way;
-use crate::keys::KeyFile;
-use crate::place::{Address, Kind};
-use crate::{KeyRing, ObjectStore, StoreError, Trouble};
+use crate::address::{Address, Provider};
+use crate::cloud::{Backend, CloudStore, Paginated};
+use crate::credentials::CredentialsFile;
+use crate::error_mapping::{map_io_error, map_store_error};
+use crate::http::HttpTransport;
+use crate::{KeyRing, ObjectStore, StoreError, StoreErrorKind};
 
-/// How long a broker goes on asking before it says that something is wrong.
-const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// The patience ends earlier.
-const TRIES_MAX: usize = 1_000;
-/// Files with other authorities than the machine's, as curl and Amazon's tools are told of them.
-const TRUST: [&str; 2] = ["AWS_CA_BUNDLE", "SSL_CERT_FILE"];
+/// How long a request is retried before its error is reported.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// High enough that the retry timeout is reached first.
+const RETRIES_MAX: usize = 1_000;
+/// The environment variables with which the AWS tools and curl replace the system's CA certificates.
+const CA_FILE_VARIABLES: [&str; 2] = ["AWS_CA_BUNDLE", "SSL_CERT_FILE"];
 
-/// How a store is reached.
+/// The options for opening a store.
 #[derive(Clone, Copy, Debug)]
-pub struct Access<'a> {
+pub struct StoreOptions<'a> {
     /// `s3://BUCKET/PREFIX?region=eu-central-1`, `gs://BUCKET`, `az://CONTAINER?account=NAME` or
-    /// `file:///DIR`. `endpoint=https://HOST` names another server than the cloud's own; `role=machine`
-    /// lets the machine's role be asked for.
+    /// `file:///DIR`. `endpoint=https://HOST` overrides the cloud's endpoint; `role=machine` enables the
+    /// credentials of the machine's role.
     pub address: &'a str,
-    /// What the names of all objects begin with, besides; it needs no slash.
+    /// An additional prefix for all object names. It need not end with a slash.
     pub prefix: &'a str,
-    /// Who asks, by the names of the clouds' own variables in small letters (`aws_access_key_id`). Without
-    /// any, the environment and the usual files say it.
+    /// Credentials, keyed by the cloud's variable names in lower case (`aws_access_key_id`). If empty, they
+    /// come from the environment and the default files.
     pub credentials: &'a [(&'static str, Secret)],
-    /// What opens objects that are encrypted by whoever writes them.
+    /// The key pairs for client-side encryption.
     pub encryption: Option<&'a EncryptionConfig>,
-    /// How long temporary trouble is tried again.
-    pub patience: Duration,
+    /// How long temporary errors are retried.
+    pub retry_timeout: Duration,
 }
 
-impl<'a> Access<'a> {
-    /// What the address and the environment say.
+impl<'a> StoreOptions<'a> {
+    /// Default options, which use only the address and the environment.
     #[must_use]
-    pub const fn to(address: &'a str) -> Self {
-        Self { address, prefix: "", credentials: &[], encryption: None, patience: PATIENCE }
+    pub const fn new(address: &'a str) -> Self {
+        Self {
+            address,
+            prefix: "",
+            credentials: &[],
+            encryption: None,
+            retry_timeout: RETRY_TIMEOUT,
+        }
     }
 }
 
-/// Makes a client of a store. Nothing is asked yet: a store that is away now is no error.
+/// Creates a store client. No request is sent yet, so an unavailable store is not an error.
 ///
 /// # Errors
-/// A setting is wrong, or a folder is not there.
-pub fn open(access: Access<'_>, machine: &Machine) -> Result<Arc<dyn ObjectStore>, StoreError> {
-    let address = Address::parse(access.address)?;
-    if let Some(endpoint) = address.endpoint.as_deref().filter(|of| is_plain_elsewhere(of)) {
+/// A setting is invalid, or the directory does not exist.
+pub fn open(
+    options: StoreOptions<'_>,
+    machine: &Machine,
+) -> Result<Arc<dyn ObjectStore>, StoreError> {
+    let address = Address::parse(options.address)?;
+    if let Some(endpoint) = address.endpoint.as_deref().filter(|url| is_remote_plaintext(url)) {
         tracing::warn!(
             endpoint,
             "what the object store is sent can be read on its way: use https://"
         );
     }
-    let keys = access.encryption.map(KeyRing::read).transpose()?.unwrap_or_default();
-    let opening = Opening { access, way: way(&address, machine), address, keys: Arc::new(keys) };
-    let store = match opening.address.place.kind {
-        Kind::S3 => opening.s3(),
-        Kind::Google => opening.google(),
-        Kind::Azure => opening.azure(),
-        Kind::Folder => opening.folder(machine),
+    let keys = options.encryption.map(KeyRing::read).transpose()?.unwrap_or_default();
+    let builder = StoreBuilder {
+        options,
+        transport: transport(&address, machine),
+        address,
+        keys: Arc::new(keys),
+    };
+    let store = match builder.address.location.provider {
+        Provider::S3 => builder.s3(),
+        Provider::Google => builder.google(),
+        Provider::Azure => builder.azure(),
+        Provider::Directory => builder.directory(machine),
     };
     Ok(Arc::new(store?))
 }
 
-fn is_plain_elsewhere(endpoint: &str) -> bool {
+fn is_remote_plaintext(endpoint: &str) -> bool {
     let host = endpoint.strip_prefix("http://");
-    host.is_some_and(|host| !["127.", "localhost", "[::1]"].iter().any(|own| host.starts_with(own)))
+    host.is_some_and(|host| {
+        !["127.", "localhost", "[::1]"].iter().any(|local| host.starts_with(local))
+    })
 }
 
-fn variable(name: &str) -> Option<String> {
+fn env_var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn way(address: &Address, machine: &Machine) -> Way {
-    let file = TRUST.iter().find_map(|name| variable(name));
-    let store = |path| StoreConfig::File { path, format: StoreFormat::Pem, password: None };
+fn transport(address: &Address, machine: &Machine) -> HttpTransport {
+    let file = CA_FILE_VARIABLES.iter().find_map(|name| env_var(name));
+    let store = |path| KeyStoreConfig::File { path, format: KeyStoreFormat::Pem, password: None };
     let config = TlsConfig {
         key_store: None,
         key_password: None,
@@ -105,7 +120,7 @@ fn way(address: &Address, machine: &Machine) -> Way {
         trusts_chain: false,
         mapping_rules: "DEFAULT".to_owned(),
     };
-    let is_needed = address.place.kind != Kind::Folder;
+    let is_needed = address.location.provider != Provider::Directory;
     let tls = is_needed.then(|| TlsClient::new(&config, HostCheck::Strict));
     let tls = tls.and_then(|tls| {
         tls.inspect_err(
@@ -113,62 +128,67 @@ fn way(address: &Address, machine: &Machine) -> Way {
         )
         .ok()
     });
-    Way::new(machine.clone(), tls, address.asks_for_role)
+    HttpTransport::new(machine.clone(), tls, address.uses_machine_role)
 }
 
-struct Opening<'a> {
-    access: Access<'a>,
+struct StoreBuilder<'a> {
+    options: StoreOptions<'a>,
     address: Address,
-    way: Way,
+    transport: HttpTransport,
     keys: Arc<KeyRing>,
 }
 
-impl Opening<'_> {
-    /// The settings under the names that a builder knows.
-    fn given<K: std::str::FromStr>(&self) -> impl Iterator<Item = (K, &str)> {
-        let given = self.access.credentials.iter();
+impl StoreBuilder<'_> {
+    /// The configured credentials, as the config keys of a builder.
+    fn credentials<K: std::str::FromStr>(&self) -> impl Iterator<Item = (K, &str)> {
+        let given = self.options.credentials.iter();
         given.filter_map(|(name, secret)| Some((name.parse().ok()?, secret.expose())))
     }
 
-    fn retry(&self) -> RetryConfig {
-        let backoff = BackoffConfig { init_backoff: PAUSE_MIN, max_backoff: PAUSE_MAX, base: 2.0 };
-        RetryConfig { backoff, max_retries: TRIES_MAX, retry_timeout: self.access.patience }
+    fn retry_config(&self) -> RetryConfig {
+        let backoff =
+            BackoffConfig { init_backoff: BACKOFF_MIN, max_backoff: BACKOFF_MAX, base: 2.0 };
+        RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: self.options.retry_timeout }
     }
 
-    fn cloud(self, objects: Arc<dyn object_store::ObjectStore>, own: Own) -> Cloud {
-        let prefix = format!("{}{}", self.address.prefix, self.access.prefix);
-        Cloud::new(objects, own, self.address.place, prefix, self.keys)
+    fn into_store(
+        self,
+        objects: Arc<dyn object_store::ObjectStore>,
+        backend: Backend,
+    ) -> CloudStore {
+        let prefix = format!("{}{}", self.address.prefix, self.options.prefix);
+        CloudStore::new(objects, backend, self.address.location, prefix, self.keys)
     }
 
-    fn s3(mut self) -> Result<Cloud, StoreError> {
-        let place = &mut self.address.place;
-        let has_given = !self.access.credentials.is_empty();
+    fn s3(mut self) -> Result<CloudStore, StoreError> {
+        let location = &mut self.address.location;
+        let has_credentials = !self.options.credentials.is_empty();
         let mut builder =
-            if has_given { AmazonS3Builder::new() } else { AmazonS3Builder::from_env() };
+            if has_credentials { AmazonS3Builder::new() } else { AmazonS3Builder::from_env() };
         let known = builder.get_config_value(&AmazonS3ConfigKey::Region);
-        place.region = place.region.take().or(known);
-        let (bucket, region) = (place.bucket.clone(), place.region().to_owned());
-        for (key, value) in self.given() {
+        location.region = location.region.take().or(known);
+        let (bucket, region) = (location.bucket.clone(), location.region().to_owned());
+        for (key, value) in self.credentials() {
             builder = builder.with_config(key, value);
         }
         let has = |key| builder.get_config_value(&key).is_some();
         let has_key =
             has(AmazonS3ConfigKey::AccessKeyId) || has(AmazonS3ConfigKey::WebIdentityTokenFile);
         let has_endpoint = has(AmazonS3ConfigKey::Endpoint) || has(AmazonS3ConfigKey::S3Endpoint);
-        let named = self.access.credentials.iter().find(|(name, _)| *name == AWS_KEY_FILE);
+        let named = self.options.credentials.iter().find(|(name, _)| *name == AWS_KEY_FILE);
         let file = match named {
-            Some((_, path)) => Some(KeyFile::of_properties(path.expose().into())),
+            Some((_, path)) => Some(CredentialsFile::from_properties(path.expose().into())),
             None if has_key => None,
-            None => KeyFile::find(variable),
+            None => CredentialsFile::find(env_var),
         };
         if let Some(file) = file {
             builder = builder.with_credentials(Arc::new(file));
         }
         builder = match &self.address.endpoint {
             Some(endpoint) => builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint),
-            // The environment names a server of its own.
+            // The environment sets a custom endpoint.
             None if has_endpoint => builder,
-            // A name with dots is no host that a certificate is for.
+            // A bucket name with dots gives a host name that the certificate does not cover.
             None => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
         };
         let builder = builder
@@ -176,44 +196,44 @@ impl Opening<'_> {
             .with_region(region)
             .with_disable_bulk_delete(true)
             .with_client_options(ClientOptions::new())
-            .with_retry(self.retry())
-            .with_http_connector(self.way.clone());
-        let store = Arc::new(builder.build().map_err(|error| self.refused(&error))?);
-        let own = Own::S3(Arc::clone(&store), self.way.clone());
-        Ok(self.cloud(store, own))
+            .with_retry(self.retry_config())
+            .with_http_connector(self.transport.clone());
+        let store = Arc::new(builder.build().map_err(|error| self.config_error(&error))?);
+        let backend = Backend::S3(Arc::clone(&store), self.transport.clone());
+        Ok(self.into_store(store, backend))
     }
 
-    fn google(self) -> Result<Cloud, StoreError> {
-        let has_given = !self.access.credentials.is_empty();
-        let mut builder = if has_given {
+    fn google(self) -> Result<CloudStore, StoreError> {
+        let has_credentials = !self.options.credentials.is_empty();
+        let mut builder = if has_credentials {
             GoogleCloudStorageBuilder::new()
         } else {
             GoogleCloudStorageBuilder::from_env()
         };
-        for (key, value) in self.given::<GoogleConfigKey>() {
+        for (key, value) in self.credentials::<GoogleConfigKey>() {
             builder = builder.with_config(key, value);
         }
         if let Some(endpoint) = &self.address.endpoint {
             builder = builder.with_base_url(endpoint);
         }
         let builder = builder
-            .with_bucket_name(&self.address.place.bucket)
+            .with_bucket_name(&self.address.location.bucket)
             .with_client_options(ClientOptions::new())
-            .with_retry(self.retry())
-            .with_http_connector(self.way.clone());
-        let store = Arc::new(builder.build().map_err(|error| self.refused(&error))?);
-        let own = Own::Pages(Pages(Arc::clone(&store) as _));
-        Ok(self.cloud(store, own))
+            .with_retry(self.retry_config())
+            .with_http_connector(self.transport.clone());
+        let store = Arc::new(builder.build().map_err(|error| self.config_error(&error))?);
+        let backend = Backend::Paginated(Paginated(Arc::clone(&store) as _));
+        Ok(self.into_store(store, backend))
     }
 
-    fn azure(self) -> Result<Cloud, StoreError> {
-        let has_given = !self.access.credentials.is_empty();
-        let mut builder = if has_given {
+    fn azure(self) -> Result<CloudStore, StoreError> {
+        let has_credentials = !self.options.credentials.is_empty();
+        let mut builder = if has_credentials {
             MicrosoftAzureBuilder::new()
         } else {
             MicrosoftAzureBuilder::from_env()
         };
-        for (key, value) in self.given::<AzureConfigKey>() {
+        for (key, value) in self.credentials::<AzureConfigKey>() {
             builder = builder.with_config(key, value);
         }
         if let Some(account) = &self.address.account {
@@ -223,31 +243,31 @@ impl Opening<'_> {
             builder = builder.with_endpoint(endpoint.clone());
         }
         let builder = builder
-            .with_container_name(&self.address.place.bucket)
+            .with_container_name(&self.address.location.bucket)
             .with_client_options(ClientOptions::new())
-            .with_retry(self.retry())
-            .with_http_connector(self.way.clone());
-        let store = Arc::new(builder.build().map_err(|error| self.refused(&error))?);
-        let own = Own::Pages(Pages(Arc::clone(&store) as _));
-        Ok(self.cloud(store, own))
+            .with_retry(self.retry_config())
+            .with_http_connector(self.transport.clone());
+        let store = Arc::new(builder.build().map_err(|error| self.config_error(&error))?);
+        let backend = Backend::Paginated(Paginated(Arc::clone(&store) as _));
+        Ok(self.into_store(store, backend))
     }
 
-    fn folder(self, machine: &Machine) -> Result<Cloud, StoreError> {
-        let place = &self.address.place;
-        let path = PathBuf::from(&place.bucket);
-        // It is not made: below an empty mount point everything would go to the wrong disk.
+    fn directory(self, machine: &Machine) -> Result<CloudStore, StoreError> {
+        let location = &self.address.location;
+        let path = PathBuf::from(&location.bucket);
+        // Do not create the directory: under an empty mount point, all data would go to the wrong disk.
         let known = std::fs::canonicalize(&path);
-        let root = known.map_err(|error| explain_io(&error, place))?;
+        let root = known.map_err(|error| map_io_error(&error, location))?;
         let store =
-            LocalFileSystem::new_with_prefix(&root).map_err(|error| self.refused(&error))?;
+            LocalFileSystem::new_with_prefix(&root).map_err(|error| self.config_error(&error))?;
         let store = store.with_fsync(true).with_automatic_cleanup(true);
-        let own = Own::Folder(root, machine.host.clone());
-        Ok(self.cloud(Arc::new(store), own))
+        let backend = Backend::Directory(root, machine.host.clone());
+        Ok(self.into_store(Arc::new(store), backend))
     }
 
-    fn refused(&self, error: &object_store::Error) -> StoreError {
-        let error = explain(error, &self.address.place, "");
-        let cure = self.address.place.kind.key_cure();
-        StoreError::new(Trouble::Setting, error.cause, cure)
+    fn config_error(&self, error: &object_store::Error) -> StoreError {
+        let error = map_store_error(error, &self.address.location, "");
+        let hint = self.address.location.provider.credentials_hint();
+        StoreError::new(StoreErrorKind::InvalidConfig, error.cause, hint)
     }
 }

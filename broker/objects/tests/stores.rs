@@ -1,5 +1,5 @@
-//! What every object store has to do, asked of each that is there: memory, a folder, and those whose addresses
-//! `OTTLA_TEST_STORES` has, with commas between them. `tests/compat/objects` names a real S3 server there.
+//! Contract tests for every object store: memory, a directory, and the comma-separated addresses in
+//! `OTTLA_TEST_STORES`. `tests/compat/objects` sets that variable to a real S3 server.
 
 #![allow(clippy::unwrap_used, reason = "all of it is a test")]
 
@@ -13,47 +13,47 @@ use futures_util::TryStreamExt as _;
 use ottla_config::Secret;
 use ottla_gate::Machine;
 use ottla_objects::memory::MemoryStore;
-use ottla_objects::{Access, FOUND_MAX, ObjectStore, Parts, Trouble, open};
+use ottla_objects::{LIST_PAGE_MAX, ObjectStore, StoreErrorKind, StoreOptions, UploadSource, open};
 use ottla_platform::clock::SystemClock;
 use ottla_platform::host::Host;
 use tokio::sync::oneshot;
 
-const NAMED: &str = "OTTLA_TEST_STORES";
+const STORES_VARIABLE: &str = "OTTLA_TEST_STORES";
 /// More than two parts of an upload.
-const LONG: u64 = 17 << 20;
+const LARGE_BYTES: u64 = 17 << 20;
 
-/// Pieces of an object that is nowhere whole.
-struct Long {
-    left: u64,
-    said: u64,
+/// Generates a large object without holding it in memory.
+struct LargeObject {
+    remaining: u64,
+    declared: u64,
     fails: bool,
 }
 
-impl Long {
+impl LargeObject {
     const fn new(bytes: u64) -> Self {
-        Self { left: bytes, said: bytes, fails: false }
+        Self { remaining: bytes, declared: bytes, fails: false }
     }
 }
 
-/// The byte at a place of a [`Long`] object.
+/// The byte at a position of a [`LargeObject`] object.
 fn byte(at: u64) -> u8 {
     (at ^ (at >> 8) ^ (at >> 16)) as u8
 }
 
 #[async_trait]
-impl Parts for Long {
+impl UploadSource for LargeObject {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        let at = self.said - self.left;
-        if self.fails && at > LONG / 2 {
+        let at = self.declared - self.remaining;
+        if self.fails && at > LARGE_BYTES / 2 {
             return Err(io::Error::other("the disk is gone"));
         }
-        let len = self.left.min(1_500_000);
-        self.left -= len;
+        let len = self.remaining.min(1_500_000);
+        self.remaining -= len;
         Ok((len > 0).then(|| (at..at + len).map(byte).collect()))
     }
 
     fn bytes(&self) -> u64 {
-        self.said
+        self.declared
     }
 }
 
@@ -70,8 +70,8 @@ async fn small_objects(store: &dyn ObjectStore) {
     assert_eq!(store.get_small("a/one").await.as_deref(), Ok(&b"again"[..]));
     store.put_small("a/none", Bytes::new()).await.unwrap();
     assert_eq!(store.get_small("a/none").await.as_deref(), Ok(&b""[..]));
-    assert!(store.get_small("a/two").await.unwrap_err().is_absent());
-    assert!(store.get("a/two", 0..1).await.unwrap_err().is_absent());
+    assert!(store.get_small("a/two").await.unwrap_err().is_not_found());
+    assert!(store.get("a/two", 0..1).await.unwrap_err().is_not_found());
     assert_eq!(store.size("a/two").await, Ok(None));
 }
 
@@ -81,22 +81,22 @@ async fn only_the_first_creates(store: &dyn ObjectStore) {
     assert_eq!(store.get_small("b/owner").await.as_deref(), Ok(&b"me"[..]));
 }
 
-async fn long_objects(store: &dyn ObjectStore) {
-    store.put("c/long", &mut Long::new(LONG)).await.unwrap();
-    assert_eq!(store.size("c/long").await, Ok(Some(LONG)));
+async fn large_objects(store: &dyn ObjectStore) {
+    store.put("c/long", &mut LargeObject::new(LARGE_BYTES)).await.unwrap();
+    assert_eq!(store.size("c/long").await, Ok(Some(LARGE_BYTES)));
     let from = (8 << 20) - 500;
     let part = store.get("c/long", from..from + 1_000).await.unwrap();
     assert!(part.iter().zip(from..).all(|(found, at)| *found == byte(at)) && part.len() == 1_000);
-    assert_eq!(store.get("c/long", LONG - 3..LONG).await.unwrap().len(), 3);
-    let flow = store.flow("c/long", 5..LONG).await.unwrap();
-    let flowed = flow.try_collect::<Vec<_>>().await.unwrap().concat();
-    assert!(flowed.iter().copied().eq((5..LONG).map(byte)));
-    // What fails leaves nothing, whether it is seen or not.
-    let mut failing = Long { fails: true, ..Long::new(LONG) };
+    assert_eq!(store.get("c/long", LARGE_BYTES - 3..LARGE_BYTES).await.unwrap().len(), 3);
+    let stream = store.get_stream("c/long", 5..LARGE_BYTES).await.unwrap();
+    let streamed = stream.try_collect::<Vec<_>>().await.unwrap().concat();
+    assert!(streamed.iter().copied().eq((5..LARGE_BYTES).map(byte)));
+    // A failed upload leaves nothing behind, visible or not.
+    let mut failing = LargeObject { fails: true, ..LargeObject::new(LARGE_BYTES) };
     let error = store.put("c/failed", &mut failing).await.unwrap_err();
-    assert_eq!(error.trouble, Trouble::Source, "{error}");
-    let mut short = Long { left: LONG - 1, ..Long::new(LONG) };
-    assert_eq!(store.put("c/failed", &mut short).await.unwrap_err().trouble, Trouble::Source);
+    assert_eq!(error.kind, StoreErrorKind::Source, "{error}");
+    let mut short = LargeObject { remaining: LARGE_BYTES - 1, ..LargeObject::new(LARGE_BYTES) };
+    assert_eq!(store.put("c/failed", &mut short).await.unwrap_err().kind, StoreErrorKind::Source);
     assert_eq!(store.size("c/failed").await, Ok(None));
 }
 
@@ -127,15 +127,18 @@ async fn long_lists(store: &Arc<dyn ObjectStore>) {
     for first in 0..8 {
         let store = Arc::clone(store);
         writing.spawn(async move {
-            for number in (first..FOUND_MAX + 5).step_by(8) {
+            for number in (first..LIST_PAGE_MAX + 5).step_by(8) {
                 store.put_small(&name(number), Bytes::new()).await.unwrap();
             }
         });
     }
     writing.join_all().await;
     let found = store.list("g/", None).await.unwrap();
-    assert_eq!((found.len(), &found[FOUND_MAX - 1].name), (FOUND_MAX, &name(FOUND_MAX - 1)));
-    let rest = store.list("g/", Some(&name(FOUND_MAX - 1))).await.unwrap();
+    assert_eq!(
+        (found.len(), &found[LIST_PAGE_MAX - 1].name),
+        (LIST_PAGE_MAX, &name(LIST_PAGE_MAX - 1))
+    );
+    let rest = store.list("g/", Some(&name(LIST_PAGE_MAX - 1))).await.unwrap();
     assert_eq!(rest.len(), 5);
 }
 
@@ -143,99 +146,108 @@ async fn deletions(store: &dyn ObjectStore) {
     store.delete("a/one").await.unwrap();
     store.delete("a/one").await.unwrap();
     assert_eq!(store.size("a/one").await, Ok(None));
-    store.clear("a/none").await.unwrap();
-    store.clear("a/none").await.unwrap();
+    store.abort_and_delete("a/none").await.unwrap();
+    store.abort_and_delete("a/none").await.unwrap();
     assert_eq!(store.size("a/none").await, Ok(None));
 }
 
 async fn every_case(store: Arc<dyn ObjectStore>) {
     small_objects(&*store).await;
     only_the_first_creates(&*store).await;
-    long_objects(&*store).await;
+    large_objects(&*store).await;
     lists(&*store).await;
     deletions(&*store).await;
     long_lists(&store).await;
 }
 
-/// An object of which no more comes; it tells when that is so.
-struct Stuck(Long, Option<oneshot::Sender<()>>);
+/// A source that stalls halfway, and signals when it does.
+struct StalledSource(LargeObject, Option<oneshot::Sender<()>>);
 
 #[async_trait]
-impl Parts for Stuck {
+impl UploadSource for StalledSource {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        // Behind the first part, which is on its way or there.
-        if self.0.said - self.0.left > LONG / 2 {
-            self.1.take().map(|told| told.send(()));
+        // Stall after the first part, which is in flight or stored.
+        if self.0.declared - self.0.remaining > LARGE_BYTES / 2 {
+            self.1.take().map(|stalled| stalled.send(()));
             std::future::pending::<()>().await;
         }
         self.0.next().await
     }
 
     fn bytes(&self) -> u64 {
-        self.0.said
+        self.0.declared
     }
 }
 
-/// A process that dies in the middle leaves parts behind. `tests/compat/objects` looks whether they are gone.
-async fn parts_of_the_dead_are_cleared(address: &str, prefix: &str) {
+/// Simulates a crash during an upload, which leaves parts behind. `tests/compat/objects` checks that they are
+/// removed.
+async fn crash_during_upload(address: &str, prefix: &str) {
     let (address, own) = (address.to_owned(), prefix.to_owned());
     let dies = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let store = open(Access { prefix: &own, ..Access::to(&address) }, &machine()).unwrap();
-            let (tell, told) = oneshot::channel();
-            let mut stuck = Stuck(Long::new(LONG), Some(tell));
+            let store =
+                open(StoreOptions { prefix: &own, ..StoreOptions::new(&address) }, &machine())
+                    .unwrap();
+            let (notify, stalled) = oneshot::channel();
+            let mut stuck = StalledSource(LargeObject::new(LARGE_BYTES), Some(notify));
             tokio::select! {
                 _ = store.put("c/died", &mut stuck) => panic!("there is no more of it"),
-                told = told => told.unwrap(),
+                stalled = stalled => stalled.unwrap(),
             }
         });
-        // What it would have cleared away itself ends with it.
+        // Shutting down the runtime also cancels the upload's own cleanup.
         runtime.shutdown_background();
     };
     tokio::task::spawn_blocking(dies).await.unwrap();
 }
 
-/// What a server has against wrong settings, in words.
-async fn refusals(address: &str) {
+/// Checks the errors that a server returns for wrong settings.
+async fn error_responses(address: &str) {
     let credentials = [
         ("aws_access_key_id", Secret::new("nobody")),
         ("aws_secret_access_key", Secret::new("nothing")),
     ];
-    let access = Access { credentials: &credentials, ..Access::to(address) };
-    let found = open(access, &machine()).unwrap().list("", None).await.map(|found| found.len());
-    assert_eq!(found.as_ref().map_err(|error| error.trouble), Err(Trouble::Key), "{found:?}");
+    let options = StoreOptions { credentials: &credentials, ..StoreOptions::new(address) };
+    let found = open(options, &machine()).unwrap().list("", None).await.map(|found| found.len());
+    assert_eq!(
+        found.as_ref().map_err(|error| error.kind),
+        Err(StoreErrorKind::Credentials),
+        "{found:?}"
+    );
     let elsewhere = address.replacen("//", "//no-such-", 1);
-    let store = open(Access::to(&elsewhere), &machine()).unwrap();
+    let store = open(StoreOptions::new(&elsewhere), &machine()).unwrap();
     let error = store.list("", None).await.unwrap_err();
-    assert_eq!(error.trouble, Trouble::Bucket, "{error}");
+    assert_eq!(error.kind, StoreErrorKind::NoSuchBucket, "{error}");
     let error = store.put_small("a", Bytes::from_static(b"a")).await.unwrap_err();
-    assert_eq!(error.trouble, Trouble::Bucket, "{error}");
+    assert_eq!(error.kind, StoreErrorKind::NoSuchBucket, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_store_keeps_its_word() {
+async fn every_store_meets_the_contract() {
     every_case(Arc::new(MemoryStore::new(SystemClock::shared(), 1))).await;
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().to_str().unwrap();
-    every_case(open(Access::to(&format!("file://{path}")), &machine()).unwrap()).await;
-    for address in std::env::var(NAMED).unwrap_or_default().split(',').filter(|it| !it.is_empty()) {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().to_str().unwrap();
+    every_case(open(StoreOptions::new(&format!("file://{path}")), &machine()).unwrap()).await;
+    for address in
+        std::env::var(STORES_VARIABLE).unwrap_or_default().split(',').filter(|it| !it.is_empty())
+    {
         let prefix = format!("run-{}/", std::process::id());
-        let access = Access { prefix: &prefix, ..Access::to(address) };
-        let store = open(access, &machine()).unwrap();
+        let options = StoreOptions { prefix: &prefix, ..StoreOptions::new(address) };
+        let store = open(options, &machine()).unwrap();
         every_case(Arc::clone(&store)).await;
-        parts_of_the_dead_are_cleared(address, &prefix).await;
-        store.clear("c/died").await.unwrap();
-        refusals(address).await;
+        crash_during_upload(address, &prefix).await;
+        store.abort_and_delete("c/died").await.unwrap();
+        error_responses(address).await;
         println!("{address}: ok");
     }
 }
 
 #[tokio::test]
-async fn a_folder_that_is_not_there_is_not_made() {
-    let folder = tempfile::tempdir().unwrap();
-    let address = format!("file://{}/mount", folder.path().display());
-    let error = open(Access::to(&address), &machine()).unwrap_err();
-    assert_eq!(error.trouble, Trouble::Bucket, "{error}");
-    assert!(!folder.path().join("mount").exists());
+async fn a_missing_directory_is_not_created() {
+    let dir = tempfile::tempdir().unwrap();
+    let address = format!("file://{}/mount", dir.path().display());
+    let error = open(StoreOptions::new(&address), &machine()).unwrap_err();
+    assert_eq!(error.kind, StoreErrorKind::NoSuchBucket, "{error}");
+    assert!(!dir.path().join("mount").exists());
 }

@@ -1,7 +1,7 @@
-//! The clock seam: both clocks of the process, or clocks that a test sets.
+//! The monotonic and wall clocks, from the system or controlled by a test.
 //!
-//! Owns: reading time once per request or step, and sleeping until a moment. Never: decides what
-//! is due. Everything below the broker takes time as an argument.
+//! The broker reads the time once per request or step, and passes it to lower crates as an argument. This
+//! module can sleep until a deadline but schedules no work.
 
 use std::fmt;
 use std::future::Future;
@@ -12,12 +12,12 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use ottla_protocol::model::{MonoTime, Now, Timestamp};
 use ottla_storage::flush::FlushOptions;
 
-use crate::threads::relief;
+use crate::threads::worker_waker;
 
-/// A sleep that ends at a moment of the monotonic clock.
+/// A sleep that ends at a deadline on the monotonic clock.
 pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Where time comes from.
+/// A source of monotonic and wall-clock time.
 pub trait TimeSource: Send + Sync + fmt::Debug {
     fn now(&self) -> Now;
     /// Completes once `now().mono` is at or past `deadline`.
@@ -27,13 +27,13 @@ pub trait TimeSource: Send + Sync + fmt::Debug {
 /// A shared time source.
 pub type Clock = Arc<dyn TimeSource>;
 
-/// Lets flush threads see that another program makes a sync of the disk slow. To be called within the runtime
-/// that serves clients.
+/// Flush options with a clock, so that flush threads can detect when another program slows down fsync. Must
+/// be called within the runtime that serves clients.
 #[must_use]
 pub fn flush_options(clock: &Clock) -> FlushOptions {
     let clock = Arc::clone(clock);
     let clock: Arc<dyn Fn() -> MonoTime + Send + Sync> = Arc::new(move || clock.now().mono);
-    FlushOptions { clock: Some(clock), relief: relief(), ..FlushOptions::default() }
+    FlushOptions { clock: Some(clock), on_stall: worker_waker(), ..FlushOptions::default() }
 }
 
 /// The machine's clocks; the monotonic one counts from this value's creation.
@@ -80,7 +80,7 @@ struct ManualState {
 
 #[cfg(any(test, feature = "manual-clock"))]
 impl ManualClock {
-    /// Moves both clocks on and ends the sleeps that are due.
+    /// Advances both clocks and wakes the sleepers that are due.
     pub fn advance(&self, span: Duration) {
         let mut state = self.state.lock();
         state.elapsed += span;

@@ -1,6 +1,7 @@
-//! Domain errors to Kafka's error codes, in one place.
+//! Maps internal errors to Kafka error codes.
 //!
-//! Owns: [`KafkaError`] for every error of the crates below. Never: messages of single APIs.
+//! Implements [`KafkaError`] for the errors of all lower crates. API-specific messages belong to the
+//! handlers.
 
 use ottla_coordinator::group::GroupError;
 use ottla_coordinator::transaction::TransactionError;
@@ -9,7 +10,7 @@ use ottla_replication::partition::PartitionError;
 use ottla_replication::replicas::AlterDirectoryError;
 use ottla_storage::{AppendError, LogError, ProducerError, ReadError};
 
-/// An error that a client can be told.
+/// An error that can be returned to a client.
 pub trait KafkaError {
     fn code(&self) -> ErrorCode;
 }
@@ -71,7 +72,7 @@ impl KafkaError for ReadError {
         match self {
             Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             Self::Remote { .. } => ErrorCode::OffsetMovedToTieredStorage,
-            // What is damaged cannot be read from here; clients report this code as corruption.
+            // Corrupt data cannot be read from this broker. Clients report this code as corruption.
             Self::Log(LogError::Damaged(_)) => ErrorCode::CorruptMessage,
             Self::Log(error) => error.code(),
         }
@@ -119,7 +120,7 @@ impl KafkaError for GroupError {
             Self::CoordinatorLoadInProgress => ErrorCode::CoordinatorLoadInProgress,
             Self::ProducerFenced => ErrorCode::InvalidProducerEpoch,
             Self::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
-            // As Kafka: there is no code for it that group clients understand.
+            // As in Kafka: group clients understand no more specific code.
             Self::RecordTooLarge => ErrorCode::UnknownServerError,
         }
     }

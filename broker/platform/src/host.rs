@@ -1,8 +1,8 @@
-//! The machine that a broker runs on: the operating system's, or one that a simulation plays.
+//! The host that a broker runs on: the real operating system or a simulation.
 //!
-//! Owns: where sockets come from and on which thread work waits for a disk. Never: what is said over
-//! a socket, or what the work is. Invariant: on a simulated host no thread is started, so that one
-//! seed gives one history.
+//! Provides sockets and decides which thread runs blocking disk work. It knows nothing about the traffic or
+//! the work itself.
+//! Invariant: a simulated host starts no threads, so a seed always produces the same history.
 
 use std::fmt;
 use std::future::Future;
@@ -13,14 +13,14 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use ottla_replication::peer::{Dial, PeerStream};
-use ottla_replication::workers::outside;
+use ottla_replication::workers::off_worker;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 use crate::stream::{ByteStream, Stream};
 
-/// A future that a [`SimulatedNetwork`] hands out.
-pub type Pending<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
+/// A future returned by a [`SimulatedNetwork`].
+pub type NetworkFuture<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
 /// Where a broker runs.
 #[derive(Clone, Debug, Default)]
@@ -28,22 +28,22 @@ pub enum Host {
     /// Sockets and threads of the operating system.
     #[default]
     System,
-    /// The caller's network, and no thread but the caller's.
+    /// A simulated network. All work runs on the caller's thread.
     Simulated(Arc<dyn SimulatedNetwork>),
 }
 
-/// Where a system keeps its name: as the kernel has it, which is a container's own, and as it was at the
-/// start.
-const NAMES: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"];
+/// The files with the host name: the kernel's current one (in a container, the container's), then the one set
+/// at boot.
+const HOSTNAME_FILES: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"];
 
-/// The name of this machine, as others in its network usually know it; `None` where no file has it.
+/// This machine's host name; `None` if no file has it.
 #[must_use]
-pub fn machine_name() -> Option<String> {
-    let names = NAMES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
+pub fn read_hostname() -> Option<String> {
+    let names = HOSTNAME_FILES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
     names.map(|name| name.trim().to_owned()).find(|name| !name.is_empty())
 }
 
-/// Links between brokers are dialed where the broker runs.
+/// Peer links use the host's network.
 impl Dial for Host {
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn PeerStream>>> {
         Box::pin(async move {
@@ -56,19 +56,19 @@ impl Dial for Host {
 /// A network in place of the operating system's.
 pub trait SimulatedNetwork: Send + Sync + fmt::Debug {
     /// Listens at one address of this host.
-    fn bind(&self, address: SocketAddr) -> Pending<'_, Box<dyn SimulatedListener>>;
+    fn bind(&self, address: SocketAddr) -> NetworkFuture<'_, Box<dyn SimulatedListener>>;
     /// Connects to `host:port`.
-    fn dial<'a>(&'a self, to: &'a str) -> Pending<'a, Box<dyn ByteStream>>;
+    fn dial<'a>(&'a self, to: &'a str) -> NetworkFuture<'a, Box<dyn ByteStream>>;
 }
 
 /// A listening socket of a [`SimulatedNetwork`].
 pub trait SimulatedListener: Send + Sync + fmt::Debug {
     fn address(&self) -> SocketAddr;
-    /// The next connection, its own address and its peer's.
-    fn accept(&self) -> Pending<'_, Accepted>;
+    /// Accepts the next connection, with its local and peer addresses.
+    fn accept(&self) -> NetworkFuture<'_, Accepted>;
 }
 
-/// A connection that came in.
+/// An accepted connection.
 #[derive(Debug)]
 pub struct Accepted {
     pub stream: Box<dyn ByteStream>,
@@ -76,16 +76,16 @@ pub struct Accepted {
     pub peer: SocketAddr,
 }
 
-/// The work panicked, or the runtime is gone; the panic was told by the runtime.
+/// A blocking task panicked, or the runtime has shut down. The runtime has already reported any panic.
 #[derive(Debug, thiserror::Error)]
 #[error("work on a disk did not end")]
-pub struct Unfinished;
+pub struct BlockingTaskFailed;
 
 impl Host {
-    /// Connects to a peer, `host:port`.
+    /// Connects to `host:port`.
     ///
     /// # Errors
-    /// Those of the network.
+    /// Name resolution or the connection fails.
     pub async fn dial(&self, to: &str) -> io::Result<Stream> {
         match self {
             Self::System => {
@@ -97,46 +97,46 @@ impl Host {
         }
     }
 
-    /// Runs work that waits for a disk, where it holds up nobody else.
+    /// Runs work that blocks on disk I/O, off the worker threads.
     ///
     /// # Errors
-    /// When the work panicked.
-    pub async fn on_disk<T: Send + 'static>(
+    /// The work panicked.
+    pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Unfinished> {
+    ) -> Result<T, BlockingTaskFailed> {
         match self {
-            Self::System => {
-                tokio::task::spawn_blocking(|| outside(work)).await.map_err(|_| Unfinished)
-            }
+            Self::System => tokio::task::spawn_blocking(|| off_worker(work))
+                .await
+                .map_err(|_| BlockingTaskFailed),
             Self::Simulated(_) => Ok(work()),
         }
     }
 
-    /// As [`Self::on_disk`], for work that nobody waits for.
-    pub fn start_on_disk(&self, work: impl FnOnce() + Send + 'static) {
+    /// Like [`Self::run_blocking`], without waiting for the result.
+    pub fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
         match self {
-            Self::System => drop(tokio::task::spawn_blocking(|| outside(work))),
+            Self::System => drop(tokio::task::spawn_blocking(|| off_worker(work))),
             Self::Simulated(_) => drop(tokio::spawn(async move { work() })),
         }
     }
 }
 
-/// Connects to `host:port`. The system may look for a name for most of a minute while no name server
-/// answers, and nothing ends that. On a thread of its own it takes none from work on disks, and a process
-/// that stops does not wait for it, as it would for one of the runtime's.
+/// Connects to `host:port`. If no name server responds, a DNS lookup can block for most of a minute and
+/// cannot be cancelled. It runs on a dedicated thread, so that it takes no thread from disk work and does not
+/// delay shutdown, as a runtime thread would.
 async fn connect(
     to: &str,
-    look_up: impl FnOnce(&str) -> io::Result<Vec<SocketAddr>> + Send + 'static,
+    resolve: impl FnOnce(&str) -> io::Result<Vec<SocketAddr>> + Send + 'static,
 ) -> io::Result<TcpStream> {
     if let Ok(address) = to.parse::<SocketAddr>() {
         return TcpStream::connect(address).await;
     }
-    let (told, answer) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let name = to.to_owned();
-    let look = move || drop(told.send(look_up(&name)));
-    std::thread::Builder::new().name("name lookup".to_owned()).spawn(look)?;
-    let found = answer.await.map_err(io::Error::other)??;
+    let task = move || drop(sender.send(resolve(&name)));
+    std::thread::Builder::new().name("name lookup".to_owned()).spawn(task)?;
+    let found = receiver.await.map_err(io::Error::other)??;
     TcpStream::connect(found.as_slice()).await
 }
 
@@ -148,21 +148,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_nobody_resolves_holds_up_no_end() {
+    fn a_hanging_dns_lookup_does_not_delay_shutdown() {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
         let (answer, silence) = mpsc::channel::<()>();
         let (ended, end) = mpsc::channel();
         let (begun, begin) = oneshot::channel();
-        let look_up = move |_: &str| {
+        let resolve = move |_: &str| {
             begun.send(()).unwrap();
-            // It ends at some time, so that a runtime that waits for it fails the test.
+            // The lookup ends eventually, so a runtime that waits for it fails the test instead of hanging.
             let _late = silence.recv_timeout(Duration::from_secs(10));
             let _gone = ended.send(());
             Ok(Vec::new())
         };
         runtime.block_on(async {
             tokio::select! {
-                _ = connect("nowhere:9093", look_up) => panic!("nobody said where it is"),
+                _ = connect("nowhere:9093", resolve) => panic!("nobody said where it is"),
                 begun = begin => begun.unwrap(),
             }
         });

@@ -1,7 +1,8 @@
 //! A connection that another thread can shut down.
 //!
-//! Owns: access to the socket while the thread that serves it is blocked, without a second descriptor for
-//! each connection. Invariant: the descriptor is forgotten before the socket is closed.
+//! Gives access to the socket while its serving thread is blocked, without a second descriptor per
+//! connection.
+//! Invariant: the shared descriptor is cleared before the socket is closed.
 
 use std::net::Shutdown;
 use std::ops::{Deref, DerefMut};

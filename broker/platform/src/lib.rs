@@ -1,14 +1,13 @@
-//! What every other floor of the broker stands on.
+//! The broker's lowest layer: operating system abstractions and shared infrastructure.
 //!
-//! Owns: the seams to the machine (clocks, sockets, threads for disks), random numbers, the signal to
-//! stop, the live configuration, counters, and the codes by which clients are told of errors of the
-//! crates below. Never: knows what a broker does.
+//! Provides clocks, sockets, threads for disk I/O, random numbers, the shutdown signal, the live
+//! configuration, metrics, and the Kafka error codes for errors of lower crates. It contains no broker logic.
 
+pub mod background;
 pub mod clock;
 pub mod error;
 pub mod host;
 pub mod interruptible;
-pub mod lane;
 pub mod live_config;
 mod low_water;
 pub mod memory;

@@ -1,8 +1,8 @@
-//! The broker's configuration as it is now.
+//! The broker's current configuration, including dynamic changes.
 //!
-//! Owns: the layers (static, dynamic default, dynamic for this broker) and the typed values made from
-//! them, and that whoever waits for a change hears of it. Never: decides whether a change is allowed (the
-//! controller did). Invariant: readers see one whole configuration, never half of a change.
+//! Holds the layers (static, dynamic default, dynamic per broker) and the typed values derived from them, and
+//! notifies subscribers of changes. The controller, not this module, decides whether a change is allowed.
+//! Invariant: readers see a complete configuration, never a partial change.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ pub struct Configuration {
 
 impl Configuration {
     /// # Errors
-    /// What is wrong with a value, or with several together.
-    pub fn of(layers: ConfigLayers) -> Result<Self, ConfigError> {
+    /// A value, or a combination of values, is invalid.
+    pub fn from_layers(layers: ConfigLayers) -> Result<Self, ConfigError> {
         Ok(Self { broker: BrokerConfig::from_layers(&layers)?, layers })
     }
 }
@@ -40,16 +40,16 @@ impl LiveConfig {
         Arc::clone(&self.0.borrow())
     }
 
-    /// Hears of every change from now on.
+    /// Subscribes to future changes.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Arc<Configuration>> {
         self.0.subscribe()
     }
 
-    /// Puts dynamic layers in force.
+    /// Replaces the dynamic layers.
     ///
     /// # Errors
-    /// The values do not make a configuration; the old one stays.
+    /// The resulting configuration is invalid. The previous one stays in effect.
     pub fn set_dynamic(&self, default: Values, broker: Values) -> Result<(), ConfigError> {
         let before = self.get();
         let mut layers = before.layers.clone();
@@ -58,7 +58,7 @@ impl LiveConfig {
         if layers != before.layers {
             warn_of_ignored(&before.layers, &layers);
         }
-        self.0.send_replace(Arc::new(Configuration::of(layers)?));
+        self.0.send_replace(Arc::new(Configuration::from_layers(layers)?));
         Ok(())
     }
 }
@@ -71,7 +71,7 @@ fn warn_of_ignored(before: &ConfigLayers, after: &ConfigLayers) {
         tracing::warn!("dynamic config: {warning}");
     }
     for (name, text) in after.dynamic_default.iter().chain(&after.dynamic_broker) {
-        if let Some(warning) = ignored::of_dynamic(name, &values) {
+        if let Some(warning) = ignored::warning_for_dynamic(name, &values) {
             tracing::warn!("dynamic config: {warning}");
         }
         if providers::has_placeholder(text) {

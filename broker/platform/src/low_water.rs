@@ -1,30 +1,29 @@
-//! How many bytes wake the reader of a socket (`SO_RCVLOWAT`).
+//! Sets how many bytes must arrive before a socket's reader is woken (`SO_RCVLOWAT`).
 //!
-//! Owns: that setting, and what it may say. Never: decides on it. Where it cannot be made, readers are woken
-//! for every byte.
+//! The caller chooses the threshold. If the option cannot be set, any byte wakes the reader.
 
 use tokio::net::TcpStream;
 
-/// How much has to be there until a reader is woken.
+/// How much data must be available to wake a reader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Amount {
+pub enum WakeThreshold {
     #[default]
     Any,
-    /// [`MANY_BYTES`]: for somebody who still lacks twice as much, since what stands between may hold some
-    /// back.
+    /// [`LOW_WATER_BYTES`]. Only for a reader that still expects twice as much, because intermediate layers
+    /// may hold some bytes back.
     Many,
 }
 
-/// What [`Amount::Many`] is.
-pub const MANY_BYTES: usize = 64 * 1024;
+/// The threshold of [`WakeThreshold::Many`].
+pub const LOW_WATER_BYTES: usize = 64 * 1024;
 
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "no library offers this option without")]
-pub(crate) fn set(socket: &TcpStream, amount: Amount) {
+pub(crate) fn set(socket: &TcpStream, threshold: WakeThreshold) {
     use std::os::fd::AsRawFd as _;
-    let bytes: libc::c_int = match amount {
-        Amount::Any => 1,
-        Amount::Many => MANY_BYTES as libc::c_int,
+    let bytes: libc::c_int = match threshold {
+        WakeThreshold::Any => 1,
+        WakeThreshold::Many => LOW_WATER_BYTES as libc::c_int,
     };
     // SAFETY: the option is an int, which lives longer than the call; the socket is open while it is
     // borrowed.
@@ -43,4 +42,4 @@ pub(crate) fn set(socket: &TcpStream, amount: Amount) {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) const fn set(_: &TcpStream, _: Amount) {}
+pub(crate) const fn set(_: &TcpStream, _: WakeThreshold) {}

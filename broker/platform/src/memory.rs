@@ -1,8 +1,7 @@
-//! How much memory a broker may take.
+//! Detects the memory limit and divides it among the broker's largest buffers.
 //!
-//! Owns: the limit that control groups set (Docker, Kubernetes, systemd), of both versions, and what the
-//! broker's largest buffers get of it. Never: fills them. Files are read below a root directory, so that a
-//! test brings its own.
+//! The limit comes from cgroups v1 or v2 (Docker, Kubernetes, systemd). This module allocates no buffers. The
+//! cgroup files are read under a root directory that tests can replace.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,44 +9,44 @@ use std::path::{Path, PathBuf};
 use ottla_coordinator::metadata::BrokerLimits;
 
 const MIB: u64 = 1 << 20;
-/// Version 1 has no word for "unlimited", only a number that no machine reaches.
+/// cgroups v1 represents "unlimited" as a number that no machine reaches.
 const NO_LIMIT: u64 = 1 << 60;
-/// A start writes up to two metadata records for each partition, which have to fit into one batch.
+/// Startup writes up to two metadata records per partition, which must fit into one batch.
 const REPLICAS_MAX: u64 = 200_000;
 
-/// The most that each kind of buffer holds, in bytes.
+/// The size limit of each kind of buffer, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MemoryShares {
+pub struct MemoryBudgets {
     /// Request frames of all connections.
     pub requests: usize,
     /// Recent batches, for readers at the end of logs.
-    pub tails: u64,
-    /// What compaction remembers of keys.
-    pub keys: usize,
+    pub tail_cache: u64,
+    /// Compaction's key map.
+    pub compaction_keys: usize,
 }
 
-impl MemoryShares {
-    /// Of this process's limit, as it is now.
+impl MemoryBudgets {
+    /// The budgets for this process's current memory limit.
     #[must_use]
-    pub fn here() -> Self {
-        Self::of(limit(Path::new("/")))
+    pub fn detect() -> Self {
+        Self::from_limit(process_limit(Path::new("/")))
     }
 
-    /// With less than 2 GiB half of the limit, in proportion; the rest is for what grows with topics and
-    /// clients.
+    /// Below 2 GiB the budgets shrink in proportion and total about half of the limit. The rest is for state
+    /// that grows with topics and clients.
     #[must_use]
-    pub fn of(limit: Option<u64>) -> Self {
-        let share = |most: u64, part: u64| limit.map_or(most, |limit| most.min(limit / part));
+    pub fn from_limit(limit: Option<u64>) -> Self {
+        let share = |max: u64, divisor: u64| limit.map_or(max, |limit| max.min(limit / divisor));
         let bytes = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
         Self {
             requests: bytes(share(512 * MIB, 4)),
-            tails: share(64 * MIB, 16),
-            keys: bytes(share(1 << 40, 8)),
+            tail_cache: share(64 * MIB, 16),
+            compaction_keys: bytes(share(1 << 40, 8)),
         }
     }
 }
 
-/// What bounds the number of replicas on this machine.
+/// The resource limits that bound the number of replicas on this machine.
 #[must_use]
 pub fn machine_limits() -> BrokerLimits {
     let number = |path: &str, after: &str| -> Option<u64> {
@@ -55,7 +54,7 @@ pub fn machine_limits() -> BrokerLimits {
         text.split_once(after)?.1.split_whitespace().next()?.parse().ok()
     };
     let installed = number("/proc/meminfo", "MemTotal:").map(|kib| kib << 10);
-    let memory = installed.into_iter().chain(limit(Path::new("/"))).min();
+    let memory = installed.into_iter().chain(process_limit(Path::new("/"))).min();
     BrokerLimits {
         replicas: Some(REPLICAS_MAX),
         memory_mib: memory.map(|bytes| bytes / MIB),
@@ -64,14 +63,14 @@ pub fn machine_limits() -> BrokerLimits {
 }
 
 /// The smallest limit on the memory of this process, if there is one.
-fn limit(root: &Path) -> Option<u64> {
+fn process_limit(root: &Path) -> Option<u64> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
-    groups.lines().filter_map(|line| limit_of_group(root, line)).min()
+    groups.lines().filter_map(|line| cgroup_limit(root, line)).min()
 }
 
-/// Of a line of `/proc/self/cgroup`: `0::/path`, or `4:memory:/path` of version 1. A container may see its
-/// own group as the root, whatever the path says, and groups above it count as well.
-fn limit_of_group(root: &Path, line: &str) -> Option<u64> {
+/// The limit for one line of `/proc/self/cgroup`: `0::/path`, or `4:memory:/path` in v1. Ancestor cgroups
+/// also apply, and a container may see its own cgroup as the root regardless of the path.
+fn cgroup_limit(root: &Path, line: &str) -> Option<u64> {
     let mut fields = line.splitn(3, ':').skip(1);
     let (controllers, path) = (fields.next()?, fields.next()?);
     let (mount, file) = match controllers {
@@ -86,7 +85,7 @@ fn limit_of_group(root: &Path, line: &str) -> Option<u64> {
         let text = fs::read_to_string(root.join(mount).join(group).join(file)).ok()?;
         text.trim().parse::<u64>().ok().filter(|limit| *limit < NO_LIMIT)
     };
-    // The last one is empty: the root.
+    // The last ancestor is the empty path, which is the root.
     path.ancestors().filter_map(limit).min()
 }
 
@@ -101,7 +100,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
-        limit(root.path())
+        process_limit(root.path())
     }
 
     #[test]
@@ -117,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_limit_on_the_way_up_counts() {
+    fn the_smallest_limit_among_ancestor_cgroups_applies() {
         let files = [
             ("proc/self/cgroup", "0::/system.slice/ottla.service\n"),
             ("sys/fs/cgroup/system.slice/ottla.service/memory.max", "2000\n"),
@@ -128,10 +127,10 @@ mod tests {
 
     #[test]
     fn a_small_container_gets_small_buffers() {
-        let small = MemoryShares::of(Some(256 * MIB));
-        assert_eq!((small.requests, small.tails), (64 << 20, 16 * MIB));
-        let free = MemoryShares::of(None);
-        assert_eq!((free.requests, free.tails), (512 << 20, 64 * MIB));
-        assert_eq!(MemoryShares::of(Some(64 << 30)).requests, free.requests);
+        let small = MemoryBudgets::from_limit(Some(256 * MIB));
+        assert_eq!((small.requests, small.tail_cache), (64 << 20, 16 * MIB));
+        let free = MemoryBudgets::from_limit(None);
+        assert_eq!((free.requests, free.tail_cache), (512 << 20, 64 * MIB));
+        assert_eq!(MemoryBudgets::from_limit(Some(64 << 30)).requests, free.requests);
     }
 }

@@ -1,11 +1,11 @@
-//! Counters of one broker.
+//! The Prometheus counters of one broker.
 //!
-//! Owns: the registry (one per broker, never global), the handles that the request path counts with,
-//! and the names, which are those of Strimzi's dashboards and of kafka_exporter. Never: computes on the
-//! hot path what a scrape can compute; offsets, sizes and lags are read at scrape time.
+//! Holds the registry (one per broker, never global) and the handles that the request path increments. Metric
+//! names match Strimzi's dashboards and kafka_exporter. Values that a scrape can compute, such as offsets,
+//! sizes and lags, stay off the hot path.
 
 mod console;
-mod tiers;
+mod tiering;
 mod transactions;
 
 use std::fmt;
@@ -17,7 +17,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
 pub use self::console::ConsoleMetrics;
-pub use self::tiers::{TierCounters, TierMetrics, TopicTierMetrics};
+pub use self::tiering::{TierCounters, TierMetrics, TopicTierMetrics};
 pub use self::transactions::TransactionMetrics;
 
 /// `{topic="..."}`
@@ -57,7 +57,7 @@ impl TopicMetrics {
     }
 }
 
-/// Everything that is counted as it happens.
+/// All metrics that are updated as events happen.
 pub struct Metrics {
     registry: Registry,
     messages_in: Family<TopicLabel, Counter>,
@@ -69,11 +69,11 @@ pub struct Metrics {
     fetch_failures: Family<TopicLabel, Counter>,
     /// One per row of the API table, in its order.
     requests: Vec<Counter>,
-    pub refused: Counter,
+    pub rejected_connections: Counter,
     pub transactions: TransactionMetrics,
     pub tiers: TierMetrics,
     pub console: ConsoleMetrics,
-    refused_batches: Family<ErrorLabel, Counter>,
+    rejected_batches: Family<ErrorLabel, Counter>,
 }
 
 impl fmt::Debug for Metrics {
@@ -111,20 +111,20 @@ impl Metrics {
             .iter()
             .map(|name| by_api.get_or_create(&ApiLabel { request: (*name).to_owned() }).clone())
             .collect();
-        let refused = Counter::default();
+        let rejected_connections = Counter::default();
         registry.register(
             "ottla_connections_refused",
             "Connections closed because of what they sent",
-            refused.clone(),
+            rejected_connections.clone(),
         );
         let transactions = TransactionMetrics::new(&mut registry);
         let tiers = TierMetrics::new(&mut registry);
         let console = ConsoleMetrics::new(&mut registry);
-        let refused_batches = Family::<ErrorLabel, Counter>::default();
+        let rejected_batches = Family::<ErrorLabel, Counter>::default();
         registry.register(
             "ottla_produce_batches_refused",
             "Record batches refused for what they are; the log names topic, client and reason",
-            refused_batches.clone(),
+            rejected_batches.clone(),
         );
         Self {
             registry,
@@ -136,36 +136,36 @@ impl Metrics {
             produce_failures,
             fetch_failures,
             requests,
-            refused,
+            rejected_connections,
             transactions,
             tiers,
             console,
-            refused_batches,
+            rejected_batches,
         }
     }
 
-    pub fn count_refused_batch(&self, code: ErrorCode) {
-        self.refused_batches.get_or_create(&ErrorLabel { error: code.name() }).inc();
+    pub fn count_rejected_batch(&self, code: ErrorCode) {
+        self.rejected_batches.get_or_create(&ErrorLabel { error: code.name() }).inc();
     }
 
     /// The handles of a topic.
     #[must_use]
     pub fn topic(&self, name: &str) -> TopicMetrics {
         let label = TopicLabel { topic: name.to_owned() };
-        let of = |family: &Family<TopicLabel, Counter>| family.get_or_create(&label).clone();
+        let counter = |family: &Family<TopicLabel, Counter>| family.get_or_create(&label).clone();
         TopicMetrics {
-            messages_in: of(&self.messages_in),
-            bytes_in: of(&self.bytes_in),
-            bytes_out: of(&self.bytes_out),
-            produce_requests: of(&self.produce_requests),
-            fetch_requests: of(&self.fetch_requests),
-            produce_failures: of(&self.produce_failures),
-            fetch_failures: of(&self.fetch_failures),
+            messages_in: counter(&self.messages_in),
+            bytes_in: counter(&self.bytes_in),
+            bytes_out: counter(&self.bytes_out),
+            produce_requests: counter(&self.produce_requests),
+            fetch_requests: counter(&self.fetch_requests),
+            produce_failures: counter(&self.produce_failures),
+            fetch_failures: counter(&self.fetch_failures),
         }
     }
 
-    /// Ends the series of a deleted topic.
-    pub fn forget_topic(&self, name: &str) {
+    /// Removes the series of a deleted topic.
+    pub fn remove_topic(&self, name: &str) {
         let label = TopicLabel { topic: name.to_owned() };
         for family in [
             &self.messages_in,
@@ -178,7 +178,7 @@ impl Metrics {
         ] {
             family.remove(&label);
         }
-        self.tiers.forget_topic(&label);
+        self.tiers.remove_topic(&label);
     }
 
     /// Counts a request of the API in this row of the table.
@@ -188,7 +188,7 @@ impl Metrics {
         }
     }
 
-    /// What was counted, in OpenMetrics text without its end.
+    /// Appends the metrics as OpenMetrics text, without the EOF marker.
     ///
     /// # Errors
     /// Never in practice: writing to a string does not fail.

@@ -1,6 +1,4 @@
-//! Where random numbers come from.
-//!
-//! Owns: one sequence per broker. Never: secrets.
+//! A seeded random number generator, one per broker. Not suitable for secrets.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,7 +1,6 @@
-//! Listening sockets and what comes in by them.
+//! Binds listening sockets and accepts connections.
 //!
-//! Owns: binding, and accepting one connection. Never: reads a byte of a connection, or decides how many
-//! there may be.
+//! It does not read from connections or limit their number.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,34 +11,34 @@ use tokio::net::TcpListener;
 use crate::host::{Accepted, Host, SimulatedListener};
 use crate::stream::Stream;
 
-/// Connections that may wait to be accepted, when the configuration does not say.
-const BACKLOG: u32 = 1024;
+/// The listen backlog if none is configured.
+const DEFAULT_BACKLOG: u32 = 1024;
 
 /// A bound socket with the name of its listener.
 #[derive(Debug)]
 pub struct BoundListener {
     pub name: Arc<str>,
-    pub socket: Listening,
+    pub socket: ListenSocket,
     pub address: SocketAddr,
 }
 
 impl BoundListener {
-    /// What it is called and where it listens.
+    /// The listener's name and bound address.
     #[must_use]
-    pub fn named(&self) -> (Arc<str>, SocketAddr) {
+    pub fn name_and_address(&self) -> (Arc<str>, SocketAddr) {
         (Arc::clone(&self.name), self.address)
     }
 }
 
-/// A socket that listens.
+/// A real or simulated listening socket.
 #[derive(Debug)]
-pub enum Listening {
-    /// With its twin, if it has one; see [`Addresses`].
+pub enum ListenSocket {
+    /// The primary socket and an optional IPv6 socket; see [`ListenAddresses`].
     Tcp(TcpListener, Option<TcpListener>),
     Simulated(Box<dyn SimulatedListener>),
 }
 
-/// A connection that was accepted, with its own address and its peer's.
+/// An accepted connection with its local and peer addresses.
 #[derive(Debug)]
 pub struct Incoming {
     pub stream: Stream,
@@ -47,17 +46,17 @@ pub struct Incoming {
     pub peer: SocketAddr,
 }
 
-impl Listening {
+impl ListenSocket {
     /// # Errors
-    /// What the operating system says, e.g. that there are too many open files.
+    /// An operating system error, such as too many open files.
     pub async fn accept(&self) -> io::Result<Incoming> {
         match self {
-            Self::Tcp(socket, twin) => {
-                let (stream, peer) = match twin {
+            Self::Tcp(socket, ipv6) => {
+                let (stream, peer) = match ipv6 {
                     None => socket.accept().await?,
-                    Some(twin) => tokio::select! {
+                    Some(ipv6) => tokio::select! {
                         accepted = socket.accept() => accepted?,
-                        accepted = twin.accept() => accepted?,
+                        accepted = ipv6.accept() => accepted?,
                     },
                 };
                 let local = stream.local_addr().ok();
@@ -75,7 +74,7 @@ impl Listening {
     }
 }
 
-/// What a listening socket and the connections that it accepts are given.
+/// Options for a listening socket and the connections that it accepts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SocketOptions {
     /// `socket.listen.backlog.size`
@@ -84,63 +83,66 @@ pub struct SocketOptions {
     pub receive_buffer: Option<usize>,
     /// `socket.send.buffer.bytes`; likewise.
     pub send_buffer: Option<usize>,
-    /// Leaves the port of IPv4 to another socket.
+    /// `IPV6_V6ONLY`: leaves the IPv4 port to another socket.
     pub only_v6: bool,
 }
 
-/// Where to listen.
+/// The addresses that a listener binds.
 #[derive(Clone, Copy, Debug)]
-pub struct Addresses {
-    pub first: SocketAddr,
-    /// The same place for clients of IPv6, which get the same port.
-    pub twin: Option<SocketAddr>,
+pub struct ListenAddresses {
+    pub primary: SocketAddr,
+    /// The equivalent address for IPv6 clients, bound to the same port.
+    pub ipv6: Option<SocketAddr>,
 }
 
-/// Binds a listener. A simulated network knows no twins.
+/// Binds a listener. A simulated network ignores the additional IPv6 address.
 ///
 /// # Errors
-/// What the operating system says, e.g. that the port is taken.
+/// An operating system error, such as a port in use.
 pub async fn bind(
     host: &Host,
     name: &str,
-    addresses: Addresses,
+    addresses: ListenAddresses,
     options: SocketOptions,
 ) -> io::Result<BoundListener> {
     let (socket, address) = match host {
         Host::System => {
-            let socket = bind_socket(addresses.first, options)?;
+            let socket = bind_socket(addresses.primary, options)?;
             let address = socket.local_addr()?;
-            let twin = addresses.twin.map(|twin| bind_twin(twin, address.port(), options));
-            (Listening::Tcp(socket, twin.transpose()?.flatten()), address)
+            let ipv6 = addresses.ipv6.map(|ipv6| bind_ipv6(ipv6, address.port(), options));
+            (ListenSocket::Tcp(socket, ipv6.transpose()?.flatten()), address)
         }
         Host::Simulated(network) => {
-            let listener = network.bind(addresses.first).await?;
+            let listener = network.bind(addresses.primary).await?;
             let address = listener.address();
-            (Listening::Simulated(listener), address)
+            (ListenSocket::Simulated(listener), address)
         }
     };
     Ok(BoundListener { name: Arc::from(name), socket, address })
 }
 
-/// Nothing where the machine has no IPv6, or a port that nobody chose is taken there.
-fn bind_twin(
-    wanted: SocketAddr,
+/// Binds the additional IPv6 socket. Returns `None` if the machine has no IPv6, or an automatically assigned
+/// port is taken on IPv6.
+fn bind_ipv6(
+    requested: SocketAddr,
     port: u16,
     options: SocketOptions,
 ) -> io::Result<Option<TcpListener>> {
-    let address = SocketAddr::new(wanted.ip(), port);
+    let address = SocketAddr::new(requested.ip(), port);
     match bind_socket(address, SocketOptions { only_v6: true, ..options }) {
         Ok(socket) => Ok(Some(socket)),
-        // Clients that try IPv6 first would talk to somebody else.
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse && wanted.port() != 0 => Err(error),
+        // Clients that try IPv6 first would reach another process.
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse && requested.port() != 0 => {
+            Err(error)
+        }
         Err(_) => Ok(None),
     }
 }
 
-/// Binds one address of the operating system.
+/// Binds a real socket to one address.
 ///
 /// # Errors
-/// What the operating system says.
+/// An operating system error.
 pub fn bind_socket(address: SocketAddr, options: SocketOptions) -> io::Result<TcpListener> {
     let domain = socket2::Domain::for_address(address);
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
@@ -157,7 +159,7 @@ pub fn bind_socket(address: SocketAddr, options: SocketOptions) -> io::Result<Tc
         socket.set_send_buffer_size(bytes)?;
     }
     socket.bind(&address.into())?;
-    let backlog = options.backlog.unwrap_or(BACKLOG);
+    let backlog = options.backlog.unwrap_or(DEFAULT_BACKLOG);
     socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
     TcpListener::from_std(socket.into())
 }

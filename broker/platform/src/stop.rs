@@ -1,7 +1,7 @@
-//! The signal that a broker stops.
+//! The broker's shutdown signal: a flag that is set once.
 //!
-//! Owns: one flag that turns true once, waiting for it, and pauses that it ends. Never: what stops, or in
-//! which order.
+//! Tasks can wait for it, or take pauses that it interrupts. This module does not decide which tasks stop, or
+//! in which order.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -11,48 +11,48 @@ use tokio::sync::watch;
 
 use crate::clock::Clock;
 
-/// Says it.
+/// Sends the shutdown signal.
 #[derive(Debug)]
-pub struct Stop(watch::Sender<bool>);
+pub struct StopTrigger(watch::Sender<bool>);
 
-/// Hears it; clones hear the same.
+/// Receives the shutdown signal. Clones observe the same signal.
 #[derive(Clone, Debug)]
-pub struct Stopping(watch::Receiver<bool>);
+pub struct StopSignal(watch::Receiver<bool>);
 
-impl Stop {
-    pub fn new() -> (Self, Stopping) {
+impl StopTrigger {
+    pub fn new() -> (Self, StopSignal) {
         let (sender, receiver) = watch::channel(false);
-        (Self(sender), Stopping(receiver))
+        (Self(sender), StopSignal(receiver))
     }
 
-    pub fn now(&self) {
+    pub fn trigger(&self) {
         self.0.send_replace(true);
     }
 }
 
-impl Stopping {
-    /// Whether the broker has begun to stop: it takes on nothing that lasts.
+impl StopSignal {
+    /// Whether shutdown has begun. The broker then starts no long-running work.
     #[must_use]
-    pub fn has_begun(&self) -> bool {
+    pub fn is_triggered(&self) -> bool {
         *self.0.borrow()
     }
 
-    /// Completes when the broker stops, or when nobody is left who could say so.
+    /// Completes when shutdown begins or the trigger is dropped.
     pub async fn stopped(&mut self) {
-        let _said_or_gone = self.0.wait_for(|stop| *stop).await;
+        let _triggered_or_dropped = self.0.wait_for(|stop| *stop).await;
     }
 
-    /// Waits between two rounds of work; `Break` as soon as the broker stops.
+    /// Waits between two rounds of work; `LineEnding` as soon as the broker stops.
     pub async fn pause(&mut self, clock: &Clock, span: Duration) -> ControlFlow<()> {
         self.pause_until(clock, clock.now().mono.plus(span)).await
     }
 
-    /// As [`Self::pause`], up to a moment.
-    pub async fn pause_until(&mut self, clock: &Clock, moment: MonoTime) -> ControlFlow<()> {
+    /// Like [`Self::pause`], until a deadline.
+    pub async fn pause_until(&mut self, clock: &Clock, deadline: MonoTime) -> ControlFlow<()> {
         tokio::select! {
             biased;
             () = self.stopped() => ControlFlow::Break(()),
-            () = clock.sleep_until(moment) => ControlFlow::Continue(()),
+            () = clock.sleep_until(deadline) => ControlFlow::Continue(()),
         }
     }
 }
@@ -65,19 +65,19 @@ mod tests {
     use crate::clock::ManualClock;
 
     #[tokio::test]
-    async fn a_pause_ends_in_time_or_with_the_broker() {
+    async fn a_pause_ends_at_its_deadline_or_at_shutdown() {
         let manual = Arc::new(ManualClock::default());
         let clock: Clock = manual.clone();
-        let (stop, mut stopping) = Stop::new();
+        let (stop, mut stopping) = StopTrigger::new();
         {
             let mut pause = std::pin::pin!(stopping.pause(&clock, Duration::from_secs(5)));
             assert!(futures_util::poll!(&mut pause).is_pending());
             manual.advance(Duration::from_secs(5));
             assert_eq!(pause.await, ControlFlow::Continue(()));
         }
-        assert!(!stopping.has_begun());
-        stop.now();
-        assert!(stopping.has_begun());
+        assert!(!stopping.is_triggered());
+        stop.trigger();
+        assert!(stopping.is_triggered());
         assert_eq!(stopping.pause(&clock, Duration::from_secs(5)).await, ControlFlow::Break(()));
         assert_eq!(
             stopping.pause(&clock, Duration::ZERO).await,

@@ -1,7 +1,7 @@
-//! A connection's bytes: a socket of the operating system, or what a simulation puts in its place.
+//! A connection's byte stream: a TCP socket, a simulated stream, or a wrapper such as TLS.
 //!
-//! Owns: reading and writing without waiting, whichever it is. Never: frames, or which of the two.
-//! The socket's branch is a direct call: the seam costs a comparison.
+//! Provides non-blocking reads and writes for each kind. It does no framing and does not choose the kind. TCP
+//! calls are dispatched statically, so the abstraction costs one comparison.
 
 use std::fmt;
 use std::future::Future as _;
@@ -14,18 +14,18 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use crate::low_water;
-pub use crate::low_water::{Amount, MANY_BYTES};
+pub use crate::low_water::{LOW_WATER_BYTES, WakeThreshold};
 
-/// How much is read at once of what is forgotten.
-const READ_MAX: usize = 64 * 1024;
+/// The read size when discarding input.
+const DISCARD_CHUNK: usize = 64 * 1024;
 
-/// Bytes in both directions.
+/// A bidirectional byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Sync + Unpin + fmt::Debug {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin + fmt::Debug> ByteStream for T {}
 
-/// A stream around another one, such as one of TLS.
-pub trait Wrapping: ByteStream {
+/// A stream that wraps another, as TLS does.
+pub trait StreamWrapper: ByteStream {
     fn wrapped(&self) -> &Stream;
 }
 
@@ -34,7 +34,7 @@ pub trait Wrapping: ByteStream {
 pub enum Stream {
     Tcp(TcpStream),
     Custom(Box<dyn ByteStream>),
-    Wrapped(Box<dyn Wrapping>),
+    Wrapped(Box<dyn StreamWrapper>),
 }
 
 impl Stream {
@@ -46,25 +46,25 @@ impl Stream {
         }
     }
 
-    /// How much has to come until a reader is woken that found nothing. Producers send a large request in
-    /// many small pieces; waking up for each takes longer than to read it.
-    pub fn wake_for(&self, amount: Amount) {
+    /// Sets how much data must arrive to wake a waiting reader. Producers send a large request in many small
+    /// chunks, and waking for each costs more than reading it.
+    pub fn set_wake_threshold(&self, threshold: WakeThreshold) {
         match self {
-            Self::Tcp(stream) => low_water::set(stream, amount),
+            Self::Tcp(stream) => low_water::set(stream, threshold),
             Self::Custom(_) => {}
-            Self::Wrapped(stream) => stream.wrapped().wake_for(amount),
+            Self::Wrapped(stream) => stream.wrapped().set_wake_threshold(threshold),
         }
     }
 
-    /// Reads once into the room that `buffer` has. Ready with 0 is the end of the stream; pending, the
-    /// task is woken when there is more.
+    /// Reads once into the spare capacity of `buffer`. 0 means end of stream. If pending, the task is woken
+    /// when more data arrives.
     pub fn poll_read_buf(
         &mut self,
         cx: &mut Context<'_>,
         buffer: &mut impl BufMut,
     ) -> Poll<io::Result<usize>> {
-        // It reads once, and nothing is lost when it is dropped. After a read that leaves room in the buffer
-        // tokio knows that the socket is empty, and does not ask it again.
+        // `read_buf` reads once and is cancel-safe. After a read that does not fill the buffer, tokio knows
+        // that the socket is empty and skips the next system call.
         match self {
             Self::Tcp(stream) => std::pin::pin!(stream.read_buf(buffer)).poll(cx),
             Self::Custom(stream) => std::pin::pin!(stream.read_buf(buffer)).poll(cx),
@@ -72,7 +72,7 @@ impl Stream {
         }
     }
 
-    /// Writes once. Pending, the task is woken when there is room.
+    /// Writes once. If pending, the task is woken when the stream is writable.
     pub fn poll_write_parts(
         &mut self,
         cx: &mut Context<'_>,
@@ -93,14 +93,14 @@ impl Stream {
         }
     }
 
-    /// Takes what came and was not read, up to about `bytes_max`, and forgets it.
+    /// Discards up to about `bytes_max` bytes of unread input.
     pub fn discard(&self, bytes_max: usize) {
         let stream = match self {
             Self::Tcp(stream) => stream,
             Self::Custom(_) => return,
             Self::Wrapped(stream) => return stream.wrapped().discard(bytes_max),
         };
-        let mut buffer = BytesMut::with_capacity(READ_MAX.min(bytes_max));
+        let mut buffer = BytesMut::with_capacity(DISCARD_CHUNK.min(bytes_max));
         let mut taken = 0;
         while taken < bytes_max {
             buffer.clear();
@@ -179,7 +179,7 @@ mod tests {
     use tokio::io::AsyncWriteExt as _;
 
     #[tokio::test]
-    async fn a_stream_of_the_callers_carries_what_a_socket_would() {
+    async fn a_custom_stream_reads_and_writes_like_a_socket() {
         let (near, mut far) = tokio::io::duplex(8);
         let mut stream = Stream::Custom(Box::new(near));
         far.write_all(b"request").await.unwrap();

@@ -1,21 +1,18 @@
-//! The threads that serve clients and links.
-//!
-//! Owns: waking one for what another is kept from. Never: what runs there.
+//! Wakes an idle runtime worker to serve clients and peer links while another worker is blocked.
 
 use std::sync::Arc;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Wakes a thread of this runtime for what another one is kept from, by a disk for example: sockets are
-/// looked after by one thread at a time, and while that one stands still the others sleep. `None` where there
-/// is no other.
+/// Returns a function that wakes another worker of this runtime, or `None` if there is no other. Only one
+/// worker polls the sockets at a time. If it blocks, for example on a disk, the others stay asleep.
 #[must_use]
-pub fn relief() -> Option<Arc<dyn Fn() + Send + Sync>> {
-    let here = Handle::try_current().ok()?;
-    let has_others =
-        here.runtime_flavor() == RuntimeFlavor::MultiThread && here.metrics().num_workers() > 1;
-    // Whoever wakes for a task looks for more to do, and then after the sockets.
-    has_others.then(|| Arc::new(move || drop(here.spawn(async {}))) as _)
+pub fn worker_waker() -> Option<Arc<dyn Fn() + Send + Sync>> {
+    let runtime = Handle::try_current().ok()?;
+    let has_others = runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+        && runtime.metrics().num_workers() > 1;
+    // A worker woken for a task looks for more work, and then polls the sockets.
+    has_others.then(|| Arc::new(move || drop(runtime.spawn(async {}))) as _)
 }
 
 #[cfg(test)]
@@ -28,7 +25,7 @@ mod tests {
 
     use super::*;
 
-    /// A connection of which the other end is not served by the runtime.
+    /// A connection whose other end is outside the runtime.
     async fn connection(listener: &TcpListener) -> (TcpStream, std::net::TcpStream) {
         let address = listener.local_addr().expect("an address");
         let far = std::thread::spawn(move || std::net::TcpStream::connect(address));
@@ -37,24 +34,24 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn while_one_thread_is_kept_another_serves_its_clients() {
-        let relief = relief().expect("two threads");
+    async fn another_worker_serves_clients_while_one_is_blocked() {
+        let wake_worker = worker_waker().expect("two threads");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let (mut first, mut far_first) = connection(&listener).await;
         let (mut second, mut far_second) = connection(&listener).await;
-        let ((kept, is_kept), (free, is_free)) = (channel(), channel());
+        let ((blocked, is_blocked), (free, is_free)) = (channel(), channel());
         tokio::spawn(async move {
-            // Whichever thread looks after the sockets is kept from now on.
+            // This blocks the worker that polls the sockets.
             first.read_u8().await.expect("a byte");
-            kept.send(()).expect("somebody waits");
+            blocked.send(()).expect("somebody waits");
             is_free.recv().expect("it goes on");
         });
         let served = tokio::spawn(async move { second.read_u8().await.expect("a byte") });
         let test = std::thread::spawn(move || {
             far_first.write_all(&[1]).expect("it is written");
-            is_kept.recv().expect("it is kept");
+            is_blocked.recv().expect("it is kept");
             far_second.write_all(&[2]).expect("it is written");
-            relief();
+            wake_worker();
             while !served.is_finished() {
                 std::thread::yield_now();
             }

@@ -1,17 +1,19 @@
-//! Who may send which request, and what is left of one for those who may do only a part of it.
+//! Request authorization: checks the ACLs that each API requires, and removes denied items from a request.
 //!
 //! ```text
-//!   request ──admit(rights)──> Whole                 served as it is
-//!                              Part(complete)        served without what is denied, as the answer tells
-//!                              Refused(answer)       not served
+//!   request ──authorize──> Allowed             served unchanged
+//!                          Partial(complete)   allowed items are served, denied ones get errors
+//!                          Denied(response)    not served
 //! ```
 //!
-//! Owns: [`Rights`] of one client, and for every API the places where Kafka asks for them (`KafkaApis`,
-//! `ControllerApis`), with its error for each. Never: serves a request, or is asked where no authorizer is
-//! configured. Invariants: an API without a rule is for super users; no answer tells a name that its reader
-//! may not see.
+//! Holds each client's [`Permissions`], and for every API the same checks and error codes as Kafka
+//! (`KafkaApis`, `ControllerApis`). This crate does not serve requests, and the broker skips it if no
+//! authorizer is configured.
+//! Invariants: only super users may use an API without a rule. No response reveals a name that the client may
+//! not see.
 //!
-//! Fetch asks by itself, since its sessions remember what no request names any more.
+//! The Fetch handler does its own checks, because fetch sessions contain partitions that requests no longer
+//! name.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -19,122 +21,124 @@ use std::sync::Arc;
 use kafka_protocol::protocol::Request;
 use ottla_protocol::model::Uuid;
 
-mod decisions;
+mod permissions;
 mod rules;
 
-pub use decisions::{Asked, Audit, Rights};
+pub use permissions::{Audit, AuditEvent, Permissions};
 
-/// What the rules have to know of topics.
-pub trait Topics: Send + Sync {
+/// The topic metadata that the rules need.
+pub trait TopicLookup: Send + Sync {
     fn name_of(&self, id: Uuid) -> Option<String>;
     fn exists(&self, name: &str) -> bool;
-    /// Whether Metadata would make the topic.
-    fn is_missing(&self, name: &str) -> bool;
+    /// Whether a Metadata request would auto-create the topic.
+    fn would_auto_create(&self, name: &str) -> bool;
 }
 
-/// Who asks, and in which version.
+/// The inputs of a rule: the client's permissions, the API version and the topic metadata.
 #[derive(Clone, Copy)]
 #[allow(missing_debug_implementations, reason = "topics need not be Debug")]
-pub struct Asking<'a> {
-    pub rights: &'a Arc<Rights>,
+pub struct AuthzContext<'a> {
+    pub permissions: &'a Arc<Permissions>,
     pub version: i16,
-    pub topics: &'a Arc<dyn Topics>,
+    pub topics: &'a Arc<dyn TopicLookup>,
 }
 
-/// Tells in an answer what was denied.
+/// Updates a response to reflect the denied items.
 pub type Completion<R> = Box<dyn FnOnce(&mut R) + Send>;
 
-/// What becomes of a request.
+/// The result of authorizing a request.
 #[allow(missing_debug_implementations, reason = "holds a closure")]
-pub enum Admission<R> {
-    Whole,
-    Part(Completion<R>),
-    Refused(R),
-    /// There is no answer for it: the connection ends, with this reason.
+pub enum Authorization<R> {
+    Allowed,
+    Partial(Completion<R>),
+    Denied(R),
+    /// No response can report the denial: close the connection with this reason.
     Closed(&'static str),
 }
 
-/// One API's rule.
-pub(crate) trait Guarded: Request + Sized {
-    /// Takes out of the request what is denied.
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<Self::Response>;
+/// The authorization rule of one API.
+pub(crate) trait Authorize: Request + Sized {
+    /// Removes the denied items from the request.
+    fn authorize(&mut self, authz: &AuthzContext<'_>) -> Authorization<Self::Response>;
 }
 
-/// A rule without its types.
+/// A type-erased rule.
 struct Rule {
     key: i16,
-    admit: fn(&mut dyn Any, &Asking<'_>) -> Erased,
+    authorize: fn(&mut dyn Any, &AuthzContext<'_>) -> Erased,
 }
 
 type ErasedCompletion = Box<dyn FnOnce(&mut dyn Any) + Send>;
 
 enum Erased {
-    Whole,
-    Part(ErasedCompletion),
-    Refused(Box<dyn Any>),
+    Allowed,
+    Partial(ErasedCompletion),
+    Denied(Box<dyn Any>),
     Closed(&'static str),
 }
 
 impl Rule {
     const fn of<R>() -> Self
     where
-        R: Guarded + 'static,
+        R: Authorize + 'static,
         R::Response: 'static,
     {
-        Self { key: R::KEY, admit: erased::<R> }
+        Self { key: R::KEY, authorize: authorize_erased::<R> }
     }
 }
 
-fn erased<R>(request: &mut dyn Any, asking: &Asking<'_>) -> Erased
+fn authorize_erased<R>(request: &mut dyn Any, authz: &AuthzContext<'_>) -> Erased
 where
-    R: Guarded + 'static,
+    R: Authorize + 'static,
     R::Response: 'static,
 {
-    let Some(request) = request.downcast_mut::<R>() else { return Erased::Closed(OTHER_TYPE) };
-    match request.admit(asking) {
-        Admission::Whole => Erased::Whole,
-        Admission::Part(complete) => Erased::Part(Box::new(move |response: &mut dyn Any| {
-            if let Some(response) = response.downcast_mut::<R::Response>() {
-                complete(response);
-            }
-        })),
-        Admission::Refused(response) => Erased::Refused(Box::new(response)),
-        Admission::Closed(reason) => Erased::Closed(reason),
+    let Some(request) = request.downcast_mut::<R>() else { return Erased::Closed(TYPE_MISMATCH) };
+    match request.authorize(authz) {
+        Authorization::Allowed => Erased::Allowed,
+        Authorization::Partial(complete) => {
+            Erased::Partial(Box::new(move |response: &mut dyn Any| {
+                if let Some(response) = response.downcast_mut::<R::Response>() {
+                    complete(response);
+                }
+            }))
+        }
+        Authorization::Denied(response) => Erased::Denied(Box::new(response)),
+        Authorization::Closed(reason) => Erased::Closed(reason),
     }
 }
 
-/// A rule that is for another type of the same API lets nobody in.
-const OTHER_TYPE: &str = "the API's rule is for another message";
-const UNRULED: &str = "the API has no rule: only super users may send it";
+/// A rule written for another Rust type of the same API denies every request.
+const TYPE_MISMATCH: &str = "the API's rule is for another message";
+const NO_RULE: &str = "the API has no rule: only super users may send it";
 
-/// Asks for every right that a request needs, and takes out of it what is denied.
-pub fn admit<R>(request: &mut R, asking: &Asking<'_>) -> Admission<R::Response>
+/// Checks every permission that a request needs, and removes the denied items from it.
+pub fn authorize<R>(request: &mut R, authz: &AuthzContext<'_>) -> Authorization<R::Response>
 where
     R: Request + 'static,
     R::Response: 'static,
 {
-    if asking.rights.are_unasked() {
-        return Admission::Whole;
+    if authz.permissions.skips_checks() {
+        return Authorization::Allowed;
     }
-    asking.rights.begin_request();
+    authz.permissions.begin_request();
     let Ok(at) = rules::ALL.binary_search_by_key(&R::KEY, |rule| rule.key) else {
-        let is_served = asking.rights.are_all();
-        return if is_served { Admission::Whole } else { Admission::Closed(UNRULED) };
+        let is_allowed = authz.permissions.is_super_user();
+        return if is_allowed { Authorization::Allowed } else { Authorization::Closed(NO_RULE) };
     };
-    match (rules::ALL[at].admit)(request, asking) {
-        Erased::Whole => Admission::Whole,
-        Erased::Part(complete) => {
-            Admission::Part(Box::new(move |response: &mut R::Response| complete(response)))
+    match (rules::ALL[at].authorize)(request, authz) {
+        Erased::Allowed => Authorization::Allowed,
+        Erased::Partial(complete) => {
+            Authorization::Partial(Box::new(move |response: &mut R::Response| complete(response)))
         }
-        Erased::Refused(response) => match response.downcast() {
-            Ok(response) => Admission::Refused(*response),
-            Err(_) => Admission::Closed(OTHER_TYPE),
+        Erased::Denied(response) => match response.downcast() {
+            Ok(response) => Authorization::Denied(*response),
+            Err(_) => Authorization::Closed(TYPE_MISMATCH),
         },
-        Erased::Closed(reason) => Admission::Closed(reason),
+        Erased::Closed(reason) => Authorization::Closed(reason),
     }
 }
 
 /// The keys of the APIs that have a rule.
-pub fn ruled() -> impl Iterator<Item = i16> {
+pub fn api_keys() -> impl Iterator<Item = i16> {
     rules::ALL.iter().map(|rule| rule.key)
 }

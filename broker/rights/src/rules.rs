@@ -1,7 +1,6 @@
-//! The rules of all APIs, by their keys.
+//! The table of authorization rules by API key, and their shared helpers.
 //!
-//! Owns: the table, and what rules have in common. Never: a rule; these are in a file for each kind of what
-//! is asked about.
+//! The rules themselves are in one submodule per kind of resource.
 
 use std::borrow::Cow;
 
@@ -11,20 +10,20 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages as ours;
 use ottla_protocol::model::Uuid;
 
-use crate::{Admission, Rule, Topics};
+use crate::{Authorization, Rule, TopicLookup};
 
 mod cluster;
 mod configs;
 mod consumers;
-mod described;
+mod describe_groups;
 mod groups;
 mod metadata;
-mod shares;
+mod share_groups;
 mod streams;
 mod topics;
 mod transactions;
 
-/// In the order of their keys.
+/// Sorted by API key.
 pub(crate) static ALL: &[Rule] = &[
     Rule::of::<kafka::ProduceRequest>(),
     Rule::of::<kafka::FetchRequest>(),
@@ -105,7 +104,7 @@ pub(crate) static ALL: &[Rule] = &[
     Rule::of::<ours::UnregisterControllerRequest>(),
 ];
 
-/// Takes what is denied out of a list.
+/// Removes the denied items from a list and returns them.
 fn take_denied<T>(all: &mut Vec<T>, allowed: impl Fn(&T) -> bool) -> Vec<T> {
     if all.iter().all(&allowed) {
         return Vec::new();
@@ -115,15 +114,15 @@ fn take_denied<T>(all: &mut Vec<T>, allowed: impl Fn(&T) -> bool) -> Vec<T> {
     denied
 }
 
-/// Served whole where nothing was denied.
-fn part<R, D: Send + 'static>(
+/// Allows the rest of a request. If any items were denied, `complete` adds them to the response.
+fn allow_rest<R, D: Send + 'static>(
     denied: Vec<D>,
     complete: impl FnOnce(Vec<D>, &mut R) + Send + 'static,
-) -> Admission<R> {
+) -> Authorization<R> {
     if denied.is_empty() {
-        return Admission::Whole;
+        return Authorization::Allowed;
     }
-    Admission::Part(Box::new(move |response| complete(denied, response)))
+    Authorization::Partial(Box::new(move |response| complete(denied, response)))
 }
 
 const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
@@ -131,18 +130,26 @@ const GROUP_DENIED: i16 = ErrorCode::GroupAuthorizationFailed.code();
 const CLUSTER_DENIED: i16 = ErrorCode::ClusterAuthorizationFailed.code();
 const TRANSACTION_DENIED: i16 = ErrorCode::TransactionalIdAuthorizationFailed.code();
 
-/// What a person is told with a code.
-fn words(code: i16) -> Option<StrBytes> {
+/// The default message of an error code.
+fn default_message(code: i16) -> Option<StrBytes> {
     Some(StrBytes::from_static_str(ErrorCode::from_code(code).message()))
 }
 
-fn text(name: &TopicName) -> &str {
+fn topic_str(name: &TopicName) -> &str {
     &name.0
 }
 
-/// The name of a topic that is asked for by name or by id; `None` for an id that nobody has.
-fn name_of<'a>(topics: &dyn Topics, name: &'a TopicName, id: Uuid) -> Option<Cow<'a, str>> {
-    if id.is_nil() { Some(Cow::Borrowed(text(name))) } else { topics.name_of(id).map(Cow::Owned) }
+/// The name of a topic that is requested by name or id; `None` for an unknown id.
+fn resolve_topic_name<'a>(
+    topics: &dyn TopicLookup,
+    name: &'a TopicName,
+    id: Uuid,
+) -> Option<Cow<'a, str>> {
+    if id.is_nil() {
+        Some(Cow::Borrowed(topic_str(name)))
+    } else {
+        topics.name_of(id).map(Cow::Owned)
+    }
 }
 
 #[cfg(test)]

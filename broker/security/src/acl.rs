@@ -1,6 +1,6 @@
-//! Access control lists, as `StandardAuthorizer` has them.
+//! Access control lists (ACLs), modelled on Kafka's `StandardAuthorizer`.
 //!
-//! Owns: [`Acl`] and its parts with the numbers of the wire; [`AclFilter`]. Never: where they are kept.
+//! Defines [`Acl`], its components with their wire ids, and [`AclFilter`]. It does not persist ACLs.
 
 use std::fmt;
 
@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::address::Network;
 
-mod set;
+mod authorizer;
 
-pub use set::{AclSet, Authorizer, Question, Rule, Verdict};
+pub use authorizer::{AccessDecision, AccessRequest, AclSet, Authorizer, Rule};
 
-/// Every principal, host or resource name.
-pub const ANY: &str = "*";
-/// The one resource of the type cluster.
+/// Matches every principal, host or resource name.
+pub const WILDCARD: &str = "*";
+/// The name of the only resource of type cluster.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// An enumeration whose variants have Kafka's numbers and names.
+/// Defines an enum whose variants have Kafka's ids and names.
 macro_rules! numbered {
     ($(#[$doc:meta])* $name:ident { $($variant:ident = $id:literal $kafka:literal),* $(,)? }) => {
         $(#[$doc])*
@@ -33,7 +33,7 @@ macro_rules! numbered {
                 match self { $(Self::$variant => $id),* }
             }
 
-            /// As Kafka writes it.
+            /// Kafka's name for this value.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $kafka),* }
@@ -54,7 +54,7 @@ macro_rules! numbered {
 }
 
 numbered! {
-    /// What an ACL is about.
+    /// The type of resource that an ACL applies to.
     ResourceKind {
         Topic = 2 "TOPIC",
         Group = 3 "GROUP",
@@ -66,7 +66,7 @@ numbered! {
 }
 
 numbered! {
-    /// How the name of an ACL's resource is meant.
+    /// How an ACL's resource name is matched.
     PatternKind {
         Literal = 3 "LITERAL",
         Prefixed = 4 "PREFIXED",
@@ -74,7 +74,7 @@ numbered! {
 }
 
 numbered! {
-    /// What somebody wants to do.
+    /// An operation on a resource.
     Operation {
         All = 2 "ALL",
         Read = 3 "READ",
@@ -94,9 +94,10 @@ numbered! {
 }
 
 impl Operation {
-    /// Whether it leaves something else than records behind: what is seldom done, and asked about afterwards.
+    /// Whether the operation changes state other than by writing records. Such operations are rare and worth
+    /// auditing.
     #[must_use]
-    pub const fn changes(self) -> bool {
+    pub const fn is_admin_change(self) -> bool {
         matches!(
             self,
             Self::Create | Self::Delete | Self::Alter | Self::AlterConfigs | Self::CreateTokens
@@ -105,14 +106,14 @@ impl Operation {
 }
 
 numbered! {
-    /// What an ACL says.
+    /// Whether an ACL allows or denies.
     Permission {
         Deny = 2 "DENY",
         Allow = 3 "ALLOW",
     }
 }
 
-/// One rule: who may do, or may not do, what with which resources.
+/// A rule that allows or denies a principal an operation on matching resources.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Acl {
@@ -127,16 +128,16 @@ pub struct Acl {
     pub permission: Permission,
 }
 
-/// Which resources' names a filter takes.
+/// How a filter matches resource names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatternFilter {
     Any,
-    /// Whatever an ACL may be that concerns the name.
+    /// Every ACL that applies to the name: literal, wildcard or prefixed.
     Match,
     Only(PatternKind),
 }
 
-/// Which ACLs somebody wants to see or to delete; `None` takes all.
+/// Selects the ACLs to describe or delete. A field that is `None` matches everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclFilter {
     pub resource: Option<ResourceKind>,
@@ -149,11 +150,12 @@ pub struct AclFilter {
 }
 
 impl Acl {
-    /// Whether there can be somebody whom it is for: names in the place of addresses are taken, as by Kafka.
+    /// Checks that the principal and host are well formed. As in Kafka, a host name is accepted in place of
+    /// an address.
     ///
     /// # Errors
-    /// What is wrong with its principal or its host, in Kafka's words.
-    pub fn check(&self) -> Result<(), String> {
+    /// The principal or host is invalid. The message is Kafka's.
+    pub fn validate(&self) -> Result<(), String> {
         if !self.principal.contains(':') {
             return Err(format!(
                 "Could not parse principal from `{}` (no colon is present separating the principal type \
@@ -175,27 +177,28 @@ impl Acl {
 
 impl AclFilter {
     #[must_use]
-    pub fn takes(&self, acl: &Acl) -> bool {
-        let is = |wanted: &Option<String>, of: &str| wanted.as_deref().is_none_or(|w| w == of);
+    pub fn matches(&self, acl: &Acl) -> bool {
+        let field_matches =
+            |wanted: &Option<String>, value: &str| wanted.as_deref().is_none_or(|w| w == value);
         self.resource.is_none_or(|wanted| wanted == acl.resource)
-            && self.takes_name(acl)
-            && is(&self.principal, &acl.principal)
-            && is(&self.host, &acl.host)
+            && self.matches_name(acl)
+            && field_matches(&self.principal, &acl.principal)
+            && field_matches(&self.host, &acl.host)
             && self.operation.is_none_or(|wanted| wanted == acl.operation)
             && self.permission.is_none_or(|wanted| wanted == acl.permission)
     }
 
-    fn takes_name(&self, acl: &Acl) -> bool {
+    fn matches_name(&self, acl: &Acl) -> bool {
         if let PatternFilter::Only(pattern) = self.pattern
             && pattern != acl.pattern
         {
             return false;
         }
         let Some(name) = &self.name else { return true };
-        let is_wide = || acl.pattern == PatternKind::Literal && acl.name == ANY;
+        let is_wildcard = || acl.pattern == PatternKind::Literal && acl.name == WILDCARD;
         match (self.pattern, acl.pattern) {
             (PatternFilter::Match, PatternKind::Prefixed) => name.starts_with(&acl.name),
-            (PatternFilter::Match, PatternKind::Literal) => *name == acl.name || is_wide(),
+            (PatternFilter::Match, PatternKind::Literal) => *name == acl.name || is_wildcard(),
             _ => *name == acl.name,
         }
     }
@@ -211,24 +214,25 @@ mod tests {
             name: name.to_owned(),
             pattern,
             principal: "User:ann".to_owned(),
-            host: ANY.to_owned(),
+            host: WILDCARD.to_owned(),
             operation: Operation::Read,
             permission: Permission::Allow,
         }
     }
 
     #[test]
-    fn filters_take_names_as_kafka_does() {
+    fn filters_match_names_as_kafka_does() {
         use PatternFilter::{Any, Match, Only};
         use PatternKind::{Literal, Prefixed};
-        let acls = [acl("foo", Literal), acl("fo", Prefixed), acl(ANY, Literal), acl("x", Literal)];
+        let acls =
+            [acl("foo", Literal), acl("fo", Prefixed), acl(WILDCARD, Literal), acl("x", Literal)];
         for (name, pattern, taken) in [
             (None, Any, [true, true, true, true]),
             (Some("foo"), Any, [true, false, false, false]),
             (Some("foo"), Match, [true, true, true, false]),
             (Some("fo"), Only(Prefixed), [false, true, false, false]),
             (None, Only(Literal), [true, false, true, true]),
-            (Some(ANY), Match, [false, false, true, false]),
+            (Some(WILDCARD), Match, [false, false, true, false]),
         ] {
             let filter = AclFilter {
                 resource: Some(ResourceKind::Topic),
@@ -239,7 +243,11 @@ mod tests {
                 operation: None,
                 permission: None,
             };
-            assert_eq!(acls.each_ref().map(|acl| filter.takes(acl)), taken, "{name:?} {pattern:?}");
+            assert_eq!(
+                acls.each_ref().map(|acl| filter.matches(acl)),
+                taken,
+                "{name:?} {pattern:?}"
+            );
         }
     }
 }

@@ -1,58 +1,60 @@
-//! Addresses and networks as people and programs write them.
+//! Parses and compares IP addresses and CIDR ranges.
 //!
-//! Owns: telling whether two texts are one address, and whether a network has an address. Never: changes a
-//! text, by which ACLs and quotas are found again. Invariant: one address has many texts, since Java writes
-//! those of IPv6 in full, and an address of IPv4 may come in the clothes of IPv6.
+//! One address has several notations: Java writes IPv6 addresses uncompressed, and an IPv4 address may be
+//! mapped into IPv6. The original text is never rewritten, because ACLs and quotas are looked up by it.
 
 use std::net::IpAddr;
 
-/// Before an address of IPv4 that is written as one of IPv6.
-const MAPPED_BITS: u32 = 96;
+/// The number of bits before the IPv4 part of an IPv4-mapped IPv6 address.
+const IPV4_MAPPED_PREFIX_LEN: u32 = 96;
 
-/// Reads an address, with or without the zone that Java puts behind some.
+/// Parses an address, ignoring the `%zone` suffix that Java sometimes appends.
 #[must_use]
 pub fn parse(text: &str) -> Option<IpAddr> {
     let address = text.split_once('%').map_or(text, |(address, _zone)| address);
     address.parse::<IpAddr>().ok().map(|address| address.to_canonical())
 }
 
-/// All addresses that begin alike, written `10.0.0.0/8`.
+/// A CIDR range, such as `10.0.0.0/8`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
-    like: IpAddr,
-    bits: u32,
+    base: IpAddr,
+    prefix_len: u32,
 }
 
 impl Network {
-    /// Reads a network; bits behind its length do not matter.
+    /// Parses CIDR notation. Address bits beyond the prefix length are ignored.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The reason why the text is invalid.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
-        let (address, bits) = text.split_once('/').ok_or("it has no /")?;
-        let like: IpAddr = address.parse().map_err(|_| "it does not begin with an address")?;
-        let is_number = !bits.is_empty() && bits.bytes().all(|byte| byte.is_ascii_digit());
-        let bits: u32 =
-            is_number.then(|| bits.parse().ok()).flatten().ok_or("a number of bits ends it")?;
-        if bits > width(like) {
+        let (address, prefix_len) = text.split_once('/').ok_or("it has no /")?;
+        let base: IpAddr = address.parse().map_err(|_| "it does not begin with an address")?;
+        let is_number =
+            !prefix_len.is_empty() && prefix_len.bytes().all(|byte| byte.is_ascii_digit());
+        let prefix_len: u32 = is_number
+            .then(|| prefix_len.parse().ok())
+            .flatten()
+            .ok_or("a number of bits ends it")?;
+        if prefix_len > width(base) {
             return Err("it has more bits than an address");
         }
-        Ok(match like.to_canonical() {
-            short @ IpAddr::V4(_) if like.is_ipv6() && bits >= MAPPED_BITS => {
-                Self { like: short, bits: bits - MAPPED_BITS }
+        Ok(match base.to_canonical() {
+            ipv4 @ IpAddr::V4(_) if base.is_ipv6() && prefix_len >= IPV4_MAPPED_PREFIX_LEN => {
+                Self { base: ipv4, prefix_len: prefix_len - IPV4_MAPPED_PREFIX_LEN }
             }
-            _ => Self { like, bits },
+            _ => Self { base, prefix_len },
         })
     }
 
     #[must_use]
-    pub fn has(self, address: IpAddr) -> bool {
-        let apart = match (self.like, address.to_canonical()) {
-            (IpAddr::V4(like), IpAddr::V4(of)) => u128::from(like.to_bits() ^ of.to_bits()),
-            (IpAddr::V6(like), IpAddr::V6(of)) => like.to_bits() ^ of.to_bits(),
+    pub fn contains(self, address: IpAddr) -> bool {
+        let difference = match (self.base, address.to_canonical()) {
+            (IpAddr::V4(base), IpAddr::V4(other)) => u128::from(base.to_bits() ^ other.to_bits()),
+            (IpAddr::V6(base), IpAddr::V6(other)) => base.to_bits() ^ other.to_bits(),
             _ => return false,
         };
-        apart.checked_shr(width(self.like) - self.bits).unwrap_or(0) == 0
+        difference.checked_shr(width(self.base) - self.prefix_len).unwrap_or(0) == 0
     }
 }
 
@@ -77,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_has_what_begins_as_it_does() {
+    fn a_network_contains_the_addresses_with_its_prefix() {
         for (network, inside, outside) in [
             ("10.0.0.0/8", "10.255.0.1", "11.0.0.0"),
             ("10.1.2.3/16", "10.1.0.0", "10.2.2.3"),
@@ -88,8 +90,8 @@ mod tests {
             ("::ffff:10.0.0.0/104", "10.7.7.7", "11.0.0.1"),
         ] {
             let network = Network::parse(network).unwrap();
-            assert!(network.has(parse(inside).unwrap()), "{network:?} {inside}");
-            assert!(!network.has(parse(outside).unwrap()), "{network:?} {outside}");
+            assert!(network.contains(parse(inside).unwrap()), "{network:?} {inside}");
+            assert!(!network.contains(parse(outside).unwrap()), "{network:?} {outside}");
         }
         for text in ["10.0.0.0", "10.0.0.0/99", "10.0.0.0/", "10.0.0.0/+8", "a/8", "10.0.0.0/8/8"] {
             assert!(Network::parse(text).is_err(), "{text}");

@@ -1,26 +1,26 @@
-//! What a certificate says of whom it names, and until when.
+//! Parses the subject, issuer, host names and validity period of an X.509 certificate.
 //!
-//! Owns: the fields that matter, and the text of a distinguished name (RFC 2253, as Java's
-//! `X500Principal` writes it, since ACLs and mapping rules hold that text). Never: whether to believe
-//! a certificate. Invariant: bytes that are no certificate give `None`, not a panic.
+//! Distinguished names are formatted as Java's `X500Principal` does (RFC 2253), because ACLs and mapping
+//! rules use that form. This module does not verify certificates.
+//! Invariant: malformed input returns `None` and never panics.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use crate::calendar::days_since_1970;
-use crate::der::{OBJECT_ID, OCTETS, Reader, SEQUENCE, SET};
+use crate::der::{OBJECT_ID, OCTET_STRING, Reader, SEQUENCE, SET};
 
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 /// The explicit tag of the version, which old certificates lack.
 const VERSION: u8 = 0xa0;
 const EXTENSIONS: u8 = 0xa3;
-/// The extension that says which hosts a certificate is for, and its two kinds of names that matter.
-const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
+/// The OID of the subject alternative name extension. The tags of the two name types that are read follow.
+const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
 
-/// The kinds of attributes that RFC 2253 has words for, by the bytes of their object ids.
+/// The attribute types that have RFC 2253 keywords, by encoded OID.
 const KEYWORDS: [(&[u8], &str); 9] = [
     (&[0x55, 4, 3], "CN"),
     (&[0x55, 4, 6], "C"),
@@ -33,14 +33,14 @@ const KEYWORDS: [(&[u8], &str); 9] = [
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
 ];
 
-/// The facts of one certificate.
+/// The parsed fields of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     /// Such as `CN=ann,OU=sales,O=Example`.
     pub subject: String,
-    /// Who has signed it.
+    /// The distinguished name of the signer.
     pub issuer: String,
-    /// Names and addresses of the hosts that it is for.
+    /// The DNS names and IP addresses among the subject alternative names.
     pub hosts: Vec<String>,
     /// Seconds since 1970.
     pub not_before: i64,
@@ -48,7 +48,7 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Reads DER.
+    /// Parses a DER-encoded certificate.
     #[must_use]
     pub fn parse(der: &[u8]) -> Option<Self> {
         let mut outer = Reader(der);
@@ -57,38 +57,39 @@ impl Certificate {
         if signed.0.first() == Some(&VERSION) {
             signed.next()?;
         }
-        // Serial number and algorithm.
+        // Skip the serial number and the signature algorithm.
         for _ in 0..2 {
             signed.next()?;
         }
-        let issuer = name(signed.expect(SEQUENCE)?)?;
+        let issuer = distinguished_name(signed.expect(SEQUENCE)?)?;
         let mut validity = Reader(signed.expect(SEQUENCE)?);
         let (begins, ends) = (validity.next()?, validity.next()?);
-        let subject = name(signed.expect(SEQUENCE)?)?;
-        let (not_before, not_after) = (seconds(begins.0, begins.1)?, seconds(ends.0, ends.1)?);
+        let subject = distinguished_name(signed.expect(SEQUENCE)?)?;
+        let (not_before, not_after) =
+            (parse_time(begins.0, begins.1)?, parse_time(ends.0, ends.1)?);
         let hosts = hosts(signed).unwrap_or_default();
         Some(Self { subject, issuer, hosts, not_before, not_after })
     }
 }
 
-/// Out of what follows the subject.
+/// Reads the subject alternative names from the fields after the subject.
 fn hosts(mut rest: Reader<'_>) -> Option<Vec<String>> {
-    let extensions = find(&mut rest, EXTENSIONS)?;
+    let extensions = find_tag(&mut rest, EXTENSIONS)?;
     let mut extensions = Reader(Reader(extensions).expect(SEQUENCE)?);
     loop {
         let mut extension = Reader(extensions.expect(SEQUENCE)?);
-        if extension.expect(OBJECT_ID)? != ALTERNATIVE_NAMES {
+        if extension.expect(OBJECT_ID)? != SUBJECT_ALT_NAME {
             continue;
         }
-        // Whether it is critical may stand before it.
-        let value = find(&mut extension, OCTETS)?;
+        // The optional `critical` flag may precede the value.
+        let value = find_tag(&mut extension, OCTET_STRING)?;
         let mut names = Reader(Reader(value).expect(SEQUENCE)?);
-        return Some(std::iter::from_fn(|| names.next()).filter_map(host).collect());
+        return Some(std::iter::from_fn(|| names.next()).filter_map(parse_alt_name).collect());
     }
 }
 
 /// The next value with this tag.
-fn find<'a>(values: &mut Reader<'a>, wanted: u8) -> Option<&'a [u8]> {
+fn find_tag<'a>(values: &mut Reader<'a>, wanted: u8) -> Option<&'a [u8]> {
     loop {
         let (tag, value) = values.next()?;
         if tag == wanted {
@@ -97,7 +98,7 @@ fn find<'a>(values: &mut Reader<'a>, wanted: u8) -> Option<&'a [u8]> {
     }
 }
 
-fn host((tag, value): (u8, &[u8])) -> Option<String> {
+fn parse_alt_name((tag, value): (u8, &[u8])) -> Option<String> {
     match tag {
         DNS_NAME => std::str::from_utf8(value).ok().map(str::to_owned),
         IP_ADDRESS => {
@@ -109,37 +110,38 @@ fn host((tag, value): (u8, &[u8])) -> Option<String> {
     }
 }
 
-/// The most particular part first, which is the last one in the certificate.
-fn name(sequence: &[u8]) -> Option<String> {
+/// Formats a distinguished name with the most specific component first, which reverses the certificate's
+/// order.
+fn distinguished_name(sequence: &[u8]) -> Option<String> {
     let mut parts = Vec::new();
     let mut sets = Reader(sequence);
     while !sets.0.is_empty() {
         let mut set = Reader(sets.expect(SET)?);
-        let mut together = Vec::new();
+        let mut attributes = Vec::new();
         while !set.0.is_empty() {
             let mut attribute = Reader(set.expect(SEQUENCE)?);
             let id = attribute.expect(OBJECT_ID)?;
-            let whole = attribute.0;
+            let encoded = attribute.0;
             let (tag, value) = attribute.next()?;
-            together.push(attribute_text(id, tag, value, whole)?);
+            attributes.push(attribute_text(id, tag, value, encoded)?);
         }
-        parts.push(together.join("+"));
+        parts.push(attributes.join("+"));
     }
     parts.reverse();
     Some(parts.join(","))
 }
 
-fn attribute_text(id: &[u8], tag: u8, value: &[u8], whole: &[u8]) -> Option<String> {
+fn attribute_text(id: &[u8], tag: u8, value: &[u8], encoded: &[u8]) -> Option<String> {
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == id).map(|(_, keyword)| *keyword);
-    match (keyword, string(tag, value)) {
+    match (keyword, decode_string(tag, value)) {
         (Some(keyword), Some(text)) => Some(format!("{keyword}={}", escape(&text))),
         (keyword, _) => {
             let mut text = match keyword {
                 Some(keyword) => keyword.to_owned(),
-                None => dotted(id)?,
+                None => dotted_oid(id)?,
             };
             text.push_str("=#");
-            for byte in whole {
+            for byte in encoded {
                 write!(text, "{byte:02x}").ok()?;
             }
             Some(text)
@@ -147,11 +149,11 @@ fn attribute_text(id: &[u8], tag: u8, value: &[u8], whole: &[u8]) -> Option<Stri
     }
 }
 
-fn string(tag: u8, value: &[u8]) -> Option<String> {
+fn decode_string(tag: u8, value: &[u8]) -> Option<String> {
     match tag {
         // UTF8String, PrintableString, IA5String.
         0x0c | 0x13 | 0x16 => String::from_utf8(value.to_vec()).ok(),
-        // TeletexString, read as Latin-1 as everybody does.
+        // TeletexString, read as Latin-1 by convention.
         0x14 => Some(value.iter().map(|byte| char::from(*byte)).collect()),
         // BMPString.
         0x1e if value.len().is_multiple_of(2) => {
@@ -175,7 +177,7 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-fn dotted(id: &[u8]) -> Option<String> {
+fn dotted_oid(id: &[u8]) -> Option<String> {
     let mut numbers = Vec::new();
     let mut number: u64 = 0;
     for byte in id {
@@ -193,8 +195,8 @@ fn dotted(id: &[u8]) -> Option<String> {
     Some(numbers.iter().map(u64::to_string).collect::<Vec<_>>().join("."))
 }
 
-/// `YYMMDDhhmmssZ` or `YYYYMMDDhhmmssZ`.
-fn seconds(kind: u8, text: &[u8]) -> Option<i64> {
+/// Parses `YYMMDDhhmmssZ` or `YYYYMMDDhhmmssZ` into Unix seconds.
+fn parse_time(kind: u8, text: &[u8]) -> Option<i64> {
     let digits = text.strip_suffix(b"Z")?;
     if !digits.iter().all(u8::is_ascii_digit) {
         return None;

@@ -1,9 +1,9 @@
-//! The secret by which the brokers of a cluster know each other.
+//! The shared secret with which the brokers of a cluster authenticate each other.
 //!
-//! Owns: the lines of its file, `NAME:SECRET`, and what SCRAM makes of them; the lines that stand for
-//! accounts where there is no such file. Never: reads the file, or draws a number. Invariants: a broker
-//! says the first line and takes every one, so that a secret can be changed while the cluster runs; no
-//! error repeats a part of a line, and no line has a password.
+//! Converts the secret file's `NAME:SECRET` lines to a SCRAM login config, and derives such lines from
+//! accounts when there is no file. It does not read the file or generate random numbers.
+//! Invariants: a broker logs in with the first line and accepts every line, so the secret can be rotated
+//! while the cluster runs. No error quotes a line, and no line contains a password.
 
 use std::fmt::Write as _;
 
@@ -11,10 +11,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 
-/// Whoever listens to a handshake may try secrets by the billion: nobody finds one as long as this.
+/// Long enough to resist an offline brute-force attack on a recorded handshake.
 const SECRET_LEN_MIN: usize = 32;
 
-/// Why a file has no secret.
+/// Why a secret file is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterSecretError {
     #[error("it has no secret: `ottla cluster secret FILE` makes one")]
@@ -25,34 +25,34 @@ pub enum ClusterSecretError {
     Line(usize),
 }
 
-/// A new line for the file, of bytes that nobody foresees.
+/// Formats a new line for the secret file. The caller passes unpredictable random bytes.
 #[must_use]
-pub fn line(name: [u8; 4], secret: &[u8; 32]) -> String {
+pub fn format_line(name: [u8; 4], secret: &[u8; 32]) -> String {
     let name = u32::from_be_bytes(name);
     format!("brokers-{name:08x}:{}\n", URL_SAFE_NO_PAD.encode(secret))
 }
 
-/// The line of an account that the brokers of a cluster have in their settings. Who knows its password is in
-/// its name whatever the account may be; who hears a line does not know the password.
+/// Derives a line from an account in the brokers' settings. Knowing the password already grants all of the
+/// account's permissions, and the line does not reveal the password.
 #[must_use]
-pub fn line_of_account(user: &str, password: &str) -> String {
+pub fn line_for_account(user: &str, password: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA512, password.as_bytes());
     let secret = hmac::sign(&key, format!("broker of Ottla, by the account {user}").as_bytes());
     format!("{}:{}\n", URL_SAFE_NO_PAD.encode(user), URL_SAFE_NO_PAD.encode(secret))
 }
 
-/// The options of SCRAM's login module that say and take the secrets of a file.
+/// Builds a SCRAM JAAS config that logs in with the file's first secret and accepts all of its secrets.
 ///
 /// # Errors
-/// It has none, or one that is too short.
+/// The file has no secret, or a line is malformed or too short.
 pub fn jaas_line(text: &str) -> Result<String, ClusterSecretError> {
     let mut line = String::new();
-    for (at, text) in (1..).zip(text.lines()) {
+    for (number, text) in (1..).zip(text.lines()) {
         let text = text.trim();
         if text.is_empty() || text.starts_with('#') {
             continue;
         }
-        let (name, secret) = text.split_once(':').ok_or(ClusterSecretError::Line(at))?;
+        let (name, secret) = text.split_once(':').ok_or(ClusterSecretError::Line(number))?;
         let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         let is_secret = |c: char| is_plain(c) || matches!(c, '+' | '/' | '=');
         if name.is_empty()
@@ -60,7 +60,7 @@ pub fn jaas_line(text: &str) -> Result<String, ClusterSecretError> {
             || secret.len() < SECRET_LEN_MIN
             || !secret.chars().all(is_secret)
         {
-            return Err(ClusterSecretError::Line(at));
+            return Err(ClusterSecretError::Line(number));
         }
         // Writing to a string does not fail.
         let _written = if line.is_empty() {
@@ -78,8 +78,8 @@ mod tests {
     use crate::jaas::LoginModule;
 
     #[test]
-    fn the_first_secret_is_said_and_every_one_taken() {
-        let (one, other) = (line([0, 0, 0, 1], &[7; 32]), line([0xff; 4], &[8; 32]));
+    fn the_first_secret_is_used_and_all_are_accepted() {
+        let (one, other) = (format_line([0, 0, 0, 1], &[7; 32]), format_line([0xff; 4], &[8; 32]));
         let module = jaas_line(&format!("# ours\n\n{one}{other}")).unwrap();
         let module = LoginModule::parse(&module).unwrap();
         assert_eq!(module.simple_name(), "ScramLoginModule");
@@ -90,20 +90,20 @@ mod tests {
     }
 
     #[test]
-    fn an_account_is_a_secret_without_its_password() {
+    fn an_account_line_does_not_contain_the_password() {
         let lines =
-            ["admin", "CN=ann, O=\"x\"", "bob:7"].map(|user| line_of_account(user, "geheim"));
+            ["admin", "CN=ann, O=\"x\"", "bob:7"].map(|user| line_for_account(user, "geheim"));
         let module = LoginModule::parse(&jaas_line(&lines.concat()).unwrap()).unwrap();
         assert_eq!(module.users().count(), 2);
         assert!(!lines.concat().contains("geheim"));
-        assert_eq!(lines[0], line_of_account("admin", "geheim"));
-        assert_ne!(lines[0], line_of_account("admin", "anders"));
+        assert_eq!(lines[0], line_for_account("admin", "geheim"));
+        assert_ne!(lines[0], line_for_account("admin", "anders"));
         let secrets = lines.each_ref().map(|line| line.split_once(':').unwrap().1);
         assert_ne!(secrets[0], secrets[1], "one account's secret is not another's");
     }
 
     #[test]
-    fn what_is_no_secret_is_refused_without_being_repeated() {
+    fn invalid_lines_are_rejected_without_being_quoted() {
         assert_eq!(jaas_line("# nothing\n"), Err(ClusterSecretError::Empty));
         let quoted = format!("a:{}\"", "x".repeat(40));
         for text in ["geheim", "a:geheim", ":0123456789012345678901234567890123456789", &quoted] {

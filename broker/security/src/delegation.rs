@@ -1,8 +1,8 @@
-//! Delegation tokens (KIP-48): what proves one.
+//! Derives the secrets of delegation tokens (KIP-48).
 //!
-//! Owns: [`TokenKey`], which makes a token's secret of its id, and what SCRAM asks of who knows that secret.
-//! Never: which tokens there are, or how long they hold. Invariant: a token's secret is made wherever it is
-//! needed and stands in no record, log or error.
+//! [`TokenKey`] computes a token's HMAC and SCRAM credential from its id. This module does not track which
+//! tokens exist or when they expire.
+//! Invariant: a token's secret is derived on demand and never appears in a record, log or error.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -13,7 +13,7 @@ use ring::hmac;
 
 use crate::sasl::scram::{ITERATIONS_MIN, SALT_LEN, ScramCredential, ScramHash};
 
-/// What all brokers of a cluster know, and nobody else (`delegation.token.secret.key`).
+/// The secret key that all brokers of a cluster share (`delegation.token.secret.key`).
 pub struct TokenKey(hmac::Key);
 
 /// The secret of one token, which its owner gets.
@@ -45,20 +45,20 @@ impl TokenKey {
 
     /// Whether this is the token's secret.
     #[must_use]
-    pub fn has_made(&self, hmac: &TokenHmac, token_id: &str) -> bool {
+    pub fn verify(&self, hmac: &TokenHmac, token_id: &str) -> bool {
         hmac::verify(&self.0, token_id.as_bytes(), &hmac.0).is_ok()
     }
 
-    /// What proves the token in a SCRAM exchange, where it stands for a user and its secret, as text, for the
-    /// password. The same on every broker and each time.
+    /// The token's SCRAM credential. The token id is the user name, and the base64 HMAC is the password. The
+    /// result is deterministic and the same on every broker.
     #[must_use]
     pub fn credential(&self, hash: ScramHash, token_id: &str) -> ScramCredential {
-        // No id has a space, so that this is no token's secret.
+        // Token ids contain no spaces, so the salt cannot be another token's secret.
         let salt = self.hmac(&format!("salt of {token_id}")).0[..SALT_LEN].to_vec();
         let password = BASE64.encode(self.hmac(token_id).0);
         let iterations = NonZeroU32::new(ITERATIONS_MIN.unsigned_abs()).unwrap_or(NonZeroU32::MIN);
-        let salted = hash.salted(&password, &salt, iterations);
-        ScramCredential::of_salted(hash, &salted, salt, ITERATIONS_MIN)
+        let salted = hash.salted_password(&password, &salt, iterations);
+        ScramCredential::from_salted_password(hash, &salted, salt, ITERATIONS_MIN)
     }
 }
 
@@ -66,9 +66,9 @@ impl TokenKey {
 mod tests {
     use super::*;
 
-    /// As `DelegationTokenManager.createHmac` makes it: HmacSHA512 of the id's bytes.
+    /// Kafka's `DelegationTokenManager.createHmac` computes HmacSHA512 of the id's bytes.
     #[test]
-    fn the_secret_is_the_one_that_kafka_makes() {
+    fn the_hmac_matches_kafkas() {
         let hmac = TokenKey::new("key").hmac("The quick brown fox jumps over the lazy dog");
         let text: String = hmac.0.iter().map(|byte| format!("{byte:02x}")).collect();
         let expected = "b42af09057bac1e2d41708e48a902e09b5ff7f12ab428a4fe86653c73dd248fb\
@@ -80,17 +80,17 @@ mod tests {
     fn a_secret_belongs_to_one_key_and_one_token() {
         let key = TokenKey::new("geheim");
         let hmac = key.hmac("a");
-        assert!(key.has_made(&hmac, "a"));
-        assert!(!key.has_made(&hmac, "b"));
-        assert!(!TokenKey::new("anders").has_made(&hmac, "a"));
-        assert!(!key.has_made(&TokenHmac(Vec::new()), "a"));
+        assert!(key.verify(&hmac, "a"));
+        assert!(!key.verify(&hmac, "b"));
+        assert!(!TokenKey::new("anders").verify(&hmac, "a"));
+        assert!(!key.verify(&TokenHmac(Vec::new()), "a"));
         let [one, other] = ["a", "b"].map(|id| key.credential(ScramHash::Sha256, id));
         assert!(one == key.credential(ScramHash::Sha256, "a") && one != other);
         assert!(one.salt != other.salt);
     }
 
     #[test]
-    fn nobody_sees_a_secret() {
+    fn debug_output_hides_secrets() {
         let key = TokenKey::new("geheim");
         let text = format!("{key:?} {:?}", key.hmac("a"));
         assert_eq!(text, "TokenKey([hidden]) TokenHmac([hidden])");

@@ -1,15 +1,15 @@
-//! DER, as far as certificates and key stores need it: values by their tags.
+//! A minimal DER reader for certificates and key stores.
 //!
-//! Owns: cutting values out of bytes. Never: knows what they mean. Invariant: bytes that are none give
-//! `None`, not a panic.
+//! Splits bytes into tagged values without interpreting them. Invariant: malformed input returns `None` and
+//! never panics.
 
 pub(crate) const INTEGER: u8 = 0x02;
-pub(crate) const OCTETS: u8 = 0x04;
+pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const OBJECT_ID: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(crate) const SET: u8 = 0x31;
 
-/// Values one after the other.
+/// Reads consecutive DER values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
@@ -23,12 +23,12 @@ impl<'a> Reader<'a> {
             if bytes == 0 || bytes > 4 {
                 return None;
             }
-            let (digits, behind) = rest.split_at_checked(bytes)?;
+            let (digits, tail) = rest.split_at_checked(bytes)?;
             len = digits.iter().fold(0, |len, digit| len << 8 | usize::from(*digit));
-            rest = behind;
+            rest = tail;
         }
-        let (contents, behind) = rest.split_at_checked(len)?;
-        self.0 = behind;
+        let (contents, tail) = rest.split_at_checked(len)?;
+        self.0 = tail;
         Some((tag, contents))
     }
 
@@ -36,8 +36,8 @@ impl<'a> Reader<'a> {
         self.next().filter(|(tag, _)| *tag == wanted).map(|(_, contents)| contents)
     }
 
-    /// A positive number of at most four bytes.
-    pub(crate) fn number(&mut self) -> Option<u32> {
+    /// Reads an unsigned integer of at most four bytes.
+    pub(crate) fn read_u32(&mut self) -> Option<u32> {
         let digits = self.expect(INTEGER)?;
         let digits = digits.strip_prefix(&[0]).unwrap_or(digits);
         let fits = digits.len() <= 4;

@@ -1,7 +1,7 @@
-//! The JAAS line of `sasl.jaas.config`: one login module with its options.
+//! Parses `sasl.jaas.config`: one login module with its options.
 //!
-//! Owns: its syntax, as Kafka's `JaasConfig` reads it. Never: what an option means.
-//! Invariant: no error repeats a part of the line, which holds passwords.
+//! The syntax follows Kafka's `JaasConfig`. Options are not interpreted here.
+//! Invariant: no error quotes the config, because it contains passwords.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ impl fmt::Debug for LoginModule {
     }
 }
 
-/// Why a line is none.
+/// Why a JAAS config is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JaasError {
     #[error("Login module not specified in JAAS config")]
@@ -31,26 +31,26 @@ pub enum JaasError {
     #[error("Value not specified for a key in JAAS config: write KEY=\"VALUE\"")]
     NoValue,
     #[error("JAAS config entry not terminated by semi-colon")]
-    NoEnd,
+    Unterminated,
     #[error("a quote is not closed in JAAS config")]
-    OpenQuote,
+    UnclosedQuote,
     #[error("JAAS config property contains more than one login module, should be 1")]
-    Several,
+    MultipleModules,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Token {
     Text(String),
-    Sign(char),
+    Symbol(char),
 }
 
 impl LoginModule {
-    /// Reads `MODULE FLAG KEY=VALUE ...;`.
+    /// Parses `MODULE FLAG KEY=VALUE ...;`.
     ///
     /// # Errors
-    /// What is missing.
+    /// A part is missing, or there is more than one module.
     pub fn parse(line: &str) -> Result<Self, JaasError> {
-        let mut tokens = Tokens { rest: line.chars().peekable() };
+        let mut tokens = Tokenizer { rest: line.chars().peekable() };
         let Some(Token::Text(class)) = tokens.next()? else { return Err(JaasError::NoModule) };
         match tokens.next()? {
             Some(Token::Text(flag)) if is_flag(&flag) => {}
@@ -59,21 +59,21 @@ impl LoginModule {
         let mut options = BTreeMap::new();
         loop {
             match tokens.next()? {
-                Some(Token::Sign(';')) => break,
+                Some(Token::Symbol(';')) => break,
                 Some(Token::Text(key)) => {
-                    let (Some(Token::Sign('=')), Some(Token::Text(value))) =
+                    let (Some(Token::Symbol('=')), Some(Token::Text(value))) =
                         (tokens.next()?, tokens.next()?)
                     else {
                         return Err(JaasError::NoValue);
                     };
                     options.insert(key, value);
                 }
-                _ => return Err(JaasError::NoEnd),
+                _ => return Err(JaasError::Unterminated),
             }
         }
         match tokens.next()? {
             None => Ok(Self { class, options }),
-            Some(_) => Err(JaasError::Several),
+            Some(_) => Err(JaasError::MultipleModules),
         }
     }
 
@@ -97,11 +97,11 @@ fn is_flag(text: &str) -> bool {
         .any(|flag| flag.eq_ignore_ascii_case(text))
 }
 
-struct Tokens<'a> {
+struct Tokenizer<'a> {
     rest: Peekable<Chars<'a>>,
 }
 
-impl Tokens<'_> {
+impl Tokenizer<'_> {
     fn next(&mut self) -> Result<Option<Token>, JaasError> {
         while self.rest.next_if(|c| c.is_whitespace()).is_some() {}
         let Some(first) = self.rest.next() else { return Ok(None) };
@@ -109,7 +109,7 @@ impl Tokens<'_> {
             return self.quoted(first).map(Some);
         }
         if first == ';' || first == '=' {
-            return Ok(Some(Token::Sign(first)));
+            return Ok(Some(Token::Symbol(first)));
         }
         let mut word = String::from(first);
         let ends = |c: &char| c.is_whitespace() || matches!(c, ';' | '=' | '"' | '\'');
@@ -119,12 +119,12 @@ impl Tokens<'_> {
         Ok(Some(Token::Text(word)))
     }
 
-    /// With Java's escapes.
+    /// Reads a quoted string with Java's escape sequences.
     fn quoted(&mut self, quote: char) -> Result<Token, JaasError> {
         let mut text = String::new();
         loop {
-            match self.rest.next().ok_or(JaasError::OpenQuote)? {
-                '\\' => text.push(match self.rest.next().ok_or(JaasError::OpenQuote)? {
+            match self.rest.next().ok_or(JaasError::UnclosedQuote)? {
+                '\\' => text.push(match self.rest.next().ok_or(JaasError::UnclosedQuote)? {
                     'n' => '\n',
                     't' => '\t',
                     'r' => '\r',
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_module_with_its_users() {
+    fn parses_a_module_and_its_users() {
         let line = r#" org.apache.kafka.common.security.plain.PlainLoginModule required
             username="admin" password='a"b' user_admin="a\"b;=" user_ann=plain-word ; "#;
         let module = LoginModule::parse(line).unwrap();
@@ -156,16 +156,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_said() {
+    fn errors_name_the_missing_part() {
         for (line, error) in [
             ("", JaasError::NoModule),
             ("a.B", JaasError::NoFlag),
             ("a.B maybe;", JaasError::NoFlag),
-            ("a.B required", JaasError::NoEnd),
+            ("a.B required", JaasError::Unterminated),
             ("a.B required x;", JaasError::NoValue),
             ("a.B required x=;", JaasError::NoValue),
-            ("a.B required x=\"y", JaasError::OpenQuote),
-            ("a.B required; c.D required;", JaasError::Several),
+            ("a.B required x=\"y", JaasError::UnclosedQuote),
+            ("a.B required; c.D required;", JaasError::MultipleModules),
         ] {
             assert_eq!(LoginModule::parse(line), Err(error), "{line}");
         }

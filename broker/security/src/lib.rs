@@ -1,14 +1,14 @@
-//! Who asks, and what they may do: decisions without sockets, clocks or chance.
+//! Pure authentication, authorization and quota logic.
 //!
 //! ```text
 //!   certificate ──mapping──┐
-//!   SASL exchange ─────────┴─> Principal ──AclSet::decide──> allowed or not, and by which rule
+//!   SASL exchange ─────────┴─> Principal ──Authorizer──> allowed or denied, and by which rule
 //! ```
 //!
-//! Owns: both sides of SASL mechanisms, names out of certificates, key stores, JAAS lines, ACLs, quotas, what
-//! proves delegation tokens.
-//! Never: reads a socket or a file, asks the time, or draws a number: these are arguments.
-//! Invariants: rules and messages are Kafka's; no error holds a secret.
+//! Contains the client and server sides of the SASL mechanisms, certificate names, key stores, JAAS configs,
+//! ACLs, quotas and delegation token secrets. The crate does no I/O, reads no clock and generates no random
+//! numbers: callers pass these in.
+//! Invariants: rules and messages match Kafka's, and no error contains a secret.
 
 pub mod acl;
 pub mod address;
@@ -18,8 +18,8 @@ pub mod cluster_secret;
 pub mod delegation;
 mod der;
 pub mod jaas;
-pub mod mapping;
 pub mod principal;
+pub mod principal_mapping;
 pub mod quota;
 pub mod sasl;
 pub mod stores;

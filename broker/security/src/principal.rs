@@ -1,10 +1,9 @@
-//! Who a connection is.
-//!
-//! Owns: [`Principal`] and its text. Never: how it was proven.
+//! [`Principal`], the identity of a connection, and its text form. It does not record how the client
+//! authenticated.
 
 use std::fmt;
 
-/// The type of principals that people name; ACLs for everybody have it too.
+/// The principal type of users. Wildcard ACLs use it too.
 pub const USER: &str = "User";
 
 /// A type and a name, written `User:ann`.
@@ -20,24 +19,24 @@ impl Principal {
         Self { kind: USER.to_owned(), name: name.into() }
     }
 
-    /// Who asks where nobody is asked for a name.
+    /// The principal of connections that need no authentication.
     #[must_use]
     pub fn anonymous() -> Self {
         Self::user("ANONYMOUS")
     }
 
-    /// Reads `User:ann`; `None` for what has no type or no name.
+    /// Parses `User:ann`. Returns `None` if the type or the name is missing.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (kind, name) = text.trim().split_once(':')?;
-        let whole = !kind.is_empty() && !name.is_empty();
-        whole.then(|| Self { kind: kind.to_owned(), name: name.to_owned() })
+        let is_valid = !kind.is_empty() && !name.is_empty();
+        is_valid.then(|| Self { kind: kind.to_owned(), name: name.to_owned() })
     }
 
-    /// Reads `super.users`: principals between semicolons, since names out of certificates have commas.
+    /// Parses `super.users`. The separator is a semicolon, because distinguished names contain commas.
     ///
     /// # Errors
-    /// The part that is no principal.
+    /// The first entry that is not a principal.
     pub fn parse_all(text: &str) -> Result<Vec<Self>, String> {
         let parts = text.split(';').map(str::trim).filter(|part| !part.is_empty());
         parts.map(|part| Self::parse(part).ok_or_else(|| part.to_owned())).collect()
@@ -55,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn super_users_stand_between_semicolons() {
+    fn super_users_are_separated_by_semicolons() {
         let all = Principal::parse_all("User:CN=a,O=b; User:bob;").unwrap();
         assert_eq!(all, [Principal::user("CN=a,O=b"), Principal::user("bob")]);
         assert_eq!(Principal::parse_all("User:a;bob"), Err("bob".to_owned()));

@@ -1,9 +1,9 @@
-//! Client quotas: whom they are for, and which one holds for a connection.
+//! Client quota entities, and the lookup of the quota that applies to a connection.
 //!
-//! Owns: [`QuotaEntity`] and the order in which entities count (Kafka's `DefaultQuotaCallback`); the
-//! arithmetic of rates is in [`rate`]. Never: where quotas are kept, or what is slowed down.
-//! Invariants: the most particular entity that has the quota decides; whoever shares that entity's name
-//! shares its rate, and a default gives each name a rate of its own.
+//! Defines [`QuotaEntity`] and the precedence of entities, like Kafka's `DefaultQuotaCallback`. Rates are
+//! computed in [`rate`]. This module does not persist quotas or throttle clients.
+//! Invariants: the most specific entity that sets a quota wins. Clients that match a named entity share its
+//! rate, while a default gives each name a separate rate.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,25 +13,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::address;
 
-pub mod ledger;
 pub mod rate;
+pub mod tracker;
 
 /// Every quota of a cluster.
 pub type Quotas = BTreeMap<QuotaEntity, BTreeMap<String, QuotaValue>>;
 
-/// A part of an entity's name.
+/// One component of a quota entity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EntityName {
-    /// Each one that has no quota of its own.
+    /// Applies to every name that has no quota of its own.
     Default,
     Named(String),
 }
 
 impl EntityName {
-    /// As on the wire, where null is the default.
+    /// Converts from the wire form, in which null means the default.
     #[must_use]
-    pub fn of(name: Option<String>) -> Self {
+    pub fn from_wire(name: Option<String>) -> Self {
         name.map_or(Self::Default, Self::Named)
     }
 
@@ -44,7 +44,7 @@ impl EntityName {
     }
 }
 
-/// Whom a quota is for: a user, a client id, both, or an address.
+/// The target of a quota: a user, a client id, both, or an IP address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaEntity {
@@ -56,7 +56,7 @@ pub struct QuotaEntity {
     pub ip: Option<EntityName>,
 }
 
-/// A part of an entity, by Kafka's name of it.
+/// The type of an entity component, as Kafka names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntityKind {
     User,
@@ -77,7 +77,7 @@ impl EntityKind {
     }
 
     #[must_use]
-    pub fn of_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
@@ -100,13 +100,13 @@ impl QuotaEntity {
         } = Some(name);
     }
 
-    /// The parts that it has.
+    /// The components that are set.
     pub fn parts(&self) -> impl Iterator<Item = (EntityKind, &EntityName)> {
         EntityKind::ALL.into_iter().filter_map(|kind| Some((kind, self.part(kind)?)))
     }
 }
 
-/// As Kafka's messages have it.
+/// Matches the format in Kafka's messages.
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ClientQuotaEntity(entries={")?;
@@ -118,7 +118,7 @@ impl fmt::Display for QuotaEntity {
     }
 }
 
-/// A limit: bytes, percent, mutations or connections in a second.
+/// A limit: a percentage, or bytes, mutations or connections per second.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct QuotaValue(pub f64);
@@ -145,15 +145,15 @@ impl TryFrom<String> for QuotaValue {
     }
 }
 
-/// What is limited.
+/// The resource that a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaKind {
     Produce,
     Fetch,
-    /// Time of processors that requests take, in percent of one.
+    /// Request processing time, as a percentage of one CPU.
     Request,
     ControllerMutation,
-    /// By address.
+    /// New connections per IP address.
     Connection,
 }
 
@@ -161,7 +161,7 @@ impl QuotaKind {
     pub const ALL: [Self; 5] =
         [Self::Produce, Self::Fetch, Self::Request, Self::ControllerMutation, Self::Connection];
 
-    /// The key that sets it.
+    /// The config key of this quota.
     #[must_use]
     pub const fn key(self) -> &'static str {
         match self {
@@ -174,20 +174,25 @@ impl QuotaKind {
     }
 }
 
-/// The quota of a connection: the limit, and with whom it is shared.
+/// The quota that applies to a connection: the limit, and which clients share it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Share {
+pub struct ResolvedQuota {
     pub limit: f64,
-    /// The user and the client id, as far as the rate is counted by them.
+    /// `user` and `client_id` are each set only if the rate is tracked by them.
     pub user: Option<String>,
     pub client_id: Option<String>,
-    /// The entity that has the quota.
-    pub by: QuotaEntity,
+    /// The entity that sets the quota.
+    pub entity: QuotaEntity,
 }
 
-/// Which quota holds for a user with a client id; `None` where nothing limits them.
+/// Finds the quota for a user and client id. Returns `None` if they are unlimited.
 #[must_use]
-pub fn resolve(quotas: &Quotas, kind: QuotaKind, user: &str, client_id: &str) -> Option<Share> {
+pub fn resolve(
+    quotas: &Quotas,
+    kind: QuotaKind,
+    user: &str,
+    client_id: &str,
+) -> Option<ResolvedQuota> {
     let named = |name: &str| Some(EntityName::Named(name.to_owned()));
     let default = || Some(EntityName::Default);
     let order = [
@@ -201,13 +206,13 @@ pub fn resolve(quotas: &Quotas, kind: QuotaKind, user: &str, client_id: &str) ->
         (None, default()),
     ];
     order.into_iter().find_map(|(user_part, client_part)| {
-        let by = QuotaEntity { user: user_part, client_id: client_part, ip: None };
-        let limit = quotas.get(&by)?.get(kind.key())?.0;
-        Some(Share {
+        let entity = QuotaEntity { user: user_part, client_id: client_part, ip: None };
+        let limit = quotas.get(&entity)?.get(kind.key())?.0;
+        Some(ResolvedQuota {
             limit,
-            user: by.user.as_ref().map(|_| user.to_owned()),
-            client_id: by.client_id.as_ref().map(|_| client_id.to_owned()),
-            by,
+            user: entity.user.as_ref().map(|_| user.to_owned()),
+            client_id: entity.client_id.as_ref().map(|_| client_id.to_owned()),
+            entity,
         })
     })
 }
@@ -215,17 +220,18 @@ pub fn resolve(quotas: &Quotas, kind: QuotaKind, user: &str, client_id: &str) ->
 /// How many connections an address may open in a second.
 #[must_use]
 pub fn resolve_address(quotas: &Quotas, ip: &str) -> Option<f64> {
-    let limit = |of: &BTreeMap<String, QuotaValue>| Some(of.get(QuotaKind::Connection.key())?.0);
+    let limit =
+        |limits: &BTreeMap<String, QuotaValue>| Some(limits.get(QuotaKind::Connection.key())?.0);
     let named = |name| quotas.get(&QuotaEntity { ip: Some(name), ..QuotaEntity::default() });
     let exact = named(EntityName::Named(ip.to_owned())).and_then(limit);
-    exact.or_else(|| written_otherwise(quotas, ip).find_map(limit)).or_else(|| {
+    exact.or_else(|| equivalent_ipv6_quotas(quotas, ip).find_map(limit)).or_else(|| {
         let default = named(EntityName::Default)?;
         limit(default)
     })
 }
 
-/// What addresses of IPv6 have that are this one in other letters: Kafka's own tools write them in full.
-fn written_otherwise<'a>(
+/// The quotas set for the same IPv6 address in any notation. Kafka's tools write addresses uncompressed.
+fn equivalent_ipv6_quotas<'a>(
     quotas: &'a Quotas,
     ip: &str,
 ) -> impl Iterator<Item = &'a BTreeMap<String, QuotaValue>> {
@@ -251,9 +257,9 @@ mod tests {
         QuotaEntity { user: user.map(part), client_id: client.map(part), ip: None }
     }
 
-    /// The order that KIP-55 and KIP-599 give; each line is the next one that counts.
+    /// The entities are listed in the order of precedence of KIP-55 and KIP-599.
     #[test]
-    fn the_most_particular_entity_decides() {
+    fn the_most_specific_entity_wins() {
         let order = [
             entity(Some("ann"), Some("app")),
             entity(Some("ann"), Some("<default>")),
@@ -270,7 +276,7 @@ mod tests {
             let limit = f64::from(limit);
             quotas.insert(entity.clone(), [(key.clone(), QuotaValue(limit))].into());
             let share = resolve(&quotas, QuotaKind::Produce, "ann", "app").unwrap();
-            assert_eq!((share.limit, &share.by), (limit, entity));
+            assert_eq!((share.limit, &share.entity), (limit, entity));
             assert_eq!(share.user.is_some(), entity.user.is_some());
         }
         assert_eq!(resolve(&quotas, QuotaKind::Fetch, "ann", "app"), None);
@@ -293,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn values_and_entities_come_back_from_text() {
+    fn values_and_entities_round_trip_through_json() {
         for value in [0.1, 1_048_576.0, 1e300, f64::INFINITY, 1.0 / 3.0] {
             let text = serde_json::to_string(&QuotaValue(value)).unwrap();
             assert_eq!(serde_json::from_str::<QuotaValue>(&text).unwrap(), QuotaValue(value));

@@ -1,13 +1,13 @@
-//! The server's side of SASL: messages in, messages out, and who it was.
+//! The server side of SASL authentication: a state machine from client messages to an identity.
 //!
 //! ```text
-//!   Exchange::begin(mechanism) ──step(message)──> Continue(answer) ──> ... ──> Done(answer, identity)
-//!                                      └────────> SaslError: the connection is told, and ended
+//!   Exchange::begin(mechanism) ──step(message)──> Continue(response) ──> ... ──> Done(response, identity)
+//!                                      └────────> SaslError: sent to the client, then the connection closes
 //! ```
 //!
-//! Owns: the mechanisms and the order of their messages. Never: where accounts are kept, or the frames
-//! around the messages. Invariants: an exchange that failed or ended takes no more messages; nothing in an
-//! error tells whether it was the name or the secret that was wrong.
+//! Implements the mechanisms and their message order. It does not store credentials or frame messages.
+//! Invariants: a failed or finished exchange accepts no more messages. No error reveals whether the user name
+//! or the secret was wrong.
 
 use std::fmt;
 
@@ -21,7 +21,7 @@ pub mod scram;
 use oauth::TokenRules;
 use scram::{ScramCredential, ScramHash};
 
-/// How a client proves who it is.
+/// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mechanism {
     Plain,
@@ -37,7 +37,7 @@ impl Mechanism {
         Self::OAuthBearer,
     ];
 
-    /// As it is registered, and as Kafka's settings name it.
+    /// The registered mechanism name, which Kafka's settings also use.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -48,62 +48,62 @@ impl Mechanism {
     }
 
     #[must_use]
-    pub fn of_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
 }
 
-/// What the exchanges ask of those who keep accounts.
-pub trait Accounts {
+/// The credential lookups that a SASL exchange needs.
+pub trait CredentialStore {
     /// Whether this is the user's password.
-    fn is_password(&self, user: &str, password: &str) -> bool;
+    fn verify_password(&self, user: &str, password: &str) -> bool;
 
-    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
+    fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
 
-    /// The delegation token of this id (KIP-48).
-    fn delegated(&self, hash: ScramHash, token_id: &str) -> Option<Delegated>;
+    /// The delegation token with this id (KIP-48).
+    fn delegation_token(&self, hash: ScramHash, token_id: &str) -> Option<TokenCredential>;
 
-    /// What OAUTHBEARER's tokens have to say; without it there are none.
-    fn tokens(&self) -> Option<&TokenRules>;
+    /// The validation rules for OAUTHBEARER tokens. If `None`, every token is rejected.
+    fn oauth_rules(&self) -> Option<&TokenRules>;
 
-    /// Keeps what a user without credentials is answered the same each time, and unforeseeable.
-    fn secret(&self) -> &[u8];
+    /// A secret that makes the SCRAM challenge for an unknown user repeatable but unpredictable.
+    fn dummy_salt_key(&self) -> &[u8];
 }
 
-/// A delegation token, as a SCRAM exchange knows it.
+/// The parts of a delegation token that a SCRAM exchange needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Delegated {
-    /// Who somebody is that knows its secret.
+pub struct TokenCredential {
+    /// The user that the token authenticates as.
     pub owner: String,
-    /// The last millisecond since 1970 in which it holds.
+    /// The last Unix millisecond in which the token is valid.
     pub expires_ms: i64,
     pub credential: ScramCredential,
 }
 
-/// Who it was.
+/// The result of a successful authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub user: String,
-    /// Until when the proof holds, in milliseconds since 1970; forever where it does not say.
+    /// When the credential expires, in Unix milliseconds. `None` means never.
     pub expires_ms: Option<i64>,
-    /// Proven by a delegation token, which says so instead of the user.
+    /// Whether the client used a delegation token instead of the user's own credentials.
     pub is_delegated: bool,
 }
 
 impl Identity {
-    fn forever(user: impl Into<String>) -> Self {
+    fn without_expiry(user: impl Into<String>) -> Self {
         Self { user: user.into(), expires_ms: None, is_delegated: false }
     }
 }
 
-/// What a message leads to.
+/// The result of processing one client message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     Continue(Vec<u8>),
     Done(Vec<u8>, Identity),
 }
 
-/// Why nobody was authenticated, in the words that the client is told.
+/// Why authentication failed. The message is sent to the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SaslError {
     #[error("Authentication failed: Invalid username or password")]
@@ -122,14 +122,14 @@ pub enum SaslError {
     Token(oauth::TokenError),
 }
 
-/// One client that proves who it is.
+/// The server state of one client's authentication.
 pub struct Exchange(State);
 
 enum State {
     Plain,
     Scram(scram::Server),
     Token(oauth::Server),
-    Over,
+    Finished,
 }
 
 impl fmt::Debug for Exchange {
@@ -139,7 +139,7 @@ impl fmt::Debug for Exchange {
 }
 
 impl Exchange {
-    /// `nonce` is printable, has no comma, and never comes again.
+    /// Starts an exchange. `nonce` must be printable, contain no comma and never be reused.
     #[must_use]
     pub fn begin(mechanism: Mechanism, nonce: String) -> Self {
         Self(match mechanism {
@@ -149,18 +149,18 @@ impl Exchange {
         })
     }
 
-    /// Takes the client's next message; `now_ms` since 1970.
+    /// Processes the client's next message. `now_ms` is Unix time.
     ///
     /// # Errors
-    /// When it is not who it says, or says nothing that can be read.
+    /// The credentials are invalid, or the message is malformed.
     pub fn step(
         &mut self,
         message: &[u8],
-        accounts: &dyn Accounts,
+        accounts: &dyn CredentialStore,
         now_ms: i64,
     ) -> Result<Step, SaslError> {
-        let (next, step) = match std::mem::replace(&mut self.0, State::Over) {
-            State::Plain => (State::Over, plain::verify(message, accounts)?),
+        let (next, step) = match std::mem::replace(&mut self.0, State::Finished) {
+            State::Plain => (State::Finished, plain::verify(message, accounts)?),
             State::Scram(mut server) => {
                 let step = server.step(message, accounts, now_ms)?;
                 (State::Scram(server), step)
@@ -169,7 +169,7 @@ impl Exchange {
                 let step = server.step(message, accounts, now_ms)?;
                 (State::Token(server), step)
             }
-            State::Over => return Err(SaslError::Malformed("the exchange is over")),
+            State::Finished => return Err(SaslError::Malformed("the exchange is over")),
         };
         if matches!(step, Step::Continue(_)) {
             self.0 = next;
@@ -178,9 +178,9 @@ impl Exchange {
     }
 }
 
-/// Compares secrets without telling by the time it takes where they differ.
+/// Compares secrets in constant time, so that timing does not reveal where they differ.
 #[must_use]
-pub fn is_same_secret(a: &[u8], b: &[u8]) -> bool {
+pub fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     a.ct_eq(b).into()
 }
 
@@ -188,35 +188,35 @@ pub fn is_same_secret(a: &[u8], b: &[u8]) -> bool {
 pub(crate) mod testing {
     use super::*;
 
-    /// Accounts of a test.
+    /// Fixed credentials for tests.
     #[derive(Debug, Default)]
-    pub(crate) struct Fixed {
+    pub(crate) struct MockCredentials {
         pub(crate) passwords: Vec<(&'static str, &'static str)>,
         pub(crate) credentials: Vec<(ScramHash, &'static str, ScramCredential)>,
-        pub(crate) delegated: Vec<(&'static str, Delegated)>,
+        pub(crate) delegated: Vec<(&'static str, TokenCredential)>,
         pub(crate) tokens: Option<TokenRules>,
     }
 
-    impl Accounts for Fixed {
-        fn is_password(&self, user: &str, password: &str) -> bool {
+    impl CredentialStore for MockCredentials {
+        fn verify_password(&self, user: &str, password: &str) -> bool {
             self.passwords.contains(&(user, password))
         }
 
-        fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
             let found = self.credentials.iter().find(|(of, name, _)| (*of, *name) == (hash, user));
             found.map(|(_, _, credential)| credential.clone())
         }
 
-        fn delegated(&self, _hash: ScramHash, token_id: &str) -> Option<Delegated> {
+        fn delegation_token(&self, _hash: ScramHash, token_id: &str) -> Option<TokenCredential> {
             let found = self.delegated.iter().find(|(id, _)| *id == token_id);
             found.map(|(_, token)| token.clone())
         }
 
-        fn tokens(&self) -> Option<&TokenRules> {
+        fn oauth_rules(&self) -> Option<&TokenRules> {
             self.tokens.as_ref()
         }
 
-        fn secret(&self) -> &[u8] {
+        fn dummy_salt_key(&self) -> &[u8] {
             b"secret"
         }
     }

@@ -1,11 +1,11 @@
-//! Certificates and keys out of the files that Kafka's users have: PEM, PKCS#12 and JKS.
+//! Reads certificates and private keys from PEM, PKCS#12 and JKS key stores and trust stores.
 //!
 //! ```text
-//!   file ──Store::read(passwords)──> identity (key, its certificates) + certificates to trust
+//!   file ──read(passwords)──> identity (key and certificate chain) + trusted certificates
 //! ```
 //!
-//! Owns: the three formats and their encryption. Never: opens a file, or judges a certificate. Invariants:
-//! bytes that are no store give an error, not a panic; no error holds a key or a password.
+//! Parses and decrypts the three formats. It does not open files or verify certificates.
+//! Invariants: malformed input returns an error and never panics. No error contains a key or a password.
 
 use std::fmt;
 
@@ -16,18 +16,18 @@ mod jks;
 mod pem;
 mod pkcs12;
 
-/// What a store holds.
+/// The contents of a key store or trust store.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Store {
-    /// The first key, where there is one.
-    pub identity: Option<Identity>,
-    /// Those that are there for themselves: beside a key, the ones that Java would trust.
+pub struct KeyStore {
+    /// The first private key, if any.
+    pub identity: Option<KeyEntry>,
+    /// The standalone certificates. In a store with a key, only those that Java would trust.
     pub certificates: Vec<Vec<u8>>,
 }
 
-/// A private key with the certificates that speak for it, its own first.
+/// A private key and its certificate chain, leaf first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct KeyEntry {
     pub key: PrivateKey,
     pub chain: Vec<Vec<u8>>,
 }
@@ -35,7 +35,7 @@ pub struct Identity {
 /// A private key as DER.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PrivateKey {
-    pub form: KeyForm,
+    pub format: KeyFormat,
     pub der: Vec<u8>,
 }
 
@@ -45,9 +45,9 @@ impl fmt::Debug for PrivateKey {
     }
 }
 
-/// How a key is written.
+/// The encoding of a private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyForm {
+pub enum KeyFormat {
     Pkcs8,
     /// `RSA PRIVATE KEY`
     Pkcs1,
@@ -59,22 +59,22 @@ pub enum KeyForm {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     #[error("the password is wrong")]
-    Password,
+    WrongPassword,
     #[error("it is encrypted, and no password is set for it")]
     NoPassword,
     #[error("it is neither PEM nor PKCS12 nor JKS")]
-    Unknown,
+    UnknownFormat,
     #[error("it is damaged: {0}")]
-    Damaged(&'static str),
+    Corrupt(&'static str),
     #[error("it is encrypted in a way that is not read; `keytool -importkeystore` writes it anew")]
-    Cipher,
+    UnsupportedCipher,
 }
 
 /// The passwords of a store.
 #[derive(Clone, Copy, Default)]
 pub struct Passwords<'a> {
     pub store: Option<&'a str>,
-    /// Of the key; the store's where there is none.
+    /// The key's password. Defaults to the store's.
     pub key: Option<&'a str>,
 }
 
@@ -85,26 +85,30 @@ impl fmt::Debug for Passwords<'_> {
 }
 
 impl<'a> Passwords<'a> {
-    fn of_key(self) -> Result<&'a str, StoreError> {
+    fn key_password(self) -> Result<&'a str, StoreError> {
         self.key.or(self.store).ok_or(StoreError::NoPassword)
     }
 }
 
-impl Store {
-    /// Reads a store of any of the formats; which one it is, its first bytes say.
+impl KeyStore {
+    /// Reads a store, detecting the format from its first bytes.
     ///
     /// # Errors
-    /// It is none, or the passwords do not open it.
+    /// The store is malformed or unsupported, or a password is missing or wrong.
     pub fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<Self, StoreError> {
         match bytes {
             [0xfe, 0xed, 0xfe, 0xed, ..] => jks::read(bytes, passwords),
             [0x30, ..] => pkcs12::read(bytes, passwords),
-            _ => pem::read(std::str::from_utf8(bytes).map_err(|_| StoreError::Unknown)?, passwords),
+            _ => pem::read(
+                std::str::from_utf8(bytes).map_err(|_| StoreError::UnknownFormat)?,
+                passwords,
+            ),
         }
     }
 }
 
-/// Certificates in the order in which each is signed by the next, from `first` on; the rest is left out.
+/// Builds the chain from `first` in which each certificate is followed by its issuer. Unrelated certificates
+/// are dropped.
 fn chain(first: Vec<u8>, mut others: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let mut chain = vec![first];
     while let Some(last) = chain.last().and_then(|last| Certificate::parse(last)) {

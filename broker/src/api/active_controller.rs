@@ -1,6 +1,6 @@
-//! The way of a handler to the active controller.
+//! The handle through which handlers submit commands to the active controller.
 //!
-//! Owns: the time that a change of metadata may take for its client. Never: carries a change out.
+//! It sets the deadline of a metadata change. The metadata service executes the change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,50 +11,50 @@ use ottla_protocol::model::{MonoTime, Now};
 
 use crate::services::Services;
 
-/// How long a change of metadata may take for a client that sets no limit of its own.
-const REQUEST_MAX: Duration = Duration::from_secs(60);
+/// The timeout of a metadata change if the client sets none.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The active controller as handlers of [`Route::Controller`] know it.
+/// The active controller, for handlers with [`Route::Controller`].
 #[derive(Clone, Debug)]
 pub(crate) struct ActiveController {
     services: Arc<Services>,
-    refused: Option<ErrorCode>,
+    error: Option<ErrorCode>,
     deadline: MonoTime,
 }
 
 impl ActiveController {
-    pub(super) fn of(services: &Arc<Services>, refused: Option<ErrorCode>, now: Now) -> Self {
-        let deadline = now.mono.plus(REQUEST_MAX);
-        Self { services: Arc::clone(services), refused, deadline }
+    pub(super) fn new(services: &Arc<Services>, error: Option<ErrorCode>, now: Now) -> Self {
+        let deadline = now.mono.plus(DEFAULT_TIMEOUT);
+        Self { services: Arc::clone(services), error, deadline }
     }
 
-    /// With the time that the request itself allows. Without one (librdkafka sends 0 unless it is told
-    /// otherwise) the general limit stays.
+    /// Shortens the deadline to the request's timeout. Without one (librdkafka sends 0 by default), the
+    /// default timeout stays.
     #[must_use]
-    pub(crate) fn within(mut self, now: Now, timeout_ms: i32) -> Self {
+    pub(crate) fn with_timeout(mut self, now: Now, timeout_ms: i32) -> Self {
         if let Ok(millis @ 1..) = u64::try_from(timeout_ms) {
             self.deadline = self.deadline.min(now.mono.plus(Duration::from_millis(millis)));
         }
         self
     }
 
-    /// Carries out a command.
+    /// Executes a controller command.
     ///
     /// # Errors
-    /// As [`crate::metadata::service::MetadataService::submit`], and where there is no controller.
+    /// As [`crate::metadata::service::MetadataService::submit`], or no controller is available.
     pub(crate) async fn submit<C>(&self, command: C) -> Result<C::Reply, ErrorCode>
     where
         C: Command + Send + 'static,
         C::Reply: Send + 'static,
     {
-        self.reached()?.metadata.submit_until(command, self.deadline).await
+        self.services()?.metadata.submit_until(command, self.deadline).await
     }
 
-    /// This node's services, to act for the controller with.
+    /// This node's services, for acting as the controller.
     ///
     /// # Errors
-    /// The code to answer with, where there is no controller.
-    pub(crate) fn reached(&self) -> Result<&Arc<Services>, ErrorCode> {
-        self.refused.map_or(Ok(&self.services), Err)
+    /// The error code for the response, if no controller is available.
+    pub(crate) fn services(&self) -> Result<&Arc<Services>, ErrorCode> {
+        self.error.map_or(Ok(&self.services), Err)
     }
 }

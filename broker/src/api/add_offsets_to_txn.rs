@@ -1,8 +1,9 @@
 //! AddOffsetsToTxn (key 25), versions 0-4.
 //!
-//! Behaviour: the partition of `__consumer_offsets` that has the group joins the transaction, so that its
-//! end reaches the group's coordinator. Clients of version 2 of transactions do without (KIP-890).
-//! Differences from Apache Kafka: it waits for the end of the last transaction, as AddPartitionsToTxn does.
+//! Behaviour: adds the group's partition of `__consumer_offsets` to the transaction, so that the transaction
+//! marker reaches the group coordinator. Clients with transaction version 2 skip this request (KIP-890).
+//! Differences from Apache Kafka: it waits for the previous transaction to complete, as AddPartitionsToTxn
+//! does.
 
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_coordinator::shard::Producer;
@@ -42,16 +43,19 @@ impl ApiHandler for AddOffsetsToTxn {
             producer: Producer { id: ProducerId(request.producer_id.0), epoch },
             partitions: [(OFFSETS_TOPIC.into(), [partition].into())].into(),
             version: EndVersion::SameEpoch,
-            patience: ctx.services.configuration().broker.transactions.add_partitions_retry_max,
+            max_wait: ctx.services.configuration().broker.transactions.add_partitions_retry_max,
         };
         let transactions = &ctx.services.transactions;
-        let answer =
+        let pending =
             transactions.submit(&id, ctx.now, |token| Input::AddPartitions(token, request));
         let version = ctx.version;
-        let refusal = move |error: TransactionError| fenced_producer(error, version >= FENCED_FROM);
-        wire::coordinator_reply(answer, move |result| match result {
+        let error_code =
+            move |error: TransactionError| fenced_producer(error, version >= FENCED_FROM);
+        wire::coordinator_reply(pending, move |result| match result {
             Ok(TransactionReply::AddPartitions(Ok(()))) => respond(ErrorCode::None),
-            Ok(TransactionReply::AddPartitions(Err(error))) | Err(error) => respond(refusal(error)),
+            Ok(TransactionReply::AddPartitions(Err(error))) | Err(error) => {
+                respond(error_code(error))
+            }
             Ok(_) => respond(ErrorCode::UnknownServerError),
         })
     }

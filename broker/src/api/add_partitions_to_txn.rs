@@ -1,11 +1,11 @@
 //! AddPartitionsToTxn (key 24), versions 0-5.
 //!
-//! Behaviour: see `coordinator::transaction`. Up to v3 a producer names the partitions that it is about to
-//! write to, all or none; from v4 on brokers ask for several transactions at once, whether partitions
-//! belong to them (`verifyOnly`) or that they may (KIP-890).
-//! Differences from Apache Kafka: a request without transactions is answered, where Kafka never answers.
-//! While the producer's last transaction ends, the answer waits for that, and is CONCURRENT_TRANSACTIONS only
-//! after `add.partitions.to.txn.retry.backoff.max.ms`.
+//! Behaviour: see `coordinator::transaction`. Up to v3 a producer adds the partitions that it is about to
+//! write to, all or none. From v4 on brokers send several transactions at once, to verify partitions
+//! (`verifyOnly`) or to add them (KIP-890).
+//! Differences from Apache Kafka: a request without transactions gets a response; Kafka never responds. While
+//! the producer's previous transaction completes, the request waits, and fails with CONCURRENT_TRANSACTIONS
+//! only after `add.partitions.to.txn.retry.backoff.max.ms`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use ottla_protocol::model::{ProducerEpoch, ProducerId};
 use super::error::{KafkaError, fenced_producer};
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
-use crate::coordinators::transactions::Answer;
+use crate::coordinators::transactions::TxnReplyHandle;
 
 const FENCED_FROM: i16 = 2;
 const BROKERS_FROM: i16 = 4;
@@ -58,14 +58,18 @@ impl ApiHandler for AddPartitionsToTxn {
                     .with_topics(request.v3_and_below_topics),
             ],
         };
-        let asked: Vec<Asked> =
-            transactions.into_iter().map(|transaction| Asked::submit(ctx, transaction)).collect();
-        if let Some(results) = asked.iter().map(Asked::ready).collect::<Option<Vec<_>>>() {
+        let pending: Vec<PendingTransaction> = transactions
+            .into_iter()
+            .map(|transaction| PendingTransaction::submit(ctx, transaction))
+            .collect();
+        if let Some(results) =
+            pending.iter().map(PendingTransaction::ready_result).collect::<Option<Vec<_>>>()
+        {
             return Reply::message(respond(version, results));
         }
         Reply::staged(async move {
-            let mut results = Vec::with_capacity(asked.len());
-            for transaction in asked {
+            let mut results = Vec::with_capacity(pending.len());
+            for transaction in pending {
                 results.push(transaction.wait().await);
             }
             respond(version, results)
@@ -73,31 +77,31 @@ impl ApiHandler for AddPartitionsToTxn {
     }
 }
 
-/// One transaction of a request on its way through its coordinator.
-struct Asked {
+/// One transaction of a request, waiting for its coordinator's reply.
+struct PendingTransaction {
     version: i16,
     id: Arc<str>,
     topics: Vec<AddPartitionsToTxnTopic>,
-    /// Partitions that no transaction can have; then none is asked for.
-    impossible: BTreeMap<(Arc<str>, i32), ErrorCode>,
-    answer: Option<Result<Answer, TransactionError>>,
+    /// Partitions that cannot be in a transaction. If there are any, the coordinator is not called.
+    invalid: BTreeMap<(Arc<str>, i32), ErrorCode>,
+    reply: Option<Result<TxnReplyHandle, TransactionError>>,
 }
 
-impl Asked {
+impl PendingTransaction {
     fn submit(ctx: &RequestContext, transaction: AddPartitionsToTxnTransaction) -> Self {
         let id = wire::shared(&transaction.transactional_id.0);
         let topics = transaction.topics;
-        let mut impossible = BTreeMap::new();
+        let mut invalid = BTreeMap::new();
         let mut partitions = Partitions::new();
         for topic in &topics {
             let name = wire::shared(&topic.name.0);
             for partition in &topic.partitions {
-                match check(ctx, &name, *partition) {
+                match check_partition(ctx, &name, *partition) {
                     Ok(()) => {
                         partitions.entry(Arc::clone(&name)).or_default().insert(*partition);
                     }
                     Err(code) => {
-                        impossible.insert((Arc::clone(&name), *partition), code);
+                        invalid.insert((Arc::clone(&name), *partition), code);
                     }
                 }
             }
@@ -106,9 +110,9 @@ impl Asked {
         let producer = Producer { id: ProducerId(transaction.producer_id.0), epoch };
         let transactional_id = Arc::clone(&id);
         let service = &ctx.services.transactions;
-        let answer = if id.is_empty() {
+        let reply = if id.is_empty() {
             Some(Err(TransactionError::InvalidRequest))
-        } else if !impossible.is_empty() || partitions.is_empty() {
+        } else if !invalid.is_empty() || partitions.is_empty() {
             None
         } else if transaction.verify_only {
             let request = VerifyRequest { transactional_id, producer, partitions };
@@ -116,45 +120,49 @@ impl Asked {
         } else {
             let new_epoch = ctx.version >= BROKERS_FROM;
             let version = if new_epoch { EndVersion::NewEpoch } else { EndVersion::SameEpoch };
-            let patience =
-                ctx.services.configuration().broker.transactions.add_partitions_retry_max;
-            let request =
-                AddPartitionsRequest { transactional_id, producer, partitions, version, patience };
+            let timeout = ctx.services.configuration().broker.transactions.add_partitions_retry_max;
+            let request = AddPartitionsRequest {
+                transactional_id,
+                producer,
+                partitions,
+                version,
+                max_wait: timeout,
+            };
             Some(service.submit(&id, ctx.now, |token| Input::AddPartitions(token, request)))
         };
-        Self { version: ctx.version, id, topics, impossible, answer }
+        Self { version: ctx.version, id, topics, invalid, reply }
     }
 
-    /// The result, if nothing has to be waited for.
-    fn ready(&self) -> Option<AddPartitionsToTxnResult> {
-        match &self.answer {
+    /// The result, if it is available without waiting.
+    fn ready_result(&self) -> Option<AddPartitionsToTxnResult> {
+        match &self.reply {
             None => Some(self.result(None)),
             Some(Err(error)) => Some(self.result(Some(&Err(*error)))),
-            Some(Ok(Answer::Ready(reply))) => Some(self.result(Some(&Ok(reply.clone())))),
-            Some(Ok(Answer::Later(_))) => None,
+            Some(Ok(TxnReplyHandle::Ready(reply))) => Some(self.result(Some(&Ok(reply.clone())))),
+            Some(Ok(TxnReplyHandle::Pending(_))) => None,
         }
     }
 
     async fn wait(mut self) -> AddPartitionsToTxnResult {
-        let told = match self.answer.take() {
+        let outcome = match self.reply.take() {
             None => return self.result(None),
             Some(Err(error)) => Err(error),
-            Some(Ok(answer)) => answer.wait().await,
+            Some(Ok(reply)) => reply.wait().await,
         };
-        self.result(Some(&told))
+        self.result(Some(&outcome))
     }
 
     fn result(
         &self,
-        told: Option<&Result<TransactionReply, TransactionError>>,
+        outcome: Option<&Result<TransactionReply, TransactionError>>,
     ) -> AddPartitionsToTxnResult {
         let topics = self.topics.iter().map(|topic| {
             let name = wire::shared(&topic.name.0);
             let result = |partition: &i32| {
-                let code = match told {
-                    Some(told) => self.code(told, &name, *partition),
+                let code = match outcome {
+                    Some(outcome) => self.code(outcome, &name, *partition),
                     None => {
-                        let known = self.impossible.get(&(Arc::clone(&name), *partition));
+                        let known = self.invalid.get(&(Arc::clone(&name), *partition));
                         known.copied().unwrap_or(ErrorCode::OperationNotAttempted)
                     }
                 };
@@ -173,15 +181,15 @@ impl Asked {
 
     fn code(
         &self,
-        told: &Result<TransactionReply, TransactionError>,
+        outcome: &Result<TransactionReply, TransactionError>,
         topic: &str,
         partition: i32,
     ) -> ErrorCode {
-        let error = match told {
+        let error = match outcome {
             Ok(TransactionReply::AddPartitions(Ok(()))) => None,
             Ok(TransactionReply::Verify(Ok(grants))) => {
-                let mine = |grant: &&_| is_of(grant, topic, partition);
-                grants.iter().find(mine).and_then(|grant| grant.error)
+                let matches = |grant: &&_| is_for_partition(grant, topic, partition);
+                grants.iter().find(matches).and_then(|grant| grant.error)
             }
             Ok(
                 TransactionReply::AddPartitions(Err(error)) | TransactionReply::Verify(Err(error)),
@@ -199,17 +207,21 @@ impl Asked {
     }
 }
 
-fn is_of(grant: &ottla_coordinator::transaction::Grant, topic: &str, partition: i32) -> bool {
+fn is_for_partition(
+    grant: &ottla_coordinator::transaction::VerifiedPartition,
+    topic: &str,
+    partition: i32,
+) -> bool {
     *grant.topic == *topic && grant.partition == partition
 }
 
 /// Whether a partition may be in a transaction. Clients write to internal topics through coordinators only.
-fn check(ctx: &RequestContext, topic: &str, partition: i32) -> Result<(), ErrorCode> {
+fn check_partition(ctx: &RequestContext, topic: &str, partition: i32) -> Result<(), ErrorCode> {
     if ctx.version < BROKERS_FROM && topic_name::is_internal(topic) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     match ctx.services.topics.by_name(topic) {
-        Some(entry) if entry.has(partition) => Ok(()),
+        Some(entry) if entry.has_partition(partition) => Ok(()),
         _ => Err(ErrorCode::UnknownTopicOrPartition),
     }
 }

@@ -1,8 +1,8 @@
 //! AddRaftVoter (key 80), versions 0-1.
 //!
-//! Behaviour: lets a node that follows the metadata log vote on it (KIP-853); version 1 may be answered
-//! before that is committed (KIP-1186). A node that lags is waited for, 10 s at the most.
-//! Differences from Apache Kafka: no listeners at all mean those that the node registered with.
+//! Behaviour: promotes an observer of the metadata log to a voter (KIP-853). Version 1 can respond before the
+//! change is committed (KIP-1186). The controller waits up to 10 s for a lagging node.
+//! Differences from Apache Kafka: an empty listener list means the listeners that the node registered with.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use ottla_protocol::model::NodeId;
 
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
 use super::wire;
-use crate::cluster::voters::{Addition, ChangeError, When};
+use crate::cluster::voters::{AckWhen, VoterAddition, VoterChangeError};
 
 #[derive(Debug)]
 pub(crate) struct AddRaftVoter;
@@ -33,33 +33,33 @@ impl ApiHandler for AddRaftVoter {
             let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
             (listener.name.to_string(), format!("{host}:{}", listener.port))
         });
-        let addition = Addition {
+        let addition = VoterAddition {
             key: VoterKey { node: NodeId(request.voter_id), directory: request.voter_directory_id },
             cluster_id: request.cluster_id.as_deref().map(str::to_owned),
             listeners: listeners.collect(),
-            within: Duration::from_millis(millis),
-            answer: if request.ack_when_committed { When::Committed } else { When::Begun },
+            timeout: Duration::from_millis(millis),
+            ack: if request.ack_when_committed { AckWhen::Committed } else { AckWhen::Started },
         };
         Reply::staged(async move {
-            let (code, message) = match controller.reached() {
+            let (code, message) = match controller.services() {
                 Ok(services) => outcome(services.voters.add(addition).await),
                 Err(code) => (code, None),
             };
-            answer(code, message)
+            respond(code, message)
         })
     }
 }
 
-fn answer(code: ErrorCode, message: Option<String>) -> AddRaftVoterResponse {
+fn respond(code: ErrorCode, message: Option<String>) -> AddRaftVoterResponse {
     let fields = Fields::default().with_error_code(code.code());
     AddRaftVoterResponse(fields.with_error_message(wire::message(message)))
 }
 
-/// The code and the words of a change of voters, of this API or of RemoveRaftVoter.
-pub(super) fn outcome(changed: Result<(), ChangeError>) -> (ErrorCode, Option<String>) {
+/// The error code and message of a voter change, for this API and RemoveRaftVoter.
+pub(super) fn outcome(changed: Result<(), VoterChangeError>) -> (ErrorCode, Option<String>) {
     match changed {
         Ok(()) => (ErrorCode::None, None),
-        Err(ChangeError::Refused(error)) => (error.code(), Some(error.to_string())),
-        Err(ChangeError::NotLeader) => (ErrorCode::NotLeaderOrFollower, None),
+        Err(VoterChangeError::Rejected(error)) => (error.code(), Some(error.to_string())),
+        Err(VoterChangeError::NotLeader) => (ErrorCode::NotLeaderOrFollower, None),
     }
 }

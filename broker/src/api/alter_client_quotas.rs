@@ -1,7 +1,7 @@
 //! AlterClientQuotas (key 49), versions 0-1.
 //!
-//! Behaviour: sets and takes away quotas, each entity in all of its keys or in none (KIP-546).
-//! Differences from Apache Kafka: an address is one in numbers, never a host name.
+//! Behaviour: sets and removes quotas. The changes to one entity are atomic (KIP-546).
+//! Differences from Apache Kafka: an IP entity must be a numeric address, not a host name.
 
 use kafka_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
@@ -39,24 +39,25 @@ impl ApiHandler for AlterClientQuotas {
                 let changes = entry.ops.iter();
                 QuotaAlteration {
                     entity: entity
-                        .map(|of| (of.entity_type.to_string(), name(&of.entity_name)))
+                        .map(|item| (item.entity_type.to_string(), name(&item.entity_name)))
                         .collect(),
                     changes: changes
-                        .map(|of| (of.key.to_string(), (!of.remove).then_some(of.value)))
+                        .map(|item| (item.key.to_string(), (!item.remove).then_some(item.value)))
                         .collect(),
                 }
             })
             .collect();
-        let entities: Vec<Entity> = alterations.iter().map(|of| of.entity.clone()).collect();
+        let entities: Vec<Entity> = alterations.iter().map(|item| item.entity.clone()).collect();
         let validation = Validation::from_validate_only(request.validate_only);
         Reply::staged(async move {
             let command = AlterClientQuotasCommand { alterations, validation };
             let entries = match controller.submit(command).await {
-                Ok(reply) => {
-                    reply.into_iter().map(|(of, result)| entry(of, wire::outcome(result))).collect()
-                }
+                Ok(reply) => reply
+                    .into_iter()
+                    .map(|(item, result)| entry(item, wire::outcome(result)))
+                    .collect(),
                 Err(code) => {
-                    entities.into_iter().map(|of| entry(of, (code.code(), None))).collect()
+                    entities.into_iter().map(|item| entry(item, (code.code(), None))).collect()
                 }
             };
             AlterClientQuotasResponse::default().with_entries(entries)

@@ -1,9 +1,9 @@
 //! AlterConfigs (key 33), versions 0-2.
 //!
-//! Behaviour: all dynamic configs of a resource are replaced by those of the request (KIP-133);
-//! IncrementalAlterConfigs changes single ones. Topics, this broker, all brokers (empty name), groups
-//! and client metrics subscriptions.
-//! Differences from Apache Kafka: a resource that stands twice is refused (42), Kafka never answers.
+//! Behaviour: replaces all dynamic configs of a resource (KIP-133); IncrementalAlterConfigs changes single
+//! keys. Resources are topics, this broker, all brokers (empty name), groups and client metrics
+//! subscriptions.
+//! Differences from Apache Kafka: a duplicate resource is rejected (42); Kafka never responds.
 
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
@@ -38,13 +38,13 @@ impl ApiHandler for AlterConfigs {
                 values: resource
                     .configs
                     .into_iter()
-                    .map(|of| (of.name.to_string(), of.value.map(|value| value.to_string())))
+                    .map(|item| (item.name.to_string(), item.value.map(|value| value.to_string())))
                     .collect(),
             })
             .collect();
-        let targets: Vec<AlterTarget> = resources.iter().map(|of| of.target.clone()).collect();
+        let targets: Vec<AlterTarget> = resources.iter().map(|item| item.target.clone()).collect();
         let command = AlterConfigsCommand {
-            through: ctx.through,
+            receiver: ctx.origin_node,
             resources,
             validation: Validation::from_validate_only(request.validate_only),
         };
@@ -62,8 +62,8 @@ impl ApiHandler for AlterConfigs {
     }
 }
 
-/// Carries out a change of configs, of this API or of IncrementalAlterConfigs. Each resource has a code
-/// and a message of its own; where nothing could be changed at all, they all have one code.
+/// Submits a config change, for this API and IncrementalAlterConfigs. Returns an error code and message per
+/// resource. If the whole command fails, all resources get the same code.
 pub(super) async fn submit<C>(
     controller: &ActiveController,
     command: C,

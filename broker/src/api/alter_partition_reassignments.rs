@@ -1,8 +1,8 @@
 //! AlterPartitionReassignments (key 45), versions 0-1.
 //!
-//! Behaviour: replicas move to other brokers (KIP-455); null replicas cancel what is under way;
-//! version 1 can forbid that the replication factor changes (KIP-860).
-//! Differences from Apache Kafka: an empty request is answered without a message, not with an empty one.
+//! Behaviour: moves replicas to other brokers (KIP-455). A null replica list cancels the reassignment in
+//! progress. Version 1 can forbid a change of the replication factor (KIP-860).
+//! Differences from Apache Kafka: the response to an empty request has a null message, not an empty one.
 
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -19,7 +19,7 @@ use ottla_protocol::model::PartitionId;
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
 use super::wire;
 
-/// From this version on the client says whether the factor may change.
+/// From this version on the client chooses whether the replication factor may change.
 const FACTOR_CHANGE_FROM: i16 = 1;
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl ApiHandler for AlterPartitionReassignments {
         ctx: &RequestContext,
         request: AlterPartitionReassignmentsRequest,
     ) -> Reply<AlterPartitionReassignmentsResponse> {
-        let controller = ctx.controller().within(ctx.now, request.timeout_ms);
+        let controller = ctx.controller().with_timeout(ctx.now, request.timeout_ms);
         let allowed = ctx.version < FACTOR_CHANGE_FROM || request.allow_replication_factor_change;
         let topics = request
             .topics
@@ -56,7 +56,7 @@ impl ApiHandler for AlterPartitionReassignments {
                     .collect(),
             })
             .collect();
-        let factor_change = if allowed { FactorChange::Allowed } else { FactorChange::Refused };
+        let factor_change = if allowed { FactorChange::Allowed } else { FactorChange::Forbidden };
         let command = AlterPartitionReassignmentsCommand { topics, factor_change };
         Reply::staged(async move {
             let response = AlterPartitionReassignmentsResponse::default()

@@ -1,12 +1,12 @@
 //! AlterReplicaLogDirs (key 34), versions 1-2.
 //!
-//! Behaviour (KIP-113): a replica is copied to the named directory in the background and then served
-//! from there; one that is there already is there (0). One that does not exist yet is made there: until
-//! then REPLICA_NOT_AVAILABLE (9) for a partition that the cluster knows, and
-//! UNKNOWN_TOPIC_OR_PARTITION (3) for another. A path that is no log directory is LOG_DIR_NOT_FOUND
-//! (57), a directory or a replica that is offline KAFKA_STORAGE_ERROR (56).
-//! Differences from Apache Kafka: a replica can move while another directory is offline; one that leads a
-//! partition with several replicas hands over to another before the last step.
+//! Behaviour (KIP-113): copies a replica to the named directory in the background, then serves it from there.
+//! A replica that is already there gets no error (0). A replica that does not exist yet will be created
+//! there; the response is then REPLICA_NOT_AVAILABLE (9) if the cluster knows the partition, and
+//! UNKNOWN_TOPIC_OR_PARTITION (3) otherwise. A path that is not a log directory gets LOG_DIR_NOT_FOUND (57),
+//! an offline directory or replica KAFKA_STORAGE_ERROR (56).
+//! Differences from Apache Kafka: a replica can move while another directory is offline. The leader of a
+//! replicated partition transfers leadership before the last step.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,7 +24,7 @@ use ottla_replication::replicas::AlterDirectoryError;
 use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use crate::metadata::service::METADATA_TOPIC;
-use crate::metadata::topics::NoPartition;
+use crate::metadata::topics::PartitionUnavailable;
 use crate::services::Services;
 
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl ApiHandler for AlterReplicaLogDirs {
                 for index in topic.partitions {
                     let name = TopicPartition::new(topic.name.as_str(), index);
                     let code = alter(&ctx.services, &name, path);
-                    // A topic without partitions is left out of the answer, as in Kafka.
+                    // A topic without partitions is omitted from the response, as in Kafka.
                     topics.entry(topic.name.clone()).or_default().insert(index, code);
                 }
             }
@@ -54,14 +54,14 @@ impl ApiHandler for AlterReplicaLogDirs {
         let results = topics
             .into_iter()
             .map(|(name, partitions)| {
-                let of = |(index, code): (i32, ErrorCode)| {
+                let result = |(index, code): (i32, ErrorCode)| {
                     AlterReplicaLogDirPartitionResult::default()
                         .with_partition_index(index)
                         .with_error_code(code.code())
                 };
                 AlterReplicaLogDirTopicResult::default()
                     .with_topic_name(name)
-                    .with_partitions(partitions.into_iter().map(of).collect())
+                    .with_partitions(partitions.into_iter().map(result).collect())
             })
             .collect();
         Reply::message(AlterReplicaLogDirsResponse::default().with_results(results))
@@ -69,7 +69,7 @@ impl ApiHandler for AlterReplicaLogDirs {
 }
 
 fn alter(services: &Services, name: &TopicPartition, path: &Path) -> ErrorCode {
-    // The metadata log is no topic to clients.
+    // Clients do not see the metadata log as a topic.
     if *name.topic == *METADATA_TOPIC {
         return ErrorCode::UnknownTopicOrPartition;
     }
@@ -77,13 +77,18 @@ fn alter(services: &Services, name: &TopicPartition, path: &Path) -> ErrorCode {
     match services.replicas.alter_directory(name, path, unique) {
         Ok(()) => ErrorCode::None,
         Err(AlterDirectoryError::NoReplica(_)) => match services.topics.by_name(&name.topic) {
-            // Known and not open.
+            // The replica exists but is offline.
             Some(topic)
-                if matches!(topic.partition(name.partition.get()), Err(NoPartition::Offline)) =>
+                if matches!(
+                    topic.partition(name.partition.get()),
+                    Err(PartitionUnavailable::Offline)
+                ) =>
             {
                 ErrorCode::KafkaStorageError
             }
-            Some(topic) if topic.has(name.partition.get()) => ErrorCode::ReplicaNotAvailable,
+            Some(topic) if topic.has_partition(name.partition.get()) => {
+                ErrorCode::ReplicaNotAvailable
+            }
             _ if services.metadata.image().partition(name).is_some() => {
                 ErrorCode::ReplicaNotAvailable
             }

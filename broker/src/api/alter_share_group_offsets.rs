@@ -1,7 +1,7 @@
 //! AlterShareGroupOffsets (key 91), version 0.
 //!
-//! Behaviour: has a share group without members begin anew at these offsets. A group that does not exist yet
-//! is made. Differences from Apache Kafka: none intended.
+//! Behaviour: resets the start offsets of a share group without members. A missing group is created.
+//! Differences from Apache Kafka: none intended.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use kafka_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
-use ottla_coordinator::group::{Input, ShareInput, SharePartitions};
+use ottla_coordinator::group::{Input, ShareInput, ShareStartOffsets};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{PartitionId, TopicName, Uuid};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::share_group_offsets::{Beginning, of_group};
+use super::share_group_offsets::{PartitionInitializer, call_coordinator};
 use super::wire;
 
 #[derive(Debug)]
@@ -33,18 +33,19 @@ impl ApiHandler for AlterShareGroupOffsets {
         let ctx = ctx.clone();
         Reply::staged(async move {
             let group: Arc<str> = wire::shared(&request.group_id.0);
-            let (known, mut responses) = known(&ctx, request.topics);
-            let moved = |token| Input::Share(ShareInput::Move(token, Arc::clone(&group), known));
-            let beginning = match of_group(&ctx, &group, moved).await {
-                Ok(beginning) => beginning,
+            let (known, mut responses) = split_existing(&ctx, request.topics);
+            let input =
+                |token| Input::Share(ShareInput::AlterOffsets(token, Arc::clone(&group), known));
+            let init = match call_coordinator(&ctx, &group, input).await {
+                Ok(init) => init,
                 Err(code) => {
                     return AlterShareGroupOffsetsResponse::default()
                         .with_error_code(code.code())
-                        .with_error_message(wire::words(code));
+                        .with_error_message(wire::default_message(code));
                 }
             };
             let response = AlterShareGroupOffsetsResponse::default().with_error_message(None);
-            let results = match Beginning::of(&ctx, &group, beginning).finish().await {
+            let results = match PartitionInitializer::start(&ctx, &group, init).finish().await {
                 Ok(results) => results,
                 Err(code) => return response.with_error_code(code.code()),
             };
@@ -52,20 +53,20 @@ impl ApiHandler for AlterShareGroupOffsets {
                 let partitions = partitions.into_iter();
                 let partitions = partitions
                     .map(|(index, result)| (index, result.err().unwrap_or(ErrorCode::None)));
-                responses.push(topic(id, &name, partitions));
+                responses.push(topic_response(id, &name, partitions));
             }
             response.with_responses(responses)
         })
     }
 }
 
-/// The partitions that exist, and answers for the others.
-fn known(
+/// Returns the partitions that exist, and error responses for the others.
+fn split_existing(
     ctx: &RequestContext,
     topics: Vec<AlterShareGroupOffsetsRequestTopic>,
-) -> (SharePartitions, Vec<AlterShareGroupOffsetsResponseTopic>) {
+) -> (ShareStartOffsets, Vec<AlterShareGroupOffsetsResponseTopic>) {
     let image = ctx.services.metadata.image();
-    let (mut known, mut refused) = (SharePartitions::new(), Vec::new());
+    let (mut known, mut rejected) = (ShareStartOffsets::new(), Vec::new());
     for of in topics {
         let name = wire::shared(&of.topic_name.0);
         let state = image.topic(&name);
@@ -77,22 +78,22 @@ fn known(
         if !missing.is_empty() {
             let missing = missing.into_iter();
             let missing = missing.map(|(index, _)| (index, ErrorCode::UnknownTopicOrPartition));
-            refused.push(topic(id, &name, missing));
+            rejected.push(topic_response(id, &name, missing));
         }
         if !found.is_empty() {
             known.push((id, name, found));
         }
     }
-    (known, refused)
+    (known, rejected)
 }
 
-fn topic(
+fn topic_response(
     id: Uuid,
     name: &TopicName,
     partitions: impl Iterator<Item = (i32, ErrorCode)>,
 ) -> AlterShareGroupOffsetsResponseTopic {
     let partitions = partitions.map(|(index, code)| {
-        let message = (code != ErrorCode::None).then(|| wire::words(code)).flatten();
+        let message = (code != ErrorCode::None).then(|| wire::default_message(code)).flatten();
         AlterShareGroupOffsetsResponsePartition::default()
             .with_partition_index(index)
             .with_error_code(code.code())

@@ -1,8 +1,8 @@
 //! AlterUserScramCredentials (key 51), version 0.
 //!
-//! Behaviour: sets and takes away users' passwords, which clients send salted and hashed (KIP-554). One
-//! answer for each user.
-//! Differences from Apache Kafka: answers are in the order of names.
+//! Behaviour: sets and deletes users' passwords, which clients send salted and hashed (KIP-554). The response
+//! has one result per user.
+//! Differences from Apache Kafka: results are sorted by user name.
 
 use std::collections::BTreeSet;
 
@@ -32,22 +32,22 @@ impl ApiHandler for AlterUserScramCredentials {
         let deletions = request
             .deletions
             .iter()
-            .map(|of| ScramDeletion { user: of.name.to_string(), mechanism: of.mechanism });
-        let upsertions = request.upsertions.iter().map(|of| ScramUpsertion {
-            user: of.name.to_string(),
-            mechanism: of.mechanism,
-            iterations: of.iterations,
-            salt: of.salt.to_vec(),
-            salted_password: of.salted_password.to_vec(),
+            .map(|item| ScramDeletion { user: item.name.to_string(), mechanism: item.mechanism });
+        let upsertions = request.upsertions.iter().map(|item| ScramUpsertion {
+            user: item.name.to_string(),
+            mechanism: item.mechanism,
+            iterations: item.iterations,
+            salt: item.salt.to_vec(),
+            salted_password: item.salted_password.to_vec(),
         });
         let command = AlterScramCredentials {
             deletions: deletions.collect(),
             upsertions: upsertions.collect(),
         };
         Reply::staged(async move {
-            let deleted = command.deletions.iter().map(|of| of.user.clone());
+            let deleted = command.deletions.iter().map(|item| item.user.clone());
             let users: BTreeSet<String> =
-                deleted.chain(command.upsertions.iter().map(|of| of.user.clone())).collect();
+                deleted.chain(command.upsertions.iter().map(|item| item.user.clone())).collect();
             let result = |user: &str, (code, message)| {
                 AlterUserScramCredentialsResult::default()
                     .with_user(wire::text(user))
@@ -55,9 +55,10 @@ impl ApiHandler for AlterUserScramCredentials {
                     .with_error_message(message)
             };
             let results = match controller.submit(command).await {
-                Ok(reply) => {
-                    reply.into_iter().map(|(user, of)| result(&user, wire::outcome(of))).collect()
-                }
+                Ok(reply) => reply
+                    .into_iter()
+                    .map(|(user, item)| result(&user, wire::outcome(item)))
+                    .collect(),
                 Err(code) => users.iter().map(|user| result(user, (code.code(), None))).collect(),
             };
             AlterUserScramCredentialsResponse::default().with_results(results)

@@ -1,13 +1,12 @@
 //! ApiVersions (key 18), versions 0-5.
 //!
-//! Behaviour: names every API of the table with the versions served, and from version 3 on the
-//! features (KIP-584). A version that does not exist is answered in the layout of version 0 with
-//! UNSUPPORTED_VERSION and the range of this API alone, so that a newer client can step down (KIP-511);
-//! its body is not looked at. From version 3 on the client's software name and version must be well
-//! formed. Below version 4 no feature is named whose least level is 0: Java clients before 3.9 that read
-//! features throw at it (KAFKA-17011). From version 5 on a client may say whom it means to reach: where that
-//! is somebody else, it is told to bootstrap again (KIP-1242).
-//! Differences from Apache Kafka: only what is served is named, APIs as well as features.
+//! Behaviour: lists every API with its supported versions, and from version 3 on the features (KIP-584). An
+//! unknown version gets a version 0 response with UNSUPPORTED_VERSION and only this API's range, so that a
+//! newer client can downgrade (KIP-511); the request body is not read. From version 3 on the client's
+//! software name and version must be well formed. Below version 4, features with a minimum level of 0 are
+//! omitted, because Java clients before 3.9 throw on them (KAFKA-17011). From version 5 on a client can name
+//! the cluster and broker that it expects, and must bootstrap again on a mismatch (KIP-1242).
+//! Differences from Apache Kafka: only supported APIs and features are listed.
 
 use std::ops::RangeInclusive;
 
@@ -25,10 +24,10 @@ use super::wire;
 
 /// From this version on the client names its software.
 const SOFTWARE_FROM: i16 = 3;
-/// From this version on a client takes features whose least level is 0.
-const LEAST_ZERO_FROM: i16 = 4;
-/// The node of a client that does not know one yet.
-const NOBODY: i32 = -1;
+/// From this version on clients accept features with a minimum level of 0.
+const MIN_LEVEL_ZERO_FROM: i16 = 4;
+/// The node id sent by a client that expects no particular broker.
+const NO_NODE: i32 = -1;
 
 #[derive(Debug)]
 pub(crate) struct ApiVersions;
@@ -43,27 +42,28 @@ impl ApiHandler for ApiVersions {
             || (is_software_text(&request.client_software_name)
                 && is_software_text(&request.client_software_version));
         let image = ctx.services.metadata.image();
-        let here = (image.cluster_id(), ctx.services.node_id.get());
-        let code = if well_formed { meets(&request, here) } else { ErrorCode::InvalidRequest };
+        let local = (image.cluster_id(), ctx.services.node_id.get());
+        let code =
+            if well_formed { check_target(&request, local) } else { ErrorCode::InvalidRequest };
         Reply::message(match code {
-            ErrorCode::None => served(ctx),
+            ErrorCode::None => supported_versions(ctx),
             code => ApiVersionsResponse(Fields::default().with_error_code(code.code())),
         })
     }
 }
 
-/// Whether the client has reached whom it means: a cluster and a broker, or neither.
-fn meets(request: &ApiVersionsRequest, here: (&str, i32)) -> ErrorCode {
+/// Checks that the client reached the cluster and broker that it expects. It must name both or neither.
+fn check_target(request: &ApiVersionsRequest, local: (&str, i32)) -> ErrorCode {
     match (request.cluster_id.as_deref(), request.node_id) {
-        (None, NOBODY) => ErrorCode::None,
-        (None, _) | (_, NOBODY) => ErrorCode::InvalidRequest,
-        (Some(cluster), node) if (cluster, node) == here => ErrorCode::None,
+        (None, NO_NODE) => ErrorCode::None,
+        (None, _) | (_, NO_NODE) => ErrorCode::InvalidRequest,
+        (Some(cluster), node) if (cluster, node) == local => ErrorCode::None,
         _ => ErrorCode::RebootstrapRequired,
     }
 }
 
-/// The answer to a version that does not exist, to be encoded as version 0.
-pub(crate) fn unknown_version() -> ApiVersionsResponse {
+/// The response to an unknown version. It must be encoded as version 0.
+pub(crate) fn unsupported_version() -> ApiVersionsResponse {
     let own = range(ApiVersionsRequest::KEY, &ApiVersions::VERSIONS);
     let code = ErrorCode::UnsupportedVersion.code();
     ApiVersionsResponse(Fields::default().with_error_code(code).with_api_keys(vec![own]))
@@ -76,16 +76,17 @@ fn range(key: i16, versions: &RangeInclusive<i16>) -> ApiVersion {
         .with_max_version(*versions.end())
 }
 
-/// What this broker serves.
-fn served(ctx: &RequestContext) -> ApiVersionsResponse {
-    let keys = ctx.services.served.iter().map(|api| range(api.key, &api.versions)).collect();
+/// The response that lists this broker's APIs and features.
+fn supported_versions(ctx: &RequestContext) -> ApiVersionsResponse {
+    let keys =
+        ctx.services.supported_apis.iter().map(|api| range(api.key, &api.versions)).collect();
     let image = ctx.services.metadata.image();
     let supported = readable_features(ctx.version)
         .map(|feature| {
             SupportedFeatureKey::default()
                 .with_name(wire::text(feature.name))
-                .with_min_version(feature.least)
-                .with_max_version(feature.greatest)
+                .with_min_version(feature.min_level)
+                .with_max_version(feature.max_level)
         })
         .collect();
     let finalized = image
@@ -109,10 +110,12 @@ fn served(ctx: &RequestContext) -> ApiVersionsResponse {
 
 /// The features that a client of this version can read.
 fn readable_features(version: i16) -> impl Iterator<Item = &'static SupportedFeature> {
-    SUPPORTED_FEATURES.iter().filter(move |feature| version >= LEAST_ZERO_FROM || feature.least > 0)
+    SUPPORTED_FEATURES
+        .iter()
+        .filter(move |feature| version >= MIN_LEVEL_ZERO_FROM || feature.min_level > 0)
 }
 
-/// A cluster that an earlier release formed may have finalized what this one does not serve.
+/// A cluster formed by an earlier release may have finalized a feature that this release does not support.
 fn is_supported(feature: &str) -> bool {
     SUPPORTED_FEATURES.iter().any(|supported| supported.name == feature)
 }
@@ -133,23 +136,23 @@ mod tests {
 
     #[test]
     fn older_clients_see_no_feature_that_begins_at_zero() {
-        assert!(SUPPORTED_FEATURES.iter().any(|feature| feature.least == 0));
-        assert!(readable_features(3).all(|feature| feature.least > 0));
+        assert!(SUPPORTED_FEATURES.iter().any(|feature| feature.min_level == 0));
+        assert!(readable_features(3).all(|feature| feature.min_level > 0));
         assert!(readable_features(3).any(|feature| feature.name == "metadata.version"));
         assert_eq!(readable_features(4).count(), SUPPORTED_FEATURES.len());
     }
 
     #[test]
-    fn a_client_that_means_somebody_else_bootstraps_again() {
-        let asked = |cluster: Option<&'static str>, node_id| {
+    fn a_client_that_expects_another_broker_bootstraps_again() {
+        let check = |cluster: Option<&'static str>, node_id| {
             let cluster_id = cluster.map(StrBytes::from_static_str);
             let request = ApiVersionsRequest { cluster_id, node_id, ..Default::default() };
-            meets(&request, ("c", 1))
+            check_target(&request, ("c", 1))
         };
-        assert_eq!([asked(None, NOBODY), asked(Some("c"), 1)], [ErrorCode::None; 2]);
-        let elsewhere = [asked(Some("d"), 1), asked(Some("c"), 2)];
+        assert_eq!([check(None, NO_NODE), check(Some("c"), 1)], [ErrorCode::None; 2]);
+        let elsewhere = [check(Some("d"), 1), check(Some("c"), 2)];
         assert_eq!(elsewhere, [ErrorCode::RebootstrapRequired; 2]);
-        let halves = [asked(None, 1), asked(Some("c"), NOBODY)];
+        let halves = [check(None, 1), check(Some("c"), NO_NODE)];
         assert_eq!(halves, [ErrorCode::InvalidRequest; 2]);
     }
 

@@ -1,10 +1,10 @@
 //! ConsumerGroupDescribe (key 69), versions 0-1.
 //!
-//! Behaviour: a group of the consumer protocol with what each member says, holds and is to hold; any other
-//! group gets GROUP_ID_NOT_FOUND with the reason. Authorised operations (KIP-430) are those of a broker
-//! without an authorizer: all of them. From v1 on members of the classic protocol are told apart (KIP-1099).
-//! Differences from Apache Kafka: groups come in the order of the request, partitions in that of their
-//! topics' ids.
+//! Behaviour: describes a consumer protocol group with each member's metadata, assignment and target
+//! assignment. Any other group gets GROUP_ID_NOT_FOUND with the reason. The handler reports all operations as
+//! authorized (KIP-430), as a broker without an authorizer does. From v1 on classic members are marked
+//! (KIP-1099).
+//! Differences from Apache Kafka: groups are in request order, and partitions are sorted by topic id.
 
 use kafka_protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
@@ -17,12 +17,12 @@ use ottla_coordinator::group::{
     DescribedConsumer, DescribedConsumerGroup, DescribedPartitions, Input, Reply as GroupReply,
 };
 
-use super::consumer_group_heartbeat::is_served;
-use super::described::{self, Described, Kind};
+use super::consumer_group_heartbeat::is_supported;
+use super::group_describe::{self, DescribeResult, DescribeSpec};
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 
-/// A member's type where it speaks the classic protocol, and where it does not.
+/// The member types for the classic and the consumer protocol.
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
@@ -38,16 +38,16 @@ impl ApiHandler for ConsumerGroupDescribe {
         ctx: &RequestContext,
         request: ConsumerGroupDescribeRequest,
     ) -> Reply<ConsumerGroupDescribeResponse> {
-        let operations = described::operations(request.include_authorized_operations);
-        let kind = Kind {
-            is_served: is_served(ctx),
-            ask: Input::DescribeConsumerGroups,
-            read: |reply| match reply {
+        let operations = group_describe::operations(request.include_authorized_operations);
+        let kind = DescribeSpec {
+            is_supported: is_supported(ctx),
+            input: Input::DescribeConsumerGroups,
+            extract: |reply| match reply {
                 GroupReply::DescribeConsumerGroups(groups) => Some(groups),
                 _ => None,
             },
         };
-        let write = move |id: StrBytes, group: Described<DescribedConsumerGroup>| match group {
+        let write = move |id: StrBytes, group: DescribeResult<DescribedConsumerGroup>| match group {
             Ok(group) => describe(id.into(), &group, operations),
             Err((code, message)) => DescribedGroup::default()
                 .with_group_id(id.into())
@@ -55,7 +55,7 @@ impl ApiHandler for ConsumerGroupDescribe {
                 .with_error_message(message),
         };
         let ids = request.group_ids.into_iter().map(|id| id.0);
-        described::describe(ctx, kind, ids, write, |groups| {
+        group_describe::describe(ctx, kind, ids, write, |groups| {
             ConsumerGroupDescribeResponse::default().with_groups(groups)
         })
     }
@@ -74,27 +74,27 @@ fn describe(id: GroupId, group: &DescribedConsumerGroup, operations: i32) -> Des
 }
 
 fn member(member: &DescribedConsumer) -> Member {
-    let of = &member.metadata;
+    let metadata = &member.metadata;
     Member::default()
         .with_member_id(wire::text(&member.member_id))
-        .with_instance_id(of.instance_id.as_deref().map(wire::text))
-        .with_rack_id(of.rack_id.as_deref().map(wire::text))
+        .with_instance_id(metadata.instance_id.as_deref().map(wire::text))
+        .with_rack_id(metadata.rack_id.as_deref().map(wire::text))
         .with_member_epoch(member.member_epoch)
-        .with_client_id(wire::text(&of.client_id))
-        .with_client_host(wire::text(&of.client_host))
-        .with_subscribed_topic_names(of.topics.iter().map(wire::topic_name).collect())
-        .with_subscribed_topic_regex(Some(wire::text(&of.expression)))
+        .with_client_id(wire::text(&metadata.client_id))
+        .with_client_host(wire::text(&metadata.client_host))
+        .with_subscribed_topic_names(metadata.topics.iter().map(wire::topic_name).collect())
+        .with_subscribed_topic_regex(Some(wire::text(&metadata.regex)))
         .with_assignment(assignment(&member.assigned))
         .with_target_assignment(assignment(&member.target))
-        .with_member_type(if of.classic.is_some() { CLASSIC } else { CONSUMER })
+        .with_member_type(if metadata.classic.is_some() { CLASSIC } else { CONSUMER })
 }
 
 fn assignment(partitions: &[DescribedPartitions]) -> Assignment {
-    let topic = |of: &DescribedPartitions| {
+    let topic = |assigned: &DescribedPartitions| {
         TopicPartitions::default()
-            .with_topic_id(of.id)
-            .with_topic_name(wire::topic_name(&of.name))
-            .with_partitions(of.partitions.clone())
+            .with_topic_id(assigned.id)
+            .with_topic_name(wire::topic_name(&assigned.name))
+            .with_partitions(assigned.partitions.clone())
     };
     Assignment::default().with_topic_partitions(partitions.iter().map(topic).collect())
 }

@@ -1,20 +1,21 @@
-//! What every handler gets beside the request.
+//! The context that every handler receives with its request.
 //!
-//! Owns: [`RequestContext`]: who asks, by which version, and the ways to what handlers ask. Never: a rule.
+//! [`RequestContext`] holds the client's identity, the API version and the broker's services. It has no API
+//! logic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Now};
-use ottla_rights::Rights;
+use ottla_rights::Permissions;
 
 use super::active_controller::ActiveController;
+use crate::client_session::ConnectionInfo;
 use crate::endpoints::BrokerAddress;
 use crate::services::Services;
-use crate::visitor::ConnectionInfo;
 
-/// Who asks, when, and whom a handler may ask.
+/// The sender and time of a request, and the services that its handler can use.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestContext {
     pub services: Arc<Services>,
@@ -22,38 +23,38 @@ pub(crate) struct RequestContext {
     pub version: i16,
     pub correlation_id: i32,
     pub client_id: Option<Arc<str>>,
-    /// Length of the whole request frame, which a slice of it keeps in memory.
+    /// Length of the request frame. Any slice of the frame keeps all of it in memory.
     pub frame_bytes: usize,
-    /// Both clocks when the request was dispatched.
+    /// The monotonic and wall time at which the request was dispatched.
     pub now: Now,
-    /// The broker that the client is connected to: this one, unless the request was passed on.
-    pub through: NodeId,
-    /// Set where no controller answered: the request is to be answered with this, in its own shape
-    /// (handlers ask [`Self::controller`]).
-    pub refused: Option<ErrorCode>,
-    /// The broker that asks on its own behalf, over the links between brokers.
-    pub broker: Option<NodeId>,
+    /// The broker that the client is connected to: this one, unless the request was forwarded.
+    pub origin_node: NodeId,
+    /// Set if no controller responded. The handler must return this code in its API's response format, and
+    /// gets it through [`Self::controller`].
+    pub controller_error: Option<ErrorCode>,
+    /// Set if a broker sent the request on its own behalf, over a peer link.
+    pub from_broker: Option<NodeId>,
 }
 
 impl RequestContext {
-    /// Who carries out changes of metadata.
+    /// The controller that executes metadata changes.
     pub(crate) fn controller(&self) -> ActiveController {
-        ActiveController::of(&self.services, self.refused, self.now)
+        ActiveController::new(&self.services, self.controller_error, self.now)
     }
 
-    /// What the client may do; `None` where it is not asked for rights.
-    pub(crate) fn rights(&self) -> Option<Arc<Rights>> {
-        if self.broker.is_some() {
+    /// The client's permissions; `None` if the request needs no authorization.
+    pub(crate) fn permissions(&self) -> Option<Arc<Permissions>> {
+        if self.from_broker.is_some() {
             return None;
         }
         let (image, connection) = (self.services.metadata.image(), &self.connection);
         let (acls, host) = (image.security().acls(), connection.peer.ip());
-        self.services.access.rights(&connection.visitor, acls, host)
+        self.services.access.permissions(&connection.client, acls, host)
     }
 
-    /// Those of `nodes` that the client may talk to, as it reaches them: what answers carry beside a new
-    /// leader's id (KIP-951).
-    pub(crate) fn brokers_among(&self, nodes: &BTreeSet<NodeId>) -> Vec<BrokerAddress> {
+    /// The addresses of those `nodes` that the client can reach. Responses carry them with a new leader's id
+    /// (KIP-951).
+    pub(crate) fn broker_addresses(&self, nodes: &BTreeSet<NodeId>) -> Vec<BrokerAddress> {
         if nodes.is_empty() {
             return Vec::new();
         }

@@ -1,7 +1,7 @@
 //! CreateAcls (key 30), versions 1-3.
 //!
-//! Behaviour: adds ACLs, each by itself; one that is there already is no error. Without an authorizer each is
-//! SECURITY_DISABLED. A creation with an unknown element closes the connection.
+//! Behaviour: adds each ACL independently; an existing ACL is not an error. Without an authorizer each gets
+//! SECURITY_DISABLED. An ACL with an unknown element closes the connection.
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -10,7 +10,7 @@ use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use ottla_coordinator::metadata::{AclBinding, CreateAcls as CreateAclsCommand};
 use ottla_protocol::error_code::ErrorCode;
 
-use super::handler::{Answer, ApiHandler, Reply, RequestContext, Route};
+use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext, Route};
 use super::wire;
 
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl ApiHandler for CreateAcls {
             ])
         });
         if let Some(reason) = unknown {
-            return Reply::Done(Answer::Disconnect(reason));
+            return Reply::Done(HandlerOutput::Disconnect(reason));
         }
         let count = request.creations.len();
         let result = |(code, message)| {
@@ -41,8 +41,8 @@ impl ApiHandler for CreateAcls {
         let response = CreateAclsResponse::default();
         if ctx.services.access.authorizer().is_none() {
             let message = Some(wire::text("No Authorizer is configured."));
-            let refused = result((ErrorCode::SecurityDisabled.code(), message));
-            return Reply::message(response.with_results(vec![refused; count]));
+            let rejected = result((ErrorCode::SecurityDisabled.code(), message));
+            return Reply::message(response.with_results(vec![rejected; count]));
         }
         let controller = ctx.controller();
         let command = CreateAclsCommand(request.creations.iter().map(binding).collect());
@@ -50,10 +50,10 @@ impl ApiHandler for CreateAcls {
             response.with_results(match controller.submit(command).await {
                 Ok(reply) => reply
                     .into_iter()
-                    .map(|of| match wire::outcome(of) {
-                        // Kafka's own of what went well.
+                    .map(|created| match wire::outcome(created) {
+                        // Kafka sends an empty message on success.
                         (code, None) => result((code, Some(wire::text("")))),
-                        refused => result(refused),
+                        rejected => result(rejected),
                     })
                     .collect(),
                 Err(code) => vec![result((code.code(), None)); count],

@@ -1,11 +1,11 @@
 //! CreateDelegationToken (key 38), versions 1-3.
 //!
-//! Behaviour: a client that has proven who it is gets a token by which others come in its name (KIP-48), and
-//! with the right CREATE_TOKENS one in somebody else's (version 3, KIP-373). Who came by a token itself, or
-//! without a name, is refused: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
-//! Differences from Apache Kafka: an owner that is no user is INVALID_PRINCIPAL_TYPE, as a renewer is. Kafka
-//! makes the token, and whoever comes by it is the user of that name. An owner without a type is a user;
-//! Kafka fails on it.
+//! Behaviour: an authenticated client gets a token with which other clients can authenticate as its principal
+//! (KIP-48). With the CREATE_TOKENS permission it can get one for another owner (version 3, KIP-373). A
+//! client that is anonymous or authenticated by a token gets DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+//! Differences from Apache Kafka: an owner that is not a user gets INVALID_PRINCIPAL_TYPE, as a renewer does;
+//! Kafka creates the token, which then authenticates as the user of that name. An owner without a type is a
+//! user; Kafka fails on it.
 
 use kafka_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use ottla_coordinator::metadata::{CreateToken, TokenError};
@@ -17,7 +17,7 @@ use ottla_security::principal::USER;
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
 use super::wire;
 
-/// From this version on a token can be made for somebody else, and answers say who asked.
+/// From this version on a token can have another owner, and responses name the requester.
 const OWNER_FROM: i16 = 3;
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl ApiHandler for CreateDelegationToken {
         ctx: &RequestContext,
         request: CreateDelegationTokenRequest,
     ) -> Reply<CreateDelegationTokenResponse> {
-        let requester = Principal::clone(ctx.connection.visitor.session().principal());
+        let requester = Principal::clone(ctx.connection.client.session().principal());
         let owner = match request.owner_principal_name.filter(|name| !name.is_empty()) {
             Some(name) => {
                 let kind = request.owner_principal_type.filter(|kind| !kind.is_empty());
@@ -44,51 +44,62 @@ impl ApiHandler for CreateDelegationToken {
             }
             None => requester.clone(),
         };
-        let answer = answer(ctx.version, &owner, &requester);
-        if let Some(code) = refusal(ctx, &owner, &requester) {
-            return Reply::message(refused(answer, code));
+        let response = base_response(ctx.version, &owner, &requester);
+        if let Some(code) = authorization_error(ctx, &owner, &requester) {
+            return Reply::message(error_response(response, code));
         }
         let renewers = request.renewers.iter();
-        let renewers = renewers.map(|of| wire::principal(&of.principal_type, &of.principal_name));
+        let renewers = renewers
+            .map(|renewer| wire::principal(&renewer.principal_type, &renewer.principal_name));
         let command = CreateToken {
             owner,
             requester,
             renewers: renewers.collect(),
-            lifetime: wire::positive_span(request.max_lifetime_ms),
+            lifetime: wire::positive_duration(request.max_lifetime_ms),
             now: ctx.now.wall,
         };
         let controller = ctx.controller();
         Reply::staged(async move {
             match controller.submit(command).await {
-                Ok(Ok((token, hmac))) => answer
+                Ok(Ok((token, hmac))) => response
                     .with_issue_timestamp_ms(token.issue_timestamp.get())
                     .with_expiry_timestamp_ms(token.expiration_timestamp.get())
                     .with_max_timestamp_ms(token.max_timestamp.get())
                     .with_token_id(wire::text(&token.token_id))
                     .with_hmac(hmac.0.into()),
-                // Kafka's brokers refuse with times of -1, its controller with 0.
+                // Errors from Kafka's brokers have timestamps of -1, errors from its controller 0.
                 Ok(Err(error)) if error != TokenError::PrincipalType => {
-                    answer.with_error_code(error.code().code())
+                    response.with_error_code(error.code().code())
                 }
-                Ok(Err(error)) => refused(answer, error.code()),
-                Err(code) => refused(answer, code),
+                Ok(Err(error)) => error_response(response, error.code()),
+                Err(code) => error_response(response, code),
             }
         })
     }
 }
 
-/// Why the client gets no token for this owner, whatever the controller says.
-fn refusal(ctx: &RequestContext, owner: &Principal, requester: &Principal) -> Option<ErrorCode> {
-    if !ctx.connection.visitor.session().may_delegate() {
+/// The error for a client that may not create a token for this owner. Checked before the controller is
+/// called.
+fn authorization_error(
+    ctx: &RequestContext,
+    owner: &Principal,
+    requester: &Principal,
+) -> Option<ErrorCode> {
+    if !ctx.connection.client.session().may_delegate() {
         return Some(ErrorCode::DelegationTokenRequestNotAllowed);
     }
-    let rights = ctx.rights().filter(|_| owner != requester)?;
-    let may = rights.may(Operation::CreateTokens, ResourceKind::User, &owner.to_string());
-    (!may).then_some(ErrorCode::DelegationTokenAuthorizationFailed)
+    let permissions = ctx.permissions().filter(|_| owner != requester)?;
+    let is_allowed =
+        permissions.may(Operation::CreateTokens, ResourceKind::User, &owner.to_string());
+    (!is_allowed).then_some(ErrorCode::DelegationTokenAuthorizationFailed)
 }
 
-/// An answer that says whose token it is about.
-fn answer(version: i16, owner: &Principal, requester: &Principal) -> CreateDelegationTokenResponse {
+/// A response with only the owner and the requester set.
+fn base_response(
+    version: i16,
+    owner: &Principal,
+    requester: &Principal,
+) -> CreateDelegationTokenResponse {
     let response = CreateDelegationTokenResponse::default()
         .with_principal_type(wire::text(&owner.kind))
         .with_principal_name(wire::text(&owner.name));
@@ -100,7 +111,7 @@ fn answer(version: i16, owner: &Principal, requester: &Principal) -> CreateDeleg
         .with_token_requester_principal_name(wire::text(&requester.name))
 }
 
-fn refused(
+fn error_response(
     response: CreateDelegationTokenResponse,
     code: ErrorCode,
 ) -> CreateDelegationTokenResponse {

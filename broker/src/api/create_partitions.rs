@@ -1,19 +1,19 @@
 //! CreatePartitions (key 37), versions 0-3.
 //!
-//! Behaviour: topics grow to a count, with the controller's or the client's replicas; they never
-//! shrink. Names that stand twice are refused, first and once.
-//! Differences from Apache Kafka: none in the answers that `tests/differential` compares.
+//! Behaviour: raises the partition count of topics, with replicas assigned by the controller or the client.
+//! Topics never shrink. Duplicate names are rejected, and listed once at the start of the response.
+//! Differences from Apache Kafka: none in the responses that `tests/differential` compares.
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse, TopicName};
 use ottla_coordinator::metadata::{
-    ControllerError, CreatePartitions as CreatePartitionsCommand, GrownTopic, Validation,
+    ControllerError, CreatePartitions as CreatePartitionsCommand, NewPartitions, Validation,
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_rights::Completion;
 
-use super::handler::{ApiHandler, Meter, Reply, RequestContext, Route};
+use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
 use super::wire;
 
 /// From this version on THROTTLING_QUOTA_EXCEEDED is understood.
@@ -36,15 +36,17 @@ impl ApiHandler for CreatePartitions {
         ctx: &RequestContext,
         request: CreatePartitionsRequest,
     ) -> Reply<CreatePartitionsResponse> {
-        let controller = ctx.controller().within(ctx.now, request.timeout_ms);
+        let controller = ctx.controller().with_timeout(ctx.now, request.timeout_ms);
         let names: Vec<TopicName> = request.topics.iter().map(|topic| topic.name.clone()).collect();
         let command = CreatePartitionsCommand {
-            topics: request.topics.into_iter().map(grown).collect(),
+            topics: request.topics.into_iter().map(convert_topic).collect(),
             validation: Validation::from_validate_only(request.validate_only),
         };
         Reply::staged(async move {
             let results = match controller.submit(command).await {
-                Ok(reply) => reply.into_iter().map(|(name, of)| result(&name, of)).collect(),
+                Ok(reply) => {
+                    reply.into_iter().map(|(name, outcome)| result(&name, outcome)).collect()
+                }
                 Err(code) => names
                     .into_iter()
                     .map(|name| {
@@ -59,35 +61,35 @@ impl ApiHandler for CreatePartitions {
         })
     }
 
-    fn mutate(
+    fn apply_mutation_quota(
         ctx: &RequestContext,
         request: &mut CreatePartitionsRequest,
-        meter: &mut Meter,
+        quota: &mut QuotaAccounting,
     ) -> Option<Completion<CreatePartitionsResponse>> {
         if request.validate_only {
             return None;
         }
-        let more = |topic: &CreatePartitionsTopic| {
+        let added = |topic: &CreatePartitionsTopic| {
             let known = ctx.services.topics.by_name(&topic.name);
-            let there = known.map_or(0, |known| known.partition_count());
-            usize::try_from(topic.count).unwrap_or_default().saturating_sub(there)
+            let current = known.map_or(0, |known| known.partition_count());
+            usize::try_from(topic.count).unwrap_or_default().saturating_sub(current)
         };
-        let excess = meter.take_excess(&mut request.topics, ctx.version >= THROTTLED_FROM, more);
-        wire::told(excess, |excess, response: &mut CreatePartitionsResponse| {
+        let excess = quota.take_excess(&mut request.topics, ctx.version >= THROTTLED_FROM, added);
+        wire::completion(excess, |excess, response: &mut CreatePartitionsResponse| {
             let code = ErrorCode::ThrottlingQuotaExceeded;
             response.results.extend(excess.into_iter().map(|topic| {
                 CreatePartitionsTopicResult::default()
                     .with_name(topic.name)
                     .with_error_code(code.code())
-                    .with_error_message(wire::words(code))
+                    .with_error_message(wire::default_message(code))
             }));
         })
     }
 }
 
-fn grown(topic: CreatePartitionsTopic) -> GrownTopic {
+fn convert_topic(topic: CreatePartitionsTopic) -> NewPartitions {
     let lists = topic.assignments;
-    GrownTopic {
+    NewPartitions {
         name: topic.name.to_string(),
         count: topic.count,
         assignments: lists

@@ -1,8 +1,9 @@
 //! CreateTopics (key 19), versions 2-7.
 //!
-//! Behaviour: each topic by itself, one answer per name; names that stand twice come last, once. -1
-//! partitions or replicas are the broker's defaults (KIP-464). Version 5 and up report what holds for
-//! the new topic (KIP-525), version 7 its id (KIP-516). The answer leaves when the topics are served.
+//! Behaviour: creates each topic independently, with one result per name; duplicate names are listed once, at
+//! the end. A partition count or replication factor of -1 means the broker's default (KIP-464). Versions 5
+//! and up return the new topic's configuration (KIP-525), version 7 its id (KIP-516). The response is sent
+//! once the topics are served.
 //! Differences from Apache Kafka: topic configs include those that begin with `ottla.`.
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -17,7 +18,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::PartitionId;
 use ottla_rights::Completion;
 
-use super::handler::{ApiHandler, Meter, Reply, RequestContext, Route};
+use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
 use super::wire;
 
 /// From this version on THROTTLING_QUOTA_EXCEEDED is understood.
@@ -37,7 +38,7 @@ impl ApiHandler for CreateTopics {
     }
 
     fn handle(ctx: &RequestContext, request: CreateTopicsRequest) -> Reply<CreateTopicsResponse> {
-        let controller = ctx.controller().within(ctx.now, request.timeout_ms);
+        let controller = ctx.controller().with_timeout(ctx.now, request.timeout_ms);
         let names: Vec<TopicName> = request.topics.iter().map(|topic| topic.name.clone()).collect();
         let command = CreateTopicsCommand {
             topics: request.topics.into_iter().map(new_topic).collect(),
@@ -48,16 +49,16 @@ impl ApiHandler for CreateTopics {
                 Ok(reply) => {
                     reply.topics.into_iter().map(|(name, topic)| result(&name, topic)).collect()
                 }
-                Err(code) => names.into_iter().map(|name| refused(name, code)).collect(),
+                Err(code) => names.into_iter().map(|name| error_result(name, code)).collect(),
             };
             CreateTopicsResponse::default().with_topics(results)
         })
     }
 
-    fn mutate(
+    fn apply_mutation_quota(
         ctx: &RequestContext,
         request: &mut CreateTopicsRequest,
-        meter: &mut Meter,
+        quota: &mut QuotaAccounting,
     ) -> Option<Completion<CreateTopicsResponse>> {
         if request.validate_only {
             return None;
@@ -67,18 +68,16 @@ impl ApiHandler for CreateTopics {
             if ctx.services.topics.by_name(&topic.name).is_some() {
                 return 0;
             }
-            let asked = if topic.num_partitions < 0 { default } else { topic.num_partitions };
-            usize::try_from(asked).unwrap_or_default().max(topic.assignments.len())
+            let requested = if topic.num_partitions < 0 { default } else { topic.num_partitions };
+            usize::try_from(requested).unwrap_or_default().max(topic.assignments.len())
         };
-        let understands = ctx.version >= THROTTLED_FROM;
-        let excess = meter.take_excess(&mut request.topics, understands, partitions);
-        wire::told(excess, |excess, response: &mut CreateTopicsResponse| {
+        let is_strict = ctx.version >= THROTTLED_FROM;
+        let excess = quota.take_excess(&mut request.topics, is_strict, partitions);
+        wire::completion(excess, |excess, response: &mut CreateTopicsResponse| {
             let code = ErrorCode::ThrottlingQuotaExceeded;
-            response.topics.extend(
-                excess
-                    .into_iter()
-                    .map(|topic| refused(topic.name, code).with_error_message(wire::words(code))),
-            );
+            response.topics.extend(excess.into_iter().map(|topic| {
+                error_result(topic.name, code).with_error_message(wire::default_message(code))
+            }));
         })
     }
 }
@@ -91,7 +90,9 @@ fn new_topic(topic: CreatableTopic) -> NewTopic {
         assignments: topic
             .assignments
             .iter()
-            .map(|of| (PartitionId(of.partition_index), wire::node_ids(&of.broker_ids)))
+            .map(|assigned| {
+                (PartitionId(assigned.partition_index), wire::node_ids(&assigned.broker_ids))
+            })
             .collect(),
         configs: topic
             .configs
@@ -101,7 +102,7 @@ fn new_topic(topic: CreatableTopic) -> NewTopic {
     }
 }
 
-fn refused(name: TopicName, code: ErrorCode) -> CreatableTopicResult {
+fn error_result(name: TopicName, code: ErrorCode) -> CreatableTopicResult {
     CreatableTopicResult::default()
         .with_name(name)
         .with_error_code(code.code())
@@ -113,7 +114,7 @@ fn result(name: &str, topic: Result<CreatedTopic, ControllerError>) -> Creatable
     let topic = match topic {
         Ok(topic) => topic,
         Err(error) => {
-            return refused(name, error.code())
+            return error_result(name, error.code())
                 .with_error_message(wire::message(error.message()))
                 .with_configs(Some(Vec::new()));
         }

@@ -1,6 +1,6 @@
 //! DeleteAcls (key 31), versions 1-3.
 //!
-//! Behaviour: takes away the ACLs that filters take, and names them. Without an authorizer each filter is
+//! Behaviour: deletes and returns the ACLs that match the filters. Without an authorizer each filter gets
 //! SECURITY_DISABLED. A filter with an unknown element closes the connection.
 //! Differences from Apache Kafka: none intended.
 
@@ -13,7 +13,7 @@ use ottla_coordinator::metadata::{ControllerError, DeleteAcls as DeleteAclsComma
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::Acl;
 
-use super::handler::{Answer, ApiHandler, Reply, RequestContext, Route};
+use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext, Route};
 use super::wire;
 
 #[derive(Debug)]
@@ -27,31 +27,32 @@ impl ApiHandler for DeleteAcls {
 
     fn handle(ctx: &RequestContext, request: DeleteAclsRequest) -> Reply<DeleteAclsResponse> {
         let unknown =
-            request.filters.iter().find_map(|of| wire::unknown_acl_element(&elements(of)));
+            request.filters.iter().find_map(|filter| wire::unknown_acl_element(&elements(filter)));
         if let Some(reason) = unknown {
-            return Reply::Done(Answer::Disconnect(reason));
+            return Reply::Done(HandlerOutput::Disconnect(reason));
         }
         let (count, response) = (request.filters.len(), DeleteAclsResponse::default());
-        let refused = |code: ErrorCode, message: Option<&str>| {
-            let refused = DeleteAclsFilterResult::default()
+        let rejected = |code: ErrorCode, message: Option<&str>| {
+            let rejected = DeleteAclsFilterResult::default()
                 .with_error_code(code.code())
                 .with_error_message(message.map(wire::text));
-            vec![refused; count]
+            vec![rejected; count]
         };
         if ctx.services.access.authorizer().is_none() {
             let message = Some("No Authorizer is configured.");
-            let refused = refused(ErrorCode::SecurityDisabled, message);
-            return Reply::message(response.with_filter_results(refused));
+            let rejected = rejected(ErrorCode::SecurityDisabled, message);
+            return Reply::message(response.with_filter_results(rejected));
         }
         let controller = ctx.controller();
-        let filters = request.filters.iter().map(|of| {
-            let texts = [&of.resource_name_filter, &of.principal_filter, &of.host_filter];
-            wire::acl_filter(elements(of), texts)
+        let filters = request.filters.iter().map(|filter| {
+            let texts =
+                [&filter.resource_name_filter, &filter.principal_filter, &filter.host_filter];
+            wire::acl_filter(elements(filter), texts)
         });
-        // A filter with a number that nobody has takes nothing.
+        // A filter with an undefined enum value deletes nothing.
         let Some(filters) = filters.collect::<Option<Vec<_>>>() else {
-            let refused = refused(ErrorCode::InvalidRequest, Some("Unknown filter element."));
-            return Reply::message(response.with_filter_results(refused));
+            let rejected = rejected(ErrorCode::InvalidRequest, Some("Unknown filter element."));
+            return Reply::message(response.with_filter_results(rejected));
         };
         let command = DeleteAclsCommand(filters);
         Reply::staged(async move {
@@ -79,7 +80,7 @@ fn result(deleted: Result<Vec<Acl>, ControllerError>) -> DeleteAclsFilterResult 
     let result = DeleteAclsFilterResult::default();
     match deleted {
         Ok(acls) => {
-            let told = acls.iter().map(|acl| {
+            let matching = acls.iter().map(|acl| {
                 DeleteAclsMatchingAcl::default()
                     .with_error_message(None)
                     .with_resource_type(acl.resource.id())
@@ -90,7 +91,7 @@ fn result(deleted: Result<Vec<Acl>, ControllerError>) -> DeleteAclsFilterResult 
                     .with_operation(acl.operation.id())
                     .with_permission_type(acl.permission.id())
             });
-            result.with_error_message(None).with_matching_acls(told.collect())
+            result.with_error_message(None).with_matching_acls(matching.collect())
         }
         Err(error) => result
             .with_error_code(error.code().code())

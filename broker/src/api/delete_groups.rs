@@ -1,8 +1,8 @@
 //! DeleteGroups (key 42), versions 0-3.
 //!
-//! Behaviour: empty groups are deleted with their offsets; see `coordinator::group`. A group that is
-//! named twice is deleted, and answered, once. From version 3 on the answer says in words why a group stays.
-//! Differences from Apache Kafka: results come in the order of the request, and each refusal has its words.
+//! Behaviour: deletes empty groups with their offsets; see `coordinator::group`. A duplicate group is deleted
+//! and listed once. From version 3 on results have an error message.
+//! Differences from Apache Kafka: results are in request order, and every error has a message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, Delete
 
 use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::share_group_offsets::{Results, forget};
-use super::sharing::is_served;
+use super::share_group_offsets::{PartitionResults, delete_offsets};
+use super::share_member::is_supported;
 use super::wire;
-use crate::coordinators::groups::Answer;
+use crate::coordinators::groups::GroupReplyHandle;
 
 #[derive(Debug)]
 pub(crate) struct DeleteGroups;
@@ -31,38 +31,43 @@ impl ApiHandler for DeleteGroups {
         let mut groups = request.0.groups_names;
         let mut seen = BTreeSet::new();
         groups.retain(|group| seen.insert(group.clone()));
-        if !is_served(ctx) {
+        if !is_supported(ctx) {
             return Reply::staged(gather(submit(ctx, groups, &BTreeMap::new())));
         }
         let ctx = ctx.clone();
         Reply::staged(async move {
-            let kept = forget_shares(&ctx, &groups).await;
-            gather(submit(&ctx, groups, &kept)).await
+            let blocked = delete_share_state(&ctx, &groups).await;
+            gather(submit(&ctx, groups, &blocked)).await
         })
     }
 }
 
-/// What is kept of share groups goes first, so that none of it is left behind: a group of the same name would
-/// begin there. Gives the groups that have to stay for that, and why.
-async fn forget_shares(ctx: &RequestContext, groups: &[GroupId]) -> BTreeMap<GroupId, GroupError> {
-    let mut kept = BTreeMap::new();
+/// Deletes share group state before the groups, because a new group of the same name would resume from any
+/// leftover. Returns the groups that must stay because this failed, with their errors.
+async fn delete_share_state(
+    ctx: &RequestContext,
+    groups: &[GroupId],
+) -> BTreeMap<GroupId, GroupError> {
+    let mut blocked = BTreeMap::new();
     for group in groups {
-        if let Err(error) = forgotten(forget(ctx, &wire::shared(&group.0), None).await) {
+        if let Err(error) =
+            check_state_deleted(delete_offsets(ctx, &wire::shared(&group.0), None).await)
+        {
             tracing::warn!(group = %&*group.0, %error, "what is kept of a share group cannot be deleted");
-            kept.insert(group.clone(), error);
+            blocked.insert(group.clone(), error);
         }
     }
-    kept
+    blocked
 }
 
-/// Whether the group's coordinator may be asked to delete the group.
-fn forgotten(outcome: Result<Results, ErrorCode>) -> Result<(), GroupError> {
-    let is_kept = |results: &Results| {
+/// Succeeds if the deletion can go on to the group coordinator.
+fn check_state_deleted(outcome: Result<PartitionResults, ErrorCode>) -> Result<(), GroupError> {
+    let has_failure = |results: &PartitionResults| {
         results.iter().flat_map(|(_, _, of_topic)| of_topic).any(|(_, result)| result.is_err())
     };
     match outcome {
-        Ok(results) if !is_kept(&results) => Ok(()),
-        // A group of another kind, none, or one with members: the coordinator says so.
+        Ok(results) if !has_failure(&results) => Ok(()),
+        // The group is of another type, is missing or has members: the coordinator decides.
         Err(ErrorCode::GroupIdNotFound | ErrorCode::NonEmptyGroup) => Ok(()),
         Err(ErrorCode::NotCoordinator) => Err(GroupError::NotCoordinator),
         Err(ErrorCode::CoordinatorLoadInProgress) => Err(GroupError::CoordinatorLoadInProgress),
@@ -73,26 +78,28 @@ fn forgotten(outcome: Result<Results, ErrorCode>) -> Result<(), GroupError> {
 fn submit(
     ctx: &RequestContext,
     groups: Vec<GroupId>,
-    kept: &BTreeMap<GroupId, GroupError>,
-) -> Vec<(GroupId, Result<Answer, GroupError>)> {
-    let ask = |group: GroupId| {
-        if let Some(error) = kept.get(&group) {
+    blocked: &BTreeMap<GroupId, GroupError>,
+) -> Vec<(GroupId, Result<GroupReplyHandle, GroupError>)> {
+    let submit_one = |group: GroupId| {
+        if let Some(error) = blocked.get(&group) {
             return (group, Err(*error));
         }
         let id: Arc<str> = wire::shared(&group.0);
         let wanted = vec![Arc::clone(&id)];
-        let answer =
+        let pending =
             ctx.services.groups.submit(&id, ctx.now, |token| Input::DeleteGroups(token, wanted));
-        (group, answer)
+        (group, pending)
     };
-    groups.into_iter().map(ask).collect()
+    groups.into_iter().map(submit_one).collect()
 }
 
-async fn gather(submitted: Vec<(GroupId, Result<Answer, GroupError>)>) -> DeleteGroupsResponse {
+async fn gather(
+    submitted: Vec<(GroupId, Result<GroupReplyHandle, GroupError>)>,
+) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(submitted.len());
-    for (id, answer) in submitted {
-        let reply = match answer {
-            Ok(answer) => answer.wait().await,
+    for (id, pending) in submitted {
+        let reply = match pending {
+            Ok(pending) => pending.wait().await,
             Err(error) => Err(error),
         };
         let error = match reply {
@@ -117,17 +124,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_stays_until_nothing_is_kept_of_it() {
+    fn a_group_stays_until_its_share_state_is_deleted() {
         for others in [ErrorCode::GroupIdNotFound, ErrorCode::NonEmptyGroup] {
-            assert_eq!(forgotten(Err(others)), Ok(()), "the coordinator judges: {others}");
+            assert_eq!(
+                check_state_deleted(Err(others)),
+                Ok(()),
+                "the coordinator judges: {others}"
+            );
         }
-        let moves = forgotten(Err(ErrorCode::NotCoordinator));
+        let moves = check_state_deleted(Err(ErrorCode::NotCoordinator));
         assert_eq!(moves, Err(GroupError::NotCoordinator), "the client looks for the new one");
-        let late = forgotten(Err(ErrorCode::RequestTimedOut));
+        let late = check_state_deleted(Err(ErrorCode::RequestTimedOut));
         assert_eq!(late, Err(GroupError::CoordinatorNotAvailable));
         let of_topic = |result| vec![(Uuid::nil(), "t".into(), vec![(0, Ok(())), (1, result)])];
-        assert_eq!(forgotten(Ok(of_topic(Ok(())))), Ok(()));
-        let left = forgotten(Ok(of_topic(Err(ErrorCode::CoordinatorNotAvailable))));
+        assert_eq!(check_state_deleted(Ok(of_topic(Ok(())))), Ok(()));
+        let left = check_state_deleted(Ok(of_topic(Err(ErrorCode::CoordinatorNotAvailable))));
         assert_eq!(left, Err(GroupError::CoordinatorNotAvailable));
     }
 }

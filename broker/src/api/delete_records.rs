@@ -1,12 +1,12 @@
 //! DeleteRecords (key 21), versions 0-2.
 //!
-//! Behaviour: the log start of each partition moves to an offset, -1 being the high watermark
-//! (KIP-107); records below it are gone for readers at once and from the disk with their segment.
-//! Answers the low watermark: the log start. With several replicas the new log start is an entry of
-//! their group, and the answer comes once that is committed; where there is one and a second tier, once a
-//! disk has it.
-//! Differences from Apache Kafka: it waits for every live replica to have moved its log start; here a
-//! majority knows of it for good, and the others hear of it before any later record.
+//! Behaviour: advances each partition's log start offset; -1 means the high watermark (KIP-107). Records
+//! below it become unreadable at once, and leave the disk with their segment. The response has the low
+//! watermark, which is the log start offset. In a replicated partition the new offset is a Raft entry, and
+//! the response waits for its commit. With one replica and tiered storage, the response waits until the
+//! offset is on disk.
+//! Differences from Apache Kafka: Kafka waits until every live replica has advanced its log start offset.
+//! Here a majority has stored it, and the other replicas receive it before any later record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use crate::platform::host::Host;
 
-/// "Everything that is committed."
+/// The offset that stands for all committed records.
 const HIGH_WATERMARK: i64 = -1;
 const NO_LOW_WATERMARK: i64 = -1;
 
@@ -35,11 +35,11 @@ pub(crate) struct DeleteRecords;
 
 type Deleted = Result<Offset, ErrorCode>;
 
-/// What becomes of a partition.
+/// The status of one partition's deletion.
 enum Deletion {
     Done(Deleted),
-    /// Its group has to agree, or the disk where it has none.
-    Asked(Arc<Partition>, Option<Arc<Group>>, Offset),
+    /// Waits for the Raft group's commit, or for the disk if there is no group.
+    Pending(Arc<Partition>, Option<Arc<Group>>, Offset),
 }
 
 impl ApiHandler for DeleteRecords {
@@ -48,23 +48,24 @@ impl ApiHandler for DeleteRecords {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
 
     fn handle(ctx: &RequestContext, request: DeleteRecordsRequest) -> Reply<DeleteRecordsResponse> {
-        // A partition that is named twice is answered once, for its last offset.
-        let mut asked: BTreeMap<TopicName, BTreeMap<i32, i64>> = BTreeMap::new();
+        // A duplicate partition gets one result, for its last offset.
+        let mut requested: BTreeMap<TopicName, BTreeMap<i32, i64>> = BTreeMap::new();
         for topic in request.topics {
-            let offsets = topic.partitions.iter().map(|of| (of.partition_index, of.offset));
-            asked.entry(topic.name).or_default().extend(offsets);
+            let offsets =
+                topic.partitions.iter().map(|entry| (entry.partition_index, entry.offset));
+            requested.entry(topic.name).or_default().extend(offsets);
         }
-        let mut topics: Vec<DeleteRecordsTopicResult> = Vec::with_capacity(asked.len());
-        let mut later = Vec::new();
-        for (name, offsets) in asked {
+        let mut topics: Vec<DeleteRecordsTopicResult> = Vec::with_capacity(requested.len());
+        let mut pending = Vec::new();
+        for (name, offsets) in requested {
             let mut partitions = Vec::with_capacity(offsets.len());
             for (index, offset) in offsets {
-                let place = (topics.len(), partitions.len());
+                let position = (topics.len(), partitions.len());
                 partitions.push(match delete(ctx, &name, index, offset) {
                     Deletion::Done(deleted) => result(index, deleted),
-                    Deletion::Asked(partition, group, to) => {
-                        later.push((place, partition, group, to));
-                        // In case that nobody agrees in time.
+                    Deletion::Pending(partition, group, to) => {
+                        pending.push((position, partition, group, to));
+                        // This result stays unless the deletion commits in time.
                         result(index, Err(ErrorCode::RequestTimedOut))
                     }
                 });
@@ -74,7 +75,7 @@ impl ApiHandler for DeleteRecords {
             );
         }
         let response = DeleteRecordsResponse::default().with_topics(topics);
-        if later.is_empty() {
+        if pending.is_empty() {
             return Reply::message(response);
         }
         let (clock, host) = (Arc::clone(&ctx.services.clock), ctx.services.host.clone());
@@ -82,23 +83,23 @@ impl ApiHandler for DeleteRecords {
         let deadline = ctx.now.mono.plus(Duration::from_millis(timeout));
         Reply::staged(async move {
             let mut response = response;
-            let asked = later.into_iter().map(|(place, partition, group, to)| {
-                let (late, host) = (clock.sleep_until(deadline), &host);
+            let requested = pending.into_iter().map(|(position, partition, group, to)| {
+                let (timer, host) = (clock.sleep_until(deadline), &host);
                 async move {
                     let Some(group) = group else {
-                        return (place, delete_alone(host, partition, to).await);
+                        return (position, delete_unreplicated(host, partition, to).await);
                     };
                     tokio::select! {
                         biased;
-                        deleted = delete_everywhere(&partition, &group, to) => (place, deleted),
-                        () = late => (place, Err(ErrorCode::RequestTimedOut)),
+                        deleted = delete_replicated(&partition, &group, to) => (position, deleted),
+                        () = timer => (position, Err(ErrorCode::RequestTimedOut)),
                     }
                 }
             });
-            for ((topic, partition), deleted) in join_all(asked).await {
+            for ((topic, partition), deleted) in join_all(requested).await {
                 let topic = response.topics.get_mut(topic);
-                if let Some(answer) = topic.and_then(|topic| topic.partitions.get_mut(partition)) {
-                    *answer = result(answer.partition_index, deleted);
+                if let Some(slot) = topic.and_then(|topic| topic.partitions.get_mut(partition)) {
+                    *slot = result(slot.partition_index, deleted);
                 }
             }
             response
@@ -107,7 +108,7 @@ impl ApiHandler for DeleteRecords {
 }
 
 fn delete(ctx: &RequestContext, topic: &str, index: i32, offset: i64) -> Deletion {
-    let partition = match deletable(ctx, topic, index) {
+    let partition = match find_partition(ctx, topic, index) {
         Ok(partition) => partition,
         Err(code) => return Deletion::Done(Err(code)),
     };
@@ -117,20 +118,24 @@ fn delete(ctx: &RequestContext, topic: &str, index: i32, offset: i64) -> Deletio
         Some(_) if to > high_watermark || to < Offset::ZERO => {
             Deletion::Done(Err(ErrorCode::OffsetOutOfRange))
         }
-        Some(group) => Deletion::Asked(partition, Some(group), to),
-        None if partition.remote().is_some() => Deletion::Asked(partition, None, to),
+        Some(group) => Deletion::Pending(partition, Some(group), to),
+        None if partition.remote_state().is_some() => Deletion::Pending(partition, None, to),
         None => Deletion::Done(partition.delete_records(to).map_err(|error| error.code())),
     }
 }
 
-fn deletable(ctx: &RequestContext, topic: &str, index: i32) -> Result<Arc<Partition>, ErrorCode> {
+fn find_partition(
+    ctx: &RequestContext,
+    topic: &str,
+    index: i32,
+) -> Result<Arc<Partition>, ErrorCode> {
     let topics = &ctx.services.topics;
     let entry = topics.by_name(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if entry.is_internal() {
         return Err(ErrorCode::InvalidTopicException);
     }
-    let partition = entry.led(index).map_err(|none| none.code())?;
-    // A topic without any policy keeps everything until somebody deletes it like this.
+    let partition = entry.leader_partition(index).map_err(|error| error.code())?;
+    // A topic with an empty cleanup policy keeps its records until this API deletes them.
     let policy = entry.config.cleanup_policy;
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
@@ -138,19 +143,19 @@ fn deletable(ctx: &RequestContext, topic: &str, index: i32) -> Result<Arc<Partit
     Ok(partition)
 }
 
-/// A disk has to remember it, which must not hold up other requests.
-async fn delete_alone(host: &Host, partition: Arc<Partition>, to: Offset) -> Deleted {
-    let deleted = host.on_disk(move || partition.delete_records(to)).await;
+/// Writes the new start offset to disk without blocking other requests.
+async fn delete_unreplicated(host: &Host, partition: Arc<Partition>, to: Offset) -> Deleted {
+    let deleted = host.run_blocking(move || partition.delete_records(to)).await;
     deleted.map_err(|_| ErrorCode::UnknownServerError)?.map_err(|error| error.code())
 }
 
-async fn delete_everywhere(partition: &Partition, group: &Group, to: Offset) -> Deleted {
+async fn delete_replicated(partition: &Partition, group: &Group, to: Offset) -> Deleted {
     group.delete_records(to).await.map_err(|error| {
         tracing::debug!(partition = %partition.name(), %error, "records are not deleted");
         if partition.is_offline() {
             ErrorCode::KafkaStorageError
         } else if partition.is_leader() {
-            // A majority does not answer.
+            // A majority of the replicas does not respond.
             ErrorCode::RequestTimedOut
         } else {
             ErrorCode::NotLeaderOrFollower

@@ -1,6 +1,6 @@
 //! DeleteShareGroupState (key 86), version 0.
 //!
-//! Behaviour: what is kept of a share partition is forgotten.
+//! Behaviour: deletes the persisted state of share partitions.
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::delete_share_group_state_request::PartitionData;
@@ -11,7 +11,7 @@ use kafka_protocol::messages::{DeleteShareGroupStateRequest, DeleteShareGroupSta
 use ottla_share::state::Input;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::share_state::{self, Told};
+use super::share_state::{self, StateOutcome};
 
 #[derive(Debug)]
 pub(crate) struct DeleteShareGroupState;
@@ -25,15 +25,16 @@ impl ApiHandler for DeleteShareGroupState {
         ctx: &RequestContext,
         request: DeleteShareGroupStateRequest,
     ) -> Reply<DeleteShareGroupStateResponse> {
-        let ask = |of: PartitionData| (of.partition, |token, key| Input::Delete { token, key });
-        let write = |told: Told| {
+        let to_input =
+            |data: PartitionData| (data.partition, |token, key| Input::Delete { token, key });
+        let write = |outcome: StateOutcome| {
             PartitionResult::default()
-                .with_partition(told.partition)
-                .with_error_code(told.code)
-                .with_error_message(told.message)
+                .with_partition(outcome.partition)
+                .with_error_code(outcome.code)
+                .with_error_message(outcome.message)
         };
-        let topics = request.topics.into_iter().map(|of| (of.topic_id, of.partitions));
-        share_state::answer(ctx, &request.group_id, topics, ask, write, |topics| {
+        let topics = request.topics.into_iter().map(|data| (data.topic_id, data.partitions));
+        share_state::handle(ctx, &request.group_id, topics, to_input, write, |topics| {
             let topic = |(id, partitions)| {
                 DeleteStateResult::default().with_topic_id(id).with_partitions(partitions)
             };

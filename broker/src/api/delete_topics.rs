@@ -1,26 +1,26 @@
 //! DeleteTopics (key 20), versions 1-6.
 //!
-//! Behaviour: by name, from version 6 also by id (KIP-516). Each name and id is answered once; what
-//! stands twice, or means a topic that was named already, is refused. The data is gone from sight at
-//! once and from the disk soon after.
-//! Differences from Apache Kafka: answers are ordered, Kafka shuffles them.
+//! Behaviour: deletes topics by name, and from version 6 on also by id (KIP-516). Each name and id gets one
+//! result. Duplicates, including two references to the same topic, are rejected. The data becomes invisible
+//! at once and leaves the disk soon after.
+//! Differences from Apache Kafka: results are ordered; Kafka shuffles them.
 
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use ottla_coordinator::metadata::{
-    ControllerError, DeleteTopics as DeleteTopicsCommand, DeletedTopic, DoomedTopic,
+    ControllerError, DeleteTopics as DeleteTopicsCommand, DeletedTopic, TopicToDelete,
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_rights::Completion;
 
-use super::handler::{ApiHandler, Meter, Reply, RequestContext, Route};
+use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
 use super::wire;
 
 /// From this version on TOPIC_DELETION_DISABLED is understood.
 const DISABLED_FROM: i16 = 3;
 
-/// From this version on THROTTLING_QUOTA_EXCEEDED is.
+/// From this version on THROTTLING_QUOTA_EXCEEDED is understood.
 const THROTTLED_FROM: i16 = 5;
 
 #[derive(Debug)]
@@ -37,64 +37,65 @@ impl ApiHandler for DeleteTopics {
     }
 
     fn handle(ctx: &RequestContext, request: DeleteTopicsRequest) -> Reply<DeleteTopicsResponse> {
-        let controller = ctx.controller().within(ctx.now, request.timeout_ms);
+        let controller = ctx.controller().with_timeout(ctx.now, request.timeout_ms);
         let version = ctx.version;
-        let names = request.topic_names.iter().map(|name| DoomedTopic::by_name(name.to_string()));
-        let states = request.topics.iter().map(|topic| DoomedTopic {
+        let names = request.topic_names.iter().map(|name| TopicToDelete::by_name(name.to_string()));
+        let states = request.topics.iter().map(|topic| TopicToDelete {
             name: topic.name.as_ref().map(|name| name.to_string()),
             id: topic.topic_id,
         });
-        let topics: Vec<DoomedTopic> = names.chain(states).collect();
+        let topics: Vec<TopicToDelete> = names.chain(states).collect();
         Reply::staged(async move {
             let command = DeleteTopicsCommand { topics: topics.clone() };
             let results = match controller.submit(command).await {
                 Ok(reply) => reply.into_iter().map(|topic| result(topic, version)).collect(),
-                Err(code) => topics.into_iter().map(|topic| refused(topic, code)).collect(),
+                Err(code) => topics.into_iter().map(|topic| error_result(topic, code)).collect(),
             };
             DeleteTopicsResponse::default().with_responses(results)
         })
     }
 
-    fn mutate(
+    fn apply_mutation_quota(
         ctx: &RequestContext,
         request: &mut DeleteTopicsRequest,
-        meter: &mut Meter,
+        quota: &mut QuotaAccounting,
     ) -> Option<Completion<DeleteTopicsResponse>> {
         let topics = &ctx.services.topics;
-        let understands = ctx.version >= THROTTLED_FROM;
-        let excess = meter.take_excess(&mut request.topic_names, understands, |name| {
+        let is_strict = ctx.version >= THROTTLED_FROM;
+        let excess = quota.take_excess(&mut request.topic_names, is_strict, |name| {
             topics.by_name(name).map_or(0, |known| known.partition_count())
         });
-        let known = |of: &DeleteTopicState| match &of.name {
+        let known = |state: &DeleteTopicState| match &state.name {
             Some(name) => topics.by_name(name),
-            None => topics.by_id(of.topic_id),
+            None => topics.by_id(state.topic_id),
         };
-        let states = meter.take_excess(&mut request.topics, understands, |of| {
-            known(of).map_or(0, |known| known.partition_count())
+        let states = quota.take_excess(&mut request.topics, is_strict, |state| {
+            known(state).map_or(0, |known| known.partition_count())
         });
-        let named = excess.into_iter().map(|name| DoomedTopic::by_name(name.to_string()));
-        let states = states.into_iter().map(|of| DoomedTopic {
-            name: known(&of).map(|known| known.name.to_string()),
-            id: of.topic_id,
+        let named = excess.into_iter().map(|name| TopicToDelete::by_name(name.to_string()));
+        let states = states.into_iter().map(|state| TopicToDelete {
+            name: known(&state).map(|known| known.name.to_string()),
+            id: state.topic_id,
         });
-        wire::told(named.chain(states).collect(), |excess, response: &mut DeleteTopicsResponse| {
-            let code = ErrorCode::ThrottlingQuotaExceeded;
-            response.responses.extend(
-                excess
-                    .into_iter()
-                    .map(|topic| refused(topic, code).with_error_message(wire::words(code))),
-            );
-        })
+        wire::completion(
+            named.chain(states).collect(),
+            |excess, response: &mut DeleteTopicsResponse| {
+                let code = ErrorCode::ThrottlingQuotaExceeded;
+                response.responses.extend(excess.into_iter().map(|topic| {
+                    error_result(topic, code).with_error_message(wire::default_message(code))
+                }));
+            },
+        )
     }
 }
 
-fn named(name: Option<String>) -> Option<TopicName> {
+fn wire_name(name: Option<String>) -> Option<TopicName> {
     name.map(|name| TopicName(wire::text(&name)))
 }
 
-fn refused(topic: DoomedTopic, code: ErrorCode) -> DeletableTopicResult {
+fn error_result(topic: TopicToDelete, code: ErrorCode) -> DeletableTopicResult {
     DeletableTopicResult::default()
-        .with_name(named(topic.name))
+        .with_name(wire_name(topic.name))
         .with_topic_id(topic.id)
         .with_error_code(code.code())
         .with_error_message(None)
@@ -108,6 +109,6 @@ fn result(topic: DeletedTopic, version: i16) -> DeletableTopicResult {
         }
         Err(error) => (error.code(), error.message()),
     };
-    refused(DoomedTopic { name: topic.name, id: topic.id }, code)
+    error_result(TopicToDelete { name: topic.name, id: topic.id }, code)
         .with_error_message(wire::message(message))
 }

@@ -1,7 +1,7 @@
 //! DescribeAcls (key 29), versions 1-3.
 //!
-//! Behaviour: the ACLs that a filter takes, by resource (KIP-140, KIP-290). Without an authorizer the answer
-//! is SECURITY_DISABLED. A filter with an unknown element closes the connection.
+//! Behaviour: returns the ACLs that match a filter, grouped by resource (KIP-140, KIP-290). Without an
+//! authorizer the response is SECURITY_DISABLED. A filter with an unknown element closes the connection.
 //! Differences from Apache Kafka: none intended.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::Acl;
 
-use super::handler::{Answer, ApiHandler, Reply, RequestContext};
+use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext};
 use super::wire;
 
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl ApiHandler for DescribeAcls {
             request.permission_type,
         ];
         if let Some(reason) = wire::unknown_acl_element(&elements) {
-            return Reply::Done(Answer::Disconnect(reason));
+            return Reply::Done(HandlerOutput::Disconnect(reason));
         }
         let response = DescribeAclsResponse::default();
         if ctx.services.access.authorizer().is_none() {
@@ -48,7 +48,7 @@ impl ApiHandler for DescribeAcls {
         };
         let image = ctx.services.metadata.image();
         let mut resources: BTreeMap<_, Vec<&Acl>> = BTreeMap::new();
-        for acl in image.security().acls().iter().filter(|acl| filter.takes(acl)) {
+        for acl in image.security().acls().iter().filter(|acl| filter.matches(acl)) {
             resources.entry((acl.resource, acl.pattern, &acl.name)).or_default().push(acl);
         }
         let resources = resources.into_iter().map(|((resource, pattern, name), acls)| {

@@ -1,7 +1,7 @@
 //! DescribeClientQuotas (key 48), versions 0-1.
 //!
-//! Behaviour: the quotas of the entities that a filter takes (KIP-546).
-//! Differences from Apache Kafka: none in the answers that `tests/differential` compares.
+//! Behaviour: returns the quotas of the entities that match a filter (KIP-546).
+//! Differences from Apache Kafka: none in the responses that `tests/differential` compares.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,11 +32,11 @@ impl ApiHandler for DescribeClientQuotas {
         request: DescribeClientQuotasRequest,
     ) -> Reply<DescribeClientQuotasResponse> {
         let response = DescribeClientQuotasResponse::default();
-        Reply::message(match check(&request.components) {
+        Reply::message(match parse_filter(&request.components) {
             Ok(parts) => {
                 let filter = QuotaFilter { parts, strict: request.strict };
                 let image = ctx.services.metadata.image();
-                let found = image.security().quotas().iter().filter(|(of, _)| filter.takes(of));
+                let found = image.security().quotas().iter().filter(|(of, _)| filter.matches(of));
                 let entries = found.map(|(entity, quotas)| entry(entity, quotas)).collect();
                 response.with_error_message(Some(wire::text(""))).with_entries(Some(entries))
             }
@@ -60,8 +60,8 @@ fn entry(entity: &QuotaEntity, quotas: &BTreeMap<String, QuotaValue>) -> EntryDa
     EntryData::default().with_entity(parts.collect()).with_values(values.collect())
 }
 
-/// Kafka's `ClientQuotaManager.describe`, as far as the filter itself goes.
-fn check(
+/// Validates the filter as Kafka's `ClientQuotaManager.describe` does.
+fn parse_filter(
     components: &[ComponentData],
 ) -> Result<Vec<(EntityKind, QuotaMatch)>, (ErrorCode, String)> {
     let invalid = |message: &str| Err((ErrorCode::InvalidRequest, message.to_owned()));
@@ -111,9 +111,11 @@ fn check(
     let parts = components.iter().filter_map(|component| {
         let wanted = match component.match_type {
             MATCH_ANY => QuotaMatch::Any,
-            _ => QuotaMatch::Is(EntityName::of(component._match.as_ref().map(|of| of.to_string()))),
+            _ => QuotaMatch::Is(EntityName::from_wire(
+                component._match.as_ref().map(|name| name.to_string()),
+            )),
         };
-        Some((EntityKind::of_name(&component.entity_type)?, wanted))
+        Some((EntityKind::from_name(&component.entity_type)?, wanted))
     });
     Ok(parts.collect())
 }

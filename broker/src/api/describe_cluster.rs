@@ -1,8 +1,8 @@
 //! DescribeCluster (key 60), versions 0-2.
 //!
-//! Behaviour: the brokers as this listener's clients reach them, the controller, the cluster's id
-//! (KIP-700). This is an endpoint of a broker: a client that wants a controller's (KIP-919) is told so.
-//! Version 2 can include fenced brokers (KIP-1073). A tagged field of ours asks for the state of this
+//! Behaviour: returns the brokers' addresses for the client's listener, the controller and the cluster id
+//! (KIP-700). This is a broker endpoint, so a request for a controller endpoint (KIP-919) gets an error.
+//! Version 2 can include fenced brokers (KIP-1073). An Ottla tagged field requests the status of this
 //! broker's metadata backup (`ottla_backup::status`).
 //! Differences from Apache Kafka: none intended.
 
@@ -12,7 +12,7 @@ use ottla_protocol::error_code::ErrorCode;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
-use crate::backup_status::Status;
+use crate::backup_status::BackupStatus;
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
@@ -29,7 +29,7 @@ impl ApiHandler for DescribeCluster {
         ctx: &RequestContext,
         request: DescribeClusterRequest,
     ) -> Reply<DescribeClusterResponse> {
-        let refused = match request.endpoint_type {
+        let error = match request.endpoint_type {
             BROKERS => None,
             CONTROLLERS => Some((
                 ErrorCode::MismatchedEndpointType,
@@ -40,7 +40,7 @@ impl ApiHandler for DescribeCluster {
                 format!("Unsupported endpoint type {other}"),
             )),
         };
-        if let Some((code, message)) = refused {
+        if let Some((code, message)) = error {
             return Reply::message(
                 DescribeClusterResponse::default()
                     .with_error_code(code.code())
@@ -79,13 +79,13 @@ impl ApiHandler for DescribeCluster {
         let operations = if request.include_cluster_authorized_operations {
             wire::CLUSTER_OPERATIONS
         } else {
-            wire::OPERATIONS_NOT_ASKED
+            wire::OPERATIONS_OMITTED
         };
         let mut response = DescribeClusterResponse::default();
-        if let Some(keeper) =
-            ctx.services.backup.as_ref().filter(|_| Status::is_requested(&request))
+        if let Some(backup) =
+            ctx.services.backup.as_ref().filter(|_| BackupStatus::is_requested(&request))
         {
-            keeper.status().add_to(&mut response);
+            backup.status().add_to(&mut response);
         }
         Reply::message(
             response

@@ -1,11 +1,10 @@
 //! DescribeConfigs (key 32), versions 1-4.
 //!
-//! Behaviour: every key that holds for a topic, this broker, a group or a client metrics
-//! subscription, with where it comes from (KIP-226), its type and, when asked for, its documentation
-//! (KIP-569); a broker with an empty name is the dynamic defaults of all brokers. Sensitive values are
-//! withheld. Named keys that do not exist are left out.
-//! Differences from Apache Kafka: keys are ordered; documentation is our own; the loggers are
-//! those of `crate::loggers`.
+//! Behaviour: returns every config of a topic, this broker, a group or a client metrics subscription, with
+//! its source (KIP-226), its type and, on request, its documentation (KIP-569). An empty broker name means
+//! the dynamic defaults of all brokers. Sensitive values are withheld, and unknown keys are omitted.
+//! Differences from Apache Kafka: keys are sorted, the documentation is Ottla's, and the loggers are those of
+//! `crate::loggers`.
 
 use std::collections::BTreeSet;
 
@@ -28,8 +27,8 @@ use crate::loggers;
 #[derive(Debug)]
 pub(crate) struct DescribeConfigs;
 
-/// A refusal with its message; the empty one is Kafka's for a topic that does not exist.
-type Refusal = (ErrorCode, String);
+/// An error code and message. For an unknown topic the message is empty, as in Kafka.
+type Rejection = (ErrorCode, String);
 
 impl ApiHandler for DescribeConfigs {
     type Request = DescribeConfigsRequest;
@@ -42,7 +41,7 @@ impl ApiHandler for DescribeConfigs {
     ) -> Reply<DescribeConfigsResponse> {
         let image = ctx.services.metadata.image();
         let configuration = ctx.services.configuration();
-        let show = Show {
+        let include = Include {
             synonyms: request.include_synonyms,
             documentation: request.include_documentation,
         };
@@ -51,21 +50,21 @@ impl ApiHandler for DescribeConfigs {
             .iter()
             .map(|resource| {
                 let described = describe(ctx, &image, &configuration.layers, resource);
-                result(resource, described, show)
+                result(resource, described, include)
             })
             .collect();
         Reply::message(DescribeConfigsResponse::default().with_results(results))
     }
 }
 
-/// What the client wants to see.
+/// The optional fields that the client requested.
 #[derive(Clone, Copy)]
-struct Show {
+struct Include {
     synonyms: bool,
     documentation: bool,
 }
 
-fn invalid(message: impl Into<String>) -> Refusal {
+fn invalid(message: impl Into<String>) -> Rejection {
     (ErrorCode::InvalidRequest, message.into())
 }
 
@@ -74,14 +73,14 @@ fn describe(
     image: &MetadataImage,
     layers: &ConfigLayers,
     resource: &DescribeConfigsResource,
-) -> Result<Vec<DescribedConfig>, Refusal> {
+) -> Result<Vec<DescribedConfig>, Rejection> {
     let name: &str = &resource.resource_name;
     let own = ctx.services.node_id.0;
     let kind = ResourceType::from_id(resource.resource_type)
         .ok_or_else(|| invalid(wire::MALFORMED_REQUEST))?;
     let overrides = || -> Values {
-        let of = ConfigResource::new(kind, name);
-        image.configs(&of).map(|map| (**map).clone()).unwrap_or_default()
+        let key = ConfigResource::new(kind, name);
+        image.configs(&key).map(|map| (**map).clone()).unwrap_or_default()
     };
     let stored = |described: Result<Vec<DescribedConfig>, ConfigError>| {
         described.map_err(|error| (ErrorCode::UnknownServerError, error.to_string()))
@@ -140,23 +139,23 @@ fn logger((name, level): (&str, &str)) -> DescribedConfig {
 
 fn result(
     resource: &DescribeConfigsResource,
-    described: Result<Vec<DescribedConfig>, Refusal>,
-    show: Show,
+    described: Result<Vec<DescribedConfig>, Rejection>,
+    include: Include,
 ) -> DescribeConfigsResult {
     let (configs, (code, message)) = match described {
         Ok(configs) => (configs, (ErrorCode::None, String::new())),
-        Err(refusal) => (Vec::new(), refusal),
+        Err(rejection) => (Vec::new(), rejection),
     };
     let wanted: Option<BTreeSet<&str>> = resource
         .configuration_keys
         .as_ref()
-        // An empty list means everything for loggers' sake, as null does (KAFKA-13527).
+        // An empty list means all keys, as null does; loggers need that (KAFKA-13527).
         .filter(|keys| !keys.is_empty())
         .map(|keys| keys.iter().map(|key| &**key).collect());
     let configs = configs
         .into_iter()
         .filter(|config| wanted.as_ref().is_none_or(|keys| keys.contains(config.name.as_str())))
-        .map(|config| entry(config, show))
+        .map(|config| entry(config, include))
         .collect();
     DescribeConfigsResult::default()
         .with_error_code(code.code())
@@ -166,12 +165,12 @@ fn result(
         .with_configs(configs)
 }
 
-fn entry(config: DescribedConfig, show: Show) -> DescribeConfigsResourceResult {
+fn entry(config: DescribedConfig, include: Include) -> DescribeConfigsResourceResult {
     let is_logger = config.source == ConfigSource::DynamicBrokerLogger;
     let synonyms = config
         .synonyms
         .iter()
-        .filter(|_| show.synonyms)
+        .filter(|_| include.synonyms)
         .map(|synonym| {
             DescribeConfigsSynonym::default()
                 .with_name(wire::text(&synonym.name))
@@ -180,7 +179,7 @@ fn entry(config: DescribedConfig, show: Show) -> DescribeConfigsResourceResult {
         })
         .collect();
     let documentation =
-        (show.documentation || is_logger).then(|| wire::text(&config.documentation));
+        (include.documentation || is_logger).then(|| wire::text(&config.documentation));
     DescribeConfigsResourceResult::default()
         .with_name(wire::text(&config.name))
         .with_value(config.value.as_deref().map(wire::text))

@@ -1,9 +1,9 @@
 //! DescribeGroups (key 15), versions 0-6.
 //!
-//! Behaviour: state, protocol and members; metadata only of stable groups. A group that is not there is
-//! `Dead`, from v6 on with GROUP_ID_NOT_FOUND (KIP-1043); so is one of the consumer protocol. Authorised
-//! operations (v3, KIP-430) are those of a broker without an authorizer: all of them. Differences from Apache
-//! Kafka: groups come in the order of the request.
+//! Behaviour: returns state, protocol and members; member metadata only for stable groups. A missing group,
+//! or one of the consumer protocol, is `Dead`, from v6 on with GROUP_ID_NOT_FOUND (KIP-1043). The handler
+//! reports all operations as authorized (v3, KIP-430), as a broker without an authorizer does.
+//! Differences from Apache Kafka: groups are in request order.
 
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ use ottla_protocol::error_code::ErrorCode;
 use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
-use crate::coordinators::groups::Answer;
+use crate::coordinators::groups::GroupReplyHandle;
 
 const OPERATIONS_FROM: i16 = 3;
 const NOT_FOUND_FROM: i16 = 6;
 /// Every operation on a group, as bits of `AclOperation`: READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS,
 /// ALTER_CONFIGS.
 pub(super) const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
-const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
+const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 #[derive(Debug)]
 pub(crate) struct DescribeGroups;
@@ -40,57 +40,57 @@ impl ApiHandler for DescribeGroups {
         ctx: &RequestContext,
         request: DescribeGroupsRequest,
     ) -> Reply<DescribeGroupsResponse> {
-        let asked = request.include_authorized_operations && ctx.version >= OPERATIONS_FROM;
-        let shape = Shape {
+        let requested = request.include_authorized_operations && ctx.version >= OPERATIONS_FROM;
+        let format = ResponseFormat {
             version: ctx.version,
-            operations: if asked { GROUP_OPERATIONS } else { OPERATIONS_NOT_ASKED },
+            operations: if requested { GROUP_OPERATIONS } else { OPERATIONS_OMITTED },
         };
-        let submitted: Vec<(GroupId, Result<Answer, GroupError>)> = request
+        let submitted: Vec<(GroupId, Result<GroupReplyHandle, GroupError>)> = request
             .groups
             .into_iter()
             .map(|group| {
                 let id: Arc<str> = wire::shared(&group.0);
                 let wanted = vec![Arc::clone(&id)];
-                let answer = ctx
+                let pending = ctx
                     .services
                     .groups
                     .submit(&id, ctx.now, |token| Input::DescribeGroups(token, wanted));
-                (group, answer)
+                (group, pending)
             })
             .collect();
-        Reply::staged(gather(submitted, shape))
+        Reply::staged(gather(submitted, format))
     }
 }
 
 #[derive(Clone, Copy)]
-struct Shape {
+struct ResponseFormat {
     version: i16,
     operations: i32,
 }
 
 async fn gather(
-    submitted: Vec<(GroupId, Result<Answer, GroupError>)>,
-    shape: Shape,
+    submitted: Vec<(GroupId, Result<GroupReplyHandle, GroupError>)>,
+    format: ResponseFormat,
 ) -> DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(submitted.len());
-    for (id, answer) in submitted {
-        let reply = match answer {
-            Ok(answer) => answer.wait().await,
+    for (id, pending) in submitted {
+        let reply = match pending {
+            Ok(pending) => pending.wait().await,
             Err(error) => Err(error),
         };
         groups.push(match reply {
             Ok(GroupReply::DescribeGroups(described)) if described.len() == 1 => {
-                shape.described(&described[0])
+                format.describe(&described[0])
             }
-            Ok(_) => refused(id, GroupError::CoordinatorNotAvailable),
-            Err(error) => refused(id, error),
+            Ok(_) => error_result(id, GroupError::CoordinatorNotAvailable),
+            Err(error) => error_result(id, error),
         });
     }
     DescribeGroupsResponse::default().with_groups(groups)
 }
 
-impl Shape {
-    fn described(self, group: &DescribedGroup) -> WireGroup {
+impl ResponseFormat {
+    fn describe(self, group: &DescribedGroup) -> WireGroup {
         let id = wire::text(&group.group_id).into();
         let Some(state) = group.state else { return self.missing(id, group.is_other_kind) };
         WireGroup::default()
@@ -131,7 +131,7 @@ fn member(member: &DescribedMember) -> DescribedGroupMember {
         .with_member_assignment(member.assignment.clone())
 }
 
-fn refused(id: GroupId, error: GroupError) -> WireGroup {
+fn error_result(id: GroupId, error: GroupError) -> WireGroup {
     WireGroup::default()
         .with_error_code(error.code().code())
         .with_error_message(None)

@@ -1,12 +1,13 @@
 //! DescribeLogDirs (key 35), versions 1-5.
 //!
-//! Behaviour: every log directory with the asked partitions in it, or all of them, and their sizes;
-//! version 4 and up the space of its volume (KIP-827), version 5 its cordon (KIP-1066). A directory
-//! that is out of use answers KAFKA_STORAGE_ERROR. A replica that is being moved stands in both, in the
-//! second as a future one with what it lacks (KIP-113). Sizes are those on the disk; where a leader has a
-//! second tier for a partition, too, a tagged field of ours tells of it ([`PartitionTier`]).
-//! Another one tells of a directory that hangs or is very slow ([`DirectoryStall`]).
-//! Differences from Apache Kafka: only a whole broker is cordoned; a tagged field marks a disk that fills.
+//! Behaviour: returns every log directory with the sizes of the requested partitions, or of all. Versions 4
+//! and up add the volume's space (KIP-827), version 5 the cordon flag (KIP-1066). An offline directory gets
+//! KAFKA_STORAGE_ERROR. A moving replica is listed in both directories, in the target as a future replica
+//! with its lag (KIP-113). Sizes are those on the local disk. Ottla tagged fields report a leader's data in
+//! tiered storage ([`TieredPartitionStatus`]) and a directory that hangs or is very slow
+//! ([`DirectoryStall`]).
+//! Differences from Apache Kafka: only a whole broker can be cordoned; a tagged field marks a disk that is
+//! filling up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +17,14 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, DirectoryStall,
-    PartitionTier,
+    TieredPartitionStatus,
 };
 use ottla_protocol::model::{TopicName, TopicPartition};
 use ottla_replication::partition::Partition;
 use ottla_replication::replicas::{DirectoryReport, FutureReplica};
-use ottla_storage::activity::Condition;
+use ottla_storage::activity::DiskCondition;
 use ottla_storage::log_dir::SpaceLevel;
-use ottla_tiering::standing;
+use ottla_tiering::tier_status;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
@@ -45,7 +46,7 @@ impl ApiHandler for DescribeLogDirs {
         ctx: &RequestContext,
         request: DescribeLogDirsRequest,
     ) -> Reply<DescribeLogDirsResponse> {
-        let asked: Option<BTreeSet<(String, i32)>> = request.topics.map(|topics| {
+        let requested: Option<BTreeSet<(String, i32)>> = request.topics.map(|topics| {
             topics
                 .iter()
                 .flat_map(|topic| {
@@ -58,7 +59,7 @@ impl ApiHandler for DescribeLogDirs {
             .replicas
             .directories()
             .iter()
-            .map(|directory| result(ctx, directory, asked.as_ref()))
+            .map(|directory| result(ctx, directory, requested.as_ref()))
             .collect();
         Reply::message(DescribeLogDirsResponse::default().with_results(results))
     }
@@ -67,23 +68,26 @@ impl ApiHandler for DescribeLogDirs {
 fn result(
     ctx: &RequestContext,
     directory: &DirectoryReport,
-    asked: Option<&BTreeSet<(String, i32)>>,
+    requested: Option<&BTreeSet<(String, i32)>>,
 ) -> DescribeLogDirsResult {
     let code = match directory.offline {
         None => ErrorCode::None,
         Some(_) => ErrorCode::KafkaStorageError,
     };
     let mut topics: BTreeMap<TopicName, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    let is_asked = |name: &TopicPartition| {
+    let is_requested = |name: &TopicPartition| {
         let key = (name.topic.to_string(), name.partition.0);
-        *name.topic != *METADATA_TOPIC && asked.is_none_or(|asked| asked.contains(&key))
+        *name.topic != *METADATA_TOPIC && requested.is_none_or(|requested| requested.contains(&key))
     };
     let online = directory.partitions.iter().filter(|_| directory.offline.is_none());
-    for partition in online.filter(|partition| is_asked(partition.name())) {
-        topics.entry(partition.name().topic.clone()).or_default().push(described(ctx, partition));
+    for partition in online.filter(|partition| is_requested(partition.name())) {
+        topics
+            .entry(partition.name().topic.clone())
+            .or_default()
+            .push(describe_partition(ctx, partition));
     }
-    for future in directory.futures.iter().filter(|future| is_asked(&future.name)) {
-        topics.entry(future.name.topic.clone()).or_default().push(moving(future));
+    for future in directory.futures.iter().filter(|future| is_requested(&future.name)) {
+        topics.entry(future.name.topic.clone()).or_default().push(describe_future(future));
     }
     let topics = topics
         .into_iter()
@@ -111,14 +115,14 @@ fn result(
         result.unknown_tagged_fields.insert(SPACE_LEVEL_TAG, vec![level as u8].into());
     }
     match directory.condition {
-        Condition::Normal => {}
-        Condition::Slow => DirectoryStall::Slow.write(&mut result.unknown_tagged_fields),
-        Condition::Hanging => DirectoryStall::Hanging.write(&mut result.unknown_tagged_fields),
+        DiskCondition::Normal => {}
+        DiskCondition::Slow => DirectoryStall::Slow.write(&mut result.unknown_tagged_fields),
+        DiskCondition::Hanging => DirectoryStall::Hanging.write(&mut result.unknown_tagged_fields),
     }
     result
 }
 
-fn moving(future: &FutureReplica) -> DescribeLogDirsPartition {
+fn describe_future(future: &FutureReplica) -> DescribeLogDirsPartition {
     DescribeLogDirsPartition::default()
         .with_partition_index(future.name.partition.0)
         .with_partition_size(i64::try_from(future.bytes).unwrap_or(i64::MAX))
@@ -126,32 +130,34 @@ fn moving(future: &FutureReplica) -> DescribeLogDirsPartition {
         .with_is_future_key(true)
 }
 
-fn described(ctx: &RequestContext, partition: &Partition) -> DescribeLogDirsPartition {
+fn describe_partition(ctx: &RequestContext, partition: &Partition) -> DescribeLogDirsPartition {
     let size = partition.try_inspect(|log, _| log.size_bytes()).unwrap_or(0);
     let mut described = DescribeLogDirsPartition::default()
         .with_partition_index(partition.name().partition.0)
         .with_partition_size(i64::try_from(size).unwrap_or(i64::MAX))
         .with_offset_lag(0);
-    if let Some(tier) = tier(ctx, partition) {
-        tier.tell(&mut described);
+    if let Some(tier) = tiered_status(ctx, partition) {
+        tier.write(&mut described);
     }
     described
 }
 
-/// `None` where there is one tier, or another broker leads.
-fn tier(ctx: &RequestContext, partition: &Partition) -> Option<PartitionTier> {
-    let topic = ctx.services.topics.by_id(partition.topic_id()).filter(|_| partition.responds())?;
-    let (marks, copied) = (partition.watermarks(), partition.remote().map(|mark| mark.copied));
-    if !partition.is_leader() || (topic.config.tier.is_none() && copied.is_none()) {
+/// `None` if the partition does not use tiered storage, or another broker leads it.
+fn tiered_status(ctx: &RequestContext, partition: &Partition) -> Option<TieredPartitionStatus> {
+    let topic =
+        ctx.services.topics.by_id(partition.topic_id()).filter(|_| partition.is_responsive())?;
+    let (marks, uploaded) =
+        (partition.watermarks(), partition.remote_state().map(|remote| remote.uploaded));
+    if !partition.is_leader() || (topic.config.tier.is_none() && uploaded.is_none()) {
         return None;
     }
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let now = standing(partition).ok()?;
-    Some(PartitionTier {
+    let status = tier_status(partition).ok()?;
+    Some(TieredPartitionStatus {
         local_start: marks.local_start.get(),
-        copied: copied.unwrap_or(marks.log_start).get(),
-        segments: number(now.segments),
-        bytes: number(now.bytes),
-        lag_bytes: number(now.copy_lag_bytes),
+        uploaded: uploaded.unwrap_or(marks.log_start).get(),
+        segments: number(status.segments),
+        bytes: number(status.bytes),
+        lag_bytes: number(status.copy_lag_bytes),
     })
 }

@@ -1,7 +1,7 @@
 //! DescribeProducers (key 61), version 0.
 //!
-//! Behaviour: the idempotent and transactional producers that a partition remembers, with their
-//! epoch, last sequence and time, and where an open transaction began (KIP-664).
+//! Behaviour: returns a partition's idempotent and transactional producers, with their epoch, last sequence,
+//! last timestamp and the first offset of an open transaction (KIP-664).
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::describe_producers_response::{
@@ -46,9 +46,13 @@ impl ApiHandler for DescribeProducers {
     }
 }
 
-type Refusal = (ErrorCode, Option<String>);
+type Rejection = (ErrorCode, Option<String>);
 
-fn producers(ctx: &RequestContext, topic: &str, index: i32) -> Result<Vec<ProducerState>, Refusal> {
+fn producers(
+    ctx: &RequestContext,
+    topic: &str,
+    index: i32,
+) -> Result<Vec<ProducerState>, Rejection> {
     let code = ErrorCode::UnknownTopicOrPartition;
     let Some(entry) = ctx.services.topics.by_name(topic) else {
         return Err(match topic_name::check(topic) {
@@ -56,13 +60,15 @@ fn producers(ctx: &RequestContext, topic: &str, index: i32) -> Result<Vec<Produc
             Err(error) => (ErrorCode::InvalidTopicException, Some(error.to_string())),
         });
     };
-    let partition = entry.led(index).map_err(|none| (none.code(), None))?;
+    let partition = entry.leader_partition(index).map_err(|none| (none.code(), None))?;
     partition
-        .inspect(|log, _| log.producers().iter().map(|(id, entry)| active(id.0, entry)).collect())
+        .inspect(|log, _| {
+            log.producers().iter().map(|(id, entry)| producer_state(id.0, entry)).collect()
+        })
         .map_err(|error| (error.code(), None))
 }
 
-fn active(id: i64, entry: &ProducerEntry) -> ProducerState {
+fn producer_state(id: i64, entry: &ProducerEntry) -> ProducerState {
     ProducerState::default()
         .with_producer_id(WireProducerId(id))
         .with_producer_epoch(i32::from(entry.epoch.0))
@@ -72,7 +78,7 @@ fn active(id: i64, entry: &ProducerEntry) -> ProducerState {
         .with_current_txn_start_offset(entry.txn_first.map_or(-1, |offset| offset.0))
 }
 
-fn result(index: i32, producers: Result<Vec<ProducerState>, Refusal>) -> PartitionResponse {
+fn result(index: i32, producers: Result<Vec<ProducerState>, Rejection>) -> PartitionResponse {
     let response = PartitionResponse::default().with_partition_index(index);
     match producers {
         Ok(producers) => response.with_active_producers(producers),

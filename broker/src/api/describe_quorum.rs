@@ -1,11 +1,11 @@
 //! DescribeQuorum (key 55), versions 0-2.
 //!
-//! Behaviour: who keeps the metadata log and how far each replica is (KIP-595, KIP-836, KIP-853). Only
-//! `__cluster_metadata` partition 0 has a quorum: this node alone, or the voters of the cluster as the active
-//! controller knows them, whom the request is passed on to.
-//! Differences from Apache Kafka: a node that keeps the metadata alone lists no endpoints. Where nobody leads
-//! the metadata, the answer comes after 2 s instead of 60 s, and beside its error has the voters as this node
-//! knows them: who wants to know why nothing can be changed has to learn who is missing.
+//! Behaviour: returns the replicas of the metadata log and their progress (KIP-595, KIP-836, KIP-853). Only
+//! `__cluster_metadata` partition 0 has a quorum. A standalone node reports itself; in a cluster the request
+//! is forwarded to the active controller.
+//! Differences from Apache Kafka: a standalone node lists no endpoints. If the metadata log has no leader,
+//! the response comes after 2 s instead of 60 s. It then has both the error and the voters that this node
+//! knows, so that an operator can see which are missing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use ottla_replication::raft::ReplicaId;
 
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
 use super::wire;
-use crate::cluster::addresses::preferred;
+use crate::cluster::addresses::preferred_endpoint;
 use crate::cluster::{self, Cluster};
 use crate::metadata::service::METADATA_TOPIC;
 
@@ -36,13 +36,13 @@ impl ApiHandler for DescribeQuorum {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const ROUTE: Route = Route::Controller;
     /// Longer than an election takes.
-    const CONTROLLER_WITHIN: Duration = Duration::from_secs(2);
+    const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 
     fn handle(
         ctx: &RequestContext,
         request: DescribeQuorumRequest,
     ) -> Reply<DescribeQuorumResponse> {
-        // As Kafka: either exactly the one partition that has a quorum, or unknown partitions.
+        // As in Kafka, all partitions are unknown unless the request names exactly the metadata partition.
         let known = matches!(request.topics.as_slice(), [topic] if is_metadata(topic));
         let topics = request
             .topics
@@ -51,20 +51,26 @@ impl ApiHandler for DescribeQuorum {
                 let partitions = topic
                     .partitions
                     .iter()
-                    .map(|asked| if known { quorum(ctx) } else { unknown(asked.partition_index) })
+                    .map(|requested| {
+                        if known {
+                            quorum(ctx)
+                        } else {
+                            unknown_partition(requested.partition_index)
+                        }
+                    })
                     .collect();
                 TopicData::default()
                     .with_topic_name(topic.topic_name.clone())
                     .with_partitions(partitions)
             })
             .collect();
-        let (code, words) = match ctx.controller().reached() {
+        let (code, message) = match ctx.controller().services() {
             Ok(_) => (ErrorCode::None, ""),
             Err(code) => (code, "Nobody leads the metadata"),
         };
         let mut response = DescribeQuorumResponse::default()
             .with_error_code(code.code())
-            .with_error_message(Some(wire::text(words)))
+            .with_error_message(Some(wire::text(message)))
             .with_topics(topics);
         if known && ctx.version >= 2 {
             response = response.with_nodes(nodes(ctx));
@@ -78,7 +84,7 @@ fn is_metadata(topic: &AskedTopic) -> bool {
     one && **topic.topic_name == *METADATA_TOPIC
 }
 
-fn unknown(index: i32) -> PartitionData {
+fn unknown_partition(index: i32) -> PartitionData {
     let code = ErrorCode::UnknownTopicOrPartition;
     PartitionData::default()
         .with_partition_index(index)
@@ -86,7 +92,7 @@ fn unknown(index: i32) -> PartitionData {
         .with_error_message(Some(wire::text(wire::UNKNOWN_TOPIC)))
 }
 
-/// Where controllers are, as their peers reach them.
+/// The voters' endpoints, as their peers reach them.
 fn nodes(ctx: &RequestContext) -> Vec<Node> {
     let Some(cluster) = ctx.services.cluster() else {
         return vec![Node::default().with_node_id(BrokerId(ctx.services.node_id.0))];
@@ -96,10 +102,10 @@ fn nodes(ctx: &RequestContext) -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
     for voter in cluster.metadata.membership().voter_ids() {
         let registered = image.broker(voter.node).and_then(|broker| {
-            let end = preferred(&names, &broker.registration.endpoints)?;
+            let end = preferred_endpoint(&names, &broker.registration.endpoints)?;
             Some((end.listener.clone(), end.host.clone(), end.port))
         });
-        // A node that only votes is no broker.
+        // A controller-only node has no broker registration.
         let known = || {
             let address = cluster.addresses.address(voter.node)?;
             let (host, port) = address.rsplit_once(':')?;
@@ -116,16 +122,16 @@ fn nodes(ctx: &RequestContext) -> Vec<Node> {
     nodes
 }
 
-/// What is known of a replica of the metadata log.
-struct Seen {
+/// The progress of one replica of the metadata log.
+struct ReplicaStatus {
     replica: ReplicaId,
     end: Offset,
-    heard: Option<Timestamp>,
+    last_contact: Option<Timestamp>,
     caught_up: Option<Timestamp>,
 }
 
-/// The quorum as its leader sees it. Anybody else knows only who votes and who is heard.
-fn quorum_of_several(ctx: &RequestContext, cluster: &Cluster) -> PartitionData {
+/// The quorum as its leader sees it. Other nodes know only the voters and the last contact with each.
+fn cluster_quorum(ctx: &RequestContext, cluster: &Cluster) -> PartitionData {
     let group = &cluster.metadata;
     let log = ctx.services.metadata.partition();
     let voters: BTreeSet<ReplicaId> = group.membership().voter_ids().collect();
@@ -134,56 +140,62 @@ fn quorum_of_several(ctx: &RequestContext, cluster: &Cluster) -> PartitionData {
         let millis = i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
         Timestamp(now.wall.0.saturating_sub(millis))
     };
-    let seen = |replica: ReplicaId, end: Offset, caught_up: Option<MonoTime>| {
+    let status = |replica: ReplicaId, end: Offset, caught_up: Option<MonoTime>| {
         let silent = cluster.peers.silent_for(replica.node);
-        // A node whose disk was emptied is there, and the replica that votes is not.
-        let gone = cluster.peers.has_directory(replica.node, replica.directory) == Some(false);
-        let known = !gone && cluster.peers.liveness(replica.node) != Liveness::Unknown;
-        // One that has everything, and is not heard of any more, had it when it was.
+        // A node whose disk was wiped is alive, but its voting replica is lost.
+        let is_replaced =
+            cluster.peers.has_directory(replica.node, replica.directory) == Some(false);
+        let known = !is_replaced && cluster.peers.liveness(replica.node) != Liveness::Unknown;
+        // A caught-up replica that has gone silent was last caught up at its last contact.
         let caught_up = caught_up.map(|at| ago(now.mono.since(at).max(silent)));
-        Seen { replica, end, heard: known.then(|| ago(silent)), caught_up }
+        ReplicaStatus { replica, end, last_contact: known.then(|| ago(silent)), caught_up }
     };
     let (me, wall) = (group.replica(), Some(now.wall));
-    let mut states = vec![Seen { replica: me, end: log.log_end(), heard: wall, caught_up: wall }];
+    let mut states = vec![ReplicaStatus {
+        replica: me,
+        end: log.log_end(),
+        last_contact: wall,
+        caught_up: wall,
+    }];
     let followers = group.followers().into_iter();
-    states.extend(followers.map(|of| seen(of.replica, of.matched, of.caught_up)));
-    let followed: BTreeSet<ReplicaId> = states.iter().map(|of| of.replica).collect();
-    states.extend(voters.difference(&followed).map(|voter| seen(*voter, Offset(-1), None)));
-    states.sort_by_key(|of| of.replica);
-    let state = |of: &Seen| {
+    states.extend(followers.map(|entry| status(entry.replica, entry.matched, entry.caught_up)));
+    let followed: BTreeSet<ReplicaId> = states.iter().map(|entry| entry.replica).collect();
+    states.extend(voters.difference(&followed).map(|voter| status(*voter, Offset(-1), None)));
+    states.sort_by_key(|entry| entry.replica);
+    let state = |entry: &ReplicaStatus| {
         let mut state = ReplicaState::default()
-            .with_replica_id(BrokerId(of.replica.node.0))
-            .with_log_end_offset(of.end.0);
+            .with_replica_id(BrokerId(entry.replica.node.0))
+            .with_log_end_offset(entry.end.0);
         if ctx.version >= 1 {
             let millis = |at: Option<Timestamp>| at.map_or(-1, |at| at.0);
             state = state
-                .with_last_fetch_timestamp(millis(of.heard))
-                .with_last_caught_up_timestamp(millis(of.caught_up));
+                .with_last_fetch_timestamp(millis(entry.last_contact))
+                .with_last_caught_up_timestamp(millis(entry.caught_up));
         }
         if ctx.version >= 2 {
-            state = state.with_replica_directory_id(of.replica.directory);
+            state = state.with_replica_directory_id(entry.replica.directory);
         }
         state
     };
-    let (votes, observes): (Vec<_>, Vec<_>) =
-        states.iter().partition(|of| voters.contains(&of.replica));
+    let (voting, observing): (Vec<_>, Vec<_>) =
+        states.iter().partition(|entry| voters.contains(&entry.replica));
     let controller = cluster.controller();
-    let leader = controller.node.filter(|_| ctx.refused.is_none());
+    let leader = controller.node.filter(|_| ctx.controller_error.is_none());
     PartitionData::default()
         .with_error_message(Some(wire::text("")))
         .with_leader_id(BrokerId(leader.map_or(-1, |node| node.0)))
         .with_leader_epoch(controller.epoch.0)
         .with_high_watermark(log.high_watermark().0)
-        .with_current_voters(votes.into_iter().map(state).collect())
-        .with_observers(observes.into_iter().map(state).collect())
+        .with_current_voters(voting.into_iter().map(state).collect())
+        .with_observers(observing.into_iter().map(state).collect())
 }
 
 fn quorum(ctx: &RequestContext) -> PartitionData {
     if let Some(cluster) = ctx.services.cluster() {
-        return quorum_of_several(ctx, cluster);
+        return cluster_quorum(ctx, cluster);
     }
     let name = TopicPartition::new(METADATA_TOPIC, 0);
-    let Some(log) = ctx.services.replicas.partition(&name) else { return unknown(0) };
+    let Some(log) = ctx.services.replicas.partition(&name) else { return unknown_partition(0) };
     let id = BrokerId(ctx.services.node_id.0);
     let mut voter =
         ReplicaState::default().with_replica_id(id).with_log_end_offset(log.log_end().0);

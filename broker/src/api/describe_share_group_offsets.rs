@@ -1,10 +1,10 @@
 //! DescribeShareGroupOffsets (key 90), versions 0-1.
 //!
-//! Behaviour: where share groups are: the first record of each partition that is not done with, and from v1
-//! on how many are left (KIP-1226). A group that does not exist is GROUP_ID_NOT_FOUND. A broker that asks for
-//! a group's coordinator hears what members have of partitions that are led here. Differences from Apache
-//! Kafka: a tagged field tells that (`ShareWork`); a group has a start from its first fetch on, not from its
-//! first acknowledgement on.
+//! Behaviour: returns each share partition's start offset, which is its first unfinished record, and from v1
+//! on the lag (KIP-1226). A missing group gets GROUP_ID_NOT_FOUND. A request from the group's coordinator
+//! returns the in-flight records of the partitions that this broker leads.
+//! Differences from Apache Kafka: a tagged field reports the in-flight records (`ShareDeliveryStats`). A
+//! group has a start offset from its first fetch on, not from its first acknowledgement.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,18 +24,18 @@ use ottla_coordinator::group::{Input, ShareInput};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ListOffsetsRequest,
-    ShareWork,
+    ShareDeliveryStats,
 };
 use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
 use ottla_share::state::SharePartitionKey;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::share_group_offsets::of_group;
+use super::share_group_offsets::call_coordinator;
 use super::wire;
 
-/// For the end of a log, from its leader.
-const END_WITHIN: Duration = Duration::from_secs(5);
-/// The version of ListOffsets that is asked, and the timestamp that stands for the end.
+/// The timeout of a request to a partition's leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The ListOffsets version to send, and the timestamp that means the latest offset.
 const LIST_OFFSETS: i16 = 7;
 const LATEST: i64 = -1;
 const UNKNOWN: i64 = -1;
@@ -52,9 +52,10 @@ impl ApiHandler for DescribeShareGroupOffsets {
         ctx: &RequestContext,
         request: DescribeShareGroupOffsetsRequest,
     ) -> Reply<DescribeShareGroupOffsetsResponse> {
-        // A coordinator names partitions; the console of a broker asks for whole groups, as clients do.
-        if ctx.broker.is_some() && request.0.groups.iter().all(|group| group.topics.is_some()) {
-            return Reply::message(work_here(ctx, request));
+        // A coordinator names partitions; a broker's console requests whole groups, as clients do.
+        if ctx.from_broker.is_some() && request.0.groups.iter().all(|group| group.topics.is_some())
+        {
+            return Reply::message(local_in_flight(ctx, request));
         }
         let ctx = ctx.clone();
         Reply::staged(async move {
@@ -68,27 +69,31 @@ impl ApiHandler for DescribeShareGroupOffsets {
     }
 }
 
-async fn describe(ctx: &RequestContext, asked: Asked, lags: &mut Vec<i64>) -> Described {
-    let id: Arc<str> = wire::shared(&asked.group_id.0);
-    let response = Described::default().with_group_id(asked.group_id).with_error_message(None);
-    let begun =
-        of_group(ctx, &id, |token| Input::Share(ShareInput::Begun(token, Arc::clone(&id)))).await;
-    let begun = match begun {
-        Ok(begun) => begun.partitions,
+async fn describe(ctx: &RequestContext, requested: Asked, lags: &mut Vec<i64>) -> Described {
+    let id: Arc<str> = wire::shared(&requested.group_id.0);
+    let response = Described::default().with_group_id(requested.group_id).with_error_message(None);
+    let initialized = call_coordinator(ctx, &id, |token| {
+        Input::Share(ShareInput::ListInitialized(token, Arc::clone(&id)))
+    })
+    .await;
+    let initialized = match initialized {
+        Ok(initialized) => initialized.partitions,
         Err(code) => {
-            return response.with_error_code(code.code()).with_error_message(wire::words(code));
+            return response
+                .with_error_code(code.code())
+                .with_error_message(wire::default_message(code));
         }
     };
-    let topics = match asked.topics {
-        None => begun.into_iter().map(|(id, name, of)| (id, name, indexes(&of))).collect(),
-        Some(topics) => named(ctx, topics),
+    let topics = match requested.topics {
+        None => initialized.into_iter().map(|(id, name, of)| (id, name, indexes(&of))).collect(),
+        Some(topics) => resolve_topics(ctx, topics),
     };
     let mut described = Vec::with_capacity(topics.len());
     for (topic, name, partitions) in topics {
         let mut of_topic = Vec::with_capacity(partitions.len());
         for index in partitions {
             let key = SharePartitionKey { group: Arc::clone(&id), topic, partition: index };
-            let (partition, lag) = one(ctx, &key, &name).await;
+            let (partition, lag) = describe_partition(ctx, &key, &name).await;
             of_topic.push(partition);
             lags.push(lag);
         }
@@ -106,20 +111,20 @@ fn indexes(partitions: &[(i32, i64)]) -> Vec<i32> {
     partitions.iter().map(|(index, _)| *index).collect()
 }
 
-fn named(
+fn resolve_topics(
     ctx: &RequestContext,
     topics: Vec<DescribeShareGroupOffsetsRequestTopic>,
 ) -> Vec<(Uuid, TopicName, Vec<i32>)> {
     let image = ctx.services.metadata.image();
-    let of = |topic: DescribeShareGroupOffsetsRequestTopic| {
+    let resolve = |topic: DescribeShareGroupOffsetsRequestTopic| {
         let name = wire::shared(&topic.topic_name.0);
         let id = image.topic(&name).map(|topic| topic.id).unwrap_or_default();
         (id, name, topic.partitions)
     };
-    topics.into_iter().map(of).collect()
+    topics.into_iter().map(resolve).collect()
 }
 
-async fn one(
+async fn describe_partition(
     ctx: &RequestContext,
     key: &SharePartitionKey,
     name: &TopicName,
@@ -128,44 +133,49 @@ async fn one(
         .with_partition_index(key.partition)
         .with_error_message(None)
         .with_start_offset(UNKNOWN);
-    let refused = |code: ErrorCode| {
+    let failed = |code: ErrorCode| {
         let partition = partition.clone().with_error_code(code.code());
-        (partition.with_error_message(wire::words(code)), UNKNOWN)
+        (partition.with_error_message(wire::default_message(code)), UNKNOWN)
     };
     if key.topic.is_nil() {
-        return refused(ErrorCode::UnknownTopicOrPartition);
+        return failed(ErrorCode::UnknownTopicOrPartition);
     }
-    let kept = match ctx.services.sharing.keeper.summarize(key).await {
-        Ok(kept) => kept,
-        Err(code) => return refused(code),
+    let summary = match ctx.services.share_partitions.persister.read_summary(key).await {
+        Ok(summary) => summary,
+        Err(code) => return failed(code),
     };
-    let done = i64::from(kept.delivery_complete_count);
-    let leader = leader(ctx, key);
-    let (end, work) = match leader {
-        Some(leader) => join(end(ctx, leader, key, name), work(ctx, leader, key, name)).await,
+    let done = i64::from(summary.delivery_complete_count);
+    let leader = find_leader(ctx, key);
+    let (end, in_flight) = match leader {
+        Some(leader) => {
+            join(fetch_end_offset(ctx, leader, key, name), fetch_in_flight(ctx, leader, key, name))
+                .await
+        }
         None => (None, None),
     };
     let lag = match end {
-        Some(end) if kept.start_offset >= 0 && done >= 0 => (end - kept.start_offset - done).max(0),
+        Some(end) if summary.start_offset >= 0 && done >= 0 => {
+            (end - summary.start_offset - done).max(0)
+        }
         _ => UNKNOWN,
     };
     let mut partition =
-        partition.with_start_offset(kept.start_offset).with_leader_epoch(kept.leader_epoch);
-    if let Some(work) = work {
-        work.tell(&mut partition);
+        partition.with_start_offset(summary.start_offset).with_leader_epoch(summary.leader_epoch);
+    if let Some(in_flight) = in_flight {
+        in_flight.write(&mut partition);
     }
     (partition, lag)
 }
 
-fn leader(ctx: &RequestContext, key: &SharePartitionKey) -> Option<NodeId> {
+fn find_leader(ctx: &RequestContext, key: &SharePartitionKey) -> Option<NodeId> {
     let image = ctx.services.metadata.image();
     let index = PartitionId(key.partition);
     let state = image.topic_by_id(key.topic)?.partition(index)?;
     ctx.services.leaders.view(key.topic, index, state).leader
 }
 
-/// The end of a partition's log, as its leader says.
-async fn end(
+/// Requests a partition's end offset from its leader.
+async fn fetch_end_offset(
     ctx: &RequestContext,
     leader: NodeId,
     key: &SharePartitionKey,
@@ -180,19 +190,19 @@ async fn end(
         .with_partitions(vec![partition]);
     let request =
         ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![topic]);
-    let requests = &ctx.services.sharing.keeper.requests;
-    let answer = requests.ask(leader, LIST_OFFSETS, &request, END_WITHIN).await.ok()?;
-    let found = answer.topics.first()?.partitions.first()?;
+    let requests = &ctx.services.share_partitions.persister.requests;
+    let response = requests.send(leader, LIST_OFFSETS, &request, LEADER_TIMEOUT).await.ok()?;
+    let found = response.topics.first()?.partitions.first()?;
     (found.error_code == 0).then_some(found.offset)
 }
 
-/// What members have of a partition, as its leader says.
-async fn work(
+/// Requests a summary of a share partition's in-flight records from its leader.
+async fn fetch_in_flight(
     ctx: &RequestContext,
     leader: NodeId,
     key: &SharePartitionKey,
     name: &TopicName,
-) -> Option<ShareWork> {
+) -> Option<ShareDeliveryStats> {
     let topic = DescribeShareGroupOffsetsRequestTopic::default()
         .with_topic_name(wire::topic_name(name))
         .with_partitions(vec![key.partition]);
@@ -200,17 +210,17 @@ async fn work(
         .with_group_id(GroupId(wire::text(&key.group)))
         .with_topics(Some(vec![topic]));
     let request = DescribeShareGroupOffsetsRequest(Fields::default().with_groups(vec![group]));
-    let requests = &ctx.services.sharing.keeper.requests;
-    let answer = requests.ask(leader, 1, &request, END_WITHIN).await.ok()?;
-    ShareWork::of(answer.fields.groups.first()?.topics.first()?.partitions.first()?)
+    let requests = &ctx.services.share_partitions.persister.requests;
+    let response = requests.send(leader, 1, &request, LEADER_TIMEOUT).await.ok()?;
+    ShareDeliveryStats::read(response.fields.groups.first()?.topics.first()?.partitions.first()?)
 }
 
-/// The same of the partitions that this broker leads.
-fn work_here(
+/// Summarizes the in-flight records of the requested partitions that this broker leads.
+fn local_in_flight(
     ctx: &RequestContext,
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
-    let shares = ctx.services.sharing.overview();
+    let shares = ctx.services.share_partitions.stats();
     let describe = |group: Asked| {
         let id = &group.group_id.0;
         let topics = group.topics.into_iter().flatten().map(|topic| {
@@ -221,7 +231,7 @@ fn work_here(
                     *of.key.group == **id && *of.topic == **name && of.key.partition == *index
                 });
                 if let Some(share) = share {
-                    share.work().tell(&mut partition);
+                    share.work().write(&mut partition);
                 }
                 partition
             });

@@ -1,10 +1,9 @@
 //! DescribeTopicPartitions (key 75), version 0.
 //!
-//! Behaviour: topics by name, in the order of their names, or all of them, a page at a time
-//! (KIP-966): at most the client's limit of partitions and `max.request.partition.size.limit`, with a
-//! cursor where it goes on.
-//! Differences from Apache Kafka: the answer to an empty topic name is the same, its cause is not a
-//! failure of ours.
+//! Behaviour: returns the named topics, or all, sorted by name and in pages (KIP-966). The client's limit and
+//! `max.request.partition.size.limit` bound the partitions in a page, and a cursor points to the next page.
+//! Differences from Apache Kafka: an empty topic name gets the same response, but not through an internal
+//! error.
 
 use std::collections::BTreeSet;
 
@@ -36,9 +35,9 @@ impl ApiHandler for DescribeTopicPartitions {
         request: DescribeTopicPartitionsRequest,
     ) -> Reply<DescribeTopicPartitionsResponse> {
         let image = ctx.services.metadata.image();
-        let most = ctx.services.configuration().broker.fetch.described_partitions_max;
-        let most = usize::try_from(most).unwrap_or(usize::MAX);
-        Reply::message(describe(&ctx.services, &image, &request, most))
+        let max = ctx.services.configuration().broker.fetch.described_partitions_max;
+        let max = usize::try_from(max).unwrap_or(usize::MAX);
+        Reply::message(describe(&ctx.services, &image, &request, max))
     }
 }
 
@@ -46,34 +45,33 @@ fn describe(
     services: &Services,
     image: &MetadataImage,
     request: &DescribeTopicPartitionsRequest,
-    most: usize,
+    max: usize,
 ) -> DescribeTopicPartitionsResponse {
-    let asked: BTreeSet<&str> = request.topics.iter().map(|topic| &**topic.name).collect();
-    if asked.contains("") {
-        return refused(request, ErrorCode::UnknownServerError);
+    let requested: BTreeSet<&str> = request.topics.iter().map(|topic| &**topic.name).collect();
+    if requested.contains("") {
+        return error_response(request, ErrorCode::UnknownServerError);
     }
-    let all = asked.is_empty();
+    let all = requested.is_empty();
     let (from, first) = match &request.cursor {
         None => ("", 0),
         Some(cursor) if cursor.partition_index < 0 => {
-            return refused(request, ErrorCode::InvalidRequest);
+            return error_response(request, ErrorCode::InvalidRequest);
         }
         Some(cursor) => (&**cursor.topic_name, cursor.partition_index),
     };
     let names: Vec<&str> = if all {
         image.topics_from(from).map(|topic| &*topic.name).collect()
     } else {
-        asked.range(from..).copied().collect()
+        requested.range(from..).copied().collect()
     };
     if !all && names.is_empty() {
-        return refused(request, ErrorCode::InvalidRequest);
+        return error_response(request, ErrorCode::InvalidRequest);
     }
-    let limit =
-        usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, most.max(1));
-    let mut page = Page { topics: Vec::new(), room: limit, next: None };
+    let limit = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, max.max(1));
+    let mut page = Page { topics: Vec::new(), remaining: limit, next: None };
     for name in names {
         let first = if name == from { first } else { 0 };
-        if page.room == 0 {
+        if page.remaining == 0 {
             page.next = Some(cursor(name, 0));
         } else {
             page.add(services, image, name, first);
@@ -89,10 +87,10 @@ fn cursor(topic: &str, partition: i32) -> Cursor {
     Cursor::default().with_topic_name(TopicName(wire::text(topic))).with_partition_index(partition)
 }
 
-/// What fits into one answer.
+/// The topics that fit into one response.
 struct Page {
     topics: Vec<DescribeTopicPartitionsResponseTopic>,
-    room: usize,
+    remaining: usize,
     next: Option<Cursor>,
 }
 
@@ -104,7 +102,7 @@ impl Page {
                 Err(_) => ErrorCode::InvalidTopicException,
             };
             self.topics.push(
-                described(name)
+                topic_response(name)
                     .with_error_code(code.code())
                     .with_topic_authorized_operations(wire::TOPIC_OPERATIONS),
             );
@@ -112,16 +110,16 @@ impl Page {
         };
         let rest = topic.iter().skip_while(|(index, _)| index.0 < first);
         let partitions: Vec<_> = rest
-            .take(self.room)
+            .take(self.remaining)
             .map(|(index, state)| {
-                let now = services.leaders.view(topic.id, index, state);
-                partition(image, index, state, now)
+                let view = services.leaders.view(topic.id, index, state);
+                partition(image, index, state, view)
             })
             .collect();
-        self.room -= partitions.len();
-        self.continue_at(topic, first, partitions.len());
+        self.remaining -= partitions.len();
+        self.set_cursor(topic, first, partitions.len());
         self.topics.push(
-            described(name)
+            topic_response(name)
                 .with_topic_id(topic.id)
                 .with_is_internal(topic_name::is_internal(name))
                 .with_partitions(partitions)
@@ -129,7 +127,7 @@ impl Page {
         );
     }
 
-    fn continue_at(&mut self, topic: &TopicImage, first: i32, taken: usize) {
+    fn set_cursor(&mut self, topic: &TopicImage, first: i32, taken: usize) {
         let next = first.saturating_add(i32::try_from(taken).unwrap_or(i32::MAX));
         if topic.partition(PartitionId(next)).is_some() {
             self.next = Some(cursor(&topic.name, next));
@@ -137,7 +135,7 @@ impl Page {
     }
 }
 
-fn described(name: &str) -> DescribeTopicPartitionsResponseTopic {
+fn topic_response(name: &str) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic::default().with_name(Some(TopicName(wire::text(name))))
 }
 
@@ -145,9 +143,9 @@ fn partition(
     image: &MetadataImage,
     index: PartitionId,
     state: &PartitionImage,
-    now: PartitionView,
+    view: PartitionView,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let code = match now.leader {
+    let code = match view.leader {
         Some(_) => ErrorCode::None,
         None => ErrorCode::LeaderNotAvailable,
     };
@@ -155,17 +153,17 @@ fn partition(
     DescribeTopicPartitionsResponsePartition::default()
         .with_error_code(code.code())
         .with_partition_index(index.0)
-        .with_leader_id(BrokerId(now.leader.map_or(-1, |leader| leader.0)))
-        .with_leader_epoch(now.epoch.0)
+        .with_leader_id(BrokerId(view.leader.map_or(-1, |leader| leader.0)))
+        .with_leader_epoch(view.epoch.0)
         .with_replica_nodes(wire::broker_ids(&state.replicas))
-        .with_isr_nodes(wire::broker_ids(&now.isr))
+        .with_isr_nodes(wire::broker_ids(&view.isr))
         .with_eligible_leader_replicas(Some(Vec::new()))
         .with_last_known_elr(Some(Vec::new()))
         .with_offline_replicas(wire::broker_ids(&offline))
 }
 
-/// One code for every topic that was asked for.
-fn refused(
+/// A response with the same error for every requested topic.
+fn error_response(
     request: &DescribeTopicPartitionsRequest,
     code: ErrorCode,
 ) -> DescribeTopicPartitionsResponse {
@@ -176,7 +174,7 @@ fn refused(
             DescribeTopicPartitionsResponseTopic::default()
                 .with_name(Some(topic.name.clone()))
                 .with_error_code(code.code())
-                .with_topic_authorized_operations(wire::OPERATIONS_NOT_ASKED)
+                .with_topic_authorized_operations(wire::OPERATIONS_OMITTED)
         })
         .collect();
     DescribeTopicPartitionsResponse::default().with_topics(topics)

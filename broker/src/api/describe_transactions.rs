@@ -1,7 +1,7 @@
 //! DescribeTransactions (key 65), version 0.
 //!
-//! Behaviour: what is known of transactional ids (KIP-664). While a transaction ends all its partitions are
-//! named. Ids that this broker does not coordinate get NOT_COORDINATOR.
+//! Behaviour: returns the state of transactional ids (KIP-664). While a transaction completes, all its
+//! partitions are listed. Ids that this broker does not coordinate get NOT_COORDINATOR.
 //! Differences from Apache Kafka: none known.
 
 use std::sync::Arc;
@@ -29,29 +29,34 @@ impl ApiHandler for DescribeTransactions {
         request: DescribeTransactionsRequest,
     ) -> Reply<DescribeTransactionsResponse> {
         let ids = request.transactional_ids.iter().map(|id| wire::shared(&id.0));
-        let asked: Vec<_> = ids
+        let submitted: Vec<_> = ids
             .map(|id| {
-                let (service, of) = (&ctx.services.transactions, vec![Arc::clone(&id)]);
-                (id, service.submit(&of[0].clone(), ctx.now, |token| Input::Describe(token, of)))
+                let (service, wanted) = (&ctx.services.transactions, vec![Arc::clone(&id)]);
+                (
+                    id,
+                    service.submit(&wanted[0].clone(), ctx.now, |token| {
+                        Input::Describe(token, wanted)
+                    }),
+                )
             })
             .collect();
         Reply::staged(async move {
-            let mut states = Vec::with_capacity(asked.len());
-            for (id, answer) in asked {
-                let told = match answer {
-                    Ok(answer) => answer.wait().await,
+            let mut states = Vec::with_capacity(submitted.len());
+            for (id, pending) in submitted {
+                let reply = match pending {
+                    Ok(pending) => pending.wait().await,
                     Err(error) => Err(error),
                 };
-                states.push(state(&id, told));
+                states.push(state(&id, reply));
             }
             DescribeTransactionsResponse::default().with_transaction_states(states)
         })
     }
 }
 
-fn state(id: &str, told: Result<TransactionReply, TransactionError>) -> TransactionState {
+fn state(id: &str, reply: Result<TransactionReply, TransactionError>) -> TransactionState {
     let state = TransactionState::default().with_transactional_id(wire::text(id).into());
-    let found = match told {
+    let found = match reply {
         Ok(TransactionReply::Describe(described)) => {
             let first: Option<DescribedTransaction> = described.into_iter().next();
             first.map_or(Err(TransactionError::TransactionalIdNotFound), |of| of.found)

@@ -1,8 +1,8 @@
 //! DescribeUserScramCredentials (key 50), version 0.
 //!
-//! Behaviour: users with their mechanisms and iterations, never what proves a password (KIP-554). One that
-//! has none is RESOURCE_NOT_FOUND, one named twice DUPLICATE_RESOURCE.
-//! Differences from Apache Kafka: answers are in the order of names.
+//! Behaviour: returns users with their mechanisms and iterations, never their keys (KIP-554). A user without
+//! credentials gets RESOURCE_NOT_FOUND, a duplicate DUPLICATE_RESOURCE.
+//! Differences from Apache Kafka: results are sorted by user name.
 
 use std::collections::BTreeMap;
 
@@ -34,12 +34,12 @@ impl ApiHandler for DescribeUserScramCredentials {
             .security()
             .credentials()
             .map(|(user, mechanisms)| {
-                let told = mechanisms.into_iter().map(|(mechanism, iterations)| {
+                let infos = mechanisms.into_iter().map(|(mechanism, iterations)| {
                     CredentialInfo::default()
                         .with_mechanism(mechanism.id())
                         .with_iterations(iterations)
                 });
-                (user, told.collect())
+                (user, infos.collect())
             })
             .collect();
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();

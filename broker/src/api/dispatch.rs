@@ -1,7 +1,7 @@
-//! From a frame to a handler.
+//! Dispatches a request frame to its API handler.
 //!
-//! Owns: header, table lookup, version check, the guard, the refusal of what is not served.
-//! Never: a rule of one API, except that ApiVersions answers versions that it does not know (KIP-511).
+//! Parses the header, looks up the API, checks the version, runs the guard, and rejects unsupported requests.
+//! The only API-specific rule here is that ApiVersions responds to unknown versions (KIP-511).
 
 use std::sync::Arc;
 
@@ -11,21 +11,21 @@ use ottla_protocol::guard;
 use ottla_protocol::model::Now;
 
 use super::handler::{ConnectionInfo, Dispatched, Outcome, RequestContext, Route};
-use super::{api_versions, routing, watched};
-use crate::net::response::{Bulk, ResponseFrame};
+use super::{api_versions, fault_injection, routing};
+use crate::net::response::{ResponseFrame, StoredRecords};
 use crate::services::Services;
 
 const API_VERSIONS: i16 = 18;
-/// SaslHandshake and SaslAuthenticate, by which a session begins anew.
-const AUTHENTICATING: [i16; 2] = [17, 36];
+/// SaslHandshake and SaslAuthenticate, which re-authenticate a session.
+const SASL_APIS: [i16; 2] = [17, 36];
 
 /// The last client id of a connection, shared by its requests: clients send the same one each time.
 #[derive(Debug, Default)]
-pub(crate) struct ClientIds {
+pub(crate) struct ClientIdCache {
     last: Option<Arc<str>>,
 }
 
-impl ClientIds {
+impl ClientIdCache {
     fn intern(&mut self, id: Option<&Bytes>) -> Option<Arc<str>> {
         let id = id?;
         match &self.last {
@@ -37,10 +37,10 @@ impl ClientIds {
 }
 
 /// Runs the request in `frame`.
-pub(crate) fn request(
+pub(crate) fn client_request(
     services: &Arc<Services>,
     connection: &Arc<ConnectionInfo>,
-    ids: &mut ClientIds,
+    ids: &mut ClientIdCache,
     frame: Bytes,
     now: Now,
 ) -> Dispatched {
@@ -49,8 +49,8 @@ pub(crate) fn request(
         Err(error) => return disconnect(format!("request header: {error}")),
     };
     let (header, body) = (request.head, request.body);
-    let Some(row) = super::row_of(header.api_key) else {
-        return disconnect(not_served(header.api_key));
+    let Some(row) = super::index_of(header.api_key) else {
+        return disconnect(unsupported_api(header.api_key));
     };
     let entry = &super::TABLE[row];
     let ctx = RequestContext {
@@ -61,9 +61,9 @@ pub(crate) fn request(
         client_id: ids.intern(header.client_id.as_ref()),
         frame_bytes: frame.len(),
         now,
-        through: services.node_id,
-        refused: None,
-        broker: None,
+        origin_node: services.node_id,
+        controller_error: None,
+        from_broker: None,
     };
     services.metrics.count_request(row);
     // Kafka's `kafka.request.logger`. Only the header is logged: bodies hold records and passwords.
@@ -73,13 +73,13 @@ pub(crate) fn request(
         version = ctx.version,
         correlation_id = ctx.correlation_id,
         client_id = ctx.client_id.as_deref(),
-        principal = %connection.visitor.session().principal(),
+        principal = %connection.client.session().principal(),
         peer = %connection.peer,
         listener = &*connection.listener,
         bytes = ctx.frame_bytes,
         "received a request"
     );
-    if connection.visitor.session().is_expired(now.mono) && !AUTHENTICATING.contains(&entry.key) {
+    if connection.client.session().is_expired(now.mono) && !SASL_APIS.contains(&entry.key) {
         return disconnect("the client was to authenticate again by now".to_owned());
     }
     if !entry.versions.contains(&header.api_version) {
@@ -98,14 +98,14 @@ pub(crate) fn request(
         return disconnect(format!("{} v{}: {error}", entry.name, header.api_version));
     }
     match &services.faults {
-        None => routing::carry_out(&ctx, entry, body),
-        Some(faults) => watched::request(faults, &ctx, entry, body),
+        None => routing::route_request(&ctx, entry, body),
+        Some(faults) => fault_injection::intercept(faults, &ctx, entry, body),
     }
 }
 
-/// Carries out a request that another broker passed on: it is checked as if a client had sent it.
-pub(crate) fn passed_on(ctx: &RequestContext, key: i16, body: Bytes) -> Dispatched {
-    let entry = super::row_of(key).map(|row| &super::TABLE[row]);
+/// Runs a request that another broker forwarded, with the same checks as a client's request.
+pub(crate) fn forwarded_request(ctx: &RequestContext, key: i16, body: Bytes) -> Dispatched {
+    let entry = super::index_of(key).map(|row| &super::TABLE[row]);
     let known = entry
         .filter(|entry| entry.route == Route::Controller && entry.versions.contains(&ctx.version));
     let Some(entry) = known else {
@@ -117,16 +117,16 @@ pub(crate) fn passed_on(ctx: &RequestContext, key: i16, body: Bytes) -> Dispatch
     entry.dispatch(ctx, body)
 }
 
-/// Carries out a request that a broker sent on its own behalf.
+/// Runs a request that a broker sent on its own behalf.
 ///
 /// # Errors
-/// This version does not serve it.
-pub(crate) fn between_brokers(
+/// This release does not support the API or its version.
+pub(crate) fn broker_request(
     ctx: &RequestContext,
     key: i16,
     body: Bytes,
 ) -> Result<Dispatched, String> {
-    let entry = super::row_of(key).map(|row| &super::TABLE[row]);
+    let entry = super::index_of(key).map(|row| &super::TABLE[row]);
     let served = entry.filter(|entry| entry.versions.contains(&ctx.version));
     let Some(entry) = served else { return Err(format!("API key {key} v{}", ctx.version)) };
     Ok(match guard::check(key, ctx.version, &body) {
@@ -135,17 +135,17 @@ pub(crate) fn between_brokers(
     })
 }
 
-/// A client that is newer than we are learns so in the one layout that every client can read.
+/// Responds to a newer client in version 0, which every client can read.
 fn unknown_api_versions(header: &RequestHead) -> Dispatched {
-    let response = api_versions::unknown_version();
-    match ResponseFrame::encode(&response, 0, header.correlation_id, Bulk::default()) {
+    let response = api_versions::unsupported_version();
+    match ResponseFrame::encode(&response, 0, header.correlation_id, StoredRecords::default()) {
         Ok(frame) => Dispatched::Now(Outcome::Write(frame)),
         Err(error) => disconnect(format!("ApiVersions v0 does not encode: {error}")),
     }
 }
 
-/// ApiVersions has told the client: only one that wants it at any price gets here.
-fn not_served(key: i16) -> String {
+/// The disconnect reason for an unsupported API. Only a client that ignores ApiVersions sends one.
+fn unsupported_api(key: i16) -> String {
     let name = guard::shape(key).map_or("unknown", guard::RequestShape::name);
     format!("{name} (API key {key}) is not served here")
 }
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_served_is_named() {
-        assert_eq!(not_served(24), "AddPartitionsToTxn (API key 24) is not served here");
+    fn the_error_names_an_unsupported_api() {
+        assert_eq!(unsupported_api(24), "AddPartitionsToTxn (API key 24) is not served here");
     }
 }

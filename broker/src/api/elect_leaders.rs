@@ -1,8 +1,7 @@
 //! ElectLeaders (key 43), versions 0-2.
 //!
-//! Behaviour: the preferred replica becomes the leader again (KIP-183), or, when a person asks for
-//! it, any living one (KIP-460). Null partitions are all of them, and only those that changed are
-//! answered.
+//! Behaviour: elects the preferred replica (KIP-183) or, in an unclean election, any live replica (KIP-460).
+//! A null partition list means all partitions, and the response then omits those that needed no election.
 //! Differences from Apache Kafka: topics are ordered by name.
 
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
@@ -16,12 +15,12 @@ use ottla_protocol::model::PartitionId;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 
-mod several;
+mod clustered;
 
 #[derive(Debug)]
 pub(crate) struct ElectLeaders;
 
-type Asked = Vec<(String, Vec<PartitionId>)>;
+type RequestedPartitions = Vec<(String, Vec<PartitionId>)>;
 
 impl ApiHandler for ElectLeaders {
     type Request = ElectLeadersRequest;
@@ -30,7 +29,7 @@ impl ApiHandler for ElectLeaders {
 
     fn handle(ctx: &RequestContext, request: ElectLeadersRequest) -> Reply<ElectLeadersResponse> {
         let services = ctx.services.clone();
-        let partitions: Option<Asked> = request.topic_partitions.map(|topics| {
+        let partitions: Option<RequestedPartitions> = request.topic_partitions.map(|topics| {
             let ids = |ids: Vec<i32>| ids.into_iter().map(PartitionId).collect();
             topics
                 .into_iter()
@@ -43,26 +42,26 @@ impl ApiHandler for ElectLeaders {
         };
         if let Some(cluster) = ctx.services.cluster().cloned() {
             let election = request.election_type;
-            return Reply::staged(several::elect(services, cluster, election, partitions));
+            return Reply::staged(clustered::elect(services, cluster, election, partitions));
         }
         Reply::staged(async move {
-            let asked = partitions.unwrap_or_default();
+            let requested = partitions.unwrap_or_default();
             match services.metadata.submit(command).await {
                 Ok(Ok(elections)) => ElectLeadersResponse::default()
                     .with_replica_election_results(elections.into_iter().map(result).collect()),
-                Ok(Err(error)) => refused(asked, error.code(), error.message()),
-                Err(code) => refused(asked, code, None),
+                Ok(Err(error)) => error_response(requested, error.code(), error.message()),
+                Err(code) => error_response(requested, code, None),
             }
         })
     }
 }
 
 fn result(topic: TopicElections) -> ReplicaElectionResult {
-    let of = |(partition, result): (PartitionId, Result<(), ControllerError>)| {
+    let convert = |(partition, result): (PartitionId, Result<(), ControllerError>)| {
         let (code, message) = wire::outcome(result);
         partition_result(partition, code).with_error_message(message)
     };
-    topic_result(&topic.topic, topic.partitions.into_iter().map(of).collect())
+    topic_result(&topic.topic, topic.partitions.into_iter().map(convert).collect())
 }
 
 fn topic_result(topic: &str, partitions: Vec<PartitionResult>) -> ReplicaElectionResult {
@@ -75,16 +74,20 @@ fn partition_result(partition: PartitionId, code: i16) -> PartitionResult {
     PartitionResult::default().with_partition_id(partition.0).with_error_code(code)
 }
 
-/// One code for everything that was asked for.
-fn refused(asked: Asked, code: ErrorCode, message: Option<String>) -> ElectLeadersResponse {
-    let results = asked
+/// A response with the same error for every requested partition.
+fn error_response(
+    requested: RequestedPartitions,
+    code: ErrorCode,
+    message: Option<String>,
+) -> ElectLeadersResponse {
+    let results = requested
         .iter()
         .map(|(topic, partitions)| {
-            let of = |partition: &PartitionId| {
+            let convert = |partition: &PartitionId| {
                 partition_result(*partition, code.code())
                     .with_error_message(wire::message(message.clone()))
             };
-            topic_result(topic, partitions.iter().map(of).collect())
+            topic_result(topic, partitions.iter().map(convert).collect())
         })
         .collect();
     ElectLeadersResponse::default()

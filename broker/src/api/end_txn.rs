@@ -1,10 +1,11 @@
 //! EndTxn (key 26), versions 0-5.
 //!
-//! Behaviour: see `coordinator::transaction`. The answer leaves once the decision is committed; the markers
-//! follow it. From v5 on the producer gets a new epoch with every end, and hears it here (KIP-890).
-//! Differences from Apache Kafka: a repeated request is answered at once, where Kafka answers
-//! CONCURRENT_TRANSACTIONS until the markers are written. Who commits what the coordinator has aborted gets
-//! PRODUCER_FENCED, which Kafka Streams recovers from; Kafka 4.4.0 answers INVALID_TXN_STATE.
+//! Behaviour: see `coordinator::transaction`. The response is sent once the decision is committed; the
+//! markers follow. From v5 on every transaction end bumps the producer's epoch, which the response returns
+//! (KIP-890).
+//! Differences from Apache Kafka: a retry gets its response at once; Kafka returns CONCURRENT_TRANSACTIONS
+//! until the markers are written. Committing a transaction that the coordinator has aborted gets
+//! PRODUCER_FENCED, which Kafka Streams recovers from; Kafka 4.4.0 returns INVALID_TXN_STATE.
 
 use std::sync::Arc;
 
@@ -46,14 +47,14 @@ impl ApiHandler for EndTxn {
             version: if new_epoch { EndVersion::NewEpoch } else { EndVersion::SameEpoch },
             fresh_id: None,
         };
-        if !(new_epoch && request.producer.epochs_are_used_up()) {
+        if !(new_epoch && request.producer.is_epoch_exhausted()) {
             return end(ctx, request);
         }
         let ctx = ctx.clone();
         Reply::Held(Box::pin(async move {
-            match ctx.services.producer_ids.next(&ctx.services.orders).await {
+            match ctx.services.producer_ids.next(&ctx.services.commands).await {
                 Ok(id) => end(&ctx, EndRequest { fresh_id: Some(ProducerId(id)), ..request }),
-                Err(code) => Reply::message(refused(code)),
+                Err(code) => Reply::message(error_response(code)),
             }
         }))
     }
@@ -62,11 +63,11 @@ impl ApiHandler for EndTxn {
 fn end(ctx: &RequestContext, request: EndRequest) -> Reply<EndTxnResponse> {
     let id = Arc::clone(&request.transactional_id);
     let transactions = &ctx.services.transactions;
-    let answer = transactions.submit(&id, ctx.now, |token| Input::End(token, request));
+    let pending = transactions.submit(&id, ctx.now, |token| Input::End(token, request));
     let version = ctx.version;
-    wire::coordinator_reply(answer, move |result| match result {
+    wire::coordinator_reply(pending, move |result| match result {
         Ok(TransactionReply::End(result)) => respond(version, result),
-        Ok(_) => refused(ErrorCode::UnknownServerError),
+        Ok(_) => error_response(ErrorCode::UnknownServerError),
         Err(error) => respond(version, Err(error)),
     })
 }
@@ -76,11 +77,11 @@ fn respond(version: i16, result: Result<Producer, TransactionError>) -> EndTxnRe
         Ok(producer) => EndTxnResponse::default()
             .with_producer_id(producer.id.get().into())
             .with_producer_epoch(producer.epoch.get()),
-        Err(error) => refused(fenced_producer(error, version >= 2)),
+        Err(error) => error_response(fenced_producer(error, version >= 2)),
     }
 }
 
-fn refused(code: ErrorCode) -> EndTxnResponse {
+fn error_response(code: ErrorCode) -> EndTxnResponse {
     EndTxnResponse::default()
         .with_error_code(code.code())
         .with_producer_id(ProducerId::NONE.get().into())

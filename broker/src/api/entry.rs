@@ -1,7 +1,8 @@
-//! A row of the API table: a handler without its types.
+//! An entry of the API table: a type-erased handler.
 //!
-//! Owns: the steps around every handler: decode, ask for rights and quotas, handle, encode. Never: a rule of
-//! one API. Invariant: a handler sees what its client may do, and nothing else of a request.
+//! Runs the steps common to all APIs: decode, authorize, apply quotas, handle, encode. It has no API-specific
+//! logic.
+//! Invariant: a handler sees only the authorized parts of a request.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -10,14 +11,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, Request};
 use ottla_protocol::guard;
-use ottla_rights::{Admission, Asking, Completion, Topics};
+use ottla_rights::{Authorization, AuthzContext, Completion, TopicLookup};
 
 use super::handler::{
-    Answer, ApiHandler, Dispatched, Meter, Outcome, Reply, RequestContext, ResponseOf, Route,
+    ApiHandler, Dispatched, HandlerOutput, Outcome, QuotaAccounting, Reply, RequestContext,
+    ResponseOf, Route,
 };
-use super::meter::RecordBytes;
-use super::throttled::Throttled;
-use crate::net::response::{Bulk, ResponseFrame};
+use super::quota_accounting::RecordBytes;
+use super::throttle_time::Throttled;
+use crate::net::response::{ResponseFrame, StoredRecords};
 
 /// One row of the API table.
 #[derive(Clone, Debug)]
@@ -26,7 +28,7 @@ pub(crate) struct ApiEntry {
     pub name: &'static str,
     pub versions: RangeInclusive<i16>,
     pub route: Route,
-    pub controller_within: Duration,
+    pub controller_timeout: Duration,
     pub is_local: fn(i16, &Bytes) -> bool,
     pub timeout_ms: fn(i16, Bytes) -> Option<i32>,
     dispatch: fn(&RequestContext, Bytes) -> Dispatched,
@@ -34,7 +36,7 @@ pub(crate) struct ApiEntry {
 
 impl ApiEntry {
     #[must_use]
-    pub(crate) const fn of<H: ApiHandler>() -> Self
+    pub(crate) const fn new<H: ApiHandler>() -> Self
     where
         ResponseOf<H>: Throttled,
     {
@@ -43,7 +45,7 @@ impl ApiEntry {
             name: H::NAME,
             versions: H::VERSIONS,
             route: H::ROUTE,
-            controller_within: H::CONTROLLER_WITHIN,
+            controller_timeout: H::CONTROLLER_TIMEOUT,
             is_local: H::is_local,
             timeout_ms: |version, mut body| {
                 H::timeout_ms(&H::Request::decode(&mut body, version).ok()?)
@@ -65,7 +67,7 @@ where
 {
     let decode = |mut body: Bytes| H::Request::decode(&mut body, ctx.version);
     // Strings that are not UTF-8 are read as Kafka reads them, with replacement characters.
-    let readable = || guard::readable(H::Request::KEY, ctx.version, &body);
+    let readable = || guard::repair_utf8(H::Request::KEY, ctx.version, &body);
     let mut request = match decode(body.clone()) {
         Ok(request) => request,
         Err(error) => match readable().map(decode) {
@@ -79,53 +81,58 @@ where
             }
         },
     };
-    let mut meter = Meter::of(ctx);
-    let reply = match ctx.rights() {
-        None => serve::<H>(ctx, request, meter.as_mut()),
-        Some(rights) => {
-            let topics: Arc<dyn Topics> = ctx.services.clone();
-            let asking = Asking { rights: &rights, version: ctx.version, topics: &topics };
-            match ottla_rights::admit(&mut request, &asking) {
-                Admission::Whole => serve::<H>(ctx, request, meter.as_mut()),
-                Admission::Part(complete) => {
-                    completed(serve::<H>(ctx, request, meter.as_mut()), complete)
+    let mut quota = QuotaAccounting::for_request(ctx);
+    let reply = match ctx.permissions() {
+        None => run_handler::<H>(ctx, request, quota.as_mut()),
+        Some(permissions) => {
+            let topics: Arc<dyn TopicLookup> = ctx.services.clone();
+            let auth =
+                AuthzContext { permissions: &permissions, version: ctx.version, topics: &topics };
+            match ottla_rights::authorize(&mut request, &auth) {
+                Authorization::Allowed => run_handler::<H>(ctx, request, quota.as_mut()),
+                Authorization::Partial(complete) => {
+                    with_completion(run_handler::<H>(ctx, request, quota.as_mut()), complete)
                 }
-                Admission::Refused(response) => Reply::message(response),
-                Admission::Closed(reason) => Reply::Done(Answer::Disconnect(reason.to_owned())),
+                Authorization::Denied(response) => Reply::message(response),
+                Authorization::Closed(reason) => {
+                    Reply::Done(HandlerOutput::Disconnect(reason.to_owned()))
+                }
             }
         }
     };
-    if let Some(meter) = &mut meter {
-        meter.handled();
+    if let Some(quota) = &mut quota {
+        quota.stop_timer();
     }
-    erase::<H>(reply, (ctx.version, ctx.correlation_id), meter)
+    erase_type::<H>(reply, (ctx.version, ctx.correlation_id), quota)
 }
 
-/// Runs the handler for what the client's quota leaves of the request.
-fn serve<H: ApiHandler>(
+/// Runs the handler on the part of the request that the client's quota allows.
+fn run_handler<H: ApiHandler>(
     ctx: &RequestContext,
     mut request: H::Request,
-    meter: Option<&mut Meter>,
+    quota: Option<&mut QuotaAccounting>,
 ) -> Reply<ResponseOf<H>> {
-    match meter.and_then(|meter| H::mutate(ctx, &mut request, meter)) {
+    match quota.and_then(|quota| H::apply_mutation_quota(ctx, &mut request, quota)) {
         None => H::handle(ctx, request),
-        Some(complete) => completed(H::handle(ctx, request), complete),
+        Some(complete) => with_completion(H::handle(ctx, request), complete),
     }
 }
 
-/// Tells in an answer what was taken out of its request.
-fn completed<R: 'static>(reply: Reply<R>, complete: Completion<R>) -> Reply<R> {
+/// Adds results to the response for the parts that were removed from the request.
+fn with_completion<R: 'static>(reply: Reply<R>, complete: Completion<R>) -> Reply<R> {
     match reply {
-        Reply::Done(answer) => Reply::Done(answer.completed(complete)),
+        Reply::Done(result) => Reply::Done(result.with_completion(complete)),
         Reply::Staged(wait) => {
-            Reply::Staged(Box::pin(async move { wait.await.completed(complete) }))
+            Reply::Staged(Box::pin(async move { wait.await.with_completion(complete) }))
         }
-        Reply::Held(held) => Reply::Held(Box::pin(async move { completed(held.await, complete) })),
+        Reply::Held(held) => {
+            Reply::Held(Box::pin(async move { with_completion(held.await, complete) }))
+        }
     }
 }
 
-impl<R: 'static> Answer<R> {
-    fn completed(self, complete: Completion<R>) -> Self {
+impl<R: 'static> HandlerOutput<R> {
+    fn with_completion(self, complete: Completion<R>) -> Self {
         match self {
             Self::Message(mut response) => {
                 complete(&mut response);
@@ -135,72 +142,75 @@ impl<R: 'static> Answer<R> {
                 complete(&mut response);
                 Self::WithBulk(response, bulk)
             }
-            Self::Weighed(bytes, make) => {
-                let make = move |millis| {
-                    let (mut response, bulk) = make(millis);
+            Self::Throttleable(bytes, make) => {
+                let make = move |throttle_ms| {
+                    let (mut response, bulk) = make(throttle_ms);
                     complete(&mut response);
                     (response, bulk)
                 };
-                Self::Weighed(bytes, Box::new(make))
+                Self::Throttleable(bytes, Box::new(make))
             }
-            Self::Silent => Self::Disconnect("records with acks=0 were denied".to_owned()),
+            Self::NoResponse => Self::Disconnect("records with acks=0 were denied".to_owned()),
             Self::Disconnect(reason) => Self::Disconnect(reason),
         }
     }
 }
 
-fn erase<H: ApiHandler>(
+fn erase_type<H: ApiHandler>(
     reply: Reply<ResponseOf<H>>,
-    of: (i16, i32),
-    meter: Option<Meter>,
+    header: (i16, i32),
+    quota: Option<QuotaAccounting>,
 ) -> Dispatched
 where
     ResponseOf<H>: Throttled,
 {
     match reply {
-        Reply::Done(answer) => Dispatched::Now(encode::<H>(of, answer, meter)),
+        Reply::Done(result) => Dispatched::Now(encode::<H>(header, result, quota)),
         Reply::Staged(wait) => {
-            Dispatched::Later(Box::pin(async move { encode::<H>(of, wait.await, meter) }))
+            Dispatched::Later(Box::pin(async move { encode::<H>(header, wait.await, quota) }))
         }
         Reply::Held(held) => {
-            Dispatched::Held(Box::pin(async move { erase::<H>(held.await, of, meter) }))
+            Dispatched::Held(Box::pin(async move { erase_type::<H>(held.await, header, quota) }))
         }
     }
 }
 
 fn encode<H: ApiHandler>(
     (version, correlation_id): (i16, i32),
-    answer: Answer<ResponseOf<H>>,
-    meter: Option<Meter>,
+    result: HandlerOutput<ResponseOf<H>>,
+    quota: Option<QuotaAccounting>,
 ) -> Outcome
 where
     ResponseOf<H>: Throttled,
 {
     let name = H::NAME;
-    let charge = |bytes| meter.map_or(0, |meter| meter.charge(H::Request::KEY, bytes));
-    let (mut response, bulk, millis) = match answer {
-        Answer::Message(response) => (response, Bulk::default(), charge(RecordBytes::Sent(0))),
-        Answer::WithBulk(response, bulk) => {
-            let millis = charge(RecordBytes::Sent(bulk.len()));
-            (response, bulk, millis)
+    let charge = |bytes| quota.map_or(0, |quota| quota.charge(H::Request::KEY, bytes));
+    let (mut response, bulk, throttle_ms) = match result {
+        HandlerOutput::Message(response) => {
+            (response, StoredRecords::default(), charge(RecordBytes::Sent(0)))
         }
-        Answer::Weighed(bytes, make) => {
-            let millis = charge(RecordBytes::UnlessThrottled(bytes));
-            let (response, bulk) = make(millis);
-            (response, bulk, millis)
+        HandlerOutput::WithBulk(response, bulk) => {
+            let throttle_ms = charge(RecordBytes::Sent(bulk.len()));
+            (response, bulk, throttle_ms)
         }
-        Answer::Silent => {
+        HandlerOutput::Throttleable(bytes, make) => {
+            let throttle_ms = charge(RecordBytes::UnlessThrottled(bytes));
+            let (response, bulk) = make(throttle_ms);
+            (response, bulk, throttle_ms)
+        }
+        HandlerOutput::NoResponse => {
             charge(RecordBytes::Sent(0));
-            return Outcome::Silent;
+            return Outcome::NoResponse;
         }
-        Answer::Disconnect(reason) => return Outcome::Disconnect(reason),
+        HandlerOutput::Disconnect(reason) => return Outcome::Disconnect(reason),
     };
-    if millis > 0 {
-        response.throttle(millis);
+    if throttle_ms > 0 {
+        response.throttle(throttle_ms);
     }
     match ResponseFrame::encode(&response, version, correlation_id, bulk) {
         Ok(frame) => Outcome::Write(frame),
-        // A response we built does not fit its own version: our fault, never the client's.
+        // The broker built a response that is invalid in its version. This is a bug here, never the client's
+        // fault.
         Err(error) => {
             tracing::error!(api = name, version, %error, "response does not encode");
             Outcome::Disconnect(format!("{name} v{version}: response does not encode: {error}"))

@@ -1,8 +1,8 @@
 //! ExpireDelegationToken (key 40), versions 1-2.
 //!
-//! Behaviour: a token's owner, and who was named to renew it, set its end anew, or take it away at once with
-//! a negative time (KIP-48). Connections that came by it go on until they have to prove again who they are.
-//! Who came by a token itself, or without a name, is refused: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+//! Behaviour: a token's owner or renewer sets a new expiry time, or deletes the token at once with a negative
+//! period (KIP-48). Connections authenticated by the token stay open until they must re-authenticate. A
+//! client that is anonymous or authenticated by a token gets DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 //! Differences from Apache Kafka: none intended.
 
 use std::time::Duration;
@@ -29,7 +29,7 @@ impl ApiHandler for ExpireDelegationToken {
         request: ExpireDelegationTokenRequest,
     ) -> Reply<ExpireDelegationTokenResponse> {
         let response = ExpireDelegationTokenResponse::default();
-        let session = ctx.connection.visitor.session();
+        let session = ctx.connection.client.session();
         if !session.may_delegate() {
             return Reply::message(
                 response

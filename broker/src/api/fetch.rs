@@ -1,23 +1,23 @@
 //! Fetch (key 1), versions 4-18.
 //!
-//! Behaviour: reads whole batches of each partition in the request's order until `max_bytes` is full;
-//! the first partition with data always gives at least one batch; waits up to `max_wait_ms` for
-//! `min_bytes`; incremental sessions name only what changed (KIP-227); versions 13 and up speak of
-//! topics by id (KIP-516); a diverging `last_fetched_epoch` is answered with where the logs part
-//! (KIP-595); a consumer that tells its rack is sent to an in-sync replica there, and followers serve
-//! what they know to be committed (KIP-392). Nothing of a partition is copied: memory slices and file
-//! ranges go to the socket. A client over its quota is answered without records. What only the second tier
-//! has is waited for as long as `remote.fetch.max.wait.ms` says (KIP-1018), and then left out.
-//! Differences from Apache Kafka: an unknown isolation level is INVALID_REQUEST, not -1; a replica that
-//! does not lead answers OFFSET_NOT_AVAILABLE beyond its log's end, where Kafka's OFFSET_OUT_OF_RANGE
-//! makes a consumer that still takes it for the leader begin anew; a leader that was just elected answers
-//! with its log's end where Kafka's has the high watermark that it knew as a follower.
+//! Behaviour: reads whole batches from each partition in request order, up to `max_bytes`. The first
+//! partition with data always returns at least one batch. The request waits up to `max_wait_ms` for
+//! `min_bytes`. Incremental sessions list only changes (KIP-227). Versions 13 and up use topic ids (KIP-516).
+//! A diverging `last_fetched_epoch` returns the point of divergence (KIP-595). A consumer with a rack is
+//! redirected to an in-sync replica there, and followers serve records that they know to be committed
+//! (KIP-392). Records are not copied: memory slices and file ranges go to the socket. A client over its quota
+//! gets no records. Reads from tiered storage may take `remote.fetch.max.wait.ms` (KIP-1018), and are omitted
+//! after that.
+//! Differences from Apache Kafka: an unknown isolation level gets INVALID_REQUEST, not -1. Beyond its log end
+//! a follower returns OFFSET_NOT_AVAILABLE; Kafka's OFFSET_OUT_OF_RANGE resets the offset of a consumer that
+//! still takes the follower for the leader. A newly elected leader reports its log end offset where Kafka
+//! reports the high watermark that it knew as a follower.
 
-mod asked;
-mod leaders;
-mod older;
-mod preferred;
+mod leader_hints;
+mod params;
 mod read;
+mod replica_selector;
+mod tiered;
 
 use std::sync::Arc;
 
@@ -28,21 +28,24 @@ use ottla_protocol::model::{MonoTime, Uuid};
 use ottla_replication::partition::WatchGuard;
 use ottla_replication::wait::{Waiting, Watch};
 
-use self::asked::{Reader, client, deadline, forgotten, least, limit, replica_id, wanted};
-use self::preferred::RackOfReader;
-use self::read::{PartitionAnswer, ReadLimits, Replica, bytes_of, collect};
-use super::handler::{Answer, ApiHandler, Reply, RequestContext};
-use super::meter;
-use crate::cluster::succession::known;
-use crate::net::remembered::fetch_sessions::{Mode, SessionRequest, Wanted};
-use crate::net::response::Bulk;
+use self::params::{
+    FetcherKind, client_hash, deadline, forgotten_partitions, max_bytes, min_bytes, replica_id,
+    requested_partitions,
+};
+use self::read::{PartitionFetch, ReadLimits, ServingReplica, group_by_topic, total_bytes};
+use self::replica_selector::RackSelector;
+use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext};
+use super::quota_accounting;
+use crate::cluster::leader_change::await_new_leaders;
+use crate::net::client_state::fetch_sessions::{RequestedPartition, SessionMode, SessionRequest};
+use crate::net::response::StoredRecords;
 
 /// From this version on topics are named by id.
 const IDS_FROM: i16 = 13;
 /// From this version on there are sessions.
 const SESSIONS_FROM: i16 = 7;
 
-/// From this version on a follower may answer (KIP-392).
+/// From this version on a follower may serve a fetch (KIP-392).
 const FOLLOWERS_FROM: i16 = 11;
 
 #[derive(Debug)]
@@ -55,7 +58,7 @@ impl ApiHandler for Fetch {
 
     fn handle(ctx: &RequestContext, request: FetchRequest) -> Reply<FetchResponse> {
         let Some(isolation) = super::wire::isolation(request.isolation_level) else {
-            return Reply::message(refused(ErrorCode::InvalidRequest));
+            return Reply::message(error_response(ErrorCode::InvalidRequest));
         };
         let by_id = ctx.version >= IDS_FROM;
         let session = SessionRequest {
@@ -63,31 +66,35 @@ impl ApiHandler for Fetch {
             epoch: if ctx.version >= SESSIONS_FROM { request.session_epoch } else { -1 },
             uses_ids: by_id,
         };
-        let wanted = wanted(&request.topics, by_id);
-        let forgotten = forgotten(&request);
+        let wanted = requested_partitions(&request.topics, by_id);
+        let forgotten = forgotten_partitions(&request);
         let new_id = ctx.services.random.next_u32().cast_signed();
         let begun =
             ctx.services.fetch_sessions.begin(session, wanted, &forgotten, ctx.now.mono, new_id);
         let (mode, wanted) = match begun {
             Ok(begun) => begun,
-            Err(code) => return Reply::message(refused(code)),
+            Err(code) => return Reply::message(error_response(code)),
         };
-        let reader = Reader::of(replica_id(&request, ctx.version));
-        let bytes_max = limit(request.max_bytes, ctx.services.edge.fetch_bytes_max);
-        let bytes_max = meter::fetch_bytes_max(ctx, bytes_max);
-        let bytes_min = least(request.min_bytes, bytes_max, &wanted);
-        let fetch = Fetching {
+        let reader = FetcherKind::from_replica_id(replica_id(&request, ctx.version));
+        let bytes_max = max_bytes(request.max_bytes, ctx.services.limits.fetch_bytes_max);
+        let bytes_max = quota_accounting::fetch_bytes_max(ctx, bytes_max);
+        let bytes_min = min_bytes(request.min_bytes, bytes_max, &wanted);
+        let fetch = PendingFetch {
             ctx: ctx.clone(),
             mode,
             wanted,
-            rack: RackOfReader::of(ctx, &request, reader),
+            rack: RackSelector::for_request(ctx, &request, reader),
             limits: ReadLimits {
                 isolation,
                 bytes_max,
                 by_id,
                 reader,
-                client: client(ctx),
-                replica: if ctx.version >= FOLLOWERS_FROM { Replica::Any } else { Replica::Leader },
+                client: client_hash(ctx),
+                replica: if ctx.version >= FOLLOWERS_FROM {
+                    ServingReplica::Any
+                } else {
+                    ServingReplica::Leader
+                },
             },
             bytes_min,
             deadline: deadline(ctx, request.max_wait_ms),
@@ -96,61 +103,62 @@ impl ApiHandler for Fetch {
     }
 }
 
-/// A fetch under way.
-struct Fetching {
+/// A fetch in progress.
+struct PendingFetch {
     ctx: RequestContext,
-    mode: Mode,
-    wanted: Vec<Wanted>,
+    mode: SessionMode,
+    wanted: Vec<RequestedPartition>,
     limits: ReadLimits,
-    /// Set where another replica may suit the reader better.
-    rack: Option<RackOfReader>,
+    /// Set if the consumer may be redirected to a replica in its rack.
+    rack: Option<RackSelector>,
     bytes_min: u64,
     /// `None` when the client does not wait.
     deadline: Option<MonoTime>,
 }
 
-impl Fetching {
+impl PendingFetch {
     fn start(self) -> Reply<FetchResponse> {
-        let answers = self.read();
-        if answers.iter().any(PartitionAnswer::is_older) {
-            return Reply::Staged(Box::pin(self.with_older(answers)));
+        let results = self.read();
+        if results.iter().any(PartitionFetch::is_remote) {
+            return Reply::Staged(Box::pin(self.with_remote_reads(results)));
         }
-        let Some(deadline) = self.deadline.filter(|_| !self.is_enough(&answers)) else {
-            if self.orphaned(&answers).is_empty() {
-                return Reply::Done(self.respond(answers));
+        let Some(deadline) = self.deadline.filter(|_| !self.can_complete(&results)) else {
+            if self.leaderless(&results).is_empty() {
+                return Reply::Done(self.respond(results));
             }
-            return Reply::Staged(Box::pin(self.tell(answers)));
+            return Reply::Staged(Box::pin(self.complete(results)));
         };
-        Reply::Staged(Box::pin(self.wait(answers, deadline)))
+        Reply::Staged(Box::pin(self.wait(results, deadline)))
     }
 
-    fn read(&self) -> Vec<PartitionAnswer> {
-        let rights = self.ctx.rights();
-        let client = (self.rack.as_ref(), rights.as_deref());
-        read::all(&self.ctx.services, &self.wanted, self.limits, client)
+    fn read(&self) -> Vec<PartitionFetch> {
+        let permissions = self.ctx.permissions();
+        let client = (self.rack.as_ref(), permissions.as_deref());
+        read::all_partitions(&self.ctx.services, &self.wanted, self.limits, client)
     }
 
-    fn is_enough(&self, answers: &[PartitionAnswer]) -> bool {
-        answers.is_empty()
-            || answers.iter().any(PartitionAnswer::is_remarkable)
-            || bytes_of(answers) >= self.bytes_min
-            // Whole batches seldom fill a limit: a reader with a backlog would wait each time.
-            || bytes_of(answers) > 0 && answers.iter().any(PartitionAnswer::has_more)
+    fn can_complete(&self, results: &[PartitionFetch]) -> bool {
+        results.is_empty()
+            || results.iter().any(PartitionFetch::must_report)
+            || total_bytes(results) >= self.bytes_min
+            // Whole batches rarely fill a limit exactly, so without this a consumer with a backlog would wait
+            // on every fetch.
+            || total_bytes(results) > 0 && results.iter().any(PartitionFetch::has_more)
     }
 
     async fn wait(
         self,
-        mut answers: Vec<PartitionAnswer>,
+        mut results: Vec<PartitionFetch>,
         deadline: MonoTime,
-    ) -> Answer<FetchResponse> {
+    ) -> HandlerOutput<FetchResponse> {
         let mut timer = self.ctx.services.clock.sleep_until(deadline);
         let mut stopping = self.ctx.services.stopping.clone();
         loop {
-            let missing = self.bytes_min.saturating_sub(bytes_of(&answers));
+            let missing = self.bytes_min.saturating_sub(total_bytes(&results));
             let watch = Watch::for_bytes(missing);
-            let guards = self.register(&answers, &watch);
-            // Memory of what was read is not held while nothing happens.
-            drop(answers);
+            let guards = self.register(&results, &watch);
+            // Release the read buffers during the wait.
+            drop(results);
             let expired = tokio::select! {
                 biased;
                 () = stopping.stopped() => true,
@@ -158,90 +166,105 @@ impl Fetching {
                 () = &mut timer => true,
             };
             drop(guards);
-            answers = self.read();
-            if expired || self.is_enough(&answers) {
-                return self.tell(answers).await;
+            results = self.read();
+            if expired || self.can_complete(&results) {
+                return self.complete(results).await;
             }
         }
     }
 
-    /// Answers; where leadership is on its way to another broker, with that one's name.
-    async fn tell(self, answers: Vec<PartitionAnswer>) -> Answer<FetchResponse> {
-        let (services, orphaned) = (&self.ctx.services, self.orphaned(&answers));
-        known(&services.leaders, &services.clock, &orphaned, services.clock.now().mono).await;
-        self.respond(answers)
+    /// Responds. During a leader change it first waits for the new leader, so that the response can name it.
+    async fn complete(self, results: Vec<PartitionFetch>) -> HandlerOutput<FetchResponse> {
+        let (services, leaderless) = (&self.ctx.services, self.leaderless(&results));
+        await_new_leaders(
+            &services.leaders,
+            &services.clock,
+            &leaderless,
+            services.clock.now().mono,
+        )
+        .await;
+        self.respond(results)
     }
 
-    /// The partitions that nobody is known to lead.
-    fn orphaned(&self, answers: &[PartitionAnswer]) -> Vec<(Uuid, i32)> {
+    /// The partitions without a known leader.
+    fn leaderless(&self, results: &[PartitionFetch]) -> Vec<(Uuid, i32)> {
         let services = &self.ctx.services;
         let leaderless = |(topic, partition): &(Uuid, i32)| {
             let view = services.leaders.current(*topic, *partition);
             view.is_some_and(|view| view.leader.is_none())
         };
-        let misdirected = answers.iter().filter_map(PartitionAnswer::misdirected);
+        let misdirected = results.iter().filter_map(PartitionFetch::misdirected);
         misdirected.filter(leaderless).collect()
     }
 
-    fn register(&self, answers: &[PartitionAnswer], watch: &Arc<Watch>) -> Vec<WatchGuard> {
+    fn register(&self, results: &[PartitionFetch], watch: &Arc<Watch>) -> Vec<WatchGuard> {
         let isolation = self.limits.isolation;
-        answers
+        results
             .iter()
-            .filter_map(|answer| answer.partition.as_ref()?.watch(watch, isolation, answer.seen))
+            .filter_map(|result| {
+                result.partition.as_ref()?.watch(watch, isolation, result.read_bound)
+            })
             .collect()
     }
 
-    /// Who is over its quota gets nothing now, and is told when to ask again.
-    fn respond(self, answers: Vec<PartitionAnswer>) -> Answer<FetchResponse> {
-        if !meter::counts(&self.ctx) {
-            let (response, bulk) = self.whole(answers);
-            return Answer::WithBulk(response, bulk);
+    /// Builds the response. A client over its quota gets a throttle time and no records.
+    fn respond(self, results: Vec<PartitionFetch>) -> HandlerOutput<FetchResponse> {
+        if !quota_accounting::is_enabled(&self.ctx) {
+            let (response, bulk) = self.full_response(results);
+            return HandlerOutput::WithBulk(response, bulk);
         }
-        let bytes = usize::try_from(bytes_of(&answers)).unwrap_or(usize::MAX);
-        let make = move |millis| if millis > 0 { self.nothing() } else { self.whole(answers) };
-        Answer::Weighed(bytes, Box::new(make))
+        let bytes = usize::try_from(total_bytes(&results)).unwrap_or(usize::MAX);
+        let make = move |throttle_ms| {
+            if throttle_ms > 0 { self.throttled_response() } else { self.full_response(results) }
+        };
+        HandlerOutput::Throttleable(bytes, Box::new(make))
     }
 
-    /// The session stays as it was: what it has not told is still to be told.
-    fn nothing(self) -> (FetchResponse, Bulk) {
+    /// An empty response. The session is unchanged, so a later response reports the pending changes.
+    fn throttled_response(self) -> (FetchResponse, StoredRecords) {
         let mut response = FetchResponse::default();
         match &self.mode {
-            Mode::Sessionless => {}
-            // The client hears of none, and will ask for one again.
-            Mode::Opened(session) => self.ctx.services.fetch_sessions.end(session.lock().id()),
-            Mode::Incremental(session) => response.session_id = session.lock().id(),
+            SessionMode::Sessionless => {}
+            // The client gets no session id, and will request a new session.
+            SessionMode::Opened(session) => {
+                self.ctx.services.fetch_sessions.remove(session.lock().id())
+            }
+            SessionMode::Incremental(session) => response.session_id = session.lock().id(),
         }
-        (response, Bulk::default())
+        (response, StoredRecords::default())
     }
 
-    fn whole(self, answers: Vec<PartitionAnswer>) -> (FetchResponse, Bulk) {
+    fn full_response(self, results: Vec<PartitionFetch>) -> (FetchResponse, StoredRecords) {
         let mut response = FetchResponse::default();
-        let mut bulk = Bulk::default();
-        let (leaders, version) = (leaders::elsewhere(&self.ctx, &answers), self.ctx.version);
+        let mut bulk = StoredRecords::default();
+        let (leaders, version) =
+            (leader_hints::current_leaders(&self.ctx, &results), self.ctx.version);
         let topics = &mut response.responses;
         match &self.mode {
-            Mode::Sessionless => collect(topics, &mut bulk, answers, version, |_| true),
-            Mode::Opened(session) => {
+            SessionMode::Sessionless => {
+                group_by_topic(topics, &mut bulk, results, version, |_| true)
+            }
+            SessionMode::Opened(session) => {
                 let mut session = session.lock();
                 response.session_id = session.id();
-                collect(topics, &mut bulk, answers, version, |answer| {
-                    session.tell(&answer.key, answer.telling());
+                group_by_topic(topics, &mut bulk, results, version, |result| {
+                    session.record_response(&result.key, result.session_update());
                     true
                 });
             }
-            Mode::Incremental(session) => {
+            SessionMode::Incremental(session) => {
                 let mut session = session.lock();
                 response.session_id = session.id();
-                collect(topics, &mut bulk, answers, version, |answer| {
-                    session.tell(&answer.key, answer.telling())
+                group_by_topic(topics, &mut bulk, results, version, |result| {
+                    session.record_response(&result.key, result.session_update())
                 });
             }
         }
-        leaders::tell(&self.ctx, &mut response, leaders);
+        leader_hints::add_to_response(&self.ctx, &mut response, leaders);
         (response, bulk)
     }
 }
 
-fn refused(code: ErrorCode) -> FetchResponse {
+fn error_response(code: ErrorCode) -> FetchResponse {
     FetchResponse::default().with_error_code(code.code())
 }

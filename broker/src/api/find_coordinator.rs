@@ -1,11 +1,12 @@
 //! FindCoordinator (key 10), versions 0-6.
 //!
-//! Behaviour: the broker that coordinates a group or a transactional id: the leader of its partition of
-//! `__consumer_offsets` or `__transaction_state`. The first question creates the topic. One key up to v3, a
-//! list from v4 on (KIP-699). From v6 on share coordinators too (KIP-932), for `group:topicId:partition`, by
-//! whoever may act for the cluster. Unknown types are refused as invalid.
-//! Differences from Apache Kafka: the answer waits for the topic to be created, where Kafka answers
-//! COORDINATOR_NOT_AVAILABLE until the client has asked again.
+//! Behaviour: returns the coordinator of a group or transactional id, which is the leader of its partition of
+//! `__consumer_offsets` or `__transaction_state`. The first request creates the topic. A request has one key
+//! up to v3, and a list from v4 on (KIP-699). From v6 on clients with the CLUSTER_ACTION permission can find
+//! share coordinators (KIP-932), by the key `group:topicId:partition`. Unknown key types are rejected as
+//! invalid.
+//! Differences from Apache Kafka: the response waits for the topic to be created; Kafka returns
+//! COORDINATOR_NOT_AVAILABLE and the client retries.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use ottla_protocol::model::parse_kafka_uuid;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 use crate::coordinators::groups::OFFSETS_TOPIC;
-use crate::coordinators::shares::SHARE_GROUP_STATE;
+use crate::coordinators::share_state::SHARE_GROUP_STATE;
 use crate::coordinators::transactions::TRANSACTION_STATE;
 use crate::endpoints::BrokerAddress;
 use crate::services::Services;
@@ -43,8 +44,8 @@ impl ApiHandler for FindCoordinator {
             KEYS_FROM.. => request.coordinator_keys,
             _ => vec![request.key],
         };
-        let kind = Kind::of(request.key_type);
-        let Some(kind) = kind.filter(|kind| kind.is_known_by(ctx, &keys)) else {
+        let kind = CoordinatorType::from_key_type(request.key_type);
+        let Some(kind) = kind.filter(|kind| kind.is_valid_request(ctx, &keys)) else {
             return Reply::message(respond(ctx, keys, Err(ErrorCode::InvalidRequest)));
         };
         if keys.is_empty() {
@@ -52,14 +53,14 @@ impl ApiHandler for FindCoordinator {
         }
         match ctx.services.topics.by_name(kind.topic()) {
             Some(_) => Reply::message(respond(ctx, keys, Ok(kind))),
-            None => Reply::staged(create_first(ctx.clone(), keys, kind)),
+            None => Reply::staged(create_topic_and_respond(ctx.clone(), keys, kind)),
         }
     }
 }
 
-/// What there are coordinators of.
+/// The type of coordinator that a key refers to.
 #[derive(Clone, Copy, Debug)]
-enum Kind {
+enum CoordinatorType {
     Group,
     Transaction,
     Share,
@@ -68,8 +69,8 @@ enum Kind {
 /// From this version on there are share coordinators.
 const SHARES_FROM: i16 = 6;
 
-impl Kind {
-    const fn of(key_type: i8) -> Option<Self> {
+impl CoordinatorType {
+    const fn from_key_type(key_type: i8) -> Option<Self> {
         match key_type {
             0 => Some(Self::Group),
             1 => Some(Self::Transaction),
@@ -78,13 +79,13 @@ impl Kind {
         }
     }
 
-    /// Whether a client may ask for it like this.
-    fn is_known_by(self, ctx: &RequestContext, keys: &[StrBytes]) -> bool {
-        // Topic ids have neither colons nor another length.
+    /// Whether the request's version and keys are valid for this type.
+    fn is_valid_request(self, ctx: &RequestContext, keys: &[StrBytes]) -> bool {
+        // Topic ids have a fixed length and no colons.
         let is_key = |key: &StrBytes| {
             let mut parts = key.rsplitn(3, ':');
-            let partition = parts.next().is_some_and(|of| of.parse::<u32>().is_ok());
-            let topic = parts.next().is_some_and(|of| parse_kafka_uuid(of).is_some());
+            let partition = parts.next().is_some_and(|part| part.parse::<u32>().is_ok());
+            let topic = parts.next().is_some_and(|part| parse_kafka_uuid(part).is_some());
             partition && topic && parts.next().is_some_and(|group| !group.is_empty())
         };
         match self {
@@ -105,7 +106,7 @@ impl Kind {
         match self {
             Self::Group => services.groups.runtime().serves(key),
             Self::Transaction => services.transactions.runtime().serves(key),
-            Self::Share => services.shares.runtime().serves(key),
+            Self::Share => services.share_state.runtime().serves(key),
         }
     }
 
@@ -113,19 +114,19 @@ impl Kind {
         match self {
             Self::Group => services.groups.runtime().partition_of(key),
             Self::Transaction => services.transactions.runtime().partition_of(key),
-            Self::Share => services.shares.runtime().partition_of(key),
+            Self::Share => services.share_state.runtime().partition_of(key),
         }
     }
 }
 
-async fn create_first(
+async fn create_topic_and_respond(
     ctx: RequestContext,
     keys: Vec<StrBytes>,
-    kind: Kind,
+    kind: CoordinatorType,
 ) -> FindCoordinatorResponse {
     let services = Arc::clone(&ctx.services);
     let topic = kind.topic();
-    let failed = services.orders.create_missing(vec![topic.to_owned()]).await;
+    let failed = services.commands.create_missing(vec![topic.to_owned()]).await;
     let found = match failed.first() {
         None => Ok(kind),
         Some((_, code)) => {
@@ -137,27 +138,31 @@ async fn create_first(
 }
 
 /// The broker that coordinates a key: the leader of its partition.
-fn coordinator(ctx: &RequestContext, kind: Kind, key: &str) -> Result<BrokerAddress, ErrorCode> {
+fn coordinator(
+    ctx: &RequestContext,
+    kind: CoordinatorType,
+    key: &str,
+) -> Result<BrokerAddress, ErrorCode> {
     let services = &ctx.services;
     let endpoints = &services.endpoints;
     if services.cluster().is_none() {
         // As Kafka: a key whose partition has no leader has no coordinator.
         let served = kind.serves(services, key);
-        let own = endpoints.own_for(&ctx.connection);
-        return if served { Ok(own) } else { Err(ErrorCode::CoordinatorNotAvailable) };
+        let local = endpoints.local_for(&ctx.connection);
+        return if served { Ok(local) } else { Err(ErrorCode::CoordinatorNotAvailable) };
     }
-    let none = ErrorCode::CoordinatorNotAvailable;
+    let unavailable = ErrorCode::CoordinatorNotAvailable;
     let image = services.metadata.image();
-    let topic = image.topic(kind.topic()).ok_or(none)?;
+    let topic = image.topic(kind.topic()).ok_or(unavailable)?;
     let index = PartitionId(kind.partition_of(services, key));
-    let view = services.leaders.route(topic.id, index, topic.partition(index).ok_or(none)?);
-    let leader = view.leader.ok_or(none)?;
+    let view = services.leaders.route(topic.id, index, topic.partition(index).ok_or(unavailable)?);
+    let leader = view.leader.ok_or(unavailable)?;
     let brokers = endpoints.brokers_for(&ctx.connection, &image);
-    brokers.into_iter().find(|broker| broker.id == leader).ok_or(none)
+    brokers.into_iter().find(|broker| broker.id == leader).ok_or(unavailable)
 }
 
-/// What a client's log should say; nothing where there is no error.
-fn explained(code: ErrorCode) -> Option<&'static str> {
+/// The error message for the client's log; `None` on success.
+fn error_message(code: ErrorCode) -> Option<&'static str> {
     match code {
         ErrorCode::None => None,
         code => Some(code.message()),
@@ -167,9 +172,9 @@ fn explained(code: ErrorCode) -> Option<&'static str> {
 fn respond(
     ctx: &RequestContext,
     keys: Vec<StrBytes>,
-    found: Result<Kind, ErrorCode>,
+    found: Result<CoordinatorType, ErrorCode>,
 ) -> FindCoordinatorResponse {
-    let of = |key: &StrBytes| match found.and_then(|kind| coordinator(ctx, kind, key)) {
+    let locate = |key: &StrBytes| match found.and_then(|kind| coordinator(ctx, kind, key)) {
         Ok(broker) => {
             let port = i32::from(broker.port);
             (ErrorCode::None, broker.id.get(), wire::text(&broker.host), port)
@@ -178,21 +183,21 @@ fn respond(
     };
     if ctx.version >= KEYS_FROM {
         let coordinator = |key: StrBytes| {
-            let (code, id, host, port) = of(&key);
+            let (code, id, host, port) = locate(&key);
             Coordinator::default()
                 .with_key(key)
                 .with_node_id(BrokerId(id))
                 .with_host(host)
                 .with_port(port)
                 .with_error_code(code.code())
-                .with_error_message(Some(wire::text(explained(code).unwrap_or_default())))
+                .with_error_message(Some(wire::text(error_message(code).unwrap_or_default())))
         };
         return FindCoordinatorResponse::default()
             .with_coordinators(keys.into_iter().map(coordinator).collect());
     }
-    let (code, id, host, port) = of(&keys.first().cloned().unwrap_or_default());
-    // Kafka says "NONE" where there is no error.
-    let message = explained(code).unwrap_or("NONE");
+    let (code, id, host, port) = locate(&keys.first().cloned().unwrap_or_default());
+    // Kafka sends "NONE" on success.
+    let message = error_message(code).unwrap_or("NONE");
     FindCoordinatorResponse::default()
         .with_error_code(code.code())
         .with_error_message(Some(wire::text(message)))

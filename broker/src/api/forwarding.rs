@@ -1,12 +1,11 @@
-//! Requests that only the active controller can answer, passed on to it whole.
+//! Forwards requests to the active controller, like Kafka's Envelope (KIP-590).
 //!
-//! Owns: the envelope around a request on its way, the wait until the metadata here shows what the
-//! controller did, so that a client that goes on with this broker sees it, and the pause that the controller
-//! has the client make. Never: what the request means.
-//! (Kafka's Envelope, KIP-590.) The controller asks for the client's rights, as the broker would.
+//! Wraps the request in an envelope without interpreting it. The controller authorizes the client, as the
+//! broker would. Before responding, the broker applies the controller's throttle time and waits until its
+//! local metadata has the change, so that the client's next request sees it.
 //!
-//! A request is sent again when the answer is lost, as Kafka's `NodeToControllerChannelManager` does: it
-//! may be carried out twice, and the second time be answered e.g. TOPIC_ALREADY_EXISTS.
+//! A request is retried if the response is lost, as in Kafka's `NodeToControllerChannelManager`. It may
+//! therefore run twice, and fail the second time, e.g. with TOPIC_ALREADY_EXISTS.
 
 pub(crate) mod console;
 
@@ -15,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use ottla_console::Sieve;
+use ottla_console::SearchFilter;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Offset};
 use ottla_replication::peer::ControlError;
@@ -23,18 +22,18 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::ApiEntry;
 use super::handler::{ConnectionInfo, Dispatched, Outcome, RequestContext};
+use crate::client_session::ClientSession;
 use crate::cluster::FORWARD;
-use crate::cluster::edge::refused;
-use crate::metadata::service::ATTEMPT_EVERY;
+use crate::cluster::request_handler::control_error;
+use crate::metadata::service::RETRY_BACKOFF;
 use crate::net::response::ResponseFrame;
 use crate::services::Services;
-use crate::visitor::Visitor;
 
-/// For one attempt: longer than a controller takes for any request (AddRaftVoter: 20 s), because one that is
-/// given up here is made again.
-const CALL_MAX: Duration = Duration::from_secs(25);
+/// The timeout of one attempt. It exceeds the controller's time for any request (AddRaftVoter: 20 s), because
+/// a request that times out is sent again.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Who asked what, beside the body.
+/// The request header and the client's identity, sent with the body.
 #[derive(Debug, Serialize, Deserialize)]
 struct Envelope {
     key: i16,
@@ -46,68 +45,71 @@ struct Envelope {
     local: SocketAddr,
     /// The broker that the client is connected to.
     through: i32,
-    /// Who the client is; nobody where an older broker passes it on.
+    /// The client's principal type and name. Older brokers omit it.
     #[serde(default)]
     principal: Option<(String, String)>,
-    /// Whether it may ask for delegation tokens.
+    /// Whether the client may request delegation tokens.
     #[serde(default)]
     may_delegate: bool,
-    /// Whether the answer may say for how long the client pauses.
+    /// Whether the response may include a throttle time.
     #[serde(default)]
     takes_pause: bool,
-    /// Whether this very broker is asked, which need not be the controller.
+    /// Whether the request is for the receiving broker, which need not be the controller.
     #[serde(default)]
     is_for_broker: bool,
-    /// Of the console's search: what is wanted of the records.
+    /// The record filter of a console search.
     ///
-    /// The name changes whenever matching or its result does. A broker of another release then ignores the
-    /// field and returns whole batches, which the console's broker searches itself.
+    /// The serialized name changes whenever matching or its result does. A broker of another release then
+    /// ignores the field and returns whole batches, which the console's broker searches itself.
     #[serde(default, rename = "search_v2", skip_serializing_if = "Option::is_none")]
-    sieve: Option<Sieve>,
+    sieve: Option<SearchFilter>,
 }
 
-/// What the controller gives back: the end of its metadata, for how long the client is not served, and the
-/// answer itself.
+/// The controller's response frame, with its metadata end offset and the client's throttle time.
 #[derive(Debug, PartialEq, Eq)]
-struct Answered {
-    end: Offset,
-    pause: Duration,
+struct ForwardedResponse {
+    metadata_end: Offset,
+    throttle: Duration,
     frame: Bytes,
 }
 
-impl Answered {
-    /// Without a pause it is as the first release gave it: the offset and the frame. A pause stands between
-    /// them, and all bits of the offset are turned over, which makes it negative.
+impl ForwardedResponse {
+    /// Without a throttle time, this is the first release's format: the offset, then the frame. A throttle
+    /// time goes between them, and is flagged by inverting the offset's bits, which makes it negative.
     fn pack(&self) -> Bytes {
         let mut packed = BytesMut::with_capacity(16 + self.frame.len());
-        if self.pause.is_zero() {
-            packed.put_i64(self.end.0);
+        if self.throttle.is_zero() {
+            packed.put_i64(self.metadata_end.0);
         } else {
-            packed.put_i64(!self.end.0);
-            packed.put_u64(u64::try_from(self.pause.as_millis()).unwrap_or(u64::MAX));
+            packed.put_i64(!self.metadata_end.0);
+            packed.put_u64(u64::try_from(self.throttle.as_millis()).unwrap_or(u64::MAX));
         }
         packed.put_slice(&self.frame);
         packed.freeze()
     }
 
-    /// `None` where the controller had nothing to say.
+    /// `None` if the controller sent no response.
     fn unpack(mut packed: Bytes) -> Option<Self> {
         let end = packed.try_get_i64().ok()?;
         if end >= 0 {
-            return Some(Self { end: Offset(end), pause: Duration::ZERO, frame: packed });
+            return Some(Self {
+                metadata_end: Offset(end),
+                throttle: Duration::ZERO,
+                frame: packed,
+            });
         }
-        let pause = Duration::from_millis(packed.try_get_u64().ok()?);
-        Some(Self { end: Offset(!end), pause, frame: packed })
+        let throttle = Duration::from_millis(packed.try_get_u64().ok()?);
+        Some(Self { metadata_end: Offset(!end), throttle, frame: packed })
     }
 }
 
-/// Passes a request on, or carries it out here where this node has become the controller meanwhile.
+/// Forwards a request, or runs it locally if this node becomes the controller meanwhile.
 pub(super) fn to_controller(
     ctx: &RequestContext,
     api: &'static ApiEntry,
     body: Bytes,
 ) -> Dispatched {
-    let (ctx, within) = (ctx.clone(), api.controller_within);
+    let (ctx, timeout) = (ctx.clone(), api.controller_timeout);
     Dispatched::Later(Box::pin(async move {
         let envelope = Envelope {
             key: api.key,
@@ -118,30 +120,30 @@ pub(super) fn to_controller(
             peer: ctx.connection.peer,
             local: ctx.connection.local,
             through: ctx.services.node_id.0,
-            principal: Some(ctx.connection.visitor.names()),
-            may_delegate: ctx.connection.visitor.session().may_delegate(),
+            principal: Some(ctx.connection.client.principal_parts()),
+            may_delegate: ctx.connection.client.session().may_delegate(),
             takes_pause: true,
             is_for_broker: false,
             sieve: None,
         };
         let packed = pack(&envelope, &body);
-        let deadline = ctx.now.mono.plus(within);
-        let call_max = CALL_MAX.min(within);
+        let deadline = ctx.now.mono.plus(timeout);
+        let attempt_timeout = ATTEMPT_TIMEOUT.min(timeout);
         loop {
-            if let Some(outcome) = attempt(&ctx, (api, &body), &packed, call_max).await {
+            if let Some(outcome) = attempt(&ctx, (api, &body), &packed, attempt_timeout).await {
                 return outcome;
             }
             let now = ctx.services.clock.now().mono;
-            if now >= deadline || ctx.services.is_draining() || is_hopeless(&ctx, api, &body) {
-                return overdue(&ctx, api, body).await;
+            if now >= deadline || ctx.services.is_draining() || should_give_up(&ctx, api, &body) {
+                return timeout_response(&ctx, api, body).await;
             }
-            ctx.services.clock.sleep_until(now.plus(ATTEMPT_EVERY)).await;
+            ctx.services.clock.sleep_until(now.plus(RETRY_BACKOFF)).await;
         }
     }))
 }
 
-/// An isolated broker expects no controller, so it waits only for as long as the request asks.
-fn is_hopeless(ctx: &RequestContext, api: &ApiEntry, body: &Bytes) -> bool {
+/// An isolated broker expects no controller, so it waits only for the request's own timeout.
+fn should_give_up(ctx: &RequestContext, api: &ApiEntry, body: &Bytes) -> bool {
     let waited = ctx.services.clock.now().mono.since(ctx.now.mono);
     let has_passed =
         |millis: i32| millis > 0 && waited.as_millis() >= u128::from(millis.unsigned_abs());
@@ -149,10 +151,10 @@ fn is_hopeless(ctx: &RequestContext, api: &ApiEntry, body: &Bytes) -> bool {
         && (api.timeout_ms)(ctx.version, body.clone()).is_some_and(has_passed)
 }
 
-/// The request's own answer that there was no controller in time (Kafka's `ForwardingManager.onTimeout`).
-async fn overdue(ctx: &RequestContext, api: &ApiEntry, body: Bytes) -> Outcome {
-    let refused = Some(ErrorCode::RequestTimedOut);
-    let ctx = RequestContext { refused, ..ctx.clone() };
+/// The API's error response when no controller responded in time (Kafka's `ForwardingManager.onTimeout`).
+async fn timeout_response(ctx: &RequestContext, api: &ApiEntry, body: Bytes) -> Outcome {
+    let controller_error = Some(ErrorCode::RequestTimedOut);
+    let ctx = RequestContext { controller_error, ..ctx.clone() };
     api.dispatch(&ctx, body).outcome().await
 }
 
@@ -160,29 +162,29 @@ async fn attempt(
     ctx: &RequestContext,
     (api, body): (&ApiEntry, &Bytes),
     packed: &Bytes,
-    call_max: Duration,
+    attempt_timeout: Duration,
 ) -> Option<Outcome> {
     let services = &ctx.services;
     let cluster = services.cluster()?;
     let controller = cluster.controller();
     match controller.node {
         Some(node) if node == cluster.me => {
-            if !controller.here {
+            if !controller.is_local {
                 return None;
             }
             Some(api.dispatch(ctx, body.clone()).outcome().await)
         }
         Some(node) => {
-            let called = cluster.peers.call(node, FORWARD, packed.clone(), call_max).await;
-            match called.map(Answered::unpack) {
-                Ok(answered) => {
-                    let Answered { end, pause, frame } = answered?;
-                    if !pause.is_zero() {
-                        let end = services.clock.now().mono.plus(pause);
-                        ctx.connection.visitor.pause_until(end);
+            let called = cluster.peers.call(node, FORWARD, packed.clone(), attempt_timeout).await;
+            match called.map(ForwardedResponse::unpack) {
+                Ok(response) => {
+                    let ForwardedResponse { metadata_end, throttle, frame } = response?;
+                    if !throttle.is_zero() {
+                        let metadata_end = services.clock.now().mono.plus(throttle);
+                        ctx.connection.client.throttle_until(metadata_end);
                     }
-                    services.metadata.applied(end).await;
-                    Some(Outcome::Write(ResponseFrame::of_bytes(frame)))
+                    services.metadata.applied(metadata_end).await;
+                    Some(Outcome::Write(ResponseFrame::from_bytes(frame)))
                 }
                 Err(error) => {
                     tracing::debug!(%node, %error, "the controller did not answer");
@@ -215,28 +217,33 @@ fn unpack(mut packed: Bytes) -> Option<(Envelope, Bytes)> {
     Some((serde_json::from_slice(&head).ok()?, packed))
 }
 
-/// A request that another broker passed on to this one.
+/// A request that another broker forwarded to this one.
 #[derive(Debug)]
-pub(crate) struct PassedOn {
+pub(crate) struct ForwardedRequest {
     pub(crate) ctx: RequestContext,
     pub(crate) key: i16,
     pub(crate) body: Bytes,
-    /// Whether its broker has the client pause.
-    pub(crate) takes_pause: bool,
-    /// Whether this very broker is asked, and not the controller.
+    /// Whether the forwarding broker applies a throttle time to the client.
+    pub(crate) supports_throttle: bool,
+    /// Whether the request is for this broker rather than for the controller.
     pub(crate) is_for_broker: bool,
-    pub(crate) sieve: Option<Sieve>,
+    pub(crate) filter: Option<SearchFilter>,
 }
 
-impl PassedOn {
+impl ForwardedRequest {
     /// # Errors
-    /// This node is not the active controller, or what came is no request.
-    pub(crate) fn open(services: &Arc<Services>, packed: Bytes) -> Result<Self, ControlError> {
-        let (envelope, body) = unpack(packed)
-            .ok_or_else(|| refused(ErrorCode::InvalidRequest, "the envelope is not readable"))?;
-        let is_controller = || services.cluster().is_some_and(|cluster| cluster.controller().here);
+    /// This node is not the active controller, or the envelope is malformed.
+    pub(crate) fn decode(services: &Arc<Services>, packed: Bytes) -> Result<Self, ControlError> {
+        let (envelope, body) = unpack(packed).ok_or_else(|| {
+            control_error(ErrorCode::InvalidRequest, "the envelope is not readable")
+        })?;
+        let is_controller =
+            || services.cluster().is_some_and(|cluster| cluster.controller().is_local);
         if !envelope.is_for_broker && !is_controller() {
-            return Err(refused(ErrorCode::NotController, ErrorCode::NotController.message()));
+            return Err(control_error(
+                ErrorCode::NotController,
+                ErrorCode::NotController.message(),
+            ));
         }
         let ctx = RequestContext {
             services: Arc::clone(services),
@@ -245,8 +252,8 @@ impl PassedOn {
                 peer: envelope.peer,
                 local: envelope.local,
                 listener: Arc::from(envelope.listener),
-                visitor: envelope.principal.map_or_else(Visitor::default, |names| {
-                    Visitor::spoken_for(names, envelope.may_delegate)
+                client: envelope.principal.map_or_else(ClientSession::default, |names| {
+                    ClientSession::forwarded(names, envelope.may_delegate)
                 }),
             }),
             version: envelope.version,
@@ -254,37 +261,38 @@ impl PassedOn {
             client_id: envelope.client.map(Arc::from),
             frame_bytes: body.len(),
             now: services.clock.now(),
-            through: NodeId(envelope.through),
-            refused: None,
-            broker: None,
+            origin_node: NodeId(envelope.through),
+            controller_error: None,
+            from_broker: None,
         };
-        let Envelope { key, takes_pause, is_for_broker, sieve, .. } = envelope;
-        Ok(Self { ctx, key, body, takes_pause, is_for_broker, sieve })
+        let Envelope { key, takes_pause: supports_throttle, is_for_broker, sieve: filter, .. } =
+            envelope;
+        Ok(Self { ctx, key, body, supports_throttle, is_for_broker, filter })
     }
 }
 
-/// What the broker gets back that passed a request on.
+/// Encodes the response for the broker that forwarded a request.
 ///
 /// # Errors
-/// The request is none that is passed on.
-pub(crate) async fn answered(
+/// The request is not one that can be forwarded.
+pub(crate) async fn encode_response(
     ctx: &RequestContext,
-    takes_pause: bool,
+    supports_throttle: bool,
     outcome: Outcome,
 ) -> Result<Bytes, ControlError> {
     match outcome {
         Outcome::Write(frame) => {
             let frame = frame.into_bytes(&ctx.services.host).await;
-            let frame =
-                frame.map_err(|error| refused(ErrorCode::UnknownServerError, error.to_string()))?;
+            let frame = frame
+                .map_err(|error| control_error(ErrorCode::UnknownServerError, error.to_string()))?;
             let now = ctx.services.clock.now().mono;
-            let paused = ctx.connection.visitor.paused_until().filter(|_| takes_pause);
-            let pause = paused.map_or(Duration::ZERO, |until| until.since(now));
-            let end = ctx.services.metadata.image().end();
-            Ok(Answered { end, pause, frame }.pack())
+            let paused = ctx.connection.client.throttled_until().filter(|_| supports_throttle);
+            let throttle = paused.map_or(Duration::ZERO, |until| until.since(now));
+            let metadata_end = ctx.services.metadata.image().end();
+            Ok(ForwardedResponse { metadata_end, throttle, frame }.pack())
         }
-        Outcome::Silent => Ok(Bytes::new()),
-        Outcome::Disconnect(reason) => Err(refused(ErrorCode::InvalidRequest, reason)),
+        Outcome::NoResponse => Ok(Bytes::new()),
+        Outcome::Disconnect(reason) => Err(control_error(ErrorCode::InvalidRequest, reason)),
     }
 }
 
@@ -304,7 +312,7 @@ mod tests {
     use kafka_protocol::protocol::{Decodable, HeaderVersion, Request, StrBytes};
     use ottla_config::loader::{self, Sources};
 
-    /// What a client is told that asks for an active controller where there is none.
+    /// The response to a controller request when there is no active controller.
     async fn without_controller<Q: Request>(request: Q, version: i16, secs: u64) -> Q::Response
     where
         Q::Response: Decodable,
@@ -318,7 +326,7 @@ mod tests {
         let host = Host::System;
         let options =
             BrokerOptions { config, storage, seed: Some(1), clock: clocks, host, log_filter: None };
-        // Alone, it knows of no controller elsewhere either.
+        // A standalone broker knows no controller to forward to.
         let broker = Broker::start(options).await.unwrap();
         let address = ([127, 0, 0, 1], 1).into();
         let ctx = RequestContext {
@@ -328,27 +336,27 @@ mod tests {
                 peer: address,
                 local: address,
                 listener: Arc::from("PLAINTEXT"),
-                visitor: Visitor::default(),
+                client: ClientSession::default(),
             }),
             version,
             correlation_id: 7,
             client_id: None,
             frame_bytes: 0,
             now: clock.now(),
-            through: NodeId(1),
-            refused: None,
-            broker: None,
+            origin_node: NodeId(1),
+            controller_error: None,
+            from_broker: None,
         };
         let mut body = BytesMut::new();
         request.encode(&mut body, version).unwrap();
-        let api = &api::TABLE[api::row_of(Q::KEY).unwrap()];
+        let api = &api::TABLE[api::index_of(Q::KEY).unwrap()];
         let Dispatched::Later(mut wait) = to_controller(&ctx, api, body.freeze()) else {
             panic!("there is nothing to answer yet");
         };
         assert!(futures_util::poll!(&mut wait).is_pending());
         clock.advance(Duration::from_secs(secs) - Duration::from_millis(1));
         assert!(futures_util::poll!(&mut wait).is_pending(), "a controller may still come");
-        clock.advance(ATTEMPT_EVERY);
+        clock.advance(RETRY_BACKOFF);
         let Outcome::Write(frame) = wait.await else { panic!("it is answered in its own shape") };
         let mut bytes = BytesMut::new();
         frame.copy_to(&mut bytes);
@@ -360,7 +368,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_controller_requests_time_out_in_their_own_shape() {
+    async fn without_a_controller_each_api_returns_its_timeout_response() {
         let code = ErrorCode::RequestTimedOut.code();
         let topics = ["a", "b"].map(|name| {
             CreatableTopic::default().with_name(TopicName(StrBytes::from_static_str(name)))
@@ -378,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_is_opened_again_and_damage_is_refused() {
+    fn an_envelope_round_trips_and_a_corrupt_one_is_rejected() {
         let envelope = Envelope {
             key: 19,
             version: 7,
@@ -403,14 +411,18 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_without_a_pause_is_as_it_always_was() {
+    fn an_unthrottled_response_keeps_the_original_format() {
         for millis in [0, 1, 70_000] {
-            let pause = Duration::from_millis(millis);
-            let answered = Answered { end: Offset(5), pause, frame: Bytes::from_static(b"frame") };
-            let packed = answered.pack();
+            let throttle = Duration::from_millis(millis);
+            let response = ForwardedResponse {
+                metadata_end: Offset(5),
+                throttle,
+                frame: Bytes::from_static(b"frame"),
+            };
+            let packed = response.pack();
             assert_eq!(millis == 0, *packed == *b"\0\0\0\0\0\0\0\x05frame", "{packed:?}");
-            assert_eq!(Answered::unpack(packed), Some(answered));
+            assert_eq!(ForwardedResponse::unpack(packed), Some(response));
         }
-        assert_eq!(Answered::unpack(Bytes::new()), None);
+        assert_eq!(ForwardedResponse::unpack(Bytes::new()), None);
     }
 }

@@ -1,15 +1,14 @@
-//! The contract of an API handler.
+//! The trait that every API handler implements, and its result types.
 //!
-//! Owns: [`ApiHandler`], [`Reply`] and what an answer is made of; [`RequestContext`] and [`Meter`] have files
-//! of their own. Never: a rule of one API, or the steps around a handler (`entry.rs` has them: decode, ask
-//! for rights, encode).
+//! Defines [`ApiHandler`] and [`Reply`]; [`RequestContext`] and [`QuotaAccounting`] have their own files.
+//! API-specific logic is in the handlers, and decoding, authorization and encoding are in `entry.rs`.
 //!
-//! A handler does four things, in this order: validate the shape, route, ask the domain,
-//! map the answer. It runs on the connection's task and must not block; what has to wait is
-//! *registered* during `handle` (appends are done, waiters stand in their queues) and only the
-//! waiting itself goes into [`Reply::Staged`]. The connection polls staged replies in request order,
-//! so the effects of pipelined requests happen in order while their waits overlap. What has to wait before
-//! it can have its effect is [`Reply::Held`], and with it whatever the connection sent behind it.
+//! A handler validates the request, routes it, calls the responsible service and maps the result, in that
+//! order. It runs on the connection's task and must not block. Work that has to wait is *registered* during
+//! `handle` (appends are done, waiters are queued), and only the wait goes into [`Reply::Staged`]. The
+//! connection polls staged replies in request order, so pipelined requests take effect in order while their
+//! waits overlap. A request that must wait before it takes effect returns [`Reply::Held`], which also delays
+//! the connection's later requests.
 
 use std::future::Future;
 use std::ops::RangeInclusive;
@@ -22,25 +21,25 @@ use ottla_rights::Completion;
 
 pub(crate) use super::active_controller::ActiveController;
 pub(crate) use super::context::RequestContext;
-pub(crate) use super::meter::Meter;
-use crate::net::response::{Bulk, ResponseFrame};
-pub(crate) use crate::visitor::ConnectionInfo;
+pub(crate) use super::quota_accounting::QuotaAccounting;
+pub(crate) use crate::client_session::ConnectionInfo;
+use crate::net::response::{ResponseFrame, StoredRecords};
 
 /// The response type that belongs to a handler's request type.
 pub(crate) type ResponseOf<H> = <<H as ApiHandler>::Request as Request>::Response;
 
 /// One API of the broker.
 pub(crate) trait ApiHandler: 'static {
-    /// Brings the API key and the schema.
+    /// Determines the API key and the schema.
     type Request: Request + Send + 'static;
     /// The API's name as Kafka spells it.
     const NAME: &'static str;
-    /// What this broker really serves; ApiVersions is derived from it.
+    /// The versions that this broker supports. ApiVersions is derived from them.
     const VERSIONS: RangeInclusive<i16>;
-    /// Who answers it.
-    const ROUTE: Route = Route::Here;
-    /// How long a client is kept waiting for a controller (Kafka's channel named "forwarding").
-    const CONTROLLER_WITHIN: Duration = Duration::from_secs(60);
+    /// Which broker handles the API.
+    const ROUTE: Route = Route::Local;
+    /// How long a request waits for a controller (Kafka's channel named "forwarding").
+    const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(60);
 
     fn handle(ctx: &RequestContext, request: Self::Request) -> Reply<ResponseOf<Self>>;
 
@@ -54,37 +53,37 @@ pub(crate) trait ApiHandler: 'static {
         false
     }
 
-    /// Takes out of a request what would change more partitions than its client may change by now
-    /// (KIP-599), and tells so in the answer.
-    fn mutate(
+    /// Removes the parts of a request that exceed the client's controller mutation quota (KIP-599). The
+    /// returned completion adds their errors to the response.
+    fn apply_mutation_quota(
         _ctx: &RequestContext,
         _request: &mut Self::Request,
-        _meter: &mut Meter,
+        _quota: &mut QuotaAccounting,
     ) -> Option<Completion<ResponseOf<Self>>> {
         None
     }
 }
 
-/// Which broker answers an API.
+/// Which broker handles an API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Route {
-    /// The one that was asked.
-    Here,
-    /// The active controller: whoever is asked passes the request on.
+    /// The broker that received the request.
+    Local,
+    /// The active controller. Other brokers forward the request.
     Controller,
 }
 
-/// What a handler answers with.
+/// A handler's response, or the action to take instead of responding.
 #[allow(missing_debug_implementations, reason = "response types need not be Debug")]
-pub(crate) enum Answer<R> {
+pub(crate) enum HandlerOutput<R> {
     Message(R),
     /// A response whose bulk fields stand for stored bytes that are sent without a copy.
-    WithBulk(R, Bulk),
-    /// A response of so many bytes to a client with a quota, made once it is known for how many milliseconds
-    /// its client pauses.
-    Weighed(usize, Box<dyn FnOnce(i32) -> (R, Bulk) + Send>),
+    WithBulk(R, StoredRecords),
+    /// A response of this size for a client with a quota. The closure builds it once the throttle time in
+    /// milliseconds is known.
+    Throttleable(usize, Box<dyn FnOnce(i32) -> (R, StoredRecords) + Send>),
     /// Nothing is sent: `acks=0`.
-    Silent,
+    NoResponse,
     /// The connection is closed, with this reason in the log.
     Disconnect(String),
 }
@@ -92,24 +91,24 @@ pub(crate) enum Answer<R> {
 /// A handler's result: at once, or after a wait that is already registered.
 #[allow(missing_debug_implementations, reason = "holds a future")]
 pub(crate) enum Reply<R> {
-    Done(Answer<R>),
-    Staged(Pin<Box<dyn Future<Output = Answer<R>> + Send>>),
-    /// Its effects are yet to come: the connection dispatches nothing until then.
+    Done(HandlerOutput<R>),
+    Staged(Pin<Box<dyn Future<Output = HandlerOutput<R>> + Send>>),
+    /// The request has not taken effect yet. The connection dispatches no other request until it has.
     Held(Pin<Box<dyn Future<Output = Reply<R>> + Send>>),
 }
 
 impl<R> Reply<R> {
     #[must_use]
     pub(crate) fn message(response: R) -> Self {
-        Self::Done(Answer::Message(response))
+        Self::Done(HandlerOutput::Message(response))
     }
 
-    /// Answers with what `wait` ends in.
+    /// Responds with the output of `wait`.
     pub(crate) fn staged(wait: impl Future<Output = R> + Send + 'static) -> Self
     where
         R: 'static,
     {
-        Self::Staged(Box::pin(async move { Answer::Message(wait.await) }))
+        Self::Staged(Box::pin(async move { HandlerOutput::Message(wait.await) }))
     }
 }
 
@@ -117,21 +116,21 @@ impl<R> Reply<R> {
 #[derive(Debug)]
 pub(crate) enum Outcome {
     Write(ResponseFrame),
-    Silent,
+    NoResponse,
     Disconnect(String),
 }
 
 impl Outcome {
-    /// Bytes that it will write.
+    /// The number of bytes to write.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Write(frame) => frame.len(),
-            Self::Silent | Self::Disconnect(_) => 0,
+            Self::NoResponse | Self::Disconnect(_) => 0,
         }
     }
 }
 
-/// The erased [`Reply`].
+/// The type-erased [`Reply`].
 #[allow(missing_debug_implementations, reason = "holds a future")]
 pub(crate) enum Dispatched {
     Now(Outcome),
@@ -140,7 +139,7 @@ pub(crate) enum Dispatched {
 }
 
 impl Dispatched {
-    /// Waits for the outcome, where nothing else is to keep its order with it.
+    /// Waits for the outcome. For callers that need not order it with other requests.
     pub(crate) async fn outcome(mut self) -> Outcome {
         loop {
             match self {

@@ -1,7 +1,7 @@
 //! Heartbeat (key 12), versions 0-4.
 //!
-//! Behaviour: see `coordinator::group`. While the group is loaded every heartbeat is fine: what the
-//! client would do about an error, rejoin, is what must be avoided.
+//! Behaviour: see `coordinator::group`. While the coordinator is loading, every heartbeat succeeds, because
+//! an error would make the client rejoin.
 //! Differences from Apache Kafka: none known.
 
 use std::sync::Arc;
@@ -32,11 +32,11 @@ impl ApiHandler for Heartbeat {
             generation: request.generation_id,
         };
         let group_id = Arc::clone(&request.group_id);
-        let answer = ctx
+        let pending = ctx
             .services
             .groups
             .submit(&group_id, ctx.now, |token| Input::Heartbeat(token, request));
-        wire::coordinator_reply(answer, |result| match result {
+        wire::coordinator_reply(pending, |result| match result {
             Ok(GroupReply::Heartbeat(result)) => respond(result),
             Ok(_) => respond(Err(GroupError::CoordinatorNotAvailable)),
             Err(GroupError::CoordinatorLoadInProgress) => respond(Ok(())),

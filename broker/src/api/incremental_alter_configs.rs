@@ -38,8 +38,9 @@ impl ApiHandler for IncrementalAlterConfigs {
     const ROUTE: Route = Route::Controller;
 
     fn is_local(version: i16, body: &Bytes) -> bool {
-        let is_logger =
-            |of: &AlterConfigsResource| of.resource_type == ResourceType::BrokerLogger.id();
+        let is_logger = |resource: &AlterConfigsResource| {
+            resource.resource_type == ResourceType::BrokerLogger.id()
+        };
         IncrementalAlterConfigsRequest::decode(&mut body.clone(), version)
             .is_ok_and(|request| request.resources.iter().all(is_logger))
     }
@@ -51,14 +52,19 @@ impl ApiHandler for IncrementalAlterConfigs {
         let controller = ctx.controller();
         let resources: Vec<ResourceAlterations> =
             request.resources.into_iter().map(alterations).collect();
-        let targets: Vec<AlterTarget> = resources.iter().map(|of| of.target.clone()).collect();
-        // Loggers are no metadata: they are answered here, in their place among the others.
+        let targets: Vec<AlterTarget> =
+            resources.iter().map(|resource| resource.target.clone()).collect();
+        // Log levels are not metadata. They change here, and their results keep their positions in the
+        // response.
         let loggers: Vec<Option<Result<(), ControllerError>>> = resources
             .iter()
-            .map(|of| is_logger(&of.target).then(|| alter_logger(ctx, of, request.validate_only)))
+            .map(|resource| {
+                is_logger(&resource.target)
+                    .then(|| alter_logger(ctx, resource, request.validate_only))
+            })
             .collect();
         let command = IncrementalAlterConfigsCommand {
-            through: ctx.through,
+            receiver: ctx.origin_node,
             resources,
             validation: Validation::from_validate_only(request.validate_only),
         };
@@ -107,44 +113,47 @@ fn is_logger(target: &AlterTarget) -> bool {
 /// Kafka's `RuntimeLoggerManager`: applies all changes of a resource, or none.
 fn alter_logger(
     ctx: &RequestContext,
-    of: &ResourceAlterations,
+    resource: &ResourceAlterations,
     validate_only: bool,
 ) -> Result<(), ControllerError> {
-    let node = ctx.through;
-    let refuse = |text: String| Err(ControllerError::InvalidRequest(text));
-    let nulls: Vec<&str> = of
+    let node = ctx.origin_node;
+    let reject = |text: String| Err(ControllerError::InvalidRequest(text));
+    let nulls: Vec<&str> = resource
         .changes
         .iter()
         .filter(|change| change.operation != DELETE && change.value.is_none())
         .map(|change| change.key.as_str())
         .collect();
     if !nulls.is_empty() {
-        return refuse(format!("Null value not supported for : {}", nulls.join(", ")));
+        return reject(format!("Null value not supported for : {}", nulls.join(", ")));
     }
-    match of.target.name.parse::<i32>() {
+    match resource.target.name.parse::<i32>() {
         Err(_) => {
-            return refuse(format!("Node id must be an integer, but it is: {}", of.target.name));
+            return reject(format!(
+                "Node id must be an integer, but it is: {}",
+                resource.target.name
+            ));
         }
         Ok(id) if id != node.0 => {
-            return refuse(format!("Unexpected node id. Expected {node}, but received {id}"));
+            return reject(format!("Unexpected node id. Expected {node}, but received {id}"));
         }
         Ok(_) => {}
     }
     if node != ctx.services.node_id {
-        return refuse(
+        return reject(
             "Send BROKER_LOGGER changes in a request without other resources".to_owned(),
         );
     }
-    let changes = of.changes.iter().map(level_change).collect::<Result<Vec<_>, _>>()?;
+    let changes = resource.changes.iter().map(level_change).collect::<Result<Vec<_>, _>>()?;
     let Some(filter) = &ctx.services.log_filter else {
-        return refuse(
+        return reject(
             "This broker is embedded in a program that sets the log levels itself".to_owned(),
         );
     };
     if validate_only {
         return Ok(());
     }
-    for (change, (targets, level)) in of.changes.iter().zip(changes) {
+    for (change, (targets, level)) in resource.changes.iter().zip(changes) {
         targets.iter().for_each(|target| filter.set_level(target, level));
         tracing::warn!(
             logger = change.key,
@@ -159,14 +168,14 @@ fn alter_logger(
 fn level_change(
     change: &ConfigChange,
 ) -> Result<(&'static [&'static str], Option<LevelFilter>), ControllerError> {
-    let refuse = |text: String| Err(ControllerError::InvalidRequest(text));
+    let reject = |text: String| Err(ControllerError::InvalidRequest(text));
     let not_allowed =
         |name: &str| format!("{name} operation is not allowed for the BROKER_LOGGER resource");
     match change.operation {
         SET | DELETE => {}
-        APPEND => return refuse(not_allowed("APPEND")),
-        SUBTRACT => return refuse(not_allowed("SUBTRACT")),
-        other => return refuse(format!("Unknown operation type {other}")),
+        APPEND => return reject(not_allowed("APPEND")),
+        SUBTRACT => return reject(not_allowed("SUBTRACT")),
+        other => return reject(format!("Unknown operation type {other}")),
     }
     let Some(targets) = loggers::targets(&change.key) else {
         return Err(ControllerError::InvalidConfig(format!(
@@ -177,7 +186,7 @@ fn level_change(
     if change.operation == DELETE {
         return match change.key.as_str() {
             loggers::ROOT => {
-                refuse("Removing the log level of the root logger is not allowed".to_owned())
+                reject("Removing the log level of the root logger is not allowed".to_owned())
             }
             _ => Ok((targets, None)),
         };

@@ -1,11 +1,11 @@
 //! InitProducerId (key 22), versions 0-5.
 //!
-//! Behaviour: without a transactional id every call gets a fresh producer id with epoch 0, whatever
-//! id the client names (as Kafka's TransactionCoordinator does). Ids come in blocks from the
-//! cluster's metadata, so none is ever given twice, not even across restarts. With one, see
+//! Behaviour: without a transactional id, every call gets a new producer id with epoch 0, whichever id the
+//! client sends (as in Kafka's TransactionCoordinator). Ids are allocated in blocks from the cluster
+//! metadata, so none is reused, even across restarts. With a transactional id, see
 //! `coordinator::transaction`.
-//! Differences from Apache Kafka: a late request that names an epoch of before leaves an open transaction
-//! alone, where Kafka aborts it; a repeated one is recognised after a failover, too.
+//! Differences from Apache Kafka: a late request with an old epoch leaves an open transaction alone; Kafka
+//! aborts it. A retry is recognised after a failover too.
 
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use ottla_coordinator::shard::Producer;
@@ -16,10 +16,10 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 
 use super::error::fenced_producer;
-use super::handler::{Answer, ApiHandler, Reply, RequestContext};
+use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext};
 use super::wire;
 
-/// A producer id or an epoch that is not there.
+/// The value of an absent producer id or epoch.
 const NONE: i64 = -1;
 const FENCED_FROM: i16 = 4;
 
@@ -36,27 +36,27 @@ impl ApiHandler for InitProducerId {
         request: InitProducerIdRequest,
     ) -> Reply<InitProducerIdResponse> {
         if request.transactional_id.as_ref().is_some_and(|id| id.0.is_empty()) {
-            return Reply::message(refused(ErrorCode::InvalidRequest));
+            return Reply::message(error_response(ErrorCode::InvalidRequest));
         }
-        // KIP-360: an id belongs to an epoch; one without the other is a client's mistake.
+        // KIP-360: the client must send both the id and the epoch, or neither.
         let (id, epoch) = (request.producer_id.0, request.producer_epoch);
         if (id == NONE) != (i64::from(epoch) == NONE) {
-            return Reply::message(refused(ErrorCode::InvalidRequest));
+            return Reply::message(error_response(ErrorCode::InvalidRequest));
         }
         if let Some(id) = ctx.services.producer_ids.try_next() {
-            return with_id(ctx, &request, ProducerId(id));
+            return init_with_id(ctx, &request, ProducerId(id));
         }
         let ctx = ctx.clone();
         Reply::Held(Box::pin(async move {
             tokio::select! {
                 biased;
-                id = ctx.services.producer_ids.next(&ctx.services.orders) => match id {
-                    Ok(id) => with_id(&ctx, &request, ProducerId(id)),
-                    Err(code) => Reply::message(refused(without_id(code))),
+                id = ctx.services.producer_ids.next(&ctx.services.commands) => match id {
+                    Ok(id) => init_with_id(&ctx, &request, ProducerId(id)),
+                    Err(code) => Reply::message(error_response(allocation_error(code))),
                 },
-                // After any error a client asks the same broker again; without its connection it picks
+                // After an error response a client retries on the same broker. After a disconnect it picks
                 // another.
-                () = isolated(&ctx) => Reply::Done(Answer::Disconnect(ISOLATED.to_owned())),
+                () = until_isolated(&ctx) => Reply::Done(HandlerOutput::Disconnect(ISOLATED.to_owned())),
             }
         }))
     }
@@ -65,7 +65,7 @@ impl ApiHandler for InitProducerId {
 const ISOLATED: &str = "this broker is cut off from the cluster and has no producer ids left";
 
 /// Completes once this broker is cut off from most others.
-async fn isolated(ctx: &RequestContext) {
+async fn until_isolated(ctx: &RequestContext) {
     loop {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         if ctx.services.leaders.is_isolated() {
@@ -74,19 +74,22 @@ async fn isolated(ctx: &RequestContext) {
     }
 }
 
-/// What a producer is told where the controller gives no ids. It knows no controller: where another try may
-/// do better it is to ask again, as where a coordinator is about to take over.
-const fn without_id(code: ErrorCode) -> ErrorCode {
+/// The error for a producer when the controller allocates no ids. Producers do not know controller errors, so
+/// retriable ones become COORDINATOR_LOAD_IN_PROGRESS.
+const fn allocation_error(code: ErrorCode) -> ErrorCode {
     if code.retriable() { ErrorCode::CoordinatorLoadInProgress } else { code }
 }
 
-fn with_id(
+fn init_with_id(
     ctx: &RequestContext,
     request: &InitProducerIdRequest,
     fresh_id: ProducerId,
 ) -> Reply<InitProducerIdResponse> {
     let Some(transactional_id) = request.transactional_id.as_ref() else {
-        return Reply::message(granted(Producer { id: fresh_id, epoch: ProducerEpoch(0) }));
+        return Reply::message(success_response(Producer {
+            id: fresh_id,
+            epoch: ProducerEpoch(0),
+        }));
     };
     let id = wire::shared(&transactional_id.0);
     let (producer_id, epoch) = (request.producer_id.0, ProducerEpoch(request.producer_epoch));
@@ -97,24 +100,25 @@ fn with_id(
         fresh_id,
     };
     let transactions = &ctx.services.transactions;
-    let answer = transactions.submit(&id, ctx.now, |token| Input::Init(token, request));
+    let pending = transactions.submit(&id, ctx.now, |token| Input::Init(token, request));
     let version = ctx.version;
-    let refusal =
-        move |error: TransactionError| refused(fenced_producer(error, version >= FENCED_FROM));
-    wire::coordinator_reply(answer, move |result| match result {
-        Ok(TransactionReply::Init(Ok(producer))) => granted(producer),
-        Ok(TransactionReply::Init(Err(error))) | Err(error) => refusal(error),
-        Ok(_) => refused(ErrorCode::UnknownServerError),
+    let reject = move |error: TransactionError| {
+        error_response(fenced_producer(error, version >= FENCED_FROM))
+    };
+    wire::coordinator_reply(pending, move |result| match result {
+        Ok(TransactionReply::Init(Ok(producer))) => success_response(producer),
+        Ok(TransactionReply::Init(Err(error))) | Err(error) => reject(error),
+        Ok(_) => error_response(ErrorCode::UnknownServerError),
     })
 }
 
-fn granted(producer: Producer) -> InitProducerIdResponse {
+fn success_response(producer: Producer) -> InitProducerIdResponse {
     InitProducerIdResponse::default()
         .with_producer_id(producer.id.get().into())
         .with_producer_epoch(producer.epoch.get())
 }
 
-fn refused(code: ErrorCode) -> InitProducerIdResponse {
+fn error_response(code: ErrorCode) -> InitProducerIdResponse {
     InitProducerIdResponse::default()
         .with_error_code(code.code())
         .with_producer_id((-1).into())
@@ -126,8 +130,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_producer_asks_again_only_where_that_may_help() {
-        assert_eq!(without_id(ErrorCode::NotController), ErrorCode::CoordinatorLoadInProgress);
-        assert_eq!(without_id(ErrorCode::UnknownServerError), ErrorCode::UnknownServerError);
+    fn a_producer_retries_only_after_retriable_errors() {
+        assert_eq!(
+            allocation_error(ErrorCode::NotController),
+            ErrorCode::CoordinatorLoadInProgress
+        );
+        assert_eq!(allocation_error(ErrorCode::UnknownServerError), ErrorCode::UnknownServerError);
     }
 }

@@ -1,7 +1,7 @@
 //! InitializeShareGroupState (key 83), version 0.
 //!
-//! Behaviour: the coordinator of a share partition notes where its group begins. A later state epoch takes
-//! the place of what was kept; group coordinators send it.
+//! Behaviour: the share coordinator stores a share partition's start offset. A higher state epoch replaces
+//! the stored state. Group coordinators send this request.
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::initialize_share_group_state_request::PartitionData;
@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 use ottla_share::state::Input;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::share_state::{self, Told};
+use super::share_state::{self, StateOutcome};
 
 #[derive(Debug)]
 pub(crate) struct InitializeShareGroupState;
@@ -28,23 +28,23 @@ impl ApiHandler for InitializeShareGroupState {
         ctx: &RequestContext,
         request: InitializeShareGroupStateRequest,
     ) -> Reply<InitializeShareGroupStateResponse> {
-        let ask = |of: PartitionData| {
-            let ask = move |token, key| Input::Initialize {
+        let to_input = |data: PartitionData| {
+            let to_input = move |token, key| Input::Initialize {
                 token,
                 key,
-                state_epoch: of.state_epoch,
-                start: of.start_offset,
+                state_epoch: data.state_epoch,
+                start: data.start_offset,
             };
-            (of.partition, ask)
+            (data.partition, to_input)
         };
-        let write = |told: Told| {
+        let write = |outcome: StateOutcome| {
             PartitionResult::default()
-                .with_partition(told.partition)
-                .with_error_code(told.code)
-                .with_error_message(told.message)
+                .with_partition(outcome.partition)
+                .with_error_code(outcome.code)
+                .with_error_message(outcome.message)
         };
-        let topics = request.topics.into_iter().map(|of| (of.topic_id, of.partitions));
-        share_state::answer(ctx, &request.group_id, topics, ask, write, |topics| {
+        let topics = request.topics.into_iter().map(|data| (data.topic_id, data.partitions));
+        share_state::handle(ctx, &request.group_id, topics, to_input, write, |topics| {
             let topic = |(id, partitions)| {
                 InitializeStateResult::default().with_topic_id(id).with_partitions(partitions)
             };

@@ -1,10 +1,10 @@
 //! JoinGroup (key 11), versions 0-9.
 //!
-//! Behaviour: see `coordinator::group`; the answer waits for the rebalance. v0 has no rebalance
-//! timeout: the session timeout stands in. From v4 on a dynamic member must come back with the id
-//! it is given (KIP-394), v5 brings static members (KIP-345), v9 lets a leader skip the assignment
-//! (KIP-814). Up to v6 the protocol's name cannot be null: it is empty.
-//! Differences from Apache Kafka: a protocol that is named twice counts once; Kafka never answers.
+//! Behaviour: see `coordinator::group`; the response waits for the rebalance. v0 uses the session timeout as
+//! its rebalance timeout. From v4 on a dynamic member must rejoin with the id that it is given (KIP-394). v5
+//! adds static members (KIP-345), and v9 lets a leader skip the assignment (KIP-814). Up to v6 the protocol
+//! name is empty instead of null.
+//! Differences from Apache Kafka: a duplicate protocol counts once; Kafka never responds.
 
 use std::sync::Arc;
 
@@ -34,29 +34,29 @@ impl ApiHandler for JoinGroup {
 
     fn handle(ctx: &RequestContext, request: JoinGroupRequest) -> Reply<JoinGroupResponse> {
         let version = ctx.version;
-        let request = domain(ctx, request);
+        let request = convert_request(ctx, request);
         let groups = &ctx.services.groups;
         if let Err(error) = request.check(groups.settings()) {
             let member_id = wire::text(&request.member_id);
-            return Reply::message(refused(version, error).with_member_id(member_id));
+            return Reply::message(error_response(version, error).with_member_id(member_id));
         }
         let group_id = Arc::clone(&request.group_id);
-        let answer = groups.submit(&group_id, ctx.now, |token| Input::Join(token, request));
+        let pending = groups.submit(&group_id, ctx.now, |token| Input::Join(token, request));
         let respond = move |result| match result {
-            Ok(GroupReply::Join(reply)) => joined(version, reply),
-            Ok(_) => refused(version, GroupError::CoordinatorNotAvailable),
-            Err(error) => refused(version, error),
+            Ok(GroupReply::Join(reply)) => join_response(version, reply),
+            Ok(_) => error_response(version, GroupError::CoordinatorNotAvailable),
+            Err(error) => error_response(version, error),
         };
-        wire::coordinator_reply(answer, respond)
+        wire::coordinator_reply(pending, respond)
     }
 }
 
-fn domain(ctx: &RequestContext, request: JoinGroupRequest) -> JoinRequest {
+fn convert_request(ctx: &RequestContext, request: JoinGroupRequest) -> JoinRequest {
     let mut protocols: Vec<Protocol> = Vec::with_capacity(request.protocols.len());
     for protocol in request.protocols {
         if !protocols.iter().any(|known| *known.name == *protocol.name) {
             let (name, metadata) = (wire::shared(&protocol.name), protocol.metadata);
-            // Kept for as long as the member lives: the frame must not be kept with it.
+            // Copied, because a slice would keep the whole frame in memory for the member's lifetime.
             protocols.push(Protocol { name, metadata: bytes::Bytes::copy_from_slice(&metadata) });
         }
     }
@@ -85,7 +85,7 @@ fn domain(ctx: &RequestContext, request: JoinGroupRequest) -> JoinRequest {
     }
 }
 
-fn joined(version: i16, reply: JoinReply) -> JoinGroupResponse {
+fn join_response(version: i16, reply: JoinReply) -> JoinGroupResponse {
     let members = reply
         .members
         .into_iter()
@@ -97,7 +97,7 @@ fn joined(version: i16, reply: JoinReply) -> JoinGroupResponse {
         })
         .collect();
     let code = reply.error.map_or(0, |error| error.code().code());
-    response(version, reply.protocol_name.as_deref())
+    base_response(version, reply.protocol_name.as_deref())
         .with_error_code(code)
         .with_generation_id(reply.generation)
         .with_protocol_type(reply.protocol_type.as_deref().map(wire::text))
@@ -107,11 +107,11 @@ fn joined(version: i16, reply: JoinReply) -> JoinGroupResponse {
         .with_members(members)
 }
 
-fn refused(version: i16, error: GroupError) -> JoinGroupResponse {
-    response(version, None).with_error_code(error.code().code()).with_protocol_type(None)
+fn error_response(version: i16, error: GroupError) -> JoinGroupResponse {
+    base_response(version, None).with_error_code(error.code().code()).with_protocol_type(None)
 }
 
-fn response(version: i16, protocol: Option<&str>) -> JoinGroupResponse {
+fn base_response(version: i16, protocol: Option<&str>) -> JoinGroupResponse {
     let name = match protocol {
         None if version < NULL_PROTOCOL_FROM => Some(""),
         name => name,

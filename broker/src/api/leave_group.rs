@@ -1,7 +1,7 @@
 //! LeaveGroup (key 13), versions 0-5.
 //!
-//! Behaviour: see `coordinator::group`. One member up to v2, whose error is the response's; a list
-//! from v3 on (KIP-345), each with an error of its own.
+//! Behaviour: see `coordinator::group`. Up to v2 a request has one member, whose error is the top-level
+//! error. From v3 on it has a list (KIP-345), with an error per member.
 //! Differences from Apache Kafka: none known.
 
 use std::sync::Arc;
@@ -28,22 +28,22 @@ impl ApiHandler for LeaveGroup {
 
     fn handle(ctx: &RequestContext, request: WireRequest) -> Reply<LeaveGroupResponse> {
         if request.group_id.0.is_empty() {
-            return Reply::message(refused(GroupError::InvalidGroupId));
+            return Reply::message(error_response(GroupError::InvalidGroupId));
         }
         let version = ctx.version;
-        let request = domain(version, request);
+        let request = convert_request(version, request);
         let group_id = Arc::clone(&request.group_id);
-        let answer =
+        let pending =
             ctx.services.groups.submit(&group_id, ctx.now, |token| Input::Leave(token, request));
-        wire::coordinator_reply(answer, move |result| match result {
+        wire::coordinator_reply(pending, move |result| match result {
             Ok(GroupReply::Leave(members)) => respond(version, &members),
-            Ok(_) => refused(GroupError::CoordinatorNotAvailable),
-            Err(error) => refused(error),
+            Ok(_) => error_response(GroupError::CoordinatorNotAvailable),
+            Err(error) => error_response(error),
         })
     }
 }
 
-fn domain(version: i16, request: WireRequest) -> LeaveRequest {
+fn convert_request(version: i16, request: WireRequest) -> LeaveRequest {
     let members = match version {
         LIST_FROM.. => request
             .members
@@ -76,6 +76,6 @@ fn respond(version: i16, members: &[LeftMember]) -> LeaveGroupResponse {
     LeaveGroupResponse::default().with_members(members.iter().map(response).collect())
 }
 
-fn refused(error: GroupError) -> LeaveGroupResponse {
+fn error_response(error: GroupError) -> LeaveGroupResponse {
     LeaveGroupResponse::default().with_error_code(error.code().code())
 }

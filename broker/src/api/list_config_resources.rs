@@ -1,8 +1,8 @@
 //! ListConfigResources (key 74), versions 0-1.
 //!
-//! Behaviour: names of resources that can have configs: version 0 client metrics subscriptions only
-//! (KIP-1000), version 1 the asked types or all of them (KIP-1142). Topics and brokers are listed
-//! because they exist, groups and subscriptions because they have configs.
+//! Behaviour: lists the resources that can have configs. Version 0 lists only client metrics subscriptions
+//! (KIP-1000), version 1 the requested types or all (KIP-1142). All topics and brokers are listed; groups and
+//! subscriptions only if they have configs.
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::list_config_resources_response::ConfigResource as ListedResource;
@@ -13,7 +13,7 @@ use ottla_protocol::error_code::ErrorCode;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 
-/// From this version on there are types to choose from.
+/// From this version on a request can select resource types.
 const TYPES_FROM: i16 = 1;
 
 #[derive(Debug)]
@@ -29,11 +29,12 @@ impl ApiHandler for ListConfigResources {
         request: ListConfigResourcesRequest,
     ) -> Reply<ListConfigResourcesResponse> {
         let image = ctx.services.metadata.image();
-        let response = match wanted(ctx.version, &request.resource_types) {
+        let response = match requested_types(ctx.version, &request.resource_types) {
             None => ListConfigResourcesResponse::default()
                 .with_error_code(ErrorCode::UnsupportedVersion.code()),
             Some(kinds) => {
-                let listed = kinds.into_iter().flat_map(|kind| of_kind(&image, kind)).collect();
+                let listed =
+                    kinds.into_iter().flat_map(|kind| list_resources(&image, kind)).collect();
                 ListConfigResourcesResponse::default().with_config_resources(listed)
             }
         };
@@ -42,7 +43,7 @@ impl ApiHandler for ListConfigResources {
 }
 
 /// The types to list; `None` when one of them does not exist.
-fn wanted(version: i16, types: &[i8]) -> Option<Vec<ResourceType>> {
+fn requested_types(version: i16, types: &[i8]) -> Option<Vec<ResourceType>> {
     if version < TYPES_FROM {
         return Some(vec![ResourceType::ClientMetrics]);
     }
@@ -58,7 +59,7 @@ fn wanted(version: i16, types: &[i8]) -> Option<Vec<ResourceType>> {
     Some(kinds)
 }
 
-fn of_kind(image: &MetadataImage, kind: ResourceType) -> Vec<ListedResource> {
+fn list_resources(image: &MetadataImage, kind: ResourceType) -> Vec<ListedResource> {
     let names: Vec<String> = match kind {
         ResourceType::Topic => image.topics().map(|topic| topic.name.to_string()).collect(),
         ResourceType::Broker | ResourceType::BrokerLogger => {
@@ -85,10 +86,10 @@ mod tests {
     #[test]
     fn types_are_chosen_from_version_1_on() {
         use ResourceType::{ClientMetrics, Group, Topic};
-        assert_eq!(wanted(0, &[]), Some(vec![ClientMetrics]));
-        assert_eq!(wanted(1, &[]).map(|kinds| kinds.len()), Some(5));
-        assert_eq!(wanted(1, &[32, 2, 2]), Some(vec![Topic, Group]));
-        assert_eq!(wanted(1, &[2, 3]), None);
-        assert_eq!(wanted(1, &[0]), None);
+        assert_eq!(requested_types(0, &[]), Some(vec![ClientMetrics]));
+        assert_eq!(requested_types(1, &[]).map(|kinds| kinds.len()), Some(5));
+        assert_eq!(requested_types(1, &[32, 2, 2]), Some(vec![Topic, Group]));
+        assert_eq!(requested_types(1, &[2, 3]), None);
+        assert_eq!(requested_types(1, &[0]), None);
     }
 }

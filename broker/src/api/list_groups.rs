@@ -13,7 +13,7 @@ use ottla_coordinator::group::{
 use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
-use crate::coordinators::groups::Answer;
+use crate::coordinators::groups::GroupReplyHandle;
 
 #[derive(Debug)]
 pub(crate) struct ListGroups;
@@ -28,26 +28,26 @@ impl ApiHandler for ListGroups {
             states: request.states_filter.iter().map(wire::shared).collect(),
             types: request.types_filter.iter().map(wire::shared).collect(),
         };
-        let answers = ctx
+        let submitted = ctx
             .services
             .groups
             .submit_to_all(ctx.now, |token| Input::ListGroups(token, filter.clone()));
-        match answers {
-            Ok(answers) => Reply::staged(gather(answers)),
-            Err(error) => Reply::message(refused(error)),
+        match submitted {
+            Ok(submitted) => Reply::staged(gather(submitted)),
+            Err(error) => Reply::message(error_response(error)),
         }
     }
 }
 
-async fn gather(answers: Vec<Answer>) -> ListGroupsResponse {
+async fn gather(submitted: Vec<GroupReplyHandle>) -> ListGroupsResponse {
     let mut groups = Vec::new();
-    for answer in answers {
-        match answer.wait().await {
+    for pending in submitted {
+        match pending.wait().await {
             Ok(GroupReply::ListGroups(listed)) => groups.extend(listed.iter().map(listed_group)),
-            Ok(_) => return refused(GroupError::CoordinatorNotAvailable),
-            // A shard that has gone has no groups here any more.
+            Ok(_) => return error_response(GroupError::CoordinatorNotAvailable),
+            // An unloaded shard has no groups on this broker.
             Err(GroupError::NotCoordinator) => {}
-            Err(error) => return refused(error),
+            Err(error) => return error_response(error),
         }
     }
     ListGroupsResponse::default().with_groups(groups)
@@ -61,6 +61,6 @@ fn listed_group(group: &ListedGroup) -> WireGroup {
         .with_group_type(wire::text(group.kind))
 }
 
-fn refused(error: GroupError) -> ListGroupsResponse {
+fn error_response(error: GroupError) -> ListGroupsResponse {
     ListGroupsResponse::default().with_error_code(error.code().code())
 }

@@ -1,18 +1,18 @@
 //! ListOffsets (key 2), versions 1-11.
 //!
-//! Behaviour: -1 is the end (high watermark, or last stable offset for read_committed), -2 the log
-//! start, -3 the record with the largest timestamp (KIP-734), -4 the local log start (KIP-405), -5 the last
-//! record in the second tier (KIP-1005) and -6 the first that is not there (KIP-1023), both -1 without a
-//! second tier; a time answers the first record at or after it below the end, in either tier: where the
-//! second one does not answer in time, that is REQUEST_TIMED_OUT (KIP-1075). A partition named twice is
-//! INVALID_REQUEST, as in Kafka. A new leader does not say where the end is before its high watermark has
-//! come to where its epoch begins (KIP-207): it could be less than another leader has said. Differences
-//! from Apache Kafka: a leader that others may have replaced, as it has not heard a majority for a lease's
-//! time, asks them before it says where the end is; an unknown isolation level is INVALID_REQUEST, not -1,
-//! as in Fetch. Between brokers, a time far below zero asks where consumers read again and again (see
-//! [`ottla_console::RETURNS`]): clients get UNSUPPORTED_VERSION for it, as in Kafka.
+//! Behaviour: -1 returns the end (the high watermark, or the last stable offset for read_committed), -2 the
+//! log start, -3 the record with the largest timestamp (KIP-734) and -4 the local log start (KIP-405). -5
+//! returns the last offset in tiered storage (KIP-1005) and -6 the first that is not uploaded (KIP-1023);
+//! both return -1 without tiered storage. A timestamp returns the first record at or after it and below the
+//! end, local or remote. A remote lookup that takes too long gets REQUEST_TIMED_OUT (KIP-1075). A duplicate
+//! partition gets INVALID_REQUEST, as in Kafka. A new leader reports no end until its high watermark reaches
+//! the start of its epoch (KIP-207), because an earlier leader may have reported a higher one.
+//! Differences from Apache Kafka: a leader whose lease has expired confirms its leadership with a majority
+//! before it reports the end. An unknown isolation level gets INVALID_REQUEST, not -1, as in Fetch. Between
+//! brokers, a very negative timestamp queries the offset that consumers keep rereading (see
+//! [`ottla_console::REFETCH_QUERY`]); clients get UNSUPPORTED_VERSION for it, as in Kafka.
 
-mod looking;
+mod lookup;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,13 +31,14 @@ use ottla_protocol::model::{LeaderEpoch, MonoTime, Timestamp};
 use ottla_replication::partition::{Isolation, Partition};
 use ottla_replication::raft::{Group, GroupId};
 
-use self::looking::{
-    Asked, Found, Looked, NOTHING, find, is_about_the_end, is_served, lagging, returns_since,
+use self::lookup::{
+    FoundOffset, LookupResult, NOT_FOUND, OffsetQuery, depends_on_log_end, find, is_supported,
+    lagging_error, reread_query_offset,
 };
 use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 
-/// From this version on an answer has the leader epoch.
+/// From this version on a response has the leader epoch.
 const EPOCHS_FROM: i16 = 4;
 
 #[derive(Debug)]
@@ -50,146 +51,149 @@ impl ApiHandler for ListOffsets {
 
     fn handle(ctx: &RequestContext, request: ListOffsetsRequest) -> Reply<ListOffsetsResponse> {
         let isolation = super::wire::isolation(request.isolation_level);
-        let groups = unconfirmed(ctx, &request);
+        let groups = groups_to_confirm(ctx, &request);
         if groups.is_empty() {
-            let known = Known::of(ctx, &request, isolation, &BTreeSet::new());
-            if known.older.is_empty() {
-                return Reply::message(known.response);
+            let local = LocalResults::new(ctx, &request, isolation, &BTreeSet::new());
+            if local.remote.is_empty() {
+                return Reply::message(local.response);
             }
-            return Reply::staged(known.complete(ctx.clone(), request.timeout_ms));
+            return Reply::staged(local.complete(ctx.clone(), request.timeout_ms));
         }
         let ctx = ctx.clone();
         Reply::staged(async move {
-            let asked = groups.into_iter().map(|group| async move {
-                let confirmed = group.confirm().await;
+            let confirmations = groups.into_iter().map(|group| async move {
+                let confirmed = group.confirm_leadership().await;
                 (group.id(), confirmed)
             });
-            let deposed = join_all(asked).await.into_iter().filter(|(_, it)| it.is_err());
+            let deposed = join_all(confirmations).await.into_iter().filter(|(_, it)| it.is_err());
             let deposed = deposed.map(|(id, _)| id).collect();
-            let known = Known::of(&ctx, &request, isolation, &deposed);
-            known.complete(ctx, request.timeout_ms).await
+            let local = LocalResults::new(&ctx, &request, isolation, &deposed);
+            local.complete(ctx, request.timeout_ms).await
         })
     }
 }
 
-/// The groups of partitions that this broker leads, as far as it knows, and whose end is asked for.
-fn unconfirmed(ctx: &RequestContext, request: &ListOffsetsRequest) -> Vec<Arc<Group>> {
+/// The Raft groups that this broker believes it leads, and whose results depend on the log end.
+fn groups_to_confirm(ctx: &RequestContext, request: &ListOffsetsRequest) -> Vec<Arc<Group>> {
     let mut groups = BTreeMap::new();
     for topic in &request.topics {
         let Some(entry) = ctx.services.topics.by_name(&topic.name) else { continue };
-        let asked = topic.partitions.iter().filter(|asked| is_about_the_end(asked.timestamp));
-        let led = asked.filter_map(|asked| entry.led(asked.partition_index).ok()?.group());
+        let requested =
+            topic.partitions.iter().filter(|requested| depends_on_log_end(requested.timestamp));
+        let led = requested.filter_map(|requested| {
+            entry.leader_partition(requested.partition_index).ok()?.group()
+        });
         groups.extend(led.map(|group| (group.id(), group)));
     }
     groups.into_values().collect()
 }
 
-/// An answer, as far as the disks of this broker know it.
-struct Known {
+/// The response from local data, and the remote lookups that it still needs.
+struct LocalResults {
     response: ListOffsetsResponse,
-    older: Vec<Older>,
+    remote: Vec<RemoteLookup>,
 }
 
-/// A lookup in the second tier, and the place of its answer.
-struct Older {
+/// A lookup in tiered storage, and the position of its result in the response.
+struct RemoteLookup {
     topic: usize,
-    place: usize,
+    position: usize,
     partition: Arc<Partition>,
     time: Timestamp,
-    /// What holds if nothing is found there.
-    here: Result<Found, ErrorCode>,
+    /// The local result, used if tiered storage has no match.
+    fallback: Result<FoundOffset, ErrorCode>,
 }
 
-impl Known {
-    /// Answers for each partition; those of `deposed` groups others may lead by now.
-    fn of(
+impl LocalResults {
+    /// Looks up each partition locally. The `deposed` groups may have another leader by now.
+    fn new(
         ctx: &RequestContext,
         request: &ListOffsetsRequest,
         isolation: Option<Isolation>,
         deposed: &BTreeSet<GroupId>,
     ) -> Self {
-        let (mut topics, mut older) = (Vec::new(), Vec::new());
-        for (name, asked) in asked_once(request) {
-            let mut partitions = Vec::with_capacity(asked.len());
-            for (index, asked) in asked {
-                let looked = match (asked, isolation) {
-                    (Some(asked), Some(isolation)) => {
-                        look_up(ctx, &name.0, asked, isolation, deposed)
+        let (mut topics, mut remote) = (Vec::new(), Vec::new());
+        for (name, requested) in unique_partitions(request) {
+            let mut partitions = Vec::with_capacity(requested.len());
+            for (index, requested) in requested {
+                let result = match (requested, isolation) {
+                    (Some(requested), Some(isolation)) => {
+                        look_up(ctx, &name.0, requested, isolation, deposed)
                     }
                     _ => Err(ErrorCode::InvalidRequest),
                 };
-                let found = looked.and_then(|(partition, looked)| match looked {
-                    Looked::Found(found) => Ok(found),
-                    Looked::Lagging => Err(lagging(ctx.version)),
-                    Looked::Older(time, here) => {
-                        let here = here.ok_or_else(|| lagging(ctx.version));
-                        let (topic, place) = (topics.len(), partitions.len());
-                        older.push(Older { topic, place, partition, time, here });
+                let found = result.and_then(|(partition, result)| match result {
+                    LookupResult::Found(found) => Ok(found),
+                    LookupResult::Lagging => Err(lagging_error(ctx.version)),
+                    LookupResult::Remote(time, fallback) => {
+                        let fallback = fallback.ok_or_else(|| lagging_error(ctx.version));
+                        let (topic, position) = (topics.len(), partitions.len());
+                        remote.push(RemoteLookup { topic, position, partition, time, fallback });
                         Err(ErrorCode::RequestTimedOut)
                     }
                 });
-                partitions.push(answer(index, found, ctx.version));
+                partitions.push(partition_response(index, found, ctx.version));
             }
             let topic = ListOffsetsTopicResponse::default().with_name(name.clone());
             topics.push(topic.with_partitions(partitions));
         }
-        Self { response: ListOffsetsResponse::default().with_topics(topics), older }
+        Self { response: ListOffsetsResponse::default().with_topics(topics), remote }
     }
 
-    /// Puts in what the second tier knows, if it comes in time.
+    /// Adds the results of the remote lookups that finish in time.
     async fn complete(mut self, ctx: RequestContext, timeout_ms: i32) -> ListOffsetsResponse {
-        let tier = &ctx.services.second_tier;
-        let own = u64::try_from(timeout_ms).ok().filter(|millis| *millis > 0);
-        let wait = own.map_or_else(|| tier.lookup_wait_max(), Duration::from_millis);
+        let tier = &ctx.services.tiered_storage;
+        let requested_ms = u64::try_from(timeout_ms).ok().filter(|millis| *millis > 0);
+        let wait = requested_ms.map_or_else(|| tier.lookup_wait_max(), Duration::from_millis);
         let until: MonoTime = ctx.services.clock.now().mono.plus(wait);
-        let looking = self.older.into_iter().map(|of| async move {
-            let found = tier.look_up(&of.partition, of.time, until).await;
+        let lookups = self.remote.into_iter().map(|entry| async move {
+            let found = tier.offset_for_time(&entry.partition, entry.time, until).await;
             let found = match found {
-                Ok(Some(found)) if found.offset < of.partition.watermarks().local_start => {
+                Ok(Some(found)) if found.offset < entry.partition.watermarks().local_start => {
                     Ok(found.into())
                 }
-                // What the disk has was looked up with its bounds.
-                Ok(_) => of.here,
+                // For offsets on the local disk, the local lookup has applied the correct bounds.
+                Ok(_) => entry.fallback,
                 Err(code) => Err(code),
             };
-            (of.topic, of.place, found)
+            (entry.topic, entry.position, found)
         });
-        for (topic, place, found) in join_all(looking).await {
+        for (topic, position, found) in join_all(lookups).await {
             let topic = self.response.topics.get_mut(topic);
-            if let Some(of) = topic.and_then(|topic| topic.partitions.get_mut(place)) {
-                *of = answer(of.partition_index, found, ctx.version);
+            if let Some(entry) = topic.and_then(|topic| topic.partitions.get_mut(position)) {
+                *entry = partition_response(entry.partition_index, found, ctx.version);
             }
         }
         self.response
     }
 }
 
-/// What is asked of each partition; `None` where it is named twice. Each is answered once.
-fn asked_once(
+/// The request for each partition, or `None` for a duplicate. Each partition gets one result.
+fn unique_partitions(
     request: &ListOffsetsRequest,
 ) -> IndexMap<&TopicName, IndexMap<i32, Option<&ListOffsetsPartition>>> {
     let mut topics: IndexMap<&TopicName, IndexMap<i32, Option<&ListOffsetsPartition>>> =
         IndexMap::new();
     for topic in &request.topics {
         let partitions = topics.entry(&topic.name).or_default();
-        for asked in &topic.partitions {
+        for requested in &topic.partitions {
             partitions
-                .entry(asked.partition_index)
+                .entry(requested.partition_index)
                 .and_modify(|first| *first = None)
-                .or_insert(Some(asked));
+                .or_insert(Some(requested));
         }
     }
     topics
 }
 
-fn answer(
+fn partition_response(
     index: i32,
-    found: Result<Found, ErrorCode>,
+    found: Result<FoundOffset, ErrorCode>,
     version: i16,
 ) -> ListOffsetsPartitionResponse {
     let (code, found) = match found {
         Ok(found) => (ErrorCode::None, found),
-        Err(code) => (code, NOTHING),
+        Err(code) => (code, NOT_FOUND),
     };
     let epoch = if version >= EPOCHS_FROM { found.epoch } else { LeaderEpoch::NONE };
     ListOffsetsPartitionResponse::default()
@@ -203,35 +207,36 @@ fn answer(
 fn look_up(
     ctx: &RequestContext,
     topic: &str,
-    asked: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
     isolation: Isolation,
     deposed: &BTreeSet<GroupId>,
-) -> Result<(Arc<Partition>, Looked), ErrorCode> {
-    let returns = returns_since(asked.timestamp).filter(|_| ctx.broker.is_some());
-    if returns.is_none() && !is_served(asked.timestamp, ctx.version) {
+) -> Result<(Arc<Partition>, LookupResult), ErrorCode> {
+    let rereads = reread_query_offset(requested.timestamp).filter(|_| ctx.from_broker.is_some());
+    if rereads.is_none() && !is_supported(requested.timestamp, ctx.version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
     let entry = ctx.services.topics.by_name(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    if let Some(since) = returns {
+    if let Some(since) = rereads {
         // Consumers read from followers, too.
-        let partition = entry.partition(asked.partition_index).map_err(|none| none.code())?;
-        let found = partition.returns_since(since, ctx.now.mono).into();
-        return Ok((partition, Looked::Found(found)));
+        let partition = entry.partition(requested.partition_index).map_err(|none| none.code())?;
+        let found = partition.rereads_since(since, ctx.now.mono).into();
+        return Ok((partition, LookupResult::Found(found)));
     }
-    let partition = entry.led(asked.partition_index).map_err(|none| none.code())?;
+    let partition =
+        entry.leader_partition(requested.partition_index).map_err(|none| none.code())?;
     let group = partition.group().map(|group| group.id());
-    if group.is_some_and(|id| deposed.contains(&id)) && is_about_the_end(asked.timestamp) {
+    if group.is_some_and(|id| deposed.contains(&id)) && depends_on_log_end(requested.timestamp) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    let asked = Asked {
-        timestamp: asked.timestamp,
+    let requested = OffsetQuery {
+        timestamp: requested.timestamp,
         isolation,
-        epoch: LeaderEpoch(asked.current_leader_epoch),
+        epoch: LeaderEpoch(requested.current_leader_epoch),
         is_tiered: entry.config.tier.is_some(),
     };
     // A search by time reads the log and decompresses a batch.
-    let is_search = matches!(asked.timestamp, 0.. | looking::MAX_TIMESTAMP);
-    let look = || find(&partition, asked).map_err(|error| error.code());
-    let looked = if is_search { ottla_replication::workers::blocking(look) } else { look() }?;
-    Ok((partition, looked))
+    let is_search = matches!(requested.timestamp, 0.. | lookup::MAX_TIMESTAMP);
+    let search = || find(&partition, requested).map_err(|error| error.code());
+    let result = if is_search { ottla_replication::workers::blocking(search) } else { search() }?;
+    Ok((partition, result))
 }

@@ -1,9 +1,8 @@
 //! ListPartitionReassignments (key 46), version 0.
 //!
-//! Behaviour: reassignments that are under way (KIP-455), of the named partitions or, for null, of
-//! all topics; whatever is not being moved, or does not exist, is left out. The active controller answers:
-//! another broker may not have heard yet of a reassignment that was just accepted, and a tool that
-//! asks it would take the move for finished.
+//! Behaviour: lists the reassignments in progress (KIP-455) for the named partitions or, for null, all
+//! topics. Partitions that are not moving or do not exist are omitted. The active controller responds,
+//! because another broker may not know a new reassignment yet, and a tool would take it for finished.
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::list_partition_reassignments_response::{
@@ -31,12 +30,12 @@ impl ApiHandler for ListPartitionReassignments {
         ctx: &RequestContext,
         request: ListPartitionReassignmentsRequest,
     ) -> Reply<ListPartitionReassignmentsResponse> {
-        if let Err(code) = ctx.controller().reached() {
-            let refused =
+        if let Err(code) = ctx.controller().services() {
+            let response =
                 ListPartitionReassignmentsResponse::default().with_error_code(code.code());
-            return Reply::message(refused.with_error_message(Some(wire::text(code.message()))));
+            return Reply::message(response.with_error_message(Some(wire::text(code.message()))));
         }
-        let asked: Option<Vec<(String, Vec<PartitionId>)>> = request.topics.map(|topics| {
+        let requested: Option<Vec<(String, Vec<PartitionId>)>> = request.topics.map(|topics| {
             let ids = |ids: Vec<i32>| ids.into_iter().map(PartitionId).collect();
             topics
                 .into_iter()
@@ -47,12 +46,12 @@ impl ApiHandler for ListPartitionReassignments {
             .services
             .metadata
             .image()
-            .reassignments(asked.as_deref())
+            .reassignments(requested.as_deref())
             .into_iter()
             .map(|(topic, ongoing)| {
                 OngoingTopicReassignment::default()
                     .with_name(TopicName(wire::text(&topic)))
-                    .with_partitions(ongoing.iter().map(described).collect())
+                    .with_partitions(ongoing.iter().map(describe).collect())
             })
             .collect();
         Reply::message(
@@ -63,7 +62,7 @@ impl ApiHandler for ListPartitionReassignments {
     }
 }
 
-fn described(ongoing: &OngoingReassignment) -> OngoingPartitionReassignment {
+fn describe(ongoing: &OngoingReassignment) -> OngoingPartitionReassignment {
     OngoingPartitionReassignment::default()
         .with_partition_index(ongoing.partition.0)
         .with_replicas(wire::broker_ids(&ongoing.replicas))

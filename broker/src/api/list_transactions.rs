@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{
     Input, ListRequest, ListedTransaction, Reply as TransactionReply, TransactionError,
 };
-use ottla_expressions::{Error, Regex, Syntax, Texts};
+use ottla_expressions::{Charset, Error, Regex, Syntax};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::ProducerId;
 
@@ -21,7 +21,7 @@ use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 
-/// What a pattern may take once it is compiled.
+/// The size limit of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -36,37 +36,39 @@ impl ApiHandler for ListTransactions {
         ctx: &RequestContext,
         request: ListTransactionsRequest,
     ) -> Reply<ListTransactionsResponse> {
-        let pattern = match request.transactional_id_pattern.as_deref().map(pattern) {
+        let pattern = match request.transactional_id_pattern.as_deref().map(compile_pattern) {
             None | Some(Ok(None)) => None,
             Some(Ok(Some(pattern))) => Some(pattern),
-            Some(Err(_)) => return Reply::message(refused(ErrorCode::InvalidRegularExpression)),
+            Some(Err(_)) => {
+                return Reply::message(error_response(ErrorCode::InvalidRegularExpression));
+            }
         };
         let filters = ListRequest {
             states: request.state_filters.iter().map(wire::shared).collect(),
             producer_ids: request.producer_id_filters.iter().map(|id| ProducerId(id.0)).collect(),
             longer_than: u64::try_from(request.duration_filter).ok().map(Duration::from_millis),
         };
-        let asked = ctx
+        let submitted = ctx
             .services
             .transactions
             .submit_to_all(ctx.now, |token| Input::List(token, filters.clone()));
-        let answers = match asked {
-            Ok(answers) => answers,
-            Err(error) => return Reply::message(refused(error.code())),
+        let replies = match submitted {
+            Ok(replies) => replies,
+            Err(error) => return Reply::message(error_response(error.code())),
         };
         let unknown = ottla_coordinator::transaction::unknown_states(&filters.states);
         Reply::staged(async move {
             let mut states = Vec::new();
-            for answer in answers {
-                match answer.wait::<TransactionError>().await {
+            for pending in replies {
+                match pending.wait::<TransactionError>().await {
                     Ok(TransactionReply::List(listed)) => {
-                        let admitted =
-                            listed.into_iter().filter(|of| matches(pattern.as_ref(), of));
-                        states.extend(admitted.map(state));
+                        let matching =
+                            listed.into_iter().filter(|txn| matches(pattern.as_ref(), txn));
+                        states.extend(matching.map(state));
                     }
-                    // It moves away: its next coordinator is asked, too.
+                    // The shard is moving. The client queries its next coordinator too.
                     Ok(_) | Err(TransactionError::NotCoordinator) => {}
-                    Err(error) => return refused(error.code()),
+                    Err(error) => return error_response(error.code()),
                 }
             }
             let unknown = unknown.iter().map(|name: &Arc<str>| wire::text(name)).collect();
@@ -77,12 +79,12 @@ impl ApiHandler for ListTransactions {
     }
 }
 
-/// A pattern for whole ids; the empty one matches all.
-fn pattern(text: &str) -> Result<Option<Regex>, Error> {
+/// Compiles a pattern that must match a whole id. The empty pattern matches all ids.
+fn compile_pattern(text: &str) -> Result<Option<Regex>, Error> {
     if text.is_empty() {
         return Ok(None);
     }
-    ottla_expressions::compile(text, Syntax::Re2, Texts::Any, PATTERN_BYTES_MAX).map(Some)
+    ottla_expressions::compile(text, Syntax::Re2, Charset::Any, PATTERN_BYTES_MAX).map(Some)
 }
 
 fn matches(pattern: Option<&Regex>, listed: &ListedTransaction) -> bool {
@@ -96,7 +98,7 @@ fn state(listed: ListedTransaction) -> TransactionState {
         .with_transaction_state(StrBytes::from_static_str(listed.state.name()))
 }
 
-fn refused(code: ErrorCode) -> ListTransactionsResponse {
+fn error_response(code: ErrorCode) -> ListTransactionsResponse {
     ListTransactionsResponse::default().with_error_code(code.code())
 }
 
@@ -105,14 +107,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_for_whole_ids() {
-        let of = |text: &str| pattern(text).unwrap().unwrap();
-        assert!(of("a|ab").is_match("ab") && !of("a|b").is_match("ab"));
-        assert!(of("job-.*").is_match("job-1") && !of("ob-.").is_match("job-1"));
-        assert!(of(r"\Qjob.1\E|\pL+").is_match("job.1") && !of(r"\Qjob.1\E").is_match("job-1"));
-        assert!(pattern("").unwrap().is_none());
+    fn a_pattern_must_match_the_whole_id() {
+        let regex = |text: &str| compile_pattern(text).unwrap().unwrap();
+        assert!(regex("a|ab").is_match("ab") && !regex("a|b").is_match("ab"));
+        assert!(regex("job-.*").is_match("job-1") && !regex("ob-.").is_match("job-1"));
+        assert!(
+            regex(r"\Qjob.1\E|\pL+").is_match("job.1") && !regex(r"\Qjob.1\E").is_match("job-1")
+        );
+        assert!(compile_pattern("").unwrap().is_none());
         for bad in ["(", "a)(b", "[", "*"] {
-            assert!(pattern(bad).is_err(), "{bad}");
+            assert!(compile_pattern(bad).is_err(), "{bad}");
         }
     }
 }

@@ -1,9 +1,9 @@
 //! OffsetCommit (key 8), versions 2-10.
 //!
-//! Behaviour: see `coordinator::group`. Partitions that do not exist get UNKNOWN_TOPIC_OR_PARTITION,
-//! ids that do not exist (v10, KIP-848) UNKNOWN_TOPIC_ID; the others are committed. Up to v4 a client may
-//! say how long its offsets live. The empty group id is one like any other here. Of another broker, which
-//! restores a lost cluster, offsets are taken whatever topics and members there are.
+//! Behaviour: see `coordinator::group`. Unknown partitions get UNKNOWN_TOPIC_OR_PARTITION and unknown topic
+//! ids (v10, KIP-848) UNKNOWN_TOPIC_ID; the other offsets are committed. Up to v4 a client can set the
+//! retention time. The empty group id is valid here. Offsets from a broker that restores a lost cluster are
+//! accepted without checking topics or members.
 //! Differences from Apache Kafka: a member of a group that no longer exists gets UNKNOWN_MEMBER_ID and
 //! rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal.
 
@@ -31,7 +31,7 @@ use crate::metadata::topics::TopicEntry;
 
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 const IDS_FROM: i16 = 10;
-/// `RetentionTimeMs` of a client that leaves it to the broker.
+/// The `RetentionTimeMs` value that selects the broker's default.
 const NO_RETENTION: i64 = -1;
 
 #[derive(Debug)]
@@ -43,15 +43,15 @@ impl ApiHandler for OffsetCommit {
     const VERSIONS: std::ops::RangeInclusive<i16> = 2..=10;
 
     fn handle(ctx: &RequestContext, mut request: WireRequest) -> Reply<OffsetCommitResponse> {
-        let mut response = Outcomes::new(ctx.version >= IDS_FROM);
+        let mut response = CommitResults::new(ctx.version >= IDS_FROM);
         let mut topics = Vec::with_capacity(request.topics.len());
-        // Only one that restores a lost cluster does that, before there are topics to read.
-        let restores = ctx.broker.is_some();
-        if restores {
-            topics.extend(std::mem::take(&mut request.topics).iter().map(unseen));
+        // A broker commits offsets only to restore a lost cluster, before the topics exist.
+        let is_restore = ctx.from_broker.is_some();
+        if is_restore {
+            topics.extend(std::mem::take(&mut request.topics).iter().map(unchecked_topic));
         }
         for topic in std::mem::take(&mut request.topics) {
-            topics.extend(existing(ctx, &topic, &mut response));
+            topics.extend(filter_existing(ctx, &topic, &mut response));
         }
         if topics.is_empty() {
             return Reply::message(response.into_message());
@@ -68,32 +68,33 @@ impl ApiHandler for OffsetCommit {
             },
             topics,
         };
-        let asked: Vec<Asked> = request.topics.iter().map(Asked::of).collect();
+        let requested: Vec<RequestedTopic> =
+            request.topics.iter().map(RequestedTopic::new).collect();
         let group_id = Arc::clone(&request.group_id);
-        let answer = ctx.services.groups.submit(&group_id, ctx.now, |token| match restores {
+        let pending = ctx.services.groups.submit(&group_id, ctx.now, |token| match is_restore {
             true => Input::RestoreOffsets(token, request),
             false => Input::CommitOffsets(token, request),
         });
-        wire::coordinator_reply(answer, move |result| {
+        wire::coordinator_reply(pending, move |result| {
             match result {
                 Ok(GroupReply::CommitOffsets(Ok(outcomes))) => response.add_outcomes(&outcomes),
                 Ok(GroupReply::CommitOffsets(Err(error))) | Err(error) => {
-                    response.add_refusal(&asked, error.code());
+                    response.add_error(&requested, error.code());
                 }
-                Ok(_) => response.add_refusal(&asked, ErrorCode::CoordinatorNotAvailable),
+                Ok(_) => response.add_error(&requested, ErrorCode::CoordinatorNotAvailable),
             }
             response.into_message()
         })
     }
 }
 
-/// A topic that is not there yet.
-fn unseen(topic: &OffsetCommitRequestTopic) -> CommitTopic {
-    let partition = |of: &OffsetCommitRequestPartition| CommitPartition {
-        partition: of.partition_index,
-        offset: of.committed_offset,
-        leader_epoch: of.committed_leader_epoch,
-        metadata: of.committed_metadata.as_ref().map(wire::shared),
+/// Converts a topic that does not exist yet.
+fn unchecked_topic(topic: &OffsetCommitRequestTopic) -> CommitTopic {
+    let partition = |entry: &OffsetCommitRequestPartition| CommitPartition {
+        partition: entry.partition_index,
+        offset: entry.committed_offset,
+        leader_epoch: entry.committed_leader_epoch,
+        metadata: entry.committed_metadata.as_ref().map(wire::shared),
     };
     CommitTopic {
         topic: wire::shared(&topic.name.0),
@@ -102,11 +103,11 @@ fn unseen(topic: &OffsetCommitRequestTopic) -> CommitTopic {
     }
 }
 
-/// What of a topic can be committed; the rest goes into the response.
-pub(super) fn existing(
+/// Returns a topic's existing partitions, and adds errors for the others to the response.
+pub(super) fn filter_existing(
     ctx: &RequestContext,
     topic: &OffsetCommitRequestTopic,
-    response: &mut Outcomes,
+    response: &mut CommitResults,
 ) -> Option<CommitTopic> {
     let by_id = response.by_id;
     let topics = &ctx.services.topics;
@@ -124,7 +125,7 @@ pub(super) fn existing(
         }
         return None;
     };
-    let exists = |index: i32| entry.has(index);
+    let exists = |index: i32| entry.has_partition(index);
     let mut partitions = Vec::with_capacity(topic.partitions.len());
     for partition in &topic.partitions {
         let index = partition.partition_index;
@@ -146,15 +147,15 @@ fn committed_topic(entry: &TopicEntry, partitions: Vec<CommitPartition>) -> Comm
     CommitTopic { topic: Arc::clone(&entry.name), topic_id: entry.id, partitions }
 }
 
-/// What was asked of a topic, for an error that concerns all of it.
-pub(super) struct Asked {
+/// A topic's requested partitions, kept for an error that applies to all of them.
+pub(super) struct RequestedTopic {
     name: Arc<str>,
     id: Uuid,
     partitions: Vec<i32>,
 }
 
-impl Asked {
-    pub(super) fn of(topic: &CommitTopic) -> Self {
+impl RequestedTopic {
+    pub(super) fn new(topic: &CommitTopic) -> Self {
         Self {
             name: Arc::clone(&topic.topic),
             id: topic.topic_id,
@@ -163,14 +164,14 @@ impl Asked {
     }
 }
 
-/// The response in the making: topics in the order in which they got their first outcome.
-pub(super) struct Outcomes {
-    /// Whether topics go by id instead of name.
+/// Builds the response. Topics are in the order of their first result.
+pub(super) struct CommitResults {
+    /// Whether topics are identified by id instead of name.
     by_id: bool,
     topics: Vec<OffsetCommitResponseTopic>,
 }
 
-impl Outcomes {
+impl CommitResults {
     pub(super) const fn new(by_id: bool) -> Self {
         Self { by_id, topics: Vec::new() }
     }
@@ -184,7 +185,7 @@ impl Outcomes {
         let outcome = OffsetCommitResponsePartition::default()
             .with_partition_index(partition)
             .with_error_code(code.code());
-        // Requests come topic by topic, so the last one is nearly always it.
+        // Requests are grouped by topic, so the last topic nearly always matches.
         if let Some(topic) = self.topics.iter_mut().rev().find(|topic| same(topic)) {
             topic.partitions.push(outcome);
             return;
@@ -205,8 +206,8 @@ impl Outcomes {
         }
     }
 
-    pub(super) fn add_refusal(&mut self, asked: &[Asked], code: ErrorCode) {
-        for topic in asked {
+    pub(super) fn add_error(&mut self, requested: &[RequestedTopic], code: ErrorCode) {
+        for topic in requested {
             for partition in &topic.partitions {
                 self.add(&topic.name, topic.id, *partition, code);
             }

@@ -1,7 +1,7 @@
 //! OffsetDelete (key 47), version 0.
 //!
-//! Behaviour: see `coordinator::group`. Partitions that do not exist get UNKNOWN_TOPIC_OR_PARTITION;
-//! the group is asked in any case, so that its own errors show.
+//! Behaviour: see `coordinator::group`. Unknown partitions get UNKNOWN_TOPIC_OR_PARTITION. The coordinator is
+//! called in any case, so that group errors are reported.
 //! Differences from Apache Kafka: none known.
 
 use std::sync::Arc;
@@ -29,17 +29,17 @@ impl ApiHandler for OffsetDelete {
 
     fn handle(ctx: &RequestContext, request: OffsetDeleteRequest) -> Reply<OffsetDeleteResponse> {
         if request.group_id.0.is_empty() {
-            return Reply::message(refused(GroupError::InvalidGroupId));
+            return Reply::message(error_response(GroupError::InvalidGroupId));
         }
         let mut outcomes = Outcomes::default();
         let group_id = wire::shared(&request.group_id.0);
-        let topics = existing(ctx, &request, &mut outcomes);
+        let topics = filter_existing(ctx, &request, &mut outcomes);
         let request = DeleteOffsetsRequest { group_id: Arc::clone(&group_id), topics };
-        let answer = ctx
+        let pending = ctx
             .services
             .groups
             .submit(&group_id, ctx.now, |token| Input::DeleteOffsets(token, request));
-        wire::coordinator_reply(answer, move |result| match result {
+        wire::coordinator_reply(pending, move |result| match result {
             Ok(GroupReply::DeleteOffsets(Ok(topics))) => {
                 for topic in &topics {
                     for partition in &topic.partitions {
@@ -49,13 +49,13 @@ impl ApiHandler for OffsetDelete {
                 }
                 OffsetDeleteResponse::default().with_topics(outcomes.0)
             }
-            Ok(GroupReply::DeleteOffsets(Err(error))) | Err(error) => refused(error),
-            Ok(_) => refused(GroupError::CoordinatorNotAvailable),
+            Ok(GroupReply::DeleteOffsets(Err(error))) | Err(error) => error_response(error),
+            Ok(_) => error_response(GroupError::CoordinatorNotAvailable),
         })
     }
 }
 
-fn existing(
+fn filter_existing(
     ctx: &RequestContext,
     request: &OffsetDeleteRequest,
     outcomes: &mut Outcomes,
@@ -63,7 +63,7 @@ fn existing(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let entry = ctx.services.topics.by_name(&topic.name.0);
-        let exists = |index| entry.as_ref().is_some_and(|entry| entry.has(index));
+        let exists = |index| entry.as_ref().is_some_and(|entry| entry.has_partition(index));
         let name = wire::shared(&topic.name.0);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
@@ -81,7 +81,7 @@ fn existing(
     topics
 }
 
-fn refused(error: GroupError) -> OffsetDeleteResponse {
+fn error_response(error: GroupError) -> OffsetDeleteResponse {
     OffsetDeleteResponse::default().with_error_code(error.code().code())
 }
 

@@ -1,11 +1,11 @@
 //! OffsetFetch (key 9), versions 1-10.
 //!
-//! Behaviour: see `coordinator::group`. One group up to v7, several from v8 on (KIP-709). All topics by
-//! null from v2 on. A group or partition without an offset is answered with -1 and no error. With
-//! `require_stable` (v7, KIP-447) offsets that a transaction may still change are an error. From v10 on
-//! topics go by id (KIP-848): ids that do not exist get UNKNOWN_TOPIC_ID, and an offset that was
-//! committed for an earlier topic of the same name is not answered. A member of a consumer group that says
-//! who it is (v9) has to be in its current epoch.
+//! Behaviour: see `coordinator::group`. A request has one group up to v7, and several from v8 on (KIP-709).
+//! From v2 on null means all topics. A group or partition without an offset gets -1 and no error. With
+//! `require_stable` (v7, KIP-447), offsets that a transaction may still change get an error. From v10 on
+//! topics are identified by id (KIP-848): unknown ids get UNKNOWN_TOPIC_ID, and offsets of an earlier topic
+//! with the same name are not returned. A consumer group member that sends its id (v9) must send its current
+//! epoch.
 //! Differences from Apache Kafka: none known.
 
 mod response;
@@ -21,8 +21,8 @@ use ottla_protocol::messages::OffsetFetchRequest as WireRequest;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
-use crate::coordinators::groups::Answer;
-use response::{AnsweredGroup, respond};
+use crate::coordinators::groups::GroupReplyHandle;
+use response::{GroupResult, respond};
 
 /// From this version on a request has several groups.
 const GROUPS_FROM: i16 = 8;
@@ -40,28 +40,28 @@ impl ApiHandler for OffsetFetch {
         let stability = if request.require_stable { Stability::Required } else { Stability::Any };
         let groups = match ctx.version {
             GROUPS_FROM.. => std::mem::take(&mut request.groups),
-            _ => vec![only_group(&request)],
+            _ => vec![single_group(&request)],
         };
-        let asked: Vec<AskedGroup> =
-            groups.into_iter().map(|group| AskedGroup::submit(ctx, group, stability)).collect();
+        let pending: Vec<PendingGroup> =
+            groups.into_iter().map(|group| PendingGroup::submit(ctx, group, stability)).collect();
         let version = ctx.version;
         let services = Arc::clone(&ctx.services);
-        if asked.iter().all(AskedGroup::is_ready) {
-            let ready = asked.into_iter().map(AskedGroup::ready).collect();
+        if pending.iter().all(PendingGroup::is_ready) {
+            let ready = pending.into_iter().map(PendingGroup::into_result).collect();
             return Reply::message(respond(version, &services, ready));
         }
         Reply::staged(async move {
-            let mut answered = Vec::with_capacity(asked.len());
-            for group in asked {
-                answered.push(group.wait().await);
+            let mut results = Vec::with_capacity(pending.len());
+            for group in pending {
+                results.push(group.wait().await);
             }
-            respond(version, &services, answered)
+            respond(version, &services, results)
         })
     }
 }
 
-/// The request of v1-7 as one group of the later ones.
-fn only_group(request: &WireRequest) -> OffsetFetchRequestGroup {
+/// Converts a v1-7 request to one group of the later format.
+fn single_group(request: &WireRequest) -> OffsetFetchRequestGroup {
     let topic = |topic: &OffsetFetchRequestTopic| {
         OffsetFetchRequestTopics::default()
             .with_name(topic.name.clone())
@@ -71,15 +71,15 @@ fn only_group(request: &WireRequest) -> OffsetFetchRequestGroup {
     OffsetFetchRequestGroup::default().with_group_id(request.group_id.clone()).with_topics(topics)
 }
 
-struct AskedGroup {
+struct PendingGroup {
     id: Arc<str>,
-    asked: Option<Vec<FetchTopic>>,
-    /// Topics by ids that do not exist: they never reach the group.
+    requested: Option<Vec<FetchTopic>>,
+    /// Topics with unknown ids. They are not sent to the coordinator.
     unknown: Vec<OffsetFetchRequestTopics>,
-    answer: Result<Answer, GroupError>,
+    reply: Result<GroupReplyHandle, GroupError>,
 }
 
-impl AskedGroup {
+impl PendingGroup {
     fn submit(ctx: &RequestContext, group: OffsetFetchRequestGroup, stability: Stability) -> Self {
         let id = wire::shared(&group.group_id.0);
         let mut unknown = Vec::new();
@@ -111,29 +111,29 @@ impl AskedGroup {
             stability,
             member,
         };
-        let answer =
+        let reply =
             ctx.services.groups.submit(&id, ctx.now, |token| Input::FetchOffsets(token, request));
-        Self { id, asked: topics, unknown, answer }
+        Self { id, requested: topics, unknown, reply }
     }
 
     fn is_ready(&self) -> bool {
-        !matches!(self.answer, Ok(Answer::Later(_)))
+        !matches!(self.reply, Ok(GroupReplyHandle::Pending(_)))
     }
 
-    fn ready(self) -> AnsweredGroup {
-        let result = match self.answer {
-            Ok(Answer::Ready(reply)) => Ok(reply),
-            Ok(Answer::Later(_)) => Err(GroupError::CoordinatorNotAvailable),
+    fn into_result(self) -> GroupResult {
+        let result = match self.reply {
+            Ok(GroupReplyHandle::Ready(reply)) => Ok(reply),
+            Ok(GroupReplyHandle::Pending(_)) => Err(GroupError::CoordinatorNotAvailable),
             Err(error) => Err(error),
         };
-        AnsweredGroup::new(self.id, self.asked, self.unknown, result)
+        GroupResult::new(self.id, self.requested, self.unknown, result)
     }
 
-    async fn wait(self) -> AnsweredGroup {
-        let result = match self.answer {
-            Ok(answer) => answer.wait().await,
+    async fn wait(self) -> GroupResult {
+        let result = match self.reply {
+            Ok(reply) => reply.wait().await,
             Err(error) => Err(error),
         };
-        AnsweredGroup::new(self.id, self.asked, self.unknown, result)
+        GroupResult::new(self.id, self.requested, self.unknown, result)
     }
 }

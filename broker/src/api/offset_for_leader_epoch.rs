@@ -1,8 +1,8 @@
 //! OffsetForLeaderEpoch (key 23), versions 2-4.
 //!
-//! Behaviour: the end offset of the largest epoch at or below the asked one, so that a client finds
-//! where its log and ours part (KIP-101, KIP-320). -1/-1 where nothing is known.
-//! Differences from Apache Kafka: none in the answers that `tests/differential` compares.
+//! Behaviour: returns the end offset of the largest epoch at or below the requested one, so that a client can
+//! detect log divergence (KIP-101, KIP-320). Returns -1/-1 if it is unknown.
+//! Differences from Apache Kafka: none in the responses that `tests/differential` compares.
 
 use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
@@ -31,13 +31,13 @@ impl ApiHandler for OffsetForLeaderEpoch {
             .topics
             .iter()
             .map(|topic| {
-                let partitions = topic.partitions.iter().map(|asked| {
-                    let (code, (epoch, end)) = match look_up(ctx, &topic.topic.0, asked) {
+                let partitions = topic.partitions.iter().map(|requested| {
+                    let (code, (epoch, end)) = match look_up(ctx, &topic.topic.0, requested) {
                         Ok(found) => (ErrorCode::None, found),
                         Err(code) => (code, (LeaderEpoch::NONE, Offset::NONE)),
                     };
                     EpochEndOffset::default()
-                        .with_partition(asked.partition)
+                        .with_partition(requested.partition)
                         .with_error_code(code.code())
                         .with_leader_epoch(epoch.0)
                         .with_end_offset(end.0)
@@ -54,14 +54,14 @@ impl ApiHandler for OffsetForLeaderEpoch {
 fn look_up(
     ctx: &RequestContext,
     topic: &str,
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
     let entry = ctx.services.topics.by_name(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let partition = entry.led(asked.partition).map_err(|none| none.code())?;
+    let partition = entry.leader_partition(requested.partition).map_err(|none| none.code())?;
     partition
-        .check_epoch(LeaderEpoch(asked.current_leader_epoch))
+        .check_epoch(LeaderEpoch(requested.current_leader_epoch))
         .and_then(|()| {
-            partition.inspect(|log, _| log.epoch_end_offset(LeaderEpoch(asked.leader_epoch)))
+            partition.inspect(|log, _| log.epoch_end_offset(LeaderEpoch(requested.leader_epoch)))
         })
         .map_err(|error| error.code())
 }

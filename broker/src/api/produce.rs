@@ -1,19 +1,19 @@
-//! Produce (key 0), versions 3-13; 0-2 are advertised and closed on, as Kafka does (KIP-896).
+//! Produce (key 0), versions 3-13; 0-2 are advertised but close the connection, as in Kafka (KIP-896).
 //!
-//! Behaviour: each partition's batches are validated and appended in the request's order; with
-//! `acks=0` nothing is answered and an error closes the connection; with `acks=1` the answer follows
-//! the append; with `acks=-1` it follows the commit, which by default means that the records are
-//! on the disk. While leadership moves to another broker, the answer waits for that one's name. Records
-//! are never decoded into values nor copied. Versions 13 and up name topics by id (KIP-516).
-//! Before a transaction begins on a partition its coordinator is asked; from v12 on that adds the partition
-//! to it (KIP-890), and what the connection sends behind waits.
-//! Differences from Apache Kafka: a null records field is answered with INVALID_RECORD instead of
-//! never; a decompression failure is CORRUPT_MESSAGE instead of -1.
+//! Behaviour: validates and appends each partition's batches in request order. With `acks=0` there is no
+//! response, and an error closes the connection. With `acks=1` the response follows the append. With
+//! `acks=-1` it follows the commit, which by default means that the records are on disk. During a leader
+//! change the response waits until it can name the new leader. Records are never decoded into values or
+//! copied. Versions 13 and up use topic ids (KIP-516). A transaction's first write to a partition is verified
+//! with its coordinator, while later requests on the connection wait; from v12 on this adds the partition to
+//! the transaction (KIP-890).
+//! Differences from Apache Kafka: a null records field gets INVALID_RECORD instead of no response; a
+//! decompression failure gets CORRUPT_MESSAGE instead of -1.
 //!
-//! A request passes each room once, and what one of them refuses goes straight to its answer:
+//! A request passes through each stage once. Rejected records skip to the response:
 //!
 //! ```text
-//!   judging ─> transactions ─> appending ─> answering
+//!   precheck ─> transactions ─> append ─> response
 //! ```
 
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
@@ -21,22 +21,22 @@ use ottla_replication::workers;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 
-mod answering;
-mod appending;
-mod copies;
+mod append;
 mod cost;
-mod judging;
 mod leaders;
-mod refusal;
-mod refused_batches;
+mod min_isr;
+mod precheck;
+mod rejection;
+mod rejection_log;
+mod response;
+mod state;
 mod transactions;
-mod underway;
 
-use answering::answered;
-use appending::appended;
-use cost::Cost;
-use judging::judged;
-use underway::Underway;
+use append::append_all;
+use cost::ValidationCost;
+use precheck::check_request;
+use response::reply;
+use state::ProduceState;
 
 #[derive(Debug)]
 pub(crate) struct Produce;
@@ -47,30 +47,34 @@ impl ApiHandler for Produce {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=13;
 
     fn handle(ctx: &RequestContext, request: ProduceRequest) -> Reply<ProduceResponse> {
-        let mut request = judged(ctx, request);
-        let Some(question) = transactions::question(ctx, &mut request) else {
-            return send(ctx, request);
+        let mut request = check_request(ctx, request);
+        let Some(verification) = transactions::prepare_verification(ctx, &mut request) else {
+            return schedule_append(ctx, request);
         };
         let mut ctx = ctx.clone();
         Reply::Held(Box::pin(async move {
-            question.asked(&mut ctx, &mut request).await;
-            send(&ctx, request)
+            verification.verify(&mut ctx, &mut request).await;
+            schedule_append(&ctx, request)
         }))
     }
 }
 
-fn send(ctx: &RequestContext, request: Underway) -> Reply<ProduceResponse> {
-    let cost = Cost::of(&request, ctx.version);
-    let Some(topic) = cost.queue() else { return append(ctx, request, cost) };
+fn schedule_append(ctx: &RequestContext, request: ProduceState) -> Reply<ProduceResponse> {
+    let cost = ValidationCost::for_request(&request, ctx.version);
+    let Some(topic) = cost.queue() else { return append_and_reply(ctx, request, cost) };
     let mut ctx = ctx.clone();
     Reply::Held(Box::pin(async move {
         let _permit = workers::computation_permit(topic.as_u128()).await;
         ctx.now = ctx.services.clock.now();
-        append(&ctx, request, cost)
+        append_and_reply(&ctx, request, cost)
     }))
 }
 
-fn append(ctx: &RequestContext, mut request: Underway, cost: Cost) -> Reply<ProduceResponse> {
-    let commits = appended(ctx, &mut request, cost);
-    answered(ctx, request, commits)
+fn append_and_reply(
+    ctx: &RequestContext,
+    mut request: ProduceState,
+    cost: ValidationCost,
+) -> Reply<ProduceResponse> {
+    let commits = append_all(ctx, &mut request, cost);
+    reply(ctx, request, commits)
 }

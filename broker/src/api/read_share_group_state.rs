@@ -1,7 +1,7 @@
 //! ReadShareGroupState (key 84), version 0.
 //!
-//! Behaviour: the leader of a partition takes over what is kept of it for a group. Leaders of earlier epochs
-//! write nothing from then on. Where nothing is kept, the start is -1.
+//! Behaviour: a partition's leader loads the persisted state of a share partition. This fences writes from
+//! leaders of earlier epochs. Without stored state, the start offset is -1.
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::read_share_group_state_request::PartitionData;
@@ -9,10 +9,10 @@ use kafka_protocol::messages::read_share_group_state_response::{
     PartitionResult, ReadStateResult, StateBatch,
 };
 use kafka_protocol::messages::{ReadShareGroupStateRequest, ReadShareGroupStateResponse};
-use ottla_share::state::{Input, Kept};
+use ottla_share::state::{Input, StoredState};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::share_state::{self, Told};
+use super::share_state::{self, StateOutcome};
 
 #[derive(Debug)]
 pub(crate) struct ReadShareGroupState;
@@ -26,19 +26,19 @@ impl ApiHandler for ReadShareGroupState {
         ctx: &RequestContext,
         request: ReadShareGroupStateRequest,
     ) -> Reply<ReadShareGroupStateResponse> {
-        let ask = |of: PartitionData| {
-            let leader_epoch = of.leader_epoch;
-            (of.partition, move |token, key| Input::Read { token, key, leader_epoch })
+        let to_input = |data: PartitionData| {
+            let leader_epoch = data.leader_epoch;
+            (data.partition, move |token, key| Input::Read { token, key, leader_epoch })
         };
-        let write = |told: Told| {
+        let write = |outcome: StateOutcome| {
             let result = PartitionResult::default()
-                .with_partition(told.partition)
-                .with_error_code(told.code)
-                .with_error_message(told.message);
-            with_kept(result, told.kept)
+                .with_partition(outcome.partition)
+                .with_error_code(outcome.code)
+                .with_error_message(outcome.message);
+            with_state(result, outcome.state)
         };
-        let topics = request.topics.into_iter().map(|of| (of.topic_id, of.partitions));
-        share_state::answer(ctx, &request.group_id, topics, ask, write, |topics| {
+        let topics = request.topics.into_iter().map(|data| (data.topic_id, data.partitions));
+        share_state::handle(ctx, &request.group_id, topics, to_input, write, |topics| {
             let topic = |(id, partitions)| {
                 ReadStateResult::default().with_topic_id(id).with_partitions(partitions)
             };
@@ -48,17 +48,17 @@ impl ApiHandler for ReadShareGroupState {
     }
 }
 
-fn with_kept(result: PartitionResult, kept: Option<Kept>) -> PartitionResult {
-    let Some(kept) = kept else { return result.with_start_offset(-1) };
-    let batches = kept.batches().into_iter().map(|of| {
+fn with_state(result: PartitionResult, state: Option<StoredState>) -> PartitionResult {
+    let Some(state) = state else { return result.with_start_offset(-1) };
+    let batches = state.batches().into_iter().map(|batch| {
         StateBatch::default()
-            .with_first_offset(of.first)
-            .with_last_offset(of.last)
-            .with_delivery_state(of.state)
-            .with_delivery_count(of.deliveries)
+            .with_first_offset(batch.first)
+            .with_last_offset(batch.last)
+            .with_delivery_state(batch.state)
+            .with_delivery_count(batch.deliveries)
     });
     result
-        .with_state_epoch(kept.state_epoch)
-        .with_start_offset(kept.start)
+        .with_state_epoch(state.state_epoch)
+        .with_start_offset(state.start)
         .with_state_batches(batches.collect())
 }

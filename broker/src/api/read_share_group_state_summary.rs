@@ -1,7 +1,7 @@
 //! ReadShareGroupStateSummary (key 87), versions 0-1.
 //!
-//! Behaviour: where a group is in partitions, for people who ask; nobody is fenced by it. From v1 on with how
-//! many records behind the start are done (KIP-1226).
+//! Behaviour: returns the start offsets of share partitions for admin tools, without fencing any leader. From
+//! v1 on it adds the number of completed records after the start offset (KIP-1226).
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::read_share_group_state_summary_request::PartitionData;
@@ -11,7 +11,7 @@ use ottla_protocol::messages::{
 use ottla_share::state::Input;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::share_state::{self, Told};
+use super::share_state::{self, StateOutcome};
 
 #[derive(Debug)]
 pub(crate) struct ReadShareGroupStateSummary;
@@ -25,22 +25,23 @@ impl ApiHandler for ReadShareGroupStateSummary {
         ctx: &RequestContext,
         request: ReadShareGroupStateSummaryRequest,
     ) -> Reply<ReadShareGroupStateSummaryResponse> {
-        let ask = |of: PartitionData| (of.partition, |token, key| Input::Summarize { token, key });
-        let write = |told: Told| {
-            let kept = told.kept.as_ref();
+        let to_input =
+            |data: PartitionData| (data.partition, |token, key| Input::ReadSummary { token, key });
+        let write = |outcome: StateOutcome| {
+            let state = outcome.state.as_ref();
             StateSummary {
-                partition: told.partition,
-                error_code: told.code,
-                error_message: told.message,
-                state_epoch: kept.map_or(0, |kept| kept.state_epoch),
-                leader_epoch: kept.map_or(0, |kept| kept.leader_epoch.max(0)),
-                start_offset: kept.map_or(-1, |kept| kept.start),
-                delivery_complete_count: kept.map_or(-1, |kept| kept.done),
+                partition: outcome.partition,
+                error_code: outcome.code,
+                error_message: outcome.message,
+                state_epoch: state.map_or(0, |state| state.state_epoch),
+                leader_epoch: state.map_or(0, |state| state.leader_epoch.max(0)),
+                start_offset: state.map_or(-1, |state| state.start),
+                delivery_complete_count: state.map_or(-1, |state| state.done),
             }
         };
         let request = request.0;
-        let topics = request.topics.into_iter().map(|of| (of.topic_id, of.partitions));
-        share_state::answer(ctx, &request.group_id, topics, ask, write, |results| {
+        let topics = request.topics.into_iter().map(|data| (data.topic_id, data.partitions));
+        share_state::handle(ctx, &request.group_id, topics, to_input, write, |results| {
             ReadShareGroupStateSummaryResponse { results }
         })
     }

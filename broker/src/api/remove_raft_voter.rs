@@ -1,7 +1,7 @@
 //! RemoveRaftVoter (key 81), version 0.
 //!
-//! Behaviour: takes the vote on the metadata of a node's directory, alive or lost (KIP-853).
-//! Differences from Apache Kafka: the refusal of the last voter says that it is the last.
+//! Behaviour: removes a metadata voter, live or lost, by node id and directory id (KIP-853).
+//! Differences from Apache Kafka: the error for removing the last voter states that reason.
 
 use kafka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_coordinator::metadata::VoterKey;
@@ -30,16 +30,16 @@ impl ApiHandler for RemoveRaftVoter {
         let key = VoterKey { node, directory: request.voter_directory_id };
         Reply::staged(async move {
             let cluster_id = request.cluster_id.as_deref();
-            let (code, message) = match controller.reached() {
+            let (code, message) = match controller.services() {
                 Ok(services) => outcome(services.voters.remove(key, cluster_id).await),
                 Err(code) => (code, None),
             };
-            answer(code, message)
+            respond(code, message)
         })
     }
 }
 
-fn answer(code: ErrorCode, message: Option<String>) -> RemoveRaftVoterResponse {
+fn respond(code: ErrorCode, message: Option<String>) -> RemoveRaftVoterResponse {
     RemoveRaftVoterResponse::default()
         .with_error_code(code.code())
         .with_error_message(wire::message(message))

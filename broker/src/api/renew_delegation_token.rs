@@ -1,8 +1,7 @@
 //! RenewDelegationToken (key 39), versions 1-2.
 //!
-//! Behaviour: a token's owner, and who was named to renew it, have it hold longer, up to the end that it was
-//! made with (KIP-48). Who came by a token itself, or without a name, is refused:
-//! DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+//! Behaviour: a token's owner or renewer extends its expiry, up to its maximum lifetime (KIP-48). A client
+//! that is anonymous or authenticated by a token gets DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
@@ -28,7 +27,7 @@ impl ApiHandler for RenewDelegationToken {
         request: RenewDelegationTokenRequest,
     ) -> Reply<RenewDelegationTokenResponse> {
         let response = RenewDelegationTokenResponse::default();
-        let session = ctx.connection.visitor.session();
+        let session = ctx.connection.client.session();
         if !session.may_delegate() {
             return Reply::message(
                 response
@@ -39,7 +38,7 @@ impl ApiHandler for RenewDelegationToken {
         let command = RenewToken {
             requester: Principal::clone(session.principal()),
             hmac: TokenHmac(request.hmac.to_vec()),
-            period: wire::positive_span(request.renew_period_ms),
+            period: wire::positive_duration(request.renew_period_ms),
             now: ctx.now.wall,
         };
         let controller = ctx.controller();

@@ -1,6 +1,4 @@
-//! Where a request is carried out.
-//!
-//! Owns: the choice between this broker and the active controller. Never: what the request means.
+//! Routes a request to a local handler or to the active controller, without interpreting it.
 
 use bytes::Bytes;
 
@@ -8,12 +6,16 @@ use super::entry::ApiEntry;
 use super::forwarding::to_controller;
 use super::handler::{Dispatched, RequestContext, Route};
 
-/// Carries out a request that was checked, on this broker or on the active controller.
+/// Runs a request that passed the guard, on this broker or on the active controller.
 #[inline]
-pub(super) fn carry_out(ctx: &RequestContext, api: &'static ApiEntry, body: Bytes) -> Dispatched {
+pub(super) fn route_request(
+    ctx: &RequestContext,
+    api: &'static ApiEntry,
+    body: Bytes,
+) -> Dispatched {
     if api.route == Route::Controller
         && let Some(cluster) = ctx.services.cluster()
-        && !cluster.controller().here
+        && !cluster.controller().is_local
         && !(api.is_local)(ctx.version, &body)
     {
         return to_controller(ctx, api, body);

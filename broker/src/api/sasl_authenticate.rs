@@ -1,7 +1,7 @@
 //! SaslAuthenticate (key 36), versions 0-2.
 //!
-//! Behaviour: the messages of a new proof on an old connection (KIP-368). One that fails is answered after
-//! `connection.failed.authentication.delay.ms`, and the connection ends.
+//! Behaviour: re-authenticates an existing connection (KIP-368). After a failure the response is delayed by
+//! `connection.failed.authentication.delay.ms`, and the connection is closed.
 //! Differences from Apache Kafka: none intended.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 
-/// From this version on an answer says how long the proof holds.
+/// From this version on a response has the session lifetime.
 const LIFETIME_FROM: i16 = 1;
 
 #[derive(Debug)]
@@ -25,23 +25,23 @@ impl ApiHandler for SaslAuthenticate {
         ctx: &RequestContext,
         request: SaslAuthenticateRequest,
     ) -> Reply<SaslAuthenticateResponse> {
-        let (session, version) = (Arc::clone(ctx.connection.visitor.session()), ctx.version);
+        let (session, version) = (Arc::clone(ctx.connection.client.session()), ctx.version);
         let services = Arc::clone(&ctx.services);
         let clock = Arc::clone(&services.clock);
-        // Who somebody is counts for whatever the connection sends next.
+        // The connection's later requests depend on the result, so they must wait.
         Reply::Held(Box::pin(async move {
             session.prepare(&request.auth_bytes).await;
-            let answer = match session.authenticate(&request.auth_bytes, clock.now()) {
-                Ok(answer) => answer,
-                Err(refused) => {
+            let response = match session.authenticate(&request.auth_bytes, clock.now()) {
+                Ok(response) => response,
+                Err(failure) => {
                     let delay = services.configuration().broker.security.failure_delay;
                     clock.sleep_until(clock.now().mono.plus(delay)).await;
-                    refused
+                    failure
                 }
             };
             Reply::message(match version {
-                LIFETIME_FROM.. => answer,
-                _ => answer.with_session_lifetime_ms(0),
+                LIFETIME_FROM.. => response,
+                _ => response.with_session_lifetime_ms(0),
             })
         }))
     }

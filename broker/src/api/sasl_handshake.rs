@@ -1,7 +1,7 @@
 //! SaslHandshake (key 17), versions 0-1.
 //!
-//! Behaviour: who is known already begins to prove it again (KIP-368); on a listener without SASL it is
-//! ILLEGAL_SASL_STATE. The first handshake of a connection never gets here: `ottla_gate` answers it.
+//! Behaviour: starts re-authentication (KIP-368). A listener without SASL returns ILLEGAL_SASL_STATE. A
+//! connection's first handshake never gets here: `ottla_gate` handles it.
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
@@ -17,6 +17,6 @@ impl ApiHandler for SaslHandshake {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
 
     fn handle(ctx: &RequestContext, request: SaslHandshakeRequest) -> Reply<SaslHandshakeResponse> {
-        Reply::message(ctx.connection.visitor.session().handshake(&request.mechanism))
+        Reply::message(ctx.connection.client.session().handshake(&request.mechanism))
     }
 }

@@ -1,18 +1,18 @@
 //! ShareFetch (key 78), versions 1-2.
 //!
-//! Behaviour: a member of a share group gets records that nobody else has, locked for it (KIP-932); what it
-//! says of others counts first. Incremental sessions as with Fetch, by group and member; waits up to
-//! `max_wait_ms` for a record that is new or that somebody lets go of. From v2 on a member may want no more
-//! records than it says (KIP-1206), and keep some for longer, with a request that fetches none (KIP-1222).
-//! Differences from Apache Kafka: markers of transactions, and records of aborted ones where the group reads
-//! committed ones only, are passed over and given to nobody. A member whose own records fill a partition's
-//! locks is answered long before `max_wait_ms`, so that it can acknowledge them; so is one that holds a
-//! record while that or the next one is on its last delivery. Records are sent only if a Raft lease or a
-//! majority confirms the leader, the share coordinator is available, and the client is within its quota;
-//! otherwise they stay free and the delivery is not counted. A session with far more partitions than the
-//! cluster has gets SHARE_SESSION_LIMIT_REACHED.
+//! Behaviour: a share group member acquires available records, which are locked for it (KIP-932).
+//! Acknowledgements in the request are applied first. Sessions are incremental as in Fetch, keyed by group
+//! and member. The request waits up to `max_wait_ms` for a new or released record. From v2 on a member can
+//! set a strict record limit (KIP-1206), and renew locks with a request that fetches nothing (KIP-1222).
+//! Differences from Apache Kafka: transaction markers are skipped and never delivered, as are aborted records
+//! under read_committed. A member whose own records use up a partition's locks gets its response long before
+//! `max_wait_ms`, so that it can acknowledge them; so does a member that holds a record while that or the
+//! next one is on its last delivery. Records are sent only if a Raft lease or a majority confirms the leader,
+//! the share coordinator is available, and the client is within its quota; otherwise they stay available and
+//! the delivery is not counted. A session with far more partitions than the cluster has gets
+//! SHARE_SESSION_LIMIT_REACHED.
 
-mod taking;
+mod acquire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,16 +26,16 @@ use kafka_protocol::messages::share_fetch_response::{
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use ottla_protocol::model::{MonoTime, Uuid};
-use ottla_share::partition::Want;
+use ottla_share::partition::AcquireOptions;
 
-use super::handler::{Answer, ApiHandler, Reply, RequestContext};
-use super::meter;
-use super::sharing::{Member, Outcomes, Said, addresses, leader_of};
+use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext};
+use super::quota_accounting;
+use super::share_member::{AckResults, PartitionAcks, SessionMember, addresses, leader_hint};
 use super::wire;
-use crate::coordinators::sharing::sessions::{Begun, SessionPartition};
-use crate::coordinators::sharing::{ConfirmedDelivery, Records, told_in_fetch};
-use crate::net::response::Bulk;
-use taking::{Found, is_something};
+use crate::coordinators::share_partitions::sessions::{SessionOutcome, SessionPartition};
+use crate::coordinators::share_partitions::{ConfirmedDelivery, Records, to_fetch_error};
+use crate::net::response::StoredRecords;
+use acquire::{PartitionDelivery, has_content};
 
 #[derive(Debug)]
 pub(crate) struct ShareFetch;
@@ -48,8 +48,8 @@ impl ApiHandler for ShareFetch {
     fn handle(ctx: &RequestContext, request: ShareFetchRequest) -> Reply<ShareFetchResponse> {
         let wait = Duration::from_millis(u64::try_from(request.fields.max_wait_ms).unwrap_or(0));
         let deadline = ctx.now.mono.plus(wait);
-        match Fetching::begin(ctx, request, deadline) {
-            Ok((fetching, said)) => Reply::Staged(Box::pin(fetching.run(said))),
+        match PendingShareFetch::begin(ctx, request, deadline) {
+            Ok((fetching, acks)) => Reply::Staged(Box::pin(fetching.run(acks))),
             // Java's consumer retries at once, so the response is delayed, as Kafka does.
             Err(code @ ErrorCode::ShareSessionLimitReached) => {
                 let timer = ctx.services.clock.sleep_until(deadline);
@@ -60,98 +60,102 @@ impl ApiHandler for ShareFetch {
                         () = stopping.stopped() => {}
                         () = timer => {}
                     }
-                    refused(code)
+                    error_response(code)
                 })
             }
-            Err(code) => Reply::message(refused(code)),
+            Err(code) => Reply::message(error_response(code)),
         }
     }
 }
 
-/// What one partition has for the response.
+/// One partition's confirmed delivery, or its error.
 type Confirmed = (SessionPartition, Result<Option<ConfirmedDelivery>, ErrorCode>);
 
-/// A fetch under way.
-struct Fetching {
+/// A share fetch in progress.
+struct PendingShareFetch {
     ctx: RequestContext,
-    member: Member,
+    member: SessionMember,
     partitions: Vec<SessionPartition>,
     to_revalidate: Vec<SessionPartition>,
-    want: Want,
+    limits: AcquireOptions,
     bytes_max: u32,
     bytes_min: u64,
     deadline: MonoTime,
 }
 
-impl Fetching {
+impl PendingShareFetch {
     fn begin(
         ctx: &RequestContext,
         request: ShareFetchRequest,
         deadline: MonoTime,
-    ) -> Result<(Self, Vec<Said>), ErrorCode> {
-        let ShareFetchRequest { fields, acquire_mode, renews } = request;
+    ) -> Result<(Self, Vec<PartitionAcks>), ErrorCode> {
+        let ShareFetchRequest { fields, acquire_mode, is_renew_ack } = request;
         let group = fields.group_id.as_ref().map(|id| &id.0);
         let epoch = fields.share_session_epoch;
-        let member = Member::of(ctx, group, fields.member_id.as_ref(), epoch)?;
-        let (added, said) = asked(fields.topics);
+        let member = SessionMember::new(ctx, group, fields.member_id.as_ref(), epoch)?;
+        let (added, acks) = parse_topics(fields.topics);
         let forgotten = fields.forgotten_topics_data.iter();
-        let forgotten = forgotten
-            .flat_map(|of| of.partitions.iter().map(move |partition| (of.topic_id, *partition)));
+        let forgotten = forgotten.flat_map(|topic| {
+            topic.partitions.iter().map(move |partition| (topic.topic_id, *partition))
+        });
         let forgotten: Vec<SessionPartition> = forgotten.collect();
         let fetches = fields.max_records > 0 && fields.max_bytes > 0;
-        if (member.begins() && !said.is_empty()) || (renews && fetches) {
+        if (member.opens_session() && !acks.is_empty()) || (is_renew_ack && fetches) {
             return Err(ErrorCode::InvalidRequest);
         }
-        let (partitions, to_revalidate) = match member.session(ctx, &added, &forgotten, !renews)? {
-            Begun::Open { partitions, to_revalidate, .. } if !renews => (partitions, to_revalidate),
-            Begun::Open { .. } | Begun::Ended => (Vec::new(), Vec::new()),
-        };
+        let (partitions, to_revalidate) =
+            match member.update_session(ctx, &added, &forgotten, !is_renew_ack)? {
+                SessionOutcome::Open { partitions, to_revalidate, .. } if !is_renew_ack => {
+                    (partitions, to_revalidate)
+                }
+                SessionOutcome::Open { .. } | SessionOutcome::Closed => (Vec::new(), Vec::new()),
+            };
         let bytes_max =
-            u32::try_from(fields.max_bytes).unwrap_or(0).min(ctx.services.edge.fetch_bytes_max);
+            u32::try_from(fields.max_bytes).unwrap_or(0).min(ctx.services.limits.fetch_bytes_max);
         let fetching = Self {
             ctx: ctx.clone(),
             member,
             partitions,
             to_revalidate,
-            want: Want {
+            limits: AcquireOptions {
                 records_max: i64::from(fields.max_records).max(1),
                 batch_size: i64::from(fields.batch_size).max(1),
-                strictly: acquire_mode == 1,
+                strict: acquire_mode == 1,
             },
-            bytes_max: meter::share_fetch_bytes_max(ctx, bytes_max),
+            bytes_max: quota_accounting::share_fetch_bytes_max(ctx, bytes_max),
             bytes_min: u64::try_from(fields.min_bytes).unwrap_or(0),
             deadline,
         };
-        Ok((fetching, said))
+        Ok((fetching, acks))
     }
 
-    async fn run(self, said: Vec<Said>) -> Answer<ShareFetchResponse> {
+    async fn run(self, acks: Vec<PartitionAcks>) -> HandlerOutput<ShareFetchResponse> {
         let (outcomes, found) = if self.partitions.is_empty() {
-            (self.member.acknowledge(&self.ctx, said).await, Vec::new())
-        } else if said.is_empty() {
+            (self.member.acknowledge(&self.ctx, acks).await, Vec::new())
+        } else if acks.is_empty() {
             self.revalidate().await;
-            (Outcomes::new(), self.fetch(true).await)
+            (AckResults::new(), self.fetch(true).await)
         } else {
-            // Old records are let go of first, though the answer waits for both. Whoever has said something
-            // does not wait for records.
-            let acknowledging = self.member.acknowledge(&self.ctx, said);
+            // Acknowledgements are applied first, and the response waits for both steps. A request with
+            // acknowledgements does not wait for records.
+            let acknowledging = self.member.acknowledge(&self.ctx, acks);
             let fetching = async {
                 self.revalidate().await;
                 self.fetch(false).await
             };
             let (outcomes, found) = join(acknowledging, fetching).await;
-            // Its own may have filled the partition's locks until now: asking again would be a round trip
-            // more for each large batch.
-            let has_some = found.iter().any(is_something);
-            (outcomes, if has_some { found } else { self.fetch(false).await })
+            // The member's own records may have used up the partition's locks until now. Retrying here saves
+            // a round trip per large batch.
+            let has_result = found.iter().any(has_content);
+            (outcomes, if has_result { found } else { self.fetch(false).await })
         };
-        if self.member.ends() {
-            self.member.part(&self.ctx);
+        if self.member.closes_session() {
+            self.member.leave(&self.ctx);
         }
         let found = join_all(found.into_iter().map(confirm)).await;
-        if !meter::counts(&self.ctx) {
+        if !quota_accounting::is_enabled(&self.ctx) {
             let (response, bulk) = self.respond(outcomes, found);
-            return Answer::WithBulk(response, bulk);
+            return HandlerOutput::WithBulk(response, bulk);
         }
         let deliveries = found.iter().filter_map(|(_, found)| found.as_ref().ok()?.as_ref());
         let bytes = deliveries.map(ConfirmedDelivery::bytes).sum();
@@ -161,50 +165,54 @@ impl Fetching {
             found.retain(|(_, found)| throttle_ms == 0 || found.is_err());
             self.respond(outcomes, found)
         };
-        Answer::Weighed(bytes, Box::new(respond))
+        HandlerOutput::Throttleable(bytes, Box::new(respond))
     }
 
     async fn revalidate(&self) {
-        let keys = self.to_revalidate.iter().map(|of| self.member.key(*of)).collect();
-        self.ctx.services.sharing.revalidate(keys).await;
+        let keys = self.to_revalidate.iter().map(|partition| self.member.key(*partition)).collect();
+        self.ctx.services.share_partitions.revalidate(keys).await;
     }
 
-    fn respond(self, mut outcomes: Outcomes, found: Vec<Confirmed>) -> (ShareFetchResponse, Bulk) {
-        let mut bulk = Bulk::default();
+    fn respond(
+        self,
+        mut outcomes: AckResults,
+        found: Vec<Confirmed>,
+    ) -> (ShareFetchResponse, StoredRecords) {
+        let mut bulk = StoredRecords::default();
         let (mut response, mut nodes) = (Fields::default(), BTreeSet::new());
         let mut topics: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
-        let limits = self.ctx.services.sharing.rules(&self.member.group).limits;
+        let limits = self.ctx.services.share_partitions.group_config(&self.member.group).limits;
         let now = self.ctx.services.clock.now().mono;
         let send = |delivery: ConfirmedDelivery| delivery.send(now, &limits);
         response.acquisition_lock_timeout_ms =
             i32::try_from(limits.lock.as_millis()).unwrap_or(i32::MAX);
-        let mut put = |of: SessionPartition, mut data: PartitionData, code: ErrorCode| {
-            data.partition_index = of.1;
-            if let Some((leader, epoch)) = leader_of(&self.ctx, of, code) {
+        let mut put = |key: SessionPartition, mut data: PartitionData, code: ErrorCode| {
+            data.partition_index = key.1;
+            if let Some((leader, epoch)) = leader_hint(&self.ctx, key, code) {
                 nodes.insert(leader);
                 data.current_leader =
                     LeaderIdAndEpoch::default().with_leader_id(leader.0).with_leader_epoch(epoch);
             }
-            topics.entry(of.0).or_default().push(data);
+            topics.entry(key.0).or_default().push(data);
         };
         for (partition, fetched) in found {
-            let said = outcomes.remove(&partition);
-            let data = acknowledged(said);
+            let ack_code = outcomes.remove(&partition);
+            let data = with_ack_result(ack_code);
             match fetched.map(|delivery| delivery.map(send).unwrap_or_default()) {
-                Ok(fetched) if fetched.acquired.is_empty() && said.is_none() => {}
+                Ok(fetched) if fetched.acquired.is_empty() && ack_code.is_none() => {}
                 Ok(fetched) => {
                     let data = with_records(data, fetched, &mut bulk);
-                    put(partition, data, said.unwrap_or(ErrorCode::None));
+                    put(partition, data, ack_code.unwrap_or(ErrorCode::None));
                 }
                 Err(code) => {
-                    let code = told_in_fetch(code);
+                    let code = to_fetch_error(code);
                     let data = data.with_error_code(code.code());
-                    put(partition, data.with_error_message(wire::words(code)), code);
+                    put(partition, data.with_error_message(wire::default_message(code)), code);
                 }
             }
         }
-        for (partition, said) in outcomes {
-            put(partition, acknowledged(Some(said)), said);
+        for (partition, ack_code) in outcomes {
+            put(partition, with_ack_result(Some(ack_code)), ack_code);
         }
         let topics = topics.into_iter().map(|(id, partitions)| {
             ShareFetchableTopicResponse::default().with_topic_id(id).with_partitions(partitions)
@@ -222,7 +230,7 @@ impl Fetching {
     }
 }
 
-async fn confirm((partition, found): Found) -> Confirmed {
+async fn confirm((partition, found): PartitionDelivery) -> Confirmed {
     let confirmed = match found {
         Ok(Some(delivery)) => delivery.confirm().await.map(Some),
         Ok(None) => Ok(None),
@@ -231,49 +239,49 @@ async fn confirm((partition, found): Found) -> Confirmed {
     (partition, confirmed)
 }
 
-fn with_records(data: PartitionData, records: Records, bulk: &mut Bulk) -> PartitionData {
-    let acquired = records.acquired.iter().map(|of| {
+fn with_records(data: PartitionData, records: Records, bulk: &mut StoredRecords) -> PartitionData {
+    let acquired = records.acquired.iter().map(|range| {
         AcquiredRecords::default()
-            .with_first_offset(of.first)
-            .with_last_offset(of.last)
-            .with_delivery_count(of.deliveries)
+            .with_first_offset(range.first)
+            .with_last_offset(range.last)
+            .with_delivery_count(range.deliveries)
     });
     let data = data.with_acquired_records(acquired.collect());
     let batches = match records.slices.is_empty() {
         true => bytes::Bytes::new(),
-        false => bulk.keep(records.slices, records.home),
+        false => bulk.attach(records.slices, records.home),
     };
     data.with_records(Some(batches))
 }
 
-/// Begins the answer for a partition with what became of acknowledgements there.
-fn acknowledged(outcome: Option<ErrorCode>) -> PartitionData {
+/// Starts a partition's response with the result of its acknowledgements.
+fn with_ack_result(outcome: Option<ErrorCode>) -> PartitionData {
     let code = outcome.unwrap_or(ErrorCode::None);
-    let message = (code != ErrorCode::None).then(|| wire::words(code)).flatten();
+    let message = (code != ErrorCode::None).then(|| wire::default_message(code)).flatten();
     PartitionData::default()
         .with_acknowledge_error_code(code.code())
         .with_acknowledge_error_message(message)
         .with_records(Some(bytes::Bytes::new()))
 }
 
-/// The partitions that a request names, and what it says of records there.
-fn asked(topics: Vec<FetchTopic>) -> (Vec<SessionPartition>, Vec<Said>) {
-    let (mut partitions, mut said) = (Vec::new(), Vec::new());
+/// A request's partitions and acknowledgements.
+fn parse_topics(topics: Vec<FetchTopic>) -> (Vec<SessionPartition>, Vec<PartitionAcks>) {
+    let (mut partitions, mut acks) = (Vec::new(), Vec::new());
     for topic in topics {
-        for of in topic.partitions {
-            let partition = (topic.topic_id, of.partition_index);
+        for entry in topic.partitions {
+            let partition = (topic.topic_id, entry.partition_index);
             partitions.push(partition);
-            if !of.acknowledgement_batches.is_empty() {
-                let batches = of.acknowledgement_batches.into_iter();
-                let batches =
-                    batches.map(|of| (of.first_offset, of.last_offset, of.acknowledge_types));
-                said.push(Said { partition, batches: batches.collect() });
+            if !entry.acknowledgement_batches.is_empty() {
+                let batches = entry.acknowledgement_batches.into_iter();
+                let batches = batches
+                    .map(|entry| (entry.first_offset, entry.last_offset, entry.acknowledge_types));
+                acks.push(PartitionAcks { partition, batches: batches.collect() });
             }
         }
     }
-    (partitions, said)
+    (partitions, acks)
 }
 
-fn refused(code: ErrorCode) -> ShareFetchResponse {
+fn error_response(code: ErrorCode) -> ShareFetchResponse {
     ShareFetchResponse(Fields::default().with_error_code(code.code()))
 }

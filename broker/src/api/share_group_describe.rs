@@ -1,8 +1,8 @@
 //! ShareGroupDescribe (key 77), version 1.
 //!
-//! Behaviour: a share group with what each member says and reads; any other group gets GROUP_ID_NOT_FOUND
-//! with the reason. Differences from Apache Kafka: groups come in the order of the request, partitions in
-//! that of their topics' ids.
+//! Behaviour: describes a share group with each member's metadata and assignment. Any other group gets
+//! GROUP_ID_NOT_FOUND with the reason.
+//! Differences from Apache Kafka: groups are in request order, and partitions are sorted by topic id.
 
 use kafka_protocol::messages::share_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
@@ -13,12 +13,12 @@ use ottla_coordinator::group::{
     DescribedShareGroup, DescribedShareMember, Input, Reply as GroupReply, ShareInput,
 };
 
-use super::described::{self, Described, Kind};
+use super::group_describe::{self, DescribeResult, DescribeSpec};
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::sharing::is_served;
+use super::share_member::is_supported;
 use super::wire;
 
-/// The only strategy there is.
+/// The only assignor for share groups.
 const ASSIGNOR: &str = "simple";
 
 #[derive(Debug)]
@@ -33,16 +33,16 @@ impl ApiHandler for ShareGroupDescribe {
         ctx: &RequestContext,
         request: ShareGroupDescribeRequest,
     ) -> Reply<ShareGroupDescribeResponse> {
-        let operations = described::operations(request.include_authorized_operations);
-        let kind = Kind {
-            is_served: is_served(ctx),
-            ask: |token, ids| Input::Share(ShareInput::Describe(token, ids)),
-            read: |reply| match reply {
+        let operations = group_describe::operations(request.include_authorized_operations);
+        let kind = DescribeSpec {
+            is_supported: is_supported(ctx),
+            input: |token, ids| Input::Share(ShareInput::Describe(token, ids)),
+            extract: |reply| match reply {
                 GroupReply::DescribeShareGroups(groups) => Some(groups),
                 _ => None,
             },
         };
-        let write = move |id: StrBytes, group: Described<DescribedShareGroup>| match group {
+        let write = move |id: StrBytes, group: DescribeResult<DescribedShareGroup>| match group {
             Ok(group) => describe(id.into(), &group, operations),
             Err((code, message)) => DescribedGroup::default()
                 .with_group_id(id.into())
@@ -50,7 +50,7 @@ impl ApiHandler for ShareGroupDescribe {
                 .with_error_message(message),
         };
         let ids = request.group_ids.into_iter().map(|id| id.0);
-        described::describe(ctx, kind, ids, write, |groups| {
+        group_describe::describe(ctx, kind, ids, write, |groups| {
             ShareGroupDescribeResponse::default().with_groups(groups)
         })
     }

@@ -1,25 +1,25 @@
 //! ShareGroupHeartbeat (key 76), version 1.
 //!
-//! Behaviour: see `coordinator::group`, `share`. Refused while the cluster's `share.version` is 0. Where a
-//! member subscribes to partitions in which its group has not begun, the answer waits until share
-//! coordinators keep their state, and has them; what takes longer comes with a later one. Differences from
-//! Apache Kafka: there the member hears of all these partitions with its next heartbeat. A member of a group
-//! that no longer exists gets UNKNOWN_MEMBER_ID and rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal.
+//! Behaviour: see `coordinator::group`, `share`. Rejected while the cluster's `share.version` is 0. If a
+//! member subscribes to partitions that its group has not initialized, the response waits for the share
+//! coordinators and assigns those partitions. Slower ones follow in a later response.
+//! Differences from Apache Kafka: Kafka assigns all such partitions in the next heartbeat. A member of a
+//! group that no longer exists gets UNKNOWN_MEMBER_ID and rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal.
 
 use std::sync::Arc;
 
 use kafka_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use ottla_coordinator::group::{
-    GroupError, Input, Partitions, Refusal, Reply as GroupReply, ShareBeat, ShareHeartbeat,
-    ShareInput, by_topic,
+    GroupError, GroupRejection, Input, Partitions, Reply as GroupReply, ShareHeartbeat, ShareInput,
+    ShareReply, by_topic,
 };
 use ottla_protocol::error_code::ErrorCode;
 
 use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::share_group_offsets::Beginning;
-use super::sharing::is_served;
+use super::share_group_offsets::PartitionInitializer;
+use super::share_member::is_supported;
 use super::wire;
 
 #[derive(Debug)]
@@ -34,8 +34,8 @@ impl ApiHandler for ShareGroupHeartbeat {
         ctx: &RequestContext,
         request: ShareGroupHeartbeatRequest,
     ) -> Reply<ShareGroupHeartbeatResponse> {
-        if !is_served(ctx) {
-            return Reply::message(refused(ErrorCode::UnsupportedVersion, None));
+        if !is_supported(ctx) {
+            return Reply::message(error_response(ErrorCode::UnsupportedVersion, None));
         }
         let names = request.subscribed_topic_names;
         let heartbeat = ShareHeartbeat {
@@ -47,23 +47,25 @@ impl ApiHandler for ShareGroupHeartbeat {
             client_id: ctx.client_id.clone().unwrap_or_else(|| "".into()),
             client_host: format!("/{}", ctx.connection.peer.ip().to_canonical()).into(),
         };
-        let answer = submit(ctx, heartbeat.clone());
+        let pending = submit(ctx, heartbeat.clone());
         let ctx = ctx.clone();
         Reply::staged(async move {
-            let beat = beat(answer).await;
-            match beat {
-                Ok(ShareBeat { begins: Some(_), .. }) => begun(&ctx, heartbeat, beat).await,
-                beat => beat,
+            let outcome = await_reply(pending).await;
+            match outcome {
+                Ok(ShareReply { to_initialize: Some(_), .. }) => {
+                    initialize_partitions(&ctx, heartbeat, outcome).await
+                }
+                outcome => outcome,
             }
-            .map_or_else(|(code, message)| refused(code, message), respond)
+            .map_or_else(|(code, message)| error_response(code, message), respond)
         })
     }
 }
 
-type Answer = Result<crate::coordinators::groups::Answer, GroupError>;
-type Beat = Result<ShareBeat, (ErrorCode, Option<String>)>;
+type SubmitResult = Result<crate::coordinators::groups::GroupReplyHandle, GroupError>;
+type HeartbeatOutcome = Result<ShareReply, (ErrorCode, Option<String>)>;
 
-fn submit(ctx: &RequestContext, heartbeat: ShareHeartbeat) -> Answer {
+fn submit(ctx: &RequestContext, heartbeat: ShareHeartbeat) -> SubmitResult {
     let group = Arc::clone(&heartbeat.group_id);
     let now = ctx.services.clock.now();
     ctx.services
@@ -71,14 +73,14 @@ fn submit(ctx: &RequestContext, heartbeat: ShareHeartbeat) -> Answer {
         .submit(&group, now, |token| Input::Share(ShareInput::Heartbeat(token, heartbeat)))
 }
 
-async fn beat(answer: Answer) -> Beat {
-    let reply = match answer {
-        Ok(answer) => answer.wait::<GroupError>().await,
+async fn await_reply(pending: SubmitResult) -> HeartbeatOutcome {
+    let reply = match pending {
+        Ok(pending) => pending.wait::<GroupError>().await,
         Err(error) => Err(error),
     };
     match reply {
-        Ok(GroupReply::ShareHeartbeat(Ok(beat))) => Ok(beat),
-        Ok(GroupReply::ShareHeartbeat(Err(Refusal { error, message }))) => {
+        Ok(GroupReply::ShareHeartbeat(Ok(outcome))) => Ok(outcome),
+        Ok(GroupReply::ShareHeartbeat(Err(GroupRejection { error, message }))) => {
             Err((error.code(), Some(message)))
         }
         Ok(_) => Err((ErrorCode::CoordinatorNotAvailable, None)),
@@ -86,49 +88,57 @@ async fn beat(answer: Answer) -> Beat {
     }
 }
 
-/// Has the state of new partitions kept, and gives them to the member at once. Where that fails the member
-/// goes on with what it has, and a later heartbeat tries again.
-async fn begun(ctx: &RequestContext, heartbeat: ShareHeartbeat, first: Beat) -> Beat {
-    let Ok(ShareBeat { begins: Some(beginning), member_epoch, .. }) = &first else { return first };
+/// Initializes new share partitions and assigns them to the member at once. On failure the member keeps its
+/// assignment, and a later heartbeat retries.
+async fn initialize_partitions(
+    ctx: &RequestContext,
+    heartbeat: ShareHeartbeat,
+    first: HeartbeatOutcome,
+) -> HeartbeatOutcome {
+    let Ok(ShareReply { to_initialize: Some(init), member_epoch, .. }) = &first else {
+        return first;
+    };
     let group = Arc::clone(&heartbeat.group_id);
-    let mut beginning = Beginning::of(ctx, &group, beginning.clone());
-    let has_begun = beginning.go_on().await;
-    // Nobody waits for share coordinators that are away.
+    let mut init = PartitionInitializer::start(ctx, &group, init.clone());
+    let progress = init.advance().await;
+    // The response does not wait for unavailable share coordinators.
     tokio::spawn(async move {
-        let failed = match beginning.finish().await {
-            Ok(results) => results.iter().flat_map(|(_, _, of)| of).find_map(|(_, of)| of.err()),
+        let failed = match init.finish().await {
+            Ok(results) => {
+                results.iter().flat_map(|(_, _, item)| item).find_map(|(_, item)| item.err())
+            }
             Err(code) => Some(code),
         };
-        if let Some(code) = has_begun.err().or(failed) {
+        if let Some(code) = progress.err().or(failed) {
             tracing::warn!(%group, %code, "a share group cannot begin everywhere yet");
         }
     });
-    if !matches!(has_begun, Ok(true)) {
+    if !matches!(progress, Ok(true)) {
         return first;
     }
-    // With its subscription, so that it is told everything.
-    let again = ShareHeartbeat { member_epoch: *member_epoch, ..heartbeat };
-    beat(submit(ctx, again)).await.or(first)
+    // Includes the subscription, so that the reply has the full assignment.
+    let repeated = ShareHeartbeat { member_epoch: *member_epoch, ..heartbeat };
+    await_reply(submit(ctx, repeated)).await.or(first)
 }
 
-fn respond(beat: ShareBeat) -> ShareGroupHeartbeatResponse {
+fn respond(outcome: ShareReply) -> ShareGroupHeartbeatResponse {
     let assignment = |partitions: Partitions| {
         let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
             TopicPartitions::default().with_topic_id(topic).with_partitions(partitions)
         });
         Assignment::default().with_topic_partitions(topics.collect())
     };
-    let interval = i32::try_from(beat.heartbeat_interval.as_millis()).unwrap_or(i32::MAX);
+    let interval = i32::try_from(outcome.heartbeat_interval.as_millis()).unwrap_or(i32::MAX);
     ShareGroupHeartbeatResponse::default()
         .with_error_message(None)
-        .with_member_id(Some(wire::text(&beat.member_id)))
-        .with_member_epoch(beat.member_epoch)
+        .with_member_id(Some(wire::text(&outcome.member_id)))
+        .with_member_epoch(outcome.member_epoch)
         .with_heartbeat_interval_ms(interval)
-        .with_assignment(beat.assignment.map(assignment))
+        .with_assignment(outcome.assignment.map(assignment))
 }
 
-fn refused(code: ErrorCode, message: Option<String>) -> ShareGroupHeartbeatResponse {
+fn error_response(code: ErrorCode, message: Option<String>) -> ShareGroupHeartbeatResponse {
     ShareGroupHeartbeatResponse::default().with_error_code(code.code()).with_error_message(
-        message.map_or_else(|| wire::words(code), |text| wire::message(Some(text))),
+        message.map_or_else(|| wire::default_message(code), |text| wire::message(Some(text))),
     )
 }

@@ -1,16 +1,17 @@
-//! What the APIs about offsets of share groups have in common: group coordinator first, then share
+//! Code shared by the share group offset APIs: calls the group coordinator first, then the share
 //! coordinators.
 //!
-//! Owns: the order of these steps. Never: a message. Invariant: the group's record says what is to happen
-//! before anything happens, so that a later request can end what broke off.
+//! The handlers build the response messages.
+//! Invariant: the group's record stores the intended change before it starts, so that a later request can
+//! finish an interrupted one.
 
-mod beginning;
+mod initializer;
 
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use ottla_coordinator::group::{
-    GroupError, Input, Reply, ShareBeginning, ShareInput, SharePartitions,
+    GroupError, Input, Reply, ShareInput, ShareStartOffsets, ShareStateInit,
 };
 use ottla_coordinator::shard::ReplyToken;
 use ottla_protocol::error_code::ErrorCode;
@@ -19,71 +20,77 @@ use ottla_share::state::SharePartitionKey;
 
 use super::error::KafkaError;
 use super::handler::RequestContext;
-pub(super) use beginning::Beginning;
+pub(super) use initializer::PartitionInitializer;
 
-/// What became of each partition.
-pub(super) type Results = Vec<(Uuid, TopicName, Vec<(i32, Result<(), ErrorCode>)>)>;
+/// The result for each partition.
+pub(super) type PartitionResults = Vec<(Uuid, TopicName, Vec<(i32, Result<(), ErrorCode>)>)>;
 
-/// Asks the group's coordinator something about its partitions.
-pub(super) async fn of_group(
+/// Sends the group coordinator an input about a group's share partitions, and waits for the reply.
+pub(super) async fn call_coordinator(
     ctx: &RequestContext,
     group: &Arc<str>,
     input: impl FnOnce(ReplyToken) -> Input,
-) -> Result<ShareBeginning, ErrorCode> {
+) -> Result<ShareStateInit, ErrorCode> {
     let now = ctx.services.clock.now();
-    let answer = ctx.services.groups.submit(group, now, input).map_err(|error| error.code())?;
-    match answer.wait::<GroupError>().await {
+    let pending = ctx.services.groups.submit(group, now, input).map_err(|error| error.code())?;
+    match pending.wait::<GroupError>().await {
         Ok(Reply::SharePartitions(partitions)) => partitions.map_err(|error| error.code()),
         Ok(_) => Err(ErrorCode::CoordinatorNotAvailable),
         Err(error) => Err(error.code()),
     }
 }
 
-/// Has a group without members forget topics, or all, and share coordinators what they keep of them.
+/// Removes some or all topics from a group without members, and deletes their state in the share
+/// coordinators.
 ///
 /// # Errors
-/// The group refuses. What became of each partition is answered otherwise; what could not be done can be
-/// asked for again.
-pub(super) async fn forget(
+/// The group coordinator rejects the request. Failures of single partitions are in the results, and can be
+/// retried.
+pub(super) async fn delete_offsets(
     ctx: &RequestContext,
     group: &Arc<str>,
     topics: Option<Vec<TopicName>>,
-) -> Result<Results, ErrorCode> {
-    let forget = |token| Input::Share(ShareInput::Forget(token, Arc::clone(group), topics));
-    let gone = of_group(ctx, group, forget).await?.partitions;
-    if gone.is_empty() {
-        return Ok(Results::new());
+) -> Result<PartitionResults, ErrorCode> {
+    let begin = |token| Input::Share(ShareInput::DeleteOffsets(token, Arc::clone(group), topics));
+    let deleted = call_coordinator(ctx, group, begin).await?.partitions;
+    if deleted.is_empty() {
+        return Ok(PartitionResults::new());
     }
-    let keeper = &ctx.services.sharing.keeper;
-    let results = each(group, &gone, |key, _| async move { keeper.delete(&key).await }).await;
-    let gone = results.iter().filter(|(_, _, of)| of.iter().all(|(_, result)| result.is_ok()));
-    let gone = gone.map(|(id, _, _)| *id).collect();
-    let forgot = |token| Input::Share(ShareInput::Forgot(token, Arc::clone(group), gone));
-    of_group(ctx, group, forgot).await?;
+    let persister = &ctx.services.share_partitions.persister;
+    let results =
+        for_each_partition(group, &deleted, |key, _| async move { persister.delete(&key).await })
+            .await;
+    let deleted = results
+        .iter()
+        .filter(|(_, _, partitions)| partitions.iter().all(|(_, result)| result.is_ok()));
+    let deleted = deleted.map(|(id, _, _)| *id).collect();
+    let finish =
+        |token| Input::Share(ShareInput::OffsetsDeleted(token, Arc::clone(group), deleted));
+    call_coordinator(ctx, group, finish).await?;
     Ok(results)
 }
 
-/// Asks for all partitions at once.
-async fn each<F>(
+/// Runs a call for all partitions concurrently.
+async fn for_each_partition<F>(
     group: &Arc<str>,
-    partitions: &SharePartitions,
-    ask: impl Fn(SharePartitionKey, i64) -> F,
-) -> Results
+    partitions: &ShareStartOffsets,
+    call: impl Fn(SharePartitionKey, i64) -> F,
+) -> PartitionResults
 where
     F: Future<Output = Result<(), ErrorCode>>,
 {
     let topics = partitions.iter().map(|(topic, name, of_topic)| {
-        let asked = of_topic.iter().map(|(partition, start)| {
+        let calls = of_topic.iter().map(|(partition, start)| {
             let key = SharePartitionKey {
                 group: Arc::clone(group),
                 topic: *topic,
                 partition: *partition,
             };
-            let asking = ask(key, *start);
-            async move { (*partition, asking.await) }
+            let future = call(key, *start);
+            async move { (*partition, future.await) }
         });
-        let asked = join_all(asked);
-        async move { (*topic, Arc::clone(name), asked.await) }
+        let calls = join_all(calls);
+        async move { (*topic, Arc::clone(name), calls.await) }
     });
     join_all(topics).await
 }

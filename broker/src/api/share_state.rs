@@ -1,79 +1,86 @@
-//! What the APIs of `__share_group_state` have in common: questions about many share partitions.
+//! Code shared by the `__share_group_state` APIs, whose requests each cover many share partitions.
 //!
-//! Owns: giving each to its shard, and the codes of what comes back. Never: a message.
+//! Submits each partition to its shard and maps the errors. The handlers build the response messages.
 
 use std::sync::Arc;
 
 use kafka_protocol::protocol::StrBytes;
-use ottla_coordinator::shard::{ReplyToken, Unserved};
+use ottla_coordinator::shard::{CoordinatorError, ReplyToken};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Uuid;
-use ottla_share::state::{Input, Kept, Reply as StateReply, SharePartitionKey, StateError};
+use ottla_share::state::{Input, Reply as StateReply, SharePartitionKey, StateError, StoredState};
 
 use super::handler::{Reply, RequestContext};
-use crate::coordinators::shares::Answer;
+use crate::coordinators::share_state::ShareReplyHandle;
 
-/// What became of one partition.
-pub(super) struct Told {
+/// The result for one partition.
+pub(super) struct StateOutcome {
     pub(super) partition: i32,
     pub(super) code: i16,
     pub(super) message: Option<StrBytes>,
-    pub(super) kept: Option<Kept>,
+    pub(super) state: Option<StoredState>,
 }
 
-/// Asks the shard of every partition, and answers by topic: with `ask` a partition of the request says its
-/// number and what is asked, with `write` it is put into the answer.
-pub(super) fn answer<P, A, W: Send + 'static, R: 'static>(
+/// Submits every partition to its shard and groups the results by topic. `to_input` returns a requested
+/// partition's index and shard input; `write` converts its result for the response.
+pub(super) fn handle<P, A, W: Send + 'static, R: 'static>(
     ctx: &RequestContext,
     group: &StrBytes,
     topics: impl IntoIterator<Item = (Uuid, Vec<P>)>,
-    ask: impl Fn(P) -> (i32, A),
-    write: fn(Told) -> W,
+    to_input: impl Fn(P) -> (i32, A),
+    write: fn(StateOutcome) -> W,
     respond: fn(Vec<(Uuid, Vec<W>)>) -> R,
 ) -> Reply<R>
 where
     A: FnOnce(ReplyToken, SharePartitionKey) -> Input,
 {
     let group: Arc<str> = Arc::from(&**group);
-    let submit = |topic: Uuid, of: P| {
-        let (partition, input) = ask(of);
+    let submit = |topic: Uuid, data: P| {
+        let (partition, input) = to_input(data);
         let key = SharePartitionKey { group: Arc::clone(&group), topic, partition };
-        let shares = &ctx.services.shares;
+        let shares = &ctx.services.share_state;
         (partition, shares.submit(&key, ctx.now, |token| input(token, key.clone())))
     };
-    let asked: Vec<(Uuid, Vec<_>)> = topics
+    let submitted: Vec<(Uuid, Vec<_>)> = topics
         .into_iter()
-        .map(|(topic, of)| (topic, of.into_iter().map(|of| submit(topic, of)).collect()))
+        .map(|(topic, data)| (topic, data.into_iter().map(|data| submit(topic, data)).collect()))
         .collect();
     Reply::staged(async move {
-        let mut results = Vec::with_capacity(asked.len());
-        for (topic, partitions) in asked {
-            let mut answers = Vec::with_capacity(partitions.len());
-            for (partition, answer) in partitions {
-                let (code, message, kept) = match answered(answer).await {
-                    Ok(kept) => (ErrorCode::None, None, kept),
+        let mut results = Vec::with_capacity(submitted.len());
+        for (topic, partitions) in submitted {
+            let mut responses = Vec::with_capacity(partitions.len());
+            for (partition, pending) in partitions {
+                let (code, message, state) = match await_reply(pending).await {
+                    Ok(state) => (ErrorCode::None, None, state),
                     Err((code, text)) => (code, Some(StrBytes::from_string(text)), None),
                 };
-                answers.push(write(Told { partition, code: code.code(), message, kept }));
+                responses.push(write(StateOutcome {
+                    partition,
+                    code: code.code(),
+                    message,
+                    state,
+                }));
             }
-            results.push((topic, answers));
+            results.push((topic, responses));
         }
         respond(results)
     })
 }
 
-/// What the shard has to say.
-async fn answered(answer: Result<Answer, Unserved>) -> Result<Option<Kept>, (ErrorCode, String)> {
-    let unserved = |error: Unserved| {
+/// Waits for the shard's reply and maps its errors.
+async fn await_reply(
+    pending: Result<ShareReplyHandle, CoordinatorError>,
+) -> Result<Option<StoredState>, (ErrorCode, String)> {
+    let unserved = |error: CoordinatorError| {
         let code = match error {
-            Unserved::NotCoordinator => ErrorCode::NotCoordinator,
-            Unserved::Loading => ErrorCode::CoordinatorLoadInProgress,
+            CoordinatorError::NotCoordinator => ErrorCode::NotCoordinator,
+            CoordinatorError::Loading => ErrorCode::CoordinatorLoadInProgress,
             _ => ErrorCode::CoordinatorNotAvailable,
         };
         (code, error.to_string())
     };
-    match answer.map_err(unserved)?.wait::<Unserved>().await.map_err(unserved)? {
-        StateReply::Kept(kept) => kept.map_err(|error| {
+    match pending.map_err(unserved)?.wait::<CoordinatorError>().await.map_err(unserved)? {
+        StateReply::State(state) => state.map_err(|error| {
             let code = match error {
                 StateError::FencedLeaderEpoch => ErrorCode::FencedLeaderEpoch,
                 StateError::FencedStateEpoch => ErrorCode::FencedStateEpoch,
@@ -82,6 +89,6 @@ async fn answered(answer: Result<Answer, Unserved>) -> Result<Option<Kept>, (Err
             };
             (code, error.to_string())
         }),
-        StateReply::Renewed { .. } => Err((ErrorCode::UnknownServerError, String::new())),
+        StateReply::Snapshotted { .. } => Err((ErrorCode::UnknownServerError, String::new())),
     }
 }

@@ -1,10 +1,10 @@
 //! StreamsGroupDescribe (key 89), versions 0-1.
 //!
-//! Behaviour: a streams group with its topology and what each member says, has and is to have; any other
-//! group gets GROUP_ID_NOT_FOUND with the reason. Authorised operations (KIP-430) are those of a broker
-//! without an authorizer: all of them. Version 1 names the assignor. Descriptions of topologies (KIP-1331)
-//! are kept by a plugin of Kafka's; as without one, none is stored. Differences from Apache Kafka: groups
-//! come in the order of the request.
+//! Behaviour: describes a streams group with its topology and each member's metadata, assignment and target
+//! assignment. Any other group gets GROUP_ID_NOT_FOUND with the reason. The handler reports all operations as
+//! authorized (KIP-430), as a broker without an authorizer does. Version 1 names the assignor. Topology
+//! descriptions (KIP-1331) are not stored, as in Kafka without a plugin for them.
+//! Differences from Apache Kafka: groups are in request order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use ottla_protocol::messages::{
     StreamsGroupDescribeResponse, StreamsKeyValue, StreamsTaskOffset, StreamsTopicInfo,
 };
 
-use super::described::{self, Described, Kind};
+use super::group_describe::{self, DescribeResult, DescribeSpec};
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::streams_group_heartbeat::{endpoint, is_served, task_ids};
+use super::streams_group_heartbeat::{endpoint, is_supported, task_ids};
 use super::wire;
 
 /// There is no description of the topology.
@@ -39,17 +39,17 @@ impl ApiHandler for StreamsGroupDescribe {
         ctx: &RequestContext,
         request: StreamsGroupDescribeRequest,
     ) -> Reply<StreamsGroupDescribeResponse> {
-        let operations = described::operations(request.include_authorized_operations);
+        let operations = group_describe::operations(request.include_authorized_operations);
         let description = if request.include_topology_description { NOT_STORED } else { 0 };
-        let kind = Kind {
-            is_served: is_served(ctx),
-            ask: Input::DescribeStreamsGroups,
-            read: |reply| match reply {
+        let kind = DescribeSpec {
+            is_supported: is_supported(ctx),
+            input: Input::DescribeStreamsGroups,
+            extract: |reply| match reply {
                 GroupReply::DescribeStreamsGroups(groups) => Some(groups),
                 _ => None,
             },
         };
-        let write = move |id: StrBytes, group: Described<Group>| match group {
+        let write = move |id: StrBytes, group: DescribeResult<Group>| match group {
             Ok(group) => DescribedStreamsGroup {
                 authorized_operations: operations,
                 topology_description_status: description,
@@ -59,11 +59,11 @@ impl ApiHandler for StreamsGroupDescribe {
                 group_id: id,
                 error_code: code.code(),
                 error_message,
-                authorized_operations: wire::OPERATIONS_NOT_ASKED,
+                authorized_operations: wire::OPERATIONS_OMITTED,
                 ..DescribedStreamsGroup::default()
             },
         };
-        described::describe(ctx, kind, request.group_ids, write, |groups| {
+        group_describe::describe(ctx, kind, request.group_ids, write, |groups| {
             StreamsGroupDescribeResponse { throttle_time_ms: 0, groups }
         })
     }
@@ -122,12 +122,12 @@ fn member(of: &Member) -> DescribedStreamsMember {
         warmup_tasks: task_ids(&of.warmup),
     };
     let offsets = |offsets: &BTreeMap<TaskId, i64>| {
-        let one = |(task, offset): (&TaskId, &i64)| StreamsTaskOffset {
+        let convert = |(task, offset): (&TaskId, &i64)| StreamsTaskOffset {
             subtopology_id: wire::text(&task.subtopology),
             partition: task.partition,
             offset: *offset,
         };
-        offsets.iter().map(one).collect()
+        offsets.iter().map(convert).collect()
     };
     let metadata = &of.metadata;
     DescribedStreamsMember {

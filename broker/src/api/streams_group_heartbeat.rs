@@ -1,19 +1,19 @@
 //! StreamsGroupHeartbeat (key 88), versions 0-1.
 //!
-//! Behaviour: see `coordinator::group`, `streams`. Refused while the cluster's `streams.version` is 0, or
-//! `group.coordinator.rebalance.protocols` leaves the protocol out. Internal topics that are missing are
-//! created in the client's name (`streams_topics`). Version 1 tells which client tags are missing.
-//! Differences from Apache Kafka: while a group changes, heartbeats are asked for more often. The answer to
-//! one that has topics created waits for them, and names what went wrong at once. A member of a group that no
-//! longer exists gets UNKNOWN_MEMBER_ID and rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal.
+//! Behaviour: see `coordinator::group`, `streams`. Rejected while the cluster's `streams.version` is 0 or
+//! `group.coordinator.rebalance.protocols` omits the protocol. Missing internal topics are created on the
+//! client's behalf (`streams_topics`). Version 1 reports missing client tags.
+//! Differences from Apache Kafka: the heartbeat interval is shorter during a rebalance. A heartbeat that
+//! creates topics waits for them, and reports failures at once. A member of a group that no longer exists
+//! gets UNKNOWN_MEMBER_ID and rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::group::{
-    CopartitionGroup, EndpointTasks, GroupError, Input, InternalTopic, Refusal,
-    Reply as GroupReply, Status, StreamsBeat, StreamsHeartbeat, Subtopology, TaskId, Tasks,
+    CopartitionGroup, EndpointTasks, GroupError, GroupRejection, Input, InternalTopic,
+    Reply as GroupReply, Status, StreamsHeartbeat, StreamsReply, Subtopology, TaskId, Tasks,
     Topology, UserEndpoint, by_subtopology,
 };
 use ottla_coordinator::metadata::{STREAMS_VERSION, topic_name};
@@ -43,64 +43,70 @@ impl ApiHandler for StreamsGroupHeartbeat {
         ctx: &RequestContext,
         request: StreamsGroupHeartbeatRequest,
     ) -> Reply<StreamsGroupHeartbeatResponse> {
-        if !is_served(ctx) {
-            return Reply::message(refused(ErrorCode::UnsupportedVersion, None));
+        if !is_supported(ctx) {
+            return Reply::message(error_response(ErrorCode::UnsupportedVersion, None));
         }
-        let request = domain(ctx, request);
+        let request = convert_request(ctx, request);
         if let Some(message) = request.topology.as_deref().and_then(forbidden_topics) {
-            return Reply::message(refused(ErrorCode::StreamsInvalidTopology, Some(message)));
+            return Reply::message(error_response(
+                ErrorCode::StreamsInvalidTopology,
+                Some(message),
+            ));
         }
         let group_id = Arc::clone(&request.group_id);
-        let answer = ctx
+        let pending = ctx
             .services
             .groups
             .submit(&group_id, ctx.now, |token| Input::StreamsHeartbeat(token, Box::new(request)));
         let ctx = ctx.clone();
         Reply::staged(async move {
-            let reply = match answer {
-                Ok(answer) => answer.wait().await,
+            let reply = match pending {
+                Ok(pending) => pending.wait().await,
                 Err(error) => Err(error),
             };
             match reply {
-                Ok(GroupReply::StreamsHeartbeat(Ok(mut beat))) => {
-                    streams_topics::create(&ctx, &mut beat).await;
-                    respond(*beat)
+                Ok(GroupReply::StreamsHeartbeat(Ok(mut heartbeat))) => {
+                    streams_topics::create(&ctx, &mut heartbeat).await;
+                    respond(*heartbeat)
                 }
-                Ok(GroupReply::StreamsHeartbeat(Err(Refusal { error, message }))) => {
-                    refused(error.code(), Some(message))
+                Ok(GroupReply::StreamsHeartbeat(Err(GroupRejection { error, message }))) => {
+                    error_response(error.code(), Some(message))
                 }
-                Ok(_) => refused(ErrorCode::CoordinatorNotAvailable, None),
-                Err(error) => refused(GroupError::code(&error), None),
+                Ok(_) => error_response(ErrorCode::CoordinatorNotAvailable, None),
+                Err(error) => error_response(GroupError::code(&error), None),
             }
         })
     }
 }
 
-/// Whether this cluster speaks the streams protocol.
-pub(super) fn is_served(ctx: &RequestContext) -> bool {
+/// Whether the streams protocol is enabled in this cluster.
+pub(super) fn is_supported(ctx: &RequestContext) -> bool {
     let is_enabled = ctx.services.configuration().broker.groups.streams.enabled;
     is_enabled && ctx.services.metadata.image().feature_level(STREAMS_VERSION) > 0
 }
 
-/// What no application may have among its topics.
+/// An error message if the topology uses Kafka's internal topics or invalid topic names.
 fn forbidden_topics(topology: &Topology) -> Option<String> {
     let mut names = topology.required_topics();
     let sinks = topology.subtopologies.values().flat_map(|of| &of.repartition_sinks);
     names.extend(sinks.map(|name| &**name));
-    let those = |forbidden: &dyn Fn(&str) -> bool| {
+    let matching = |forbidden: &dyn Fn(&str) -> bool| {
         let all: Vec<&str> = names.iter().copied().filter(|name| forbidden(name)).collect();
         (!all.is_empty()).then(|| all.join(","))
     };
-    let internal = those(&topic_name::is_internal).map(|names| {
+    let internal = matching(&topic_name::is_internal).map(|names| {
         format!("Use of Kafka internal topics {names} in a Kafka Streams topology is prohibited.")
     });
     internal.or_else(|| {
-        let invalid = those(&|name| topic_name::check(name).is_err())?;
+        let invalid = matching(&|name| topic_name::check(name).is_err())?;
         Some(format!("Topic names {invalid} are not valid topic names."))
     })
 }
 
-fn domain(ctx: &RequestContext, request: StreamsGroupHeartbeatRequest) -> StreamsHeartbeat {
+fn convert_request(
+    ctx: &RequestContext,
+    request: StreamsGroupHeartbeatRequest,
+) -> StreamsHeartbeat {
     let tasks = |tasks: Vec<StreamsTaskIds>| -> Tasks {
         let of = |of: StreamsTaskIds| {
             let subtopology = wire::shared(&of.subtopology_id);
@@ -109,10 +115,10 @@ fn domain(ctx: &RequestContext, request: StreamsGroupHeartbeatRequest) -> Stream
         tasks.into_iter().flat_map(of).collect()
     };
     let offsets = |offsets: Vec<StreamsTaskOffset>| {
-        let one = |of: StreamsTaskOffset| {
+        let convert = |of: StreamsTaskOffset| {
             (TaskId::new(&wire::shared(&of.subtopology_id), of.partition), of.offset)
         };
-        offsets.into_iter().map(one).collect()
+        offsets.into_iter().map(convert).collect()
     };
     let endpoint =
         |of: StreamsEndpoint| UserEndpoint { host: wire::shared(&of.host), port: of.port };
@@ -136,7 +142,7 @@ fn domain(ctx: &RequestContext, request: StreamsGroupHeartbeatRequest) -> Stream
         shutdown_application: request.shutdown_application,
         client_id: ctx.client_id.clone().unwrap_or_else(|| "".into()),
         client_host: format!("/{}", ctx.connection.peer.ip().to_canonical()).into(),
-        knows_missing_tags: ctx.version >= TAGS_FROM,
+        supports_missing_tags: ctx.version >= TAGS_FROM,
     }
 }
 
@@ -147,90 +153,91 @@ fn pairs(pairs: Vec<StreamsKeyValue>) -> Vec<(Arc<str>, Arc<str>)> {
 fn topology(topology: StreamsTopology) -> Topology {
     let texts = |texts: &[StrBytes]| texts.iter().map(wire::shared).collect::<Vec<Arc<str>>>();
     let topics = |topics: Vec<StreamsTopicInfo>| {
-        let topic = |of: StreamsTopicInfo| InternalTopic {
-            name: wire::shared(&of.name),
-            partitions: of.partitions,
-            replication_factor: of.replication_factor,
-            configs: pairs(of.topic_configs),
+        let topic = |item: StreamsTopicInfo| InternalTopic {
+            name: wire::shared(&item.name),
+            partitions: item.partitions,
+            replication_factor: item.replication_factor,
+            configs: pairs(item.topic_configs),
         };
         topics.into_iter().map(topic).collect()
     };
     let mut subtopologies = BTreeMap::new();
-    for of in topology.subtopologies {
-        let groups = of.copartition_groups.into_iter().map(|of| CopartitionGroup {
-            source_topics: of.source_topics,
-            source_expressions: of.source_topic_regex,
-            repartition_sources: of.repartition_source_topics,
+    for item in topology.subtopologies {
+        let groups = item.copartition_groups.into_iter().map(|item| CopartitionGroup {
+            source_topics: item.source_topics,
+            source_regexes: item.source_topic_regex,
+            repartition_sources: item.repartition_source_topics,
         });
         let subtopology = Subtopology {
-            source_topics: texts(&of.source_topics),
-            source_expressions: texts(&of.source_topic_regex),
-            changelog_topics: topics(of.state_changelog_topics),
-            repartition_sinks: texts(&of.repartition_sink_topics),
-            repartition_sources: topics(of.repartition_source_topics),
+            source_topics: texts(&item.source_topics),
+            source_regexes: texts(&item.source_topic_regex),
+            changelog_topics: topics(item.state_changelog_topics),
+            repartition_sinks: texts(&item.repartition_sink_topics),
+            repartition_sources: topics(item.repartition_source_topics),
             copartition_groups: groups.collect(),
         };
-        subtopologies.insert(wire::shared(&of.subtopology_id), subtopology);
+        subtopologies.insert(wire::shared(&item.subtopology_id), subtopology);
     }
     Topology { epoch: topology.epoch, subtopologies }
 }
 
-/// Tasks in a message.
+/// Converts tasks to their wire form.
 pub(super) fn task_ids(tasks: &Tasks) -> Vec<StreamsTaskIds> {
-    let of = |(subtopology, partitions): (&Arc<str>, Vec<i32>)| StreamsTaskIds {
+    let convert = |(subtopology, partitions): (&Arc<str>, Vec<i32>)| StreamsTaskIds {
         subtopology_id: wire::text(subtopology),
         partitions,
     };
-    by_subtopology(tasks).into_iter().map(of).collect()
+    by_subtopology(tasks).into_iter().map(convert).collect()
 }
 
-/// An endpoint in a message.
+/// Converts an endpoint to its wire form.
 pub(super) fn endpoint(of: &UserEndpoint) -> StreamsEndpoint {
     StreamsEndpoint { host: wire::text(&of.host), port: of.port }
 }
 
-fn respond(beat: StreamsBeat) -> StreamsGroupHeartbeatResponse {
+fn respond(heartbeat: StreamsReply) -> StreamsGroupHeartbeatResponse {
     let millis = |span: Duration| i32::try_from(span.as_millis()).unwrap_or(i32::MAX);
     let status = |Status { code, detail }: Status| StreamsStatus {
         status_code: code as i8,
         status_detail: StrBytes::from_string(detail),
     };
-    let tasks = beat.tasks.as_ref();
-    let partitions = |of: &BTreeMap<Arc<str>, Vec<i32>>| {
+    let tasks = heartbeat.tasks.as_ref();
+    let partitions = |item: &BTreeMap<Arc<str>, Vec<i32>>| {
         let topic = |(topic, partitions): (&Arc<str>, &Vec<i32>)| StreamsTopicPartitions {
             topic: wire::text(topic),
             partitions: partitions.clone(),
         };
-        of.iter().map(topic).collect()
+        item.iter().map(topic).collect()
     };
-    let endpoints = |of: &EndpointTasks| StreamsEndpointPartitions {
-        user_endpoint: endpoint(&of.endpoint),
-        active_partitions: partitions(&of.active),
-        standby_partitions: partitions(&of.standby),
+    let endpoints = |item: &EndpointTasks| StreamsEndpointPartitions {
+        user_endpoint: endpoint(&item.endpoint),
+        active_partitions: partitions(&item.active),
+        standby_partitions: partitions(&item.standby),
     };
     StreamsGroupHeartbeatResponse {
-        member_id: wire::text(&beat.member_id),
-        member_epoch: beat.member_epoch,
-        heartbeat_interval_ms: millis(beat.heartbeat_interval),
-        task_offset_interval_ms: millis(beat.task_offset_interval),
-        acceptable_recovery_lag: beat.acceptable_recovery_lag.unwrap_or(-1),
+        member_id: wire::text(&heartbeat.member_id),
+        member_epoch: heartbeat.member_epoch,
+        heartbeat_interval_ms: millis(heartbeat.heartbeat_interval),
+        task_offset_interval_ms: millis(heartbeat.task_offset_interval),
+        acceptable_recovery_lag: heartbeat.acceptable_recovery_lag.unwrap_or(-1),
         active_tasks: tasks.map(|all| task_ids(&all.active)),
         standby_tasks: tasks.map(|all| task_ids(&all.standby)),
         warmup_tasks: tasks.map(|all| task_ids(&all.warmup)),
-        endpoint_information_epoch: beat.endpoint_epoch,
-        partitions_by_user_endpoint: beat
+        endpoint_information_epoch: heartbeat.endpoint_epoch,
+        partitions_by_user_endpoint: heartbeat
             .endpoints
             .as_ref()
             .map(|all| all.iter().map(endpoints).collect()),
-        status: Some(beat.status.into_iter().map(status).collect()),
+        status: Some(heartbeat.status.into_iter().map(status).collect()),
         ..StreamsGroupHeartbeatResponse::default()
     }
 }
 
-fn refused(code: ErrorCode, message: Option<String>) -> StreamsGroupHeartbeatResponse {
+fn error_response(code: ErrorCode, message: Option<String>) -> StreamsGroupHeartbeatResponse {
     StreamsGroupHeartbeatResponse {
         error_code: code.code(),
-        error_message: message.map_or_else(|| wire::words(code), |text| wire::message(Some(text))),
+        error_message: message
+            .map_or_else(|| wire::default_message(code), |text| wire::message(Some(text))),
         acceptable_recovery_lag: -1,
         status: Some(Vec::new()),
         ..StreamsGroupHeartbeatResponse::default()

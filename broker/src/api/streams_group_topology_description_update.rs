@@ -1,7 +1,7 @@
 //! StreamsGroupTopologyDescriptionUpdate (key 93), version 0.
 //!
-//! Behaviour: that of a Kafka without a plugin for such descriptions (KIP-1331), which is its default:
-//! refused, and no member is ever asked for one.
+//! Behaviour: as in Kafka's default, which has no topology description plugin (KIP-1331). The request is
+//! rejected, and no member is ever asked to send it.
 
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
@@ -9,7 +9,7 @@ use ottla_protocol::messages::{
 };
 
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::streams_group_heartbeat::is_served;
+use super::streams_group_heartbeat::is_supported;
 use super::wire;
 
 const NO_PLUGIN: &str = "The broker has no streams group topology description plugin configured.";
@@ -27,8 +27,11 @@ impl ApiHandler for StreamsGroupTopologyDescriptionUpdate {
         _request: StreamsGroupTopologyDescriptionUpdateRequest,
     ) -> Reply<StreamsGroupTopologyDescriptionUpdateResponse> {
         let code = ErrorCode::UnsupportedVersion;
-        let error_message =
-            if is_served(ctx) { Some(wire::text(NO_PLUGIN)) } else { wire::words(code) };
+        let error_message = if is_supported(ctx) {
+            Some(wire::text(NO_PLUGIN))
+        } else {
+            wire::default_message(code)
+        };
         Reply::message(StreamsGroupTopologyDescriptionUpdateResponse {
             throttle_time_ms: 0,
             error_code: code.code(),

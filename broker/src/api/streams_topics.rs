@@ -1,34 +1,34 @@
-//! The internal topics of applications, which the broker creates in their name.
+//! Creates the internal topics of Kafka Streams applications on the client's behalf.
 //!
-//! Owns: whether a client may, the request to the controller, and what is said of topics that cannot be made.
-//! Never: decides which topics an application needs; its coordinator does.
+//! Authorizes the client, calls the controller and reports failures. The group coordinator decides which
+//! topics an application needs.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_coordinator::group::{InternalTopic, StatusCode, StreamsBeat};
+use ottla_coordinator::group::{InternalTopic, StatusCode, StreamsReply};
 use ottla_security::acl::Operation;
 
 use super::handler::RequestContext;
-use crate::cluster::command::WantedTopic;
+use crate::cluster::command::TopicSpec;
 use crate::services::Services;
 
-/// How long an answer waits for them; they are made all the same.
-const WITHIN: Duration = Duration::from_secs(2);
-/// How many failures a member is told.
+/// How long a response waits for the topics. Their creation continues after that.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// The maximum number of failures reported to a member.
 const FAILURES_MAX: usize = 3;
 
-/// Creates what is missing if the client may, and tells the member what does not work.
-pub(super) async fn create(ctx: &RequestContext, beat: &mut StreamsBeat) {
-    if beat.missing_topics.is_empty() {
+/// Creates the missing topics if the client is authorized, and adds any failure to the member's status.
+pub(super) async fn create(ctx: &RequestContext, heartbeat: &mut StreamsReply) {
+    if heartbeat.missing_topics.is_empty() {
         return;
     }
-    let missing = std::mem::take(&mut beat.missing_topics);
-    let detail = match denied(ctx, &missing) {
+    let missing = std::mem::take(&mut heartbeat.missing_topics);
+    let detail = match unauthorized_topics(ctx, &missing) {
         Some(names) => Some(format!("; Unauthorized to CREATE on topics {names}.")),
         None => {
             let creating = tokio::spawn(submit(Arc::clone(&ctx.services), missing));
-            let deadline = ctx.services.clock.now().mono.plus(WITHIN);
+            let deadline = ctx.services.clock.now().mono.plus(WAIT_MAX);
             tokio::select! {
                 biased;
                 failed = creating => failed.ok().flatten(),
@@ -36,65 +36,70 @@ pub(super) async fn create(ctx: &RequestContext, beat: &mut StreamsBeat) {
             }
         }
     };
-    let status = beat.status.iter_mut().find(|of| of.code == StatusCode::MissingInternalTopics);
+    let status =
+        heartbeat.status.iter_mut().find(|of| of.code == StatusCode::MissingInternalTopics);
     if let (Some(status), Some(detail)) = (status, detail) {
         status.detail.push_str(&detail);
     }
 }
 
 /// The topics that the client may not create.
-fn denied(ctx: &RequestContext, topics: &[InternalTopic]) -> Option<String> {
-    let rights = ctx.rights()?;
-    if rights.may_cluster(Operation::Create) {
+fn unauthorized_topics(ctx: &RequestContext, topics: &[InternalTopic]) -> Option<String> {
+    let permissions = ctx.permissions()?;
+    if permissions.may_cluster(Operation::Create) {
         return None;
     }
-    let may = |topic: &&InternalTopic| rights.may_topic(Operation::Create, &topic.name);
+    let is_allowed = |topic: &&InternalTopic| permissions.may_topic(Operation::Create, &topic.name);
     let denied: Vec<&str> =
-        topics.iter().filter(|topic| !may(topic)).map(|topic| &*topic.name).collect();
+        topics.iter().filter(|topic| !is_allowed(topic)).map(|topic| &*topic.name).collect();
     (!denied.is_empty()).then(|| denied.join(", "))
 }
 
-/// Asks the controller for what nobody has asked for of late; gives what went wrong, if something did. Every
-/// member of an application comes for the same topics, again and again.
+/// Creates the topics that are not in progress and have not failed recently, because all members of an
+/// application keep requesting the same ones. Returns a description of any failures.
 async fn submit(services: Arc<Services>, missing: Vec<InternalTopic>) -> Option<String> {
     let creations = &services.creations;
     let names: Vec<String> = missing.iter().map(|topic| topic.name.to_string()).collect();
-    let mut failed = creations.refused(&names, services.clock.now().mono);
-    let is_open = |name: &&String| failed.iter().all(|(refused, _)| refused != *name);
-    let open: Vec<String> = names.iter().filter(is_open).cloned().collect();
-    let fresh = creations.begin(&open);
+    let mut failed = creations.failures(&names, services.clock.now().mono);
+    let is_eligible = |name: &&String| failed.iter().all(|(rejected, _)| rejected != *name);
+    let eligible: Vec<String> = names.iter().filter(is_eligible).cloned().collect();
+    let fresh = creations.begin(&eligible);
     if !fresh.is_empty() {
         let wanted = missing.into_iter().filter(|topic| fresh.iter().any(|of| **of == *topic.name));
-        let created = services.orders.create_topics(wanted.map(wanted_topic).collect()).await;
-        let refused = match created {
-            Ok(refused) => refused,
+        let created = services.commands.create_topics(wanted.map(topic_spec).collect()).await;
+        let rejected = match created {
+            Ok(rejected) => rejected,
             Err(code) => {
                 creations.end(&fresh);
                 return Some(format!("; Creation failed: {}.", code.message()));
             }
         };
-        if !refused.is_empty() {
-            let failed = listed(&refused);
+        if !rejected.is_empty() {
+            let failed = format_failures(&rejected);
             tracing::warn!(%failed, "internal topics of an application cannot be created");
-            creations.refuse(&refused, services.clock.now().mono);
+            creations.record_failures(&rejected, services.clock.now().mono);
         }
         creations.end(&fresh);
-        failed.extend(refused);
+        failed.extend(rejected);
     }
-    (!failed.is_empty()).then(|| format!("; Creation failed: {}.", listed(&failed)))
+    (!failed.is_empty()).then(|| format!("; Creation failed: {}.", format_failures(&failed)))
 }
 
-fn wanted_topic(of: InternalTopic) -> WantedTopic {
-    let configs = of.configs.iter().map(|(key, value)| (key.to_string(), value.to_string()));
-    WantedTopic {
-        name: of.name.to_string(),
-        partitions: of.partitions,
-        replication_factor: if of.replication_factor == 0 { -1 } else { of.replication_factor },
+fn topic_spec(topic: InternalTopic) -> TopicSpec {
+    let configs = topic.configs.iter().map(|(key, value)| (key.to_string(), value.to_string()));
+    TopicSpec {
+        name: topic.name.to_string(),
+        partitions: topic.partitions,
+        replication_factor: if topic.replication_factor == 0 {
+            -1
+        } else {
+            topic.replication_factor
+        },
         configs: configs.collect(),
     }
 }
 
-fn listed(failed: &[(String, String)]) -> String {
+fn format_failures(failed: &[(String, String)]) -> String {
     let first = failed.iter().take(FAILURES_MAX).map(|(name, why)| format!("{name} ({why})"));
     let mut listed = first.collect::<Vec<_>>().join(", ");
     if failed.len() > FAILURES_MAX {

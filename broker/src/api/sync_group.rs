@@ -1,6 +1,6 @@
 //! SyncGroup (key 14), versions 0-5.
 //!
-//! Behaviour: see `coordinator::group`; the answer waits for the leader's assignment. From v5 on the
+//! Behaviour: see `coordinator::group`; the response waits for the leader's assignment. From v5 on the
 //! protocol's type and name are mandatory (KIP-559).
 //! Differences from Apache Kafka: none known.
 
@@ -24,29 +24,29 @@ impl ApiHandler for SyncGroup {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
 
     fn handle(ctx: &RequestContext, request: SyncGroupRequest) -> Reply<SyncGroupResponse> {
-        let named = request.protocol_type.is_some() && request.protocol_name.is_some();
-        if ctx.version >= PROTOCOL_MANDATORY_FROM && !named {
-            return Reply::message(refused(GroupError::InconsistentGroupProtocol));
+        let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
+        if ctx.version >= PROTOCOL_MANDATORY_FROM && !has_protocol {
+            return Reply::message(error_response(GroupError::InconsistentGroupProtocol));
         }
         if request.group_id.0.is_empty() {
-            return Reply::message(refused(GroupError::InvalidGroupId));
+            return Reply::message(error_response(GroupError::InvalidGroupId));
         }
-        let request = domain(request);
+        let request = convert_request(request);
         let group_id = Arc::clone(&request.group_id);
-        let answer =
+        let pending =
             ctx.services.groups.submit(&group_id, ctx.now, |token| Input::Sync(token, request));
-        wire::coordinator_reply(answer, |result| match result {
-            Ok(GroupReply::Sync(reply)) => synced(reply),
-            Ok(_) => refused(GroupError::CoordinatorNotAvailable),
-            Err(error) => refused(error),
+        wire::coordinator_reply(pending, |result| match result {
+            Ok(GroupReply::Sync(reply)) => sync_response(reply),
+            Ok(_) => error_response(GroupError::CoordinatorNotAvailable),
+            Err(error) => error_response(error),
         })
     }
 }
 
-fn domain(request: SyncGroupRequest) -> SyncRequest {
+fn convert_request(request: SyncGroupRequest) -> SyncRequest {
     let assignment =
         |assignment: kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment| {
-            // Kept with the group: the frame must not be kept with it.
+            // Copied, because a slice stored in the group would keep the whole frame in memory.
             let bytes = bytes::Bytes::copy_from_slice(&assignment.assignment);
             (wire::shared(&assignment.member_id), bytes)
         };
@@ -61,7 +61,7 @@ fn domain(request: SyncGroupRequest) -> SyncRequest {
     }
 }
 
-fn synced(reply: SyncReply) -> SyncGroupResponse {
+fn sync_response(reply: SyncReply) -> SyncGroupResponse {
     SyncGroupResponse::default()
         .with_error_code(reply.error.map_or(0, |error| error.code().code()))
         .with_protocol_type(reply.protocol_type.as_deref().map(wire::text))
@@ -69,8 +69,8 @@ fn synced(reply: SyncReply) -> SyncGroupResponse {
         .with_assignment(reply.assignment)
 }
 
-fn refused(error: GroupError) -> SyncGroupResponse {
-    synced(SyncReply {
+fn error_response(error: GroupError) -> SyncGroupResponse {
+    sync_response(SyncReply {
         error: Some(error),
         protocol_type: None,
         protocol_name: None,

@@ -1,9 +1,9 @@
 //! TxnOffsetCommit (key 28), versions 0-6.
 //!
-//! Behaviour: see `coordinator::group`. Offsets count once their transaction is committed. The transaction's
-//! coordinator is asked first whether the group's partition belongs to it; from v5 on it joins by that
-//! (KIP-890), before which AddOffsetsToTxn does it. From v3 on the consumer's membership is checked
-//! (KIP-447); from v6 on topics go by id (KIP-1319).
+//! Behaviour: see `coordinator::group`. Offsets take effect when their transaction commits. The transaction
+//! coordinator first verifies that the group's partition is in the transaction. From v5 on that call adds the
+//! partition (KIP-890); older clients use AddOffsetsToTxn. From v3 on the consumer's membership is checked
+//! (KIP-447). From v6 on topics are identified by id (KIP-1319).
 //! Differences from Apache Kafka: a member of a group that no longer exists gets UNKNOWN_MEMBER_ID and
 //! rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal.
 
@@ -26,34 +26,34 @@ use ottla_coordinator::shard::Producer;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use ottla_protocol::model::{ProducerEpoch, ProducerId, Uuid};
-use ottla_storage::Question;
+use ottla_storage::VerificationMode;
 
 use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::offset_commit::{Asked, Outcomes, existing};
+use super::offset_commit::{CommitResults, RequestedTopic, filter_existing};
 use super::wire;
 use crate::coordinators::groups::OFFSETS_TOPIC;
-use crate::coordinators::runtime::Enquiry;
-use crate::coordinators::transactions::verification::Writing;
+use crate::coordinators::runtime::VerificationTicket;
+use crate::coordinators::transactions::verification::TransactionalWrite;
 
-/// Producers before Kafka 2.0 end over a coordinator that loads (KAFKA-7296).
+/// Producers before Kafka 2.0 treat COORDINATOR_LOAD_IN_PROGRESS as fatal (KAFKA-7296).
 const LOADING_FROM: i16 = 2;
 const ABORTABLE_FROM: i16 = 4;
 const ADDS_FROM: i16 = 5;
 const IDS_FROM: i16 = 6;
 
-/// After a coordinator did not answer.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// The delay before retrying an unavailable coordinator.
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(crate) struct TxnOffsetCommit;
 
-/// Offsets that can be committed, and what the others were told.
+/// The offsets to commit, and the errors for the other partitions.
 struct Commit {
     transactional_id: TransactionalId,
     producer: Producer,
     request: OffsetCommitRequest,
-    response: Outcomes,
+    response: CommitResults,
 }
 
 impl ApiHandler for TxnOffsetCommit {
@@ -65,38 +65,39 @@ impl ApiHandler for TxnOffsetCommit {
         ctx: &RequestContext,
         request: TxnOffsetCommitRequest,
     ) -> Reply<TxnOffsetCommitResponse> {
-        let commit = read(ctx, request);
+        let commit = parse_request(ctx, request);
         if commit.request.topics.is_empty() {
             return Reply::message(respond(commit.response.into_message()));
         }
         if commit.request.group_id.is_empty() {
-            return Reply::message(refuse(ctx.version, commit, ErrorCode::InvalidGroupId));
+            return Reply::message(error_response(ctx.version, commit, ErrorCode::InvalidGroupId));
         }
         let config = ctx.services.configuration();
-        // From `ADDS_FROM` on the question is what adds the partition, whatever is set.
+        // From `ADDS_FROM` on the verification adds the partition, so the setting cannot disable it.
         if ctx.version < ADDS_FROM && !config.broker.transactions.partition_verification {
             return write(ctx, commit, None);
         }
         let ctx = ctx.clone();
         Reply::Held(Box::pin(async move {
             match verify(&ctx, &commit).await {
-                Ok(enquiry) => {
+                Ok(guard) => {
                     let ctx = RequestContext { now: ctx.services.clock.now(), ..ctx };
-                    write(&ctx, commit, Some(&enquiry))
+                    write(&ctx, commit, Some(&guard))
                 }
-                Err(code) => Reply::message(refuse(ctx.version, commit, code)),
+                Err(code) => Reply::message(error_response(ctx.version, commit, code)),
             }
         }))
     }
 }
 
-fn read(ctx: &RequestContext, request: TxnOffsetCommitRequest) -> Commit {
-    let mut response = Outcomes::new(ctx.version >= IDS_FROM);
+fn parse_request(ctx: &RequestContext, request: TxnOffsetCommitRequest) -> Commit {
+    let mut response = CommitResults::new(ctx.version >= IDS_FROM);
     let TxnOffsetCommitRequest { fields, topic_ids } = request;
     let ids = topic_ids.into_iter().chain(std::iter::repeat(Uuid::nil()));
     let topics = fields.topics.into_iter().zip(ids);
-    let topics =
-        topics.filter_map(|(topic, id)| existing(ctx, &plain(topic, id), &mut response)).collect();
+    let topics = topics
+        .filter_map(|(topic, id)| filter_existing(ctx, &convert_topic(topic, id), &mut response))
+        .collect();
     let epoch = ProducerEpoch(fields.producer_epoch);
     let request = OffsetCommitRequest {
         group_id: wire::shared(&fields.group_id.0),
@@ -118,8 +119,8 @@ fn read(ctx: &RequestContext, request: TxnOffsetCommitRequest) -> Commit {
     }
 }
 
-/// The topic as OffsetCommit has it.
-fn plain(topic: TxnOffsetCommitRequestTopic, id: Uuid) -> OffsetCommitRequestTopic {
+/// Converts a topic to the OffsetCommit format.
+fn convert_topic(topic: TxnOffsetCommitRequestTopic, id: Uuid) -> OffsetCommitRequestTopic {
     let partitions = topic.partitions.into_iter().map(|partition| {
         OffsetCommitRequestPartition::default()
             .with_partition_index(partition.partition_index)
@@ -133,54 +134,57 @@ fn plain(topic: TxnOffsetCommitRequestTopic, id: Uuid) -> OffsetCommitRequestTop
         .with_partitions(partitions.collect())
 }
 
-/// Asks the transaction's coordinator about the group's partition, again while that coordinator moves:
-/// clients give up after a few refusals.
-async fn verify(ctx: &RequestContext, commit: &Commit) -> Result<Enquiry, ErrorCode> {
+/// Verifies the group's partition with the transaction coordinator. Retries while that coordinator moves,
+/// because clients give up after a few errors.
+async fn verify(ctx: &RequestContext, commit: &Commit) -> Result<VerificationTicket, ErrorCode> {
     let services = &ctx.services;
-    let patience = services.configuration().broker.offsets.commit_timeout;
-    let deadline = services.clock.now().mono.plus(patience);
+    let timeout = services.configuration().broker.offsets.commit_timeout;
+    let deadline = services.clock.now().mono.plus(timeout);
     loop {
-        // Anew each time: the marker that an earlier question waited for has voided that.
-        let enquiry = services.groups.enquire(&commit.request.group_id, commit.producer.id);
-        let enquiry = enquiry.map_err(|error| error.code())?;
-        let asked = ask(ctx, commit).await;
+        // Each attempt needs a new guard: a marker that an earlier attempt waited for has invalidated the old
+        // one.
+        let guard =
+            services.groups.begin_verification(&commit.request.group_id, commit.producer.id);
+        let guard = guard.map_err(|error| error.code())?;
+        let result = verify_once(ctx, commit).await;
         let now = services.clock.now().mono;
-        let code = match asked {
-            // The answer waited for the marker of the last transaction; the epoch tells this one from it.
-            Ok(()) if enquiry.is_overtaken() && ctx.version >= ADDS_FROM && now < deadline => {
+        let code = match result {
+            // The verification waited for the previous transaction's marker. The epoch distinguishes the two
+            // transactions.
+            Ok(()) if guard.is_invalidated() && ctx.version >= ADDS_FROM && now < deadline => {
                 continue;
             }
-            Ok(()) => return Ok(enquiry),
+            Ok(()) => return Ok(guard),
             Err(code) => code,
         };
         if code != ErrorCode::CoordinatorLoadInProgress || now >= deadline {
             return Err(code);
         }
         tracing::debug!(transactional_id = %*commit.transactional_id, "offsets wait for a coordinator");
-        services.clock.sleep_until(now.plus(AGAIN_AFTER)).await;
+        services.clock.sleep_until(now.plus(RETRY_BACKOFF)).await;
     }
 }
 
-async fn ask(ctx: &RequestContext, commit: &Commit) -> Result<(), ErrorCode> {
+async fn verify_once(ctx: &RequestContext, commit: &Commit) -> Result<(), ErrorCode> {
     let partition = ctx.services.groups.runtime().partition_of(&commit.request.group_id);
     let topic = wire::topic_name(&Arc::from(OFFSETS_TOPIC));
     let adds = ctx.version >= ADDS_FROM;
-    let writing = Writing {
+    let request = TransactionalWrite {
         transactional_id: commit.transactional_id.clone(),
         producer_id: commit.producer.id,
         epoch: commit.producer.epoch,
-        question: if adds { Question::Add } else { Question::Verify },
+        mode: if adds { VerificationMode::Add } else { VerificationMode::Verify },
         partitions: BTreeMap::from([(topic.clone(), vec![partition])]),
     };
-    let code = match ctx.services.verification.ask(writing).await {
-        Ok(refused) => match refused.get(&(topic, partition)) {
+    let code = match ctx.services.verification.verify(request).await {
+        Ok(errors) => match errors.get(&(topic, partition)) {
             None => return Ok(()),
             Some(code) => *code,
         },
         Err(code) => code,
     };
     Err(match code {
-        // Clients ask again after this one, without looking for another group coordinator.
+        // Clients retry after this error without looking for another group coordinator.
         ErrorCode::NetworkException
         | ErrorCode::NotCoordinator
         | ErrorCode::CoordinatorNotAvailable => ErrorCode::CoordinatorLoadInProgress,
@@ -195,35 +199,36 @@ async fn ask(ctx: &RequestContext, commit: &Commit) -> Result<(), ErrorCode> {
 fn write(
     ctx: &RequestContext,
     commit: Commit,
-    enquiry: Option<&Enquiry>,
+    guard: Option<&VerificationTicket>,
 ) -> Reply<TxnOffsetCommitResponse> {
     let Commit { producer, request, mut response, .. } = commit;
-    let asked: Vec<Asked> = request.topics.iter().map(Asked::of).collect();
+    let requested: Vec<RequestedTopic> = request.topics.iter().map(RequestedTopic::new).collect();
     let group_id = Arc::clone(&request.group_id);
     let input = |token| Input::CommitInTransaction(token, producer, request);
     let (groups, version) = (&ctx.services.groups, ctx.version);
-    let answer = groups.submit_in_transaction(&group_id, ctx.now, (producer, enquiry), input);
-    wire::coordinator_reply(answer, move |result| {
+    let pending = groups.submit_in_transaction(&group_id, ctx.now, (producer, guard), input);
+    wire::coordinator_reply(pending, move |result| {
         match result {
             Ok(GroupReply::CommitOffsets(Ok(outcomes))) => response.add_outcomes(&outcomes),
             Ok(GroupReply::CommitOffsets(Err(error))) | Err(error) => {
-                response.add_refusal(&asked, refusal(version, error.code()));
+                response.add_error(&requested, code_for_version(version, error.code()));
             }
-            Ok(_) => response.add_refusal(&asked, ErrorCode::CoordinatorNotAvailable),
+            Ok(_) => response.add_error(&requested, ErrorCode::CoordinatorNotAvailable),
         }
         respond(response.into_message())
     })
 }
 
-fn refuse(version: i16, commit: Commit, code: ErrorCode) -> TxnOffsetCommitResponse {
+fn error_response(version: i16, commit: Commit, code: ErrorCode) -> TxnOffsetCommitResponse {
     let mut response = commit.response;
-    let asked: Vec<Asked> = commit.request.topics.iter().map(Asked::of).collect();
-    response.add_refusal(&asked, refusal(version, code));
+    let requested: Vec<RequestedTopic> =
+        commit.request.topics.iter().map(RequestedTopic::new).collect();
+    response.add_error(&requested, code_for_version(version, code));
     respond(response.into_message())
 }
 
-/// A code as clients of this version understand it.
-const fn refusal(version: i16, code: ErrorCode) -> ErrorCode {
+/// Maps an error code to one that clients of this version understand.
+const fn code_for_version(version: i16, code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::CoordinatorLoadInProgress if version < LOADING_FROM => {
             ErrorCode::CoordinatorNotAvailable
@@ -252,11 +257,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_producers_hear_nothing_of_a_coordinator_that_loads() {
+    fn old_producers_never_get_coordinator_load_in_progress() {
         let loading = ErrorCode::CoordinatorLoadInProgress;
-        let told = [0, 1, 2, 6].map(|version| refusal(version, loading));
+        let codes = [0, 1, 2, 6].map(|version| code_for_version(version, loading));
         let none = ErrorCode::CoordinatorNotAvailable;
-        assert_eq!(told, [none, none, loading, loading]);
-        assert_eq!(refusal(0, ErrorCode::InvalidTxnState), ErrorCode::InvalidTxnState);
+        assert_eq!(codes, [none, none, loading, loading]);
+        assert_eq!(code_for_version(0, ErrorCode::InvalidTxnState), ErrorCode::InvalidTxnState);
     }
 }

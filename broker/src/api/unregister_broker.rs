@@ -1,7 +1,8 @@
 //! UnregisterBroker (key 64), version 0.
 //!
-//! Behaviour: takes a broker that is gone for good out of the cluster (KIP-631).
-//! Differences from Apache Kafka: a broker that is alive is refused here; there it comes back by itself.
+//! Behaviour: removes a permanently stopped broker from the cluster (KIP-631).
+//! Differences from Apache Kafka: the request is rejected for a live broker; in Kafka that broker registers
+//! again.
 
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use ottla_coordinator::metadata::UnregisterBroker as UnregisterBrokerCommand;
@@ -27,7 +28,7 @@ impl ApiHandler for UnregisterBroker {
         let id = NodeId(request.broker_id.0);
         if ctx.services.metadata.image().is_active(id) {
             let text = format!("Broker {id} is alive: stop it before it is taken out");
-            return Reply::message(refused(ErrorCode::InvalidRequest, Some(text)));
+            return Reply::message(error_response(ErrorCode::InvalidRequest, Some(text)));
         }
         let (controller, services) = (ctx.controller(), ctx.services.clone());
         Reply::staged(async move {
@@ -39,14 +40,14 @@ impl ApiHandler for UnregisterBroker {
             }
             match unregistered {
                 Ok(Ok(())) => UnregisterBrokerResponse::default().with_error_message(None),
-                Ok(Err(error)) => refused(error.code(), error.message()),
-                Err(code) => refused(code, None),
+                Ok(Err(error)) => error_response(error.code(), error.message()),
+                Err(code) => error_response(code, None),
             }
         })
     }
 }
 
-fn refused(code: ErrorCode, message: Option<String>) -> UnregisterBrokerResponse {
+fn error_response(code: ErrorCode, message: Option<String>) -> UnregisterBrokerResponse {
     UnregisterBrokerResponse::default()
         .with_error_code(code.code())
         .with_error_message(wire::message(message))

@@ -1,8 +1,8 @@
 //! UpdateFeatures (key 57), versions 0-2.
 //!
-//! Behaviour: finalizes feature levels, all of the request or none (KIP-584, KIP-778). Versions 0 and 1
-//! answer each feature, version 2 the request as a whole (KIP-1022). A tagged field of ours asks for a lost
-//! cluster to be restored instead (`ottla_backup::report`).
+//! Behaviour: finalizes feature levels, all or none (KIP-584, KIP-778). Versions 0 and 1 return a result per
+//! feature, version 2 one for the request (KIP-1022). With an Ottla tagged field, the request restores a lost
+//! cluster instead (`ottla_backup::log_close`).
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -15,7 +15,7 @@ use ottla_protocol::error_code::ErrorCode;
 
 use super::handler::{ActiveController, ApiHandler, Reply, RequestContext, Route};
 use super::wire;
-use crate::backup::{Answer, Question};
+use crate::backup::{RestoreRequest, RestoreResponse};
 
 /// From this version on downgrades come in two kinds.
 const UPGRADE_TYPE_FROM: i16 = 1;
@@ -36,11 +36,11 @@ impl ApiHandler for UpdateFeatures {
         request: UpdateFeaturesRequest,
     ) -> Reply<UpdateFeaturesResponse> {
         let (controller, version) = (ctx.controller(), ctx.version);
-        if let Some(question) = Question::of(&request) {
-            return Reply::message(restore(&controller, question));
+        if let Some(query) = RestoreRequest::from_request(&request) {
+            return Reply::message(restore(&controller, query));
         }
         let command = UpdateFeaturesCommand {
-            updates: request.feature_updates.iter().map(|of| update(of, version)).collect(),
+            updates: request.feature_updates.iter().map(|key| update(key, version)).collect(),
             validation: Validation::from_validate_only(request.validate_only),
         };
         Reply::staged(async move {
@@ -65,32 +65,32 @@ impl ApiHandler for UpdateFeatures {
     }
 }
 
-/// Begins to restore a lost cluster, or says how far that is.
+/// Starts restoring a lost cluster, or reports the progress.
 fn restore(
     controller: &ActiveController,
-    question: Result<Question, serde_json::Error>,
+    query: Result<RestoreRequest, serde_json::Error>,
 ) -> UpdateFeaturesResponse {
-    let services = match controller.reached() {
+    let services = match controller.services() {
         Ok(services) => services,
         Err(code) => return UpdateFeaturesResponse::default().with_error_code(code.code()),
     };
-    let answer = match (question, &services.restorer) {
+    let outcome = match (query, &services.restorer) {
         (Err(error), _) => {
             let cause = format!("the question is not understood: {error}");
-            Answer::refused(cause, "use the ottla of the release that the brokers run")
+            RestoreResponse::rejected(cause, "use the ottla of the release that the brokers run")
         }
-        (Ok(question), Some(restorer)) => restorer.ask(question),
-        (Ok(_), None) => Answer::NoStore,
+        (Ok(query), Some(restorer)) => restorer.start_or_poll(query),
+        (Ok(_), None) => RestoreResponse::NoStore,
     };
-    answer.response()
+    outcome.to_response()
 }
 
-fn update(of: &FeatureUpdateKey, version: i16) -> FeatureUpdate {
+fn update(key: &FeatureUpdateKey, version: i16) -> FeatureUpdate {
     // Version 0's flag has no effect in Kafka 4: it only upgrades.
     let upgrade = if version >= UPGRADE_TYPE_FROM {
-        UpgradeType::from(of.upgrade_type)
+        UpgradeType::from(key.upgrade_type)
     } else {
         UpgradeType::Upgrade
     };
-    FeatureUpdate { feature: of.feature.to_string(), level: of.max_version_level, upgrade }
+    FeatureUpdate { feature: key.feature.to_string(), level: key.max_version_level, upgrade }
 }

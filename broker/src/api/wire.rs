@@ -1,6 +1,4 @@
-//! Our values in the wire's types, and back.
-//!
-//! Owns: the conversions that every handler needs. Never: a rule.
+//! Conversions between Ottla's types and Kafka's wire types, shared by all handlers. It has no API logic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +6,7 @@ use std::time::Duration;
 use kafka_protocol::messages::{BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::metadata::ControllerError;
-use ottla_coordinator::shard::Unserved;
+use ottla_coordinator::shard::CoordinatorError;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
 use ottla_replication::partition::Isolation;
@@ -19,62 +17,62 @@ use ottla_security::acl::{
 };
 
 use super::handler::Reply;
-use crate::coordinators::runtime::Answer;
+use crate::coordinators::runtime::ReplyHandle;
 
-/// Every operation on a topic, as bits of `AclOperation` (KIP-430); `ottla_rights` takes away what is denied.
+/// Every operation on a topic, as bits of `AclOperation` (KIP-430). `ottla_rights` removes the denied ones.
 pub(crate) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 /// Every operation on the cluster.
 pub(crate) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
-/// The client did not ask for operations.
-pub(crate) const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
+/// The client did not request authorized operations.
+pub(crate) const OPERATIONS_OMITTED: i32 = i32::MIN;
 
-/// Kafka's own words for two codes, where it sends them as messages.
+/// Kafka's messages for two error codes, for responses in which Kafka sends them.
 pub(crate) const UNKNOWN_TOPIC: &str = "This server does not host this topic-partition.";
 pub(crate) const MALFORMED_REQUEST: &str = "This most likely occurs because of a request being malformed by the client library or the message was sent to an incompatible broker. See the broker logs for more details.";
 
-/// A topic's name in a message.
+/// Converts a topic name to its wire type.
 pub(crate) fn topic_name(name: &Arc<str>) -> TopicName {
     TopicName(text(name))
 }
 
-/// Text in a message.
+/// Converts a string to its wire type.
 pub(crate) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Text of a message, on its own: what is kept must not keep the whole frame.
+/// Copies a string out of a request, so that storing it does not keep the whole frame in memory.
 pub(crate) fn shared(text: &StrBytes) -> Arc<str> {
     Arc::from(&**text)
 }
 
-/// A coordinator's answer as a handler's reply: at once where it is there.
+/// Converts a coordinator's reply to a handler's reply, without waiting if it is ready.
 pub(crate) fn coordinator_reply<T, E, R>(
-    answer: Result<Answer<T>, E>,
+    pending: Result<ReplyHandle<T>, E>,
     respond: impl FnOnce(Result<T, E>) -> R + Send + 'static,
 ) -> Reply<R>
 where
     T: Send + 'static,
-    E: From<Unserved> + Send + 'static,
+    E: From<CoordinatorError> + Send + 'static,
     R: 'static,
 {
-    match answer {
-        Ok(Answer::Ready(reply)) => Reply::message(respond(Ok(reply))),
+    match pending {
+        Ok(ReplyHandle::Ready(reply)) => Reply::message(respond(Ok(reply))),
         Ok(later) => Reply::staged(async move { respond(later.wait().await) }),
         Err(error) => Reply::message(respond(Err(error))),
     }
 }
 
-/// Somebody whom a request names.
+/// A principal from the type and name in a request.
 pub(crate) fn principal(kind: &str, name: &str) -> Principal {
     Principal { kind: kind.to_owned(), name: name.to_owned() }
 }
 
-/// Milliseconds, where 0 and less leave the time to the broker.
-pub(crate) fn positive_span(millis: i64) -> Option<Duration> {
+/// Converts milliseconds. Zero or less gives `None`, which selects the broker's default.
+pub(crate) fn positive_duration(millis: i64) -> Option<Duration> {
     u64::try_from(millis).ok().filter(|millis| *millis > 0).map(Duration::from_millis)
 }
 
-/// Text that may be missing.
+/// Converts an optional string to its wire type.
 pub(crate) fn message(message: Option<String>) -> Option<StrBytes> {
     message.map(StrBytes::from_string)
 }
@@ -87,23 +85,23 @@ pub(crate) fn outcome(result: Result<(), ControllerError>) -> (i16, Option<StrBy
     }
 }
 
-/// A code's own words.
-pub(crate) fn words(code: ErrorCode) -> Option<StrBytes> {
+/// The default message of an error code.
+pub(crate) fn default_message(code: ErrorCode) -> Option<StrBytes> {
     Some(StrBytes::from_static_str(code.message()))
 }
 
-/// Tells in an answer what was taken out of its request, where there is any.
-pub(crate) fn told<T: Send + 'static, R>(
-    taken: Vec<T>,
-    tell: impl FnOnce(Vec<T>, &mut R) + Send + 'static,
+/// A completion that adds results for the items removed from a request; `None` if there are none.
+pub(crate) fn completion<T: Send + 'static, R>(
+    removed: Vec<T>,
+    add_results: impl FnOnce(Vec<T>, &mut R) + Send + 'static,
 ) -> Option<Completion<R>> {
-    if taken.is_empty() {
+    if removed.is_empty() {
         return None;
     }
-    Some(Box::new(move |response: &mut R| tell(taken, response)))
+    Some(Box::new(move |response: &mut R| add_results(removed, response)))
 }
 
-/// What a reader may see, `None` for a level that does not exist.
+/// Parses an isolation level; `None` if it is unknown.
 pub(crate) const fn isolation(level: i8) -> Option<Isolation> {
     match level {
         0 => Some(Isolation::ReadUncommitted),
@@ -112,24 +110,22 @@ pub(crate) const fn isolation(level: i8) -> Option<Isolation> {
     }
 }
 
-/// Brokers of a message.
+/// Converts wire broker ids to node ids.
 pub(crate) fn node_ids(brokers: &[BrokerId]) -> Vec<NodeId> {
     brokers.iter().map(|broker| NodeId(broker.0)).collect()
 }
 
-/// Brokers in a message.
+/// Converts node ids to wire broker ids.
 pub(crate) fn broker_ids(nodes: &[NodeId]) -> Vec<BrokerId> {
     nodes.iter().map(|node| BrokerId(node.0)).collect()
 }
 
-/// Why Kafka closes the connection on an ACL with these elements, if it does: 0 stands for an
-/// element that nobody knows (KIP-140).
+/// The reason to close the connection, as Kafka does, if an ACL element is 0, which means UNKNOWN (KIP-140).
 pub(crate) fn unknown_acl_element(elements: &[i8]) -> Option<String> {
     elements.contains(&0).then(|| "an ACL has an element of unknown type".to_owned())
 }
 
-/// A filter of ACLs out of a request's resource, pattern, operation and permission, and its names; `None`
-/// where one of the numbers means nothing.
+/// Builds an ACL filter from a request's enum values and names; `None` if an enum value is undefined.
 pub(crate) fn acl_filter(
     [resource, pattern, operation, permission]: [i8; 4],
     [name, principal, host]: [&Option<StrBytes>; 3],
@@ -137,9 +133,12 @@ pub(crate) fn acl_filter(
     const ANY: i8 = 1;
     const MATCH: i8 = 2;
     let text = |text: &Option<StrBytes>| text.as_ref().map(|text| text.to_string());
-    let of = |id: i8| (id != ANY).then_some(id);
+    let specific = |id: i8| (id != ANY).then_some(id);
     Some(AclFilter {
-        resource: of(resource).map(|id| ResourceKind::from_id(id).ok_or(())).transpose().ok()?,
+        resource: specific(resource)
+            .map(|id| ResourceKind::from_id(id).ok_or(()))
+            .transpose()
+            .ok()?,
         name: text(name),
         pattern: match pattern {
             ANY => PatternFilter::Any,
@@ -148,7 +147,13 @@ pub(crate) fn acl_filter(
         },
         principal: text(principal),
         host: text(host),
-        operation: of(operation).map(|id| Operation::from_id(id).ok_or(())).transpose().ok()?,
-        permission: of(permission).map(|id| Permission::from_id(id).ok_or(())).transpose().ok()?,
+        operation: specific(operation)
+            .map(|id| Operation::from_id(id).ok_or(()))
+            .transpose()
+            .ok()?,
+        permission: specific(permission)
+            .map(|id| Permission::from_id(id).ok_or(()))
+            .transpose()
+            .ok()?,
     })
 }

@@ -1,22 +1,22 @@
 //! WriteShareGroupState (key 85), versions 0-1.
 //!
-//! Behaviour: the leader of a partition has written what members of a group did with its records. From v1 on
-//! it says how many behind the start are done (KIP-1226). Differences from Apache Kafka: a write with
-//! a higher state epoch gets FENCED_STATE_EPOCH too, as does one to a state that no leader has read: both
-//! come from the leader of a deleted group of the same name.
+//! Behaviour: a partition's leader persists the delivery state of a share partition. From v1 on it includes
+//! the number of completed records after the start offset (KIP-1226).
+//! Differences from Apache Kafka: a write with a higher state epoch gets FENCED_STATE_EPOCH too, as does a
+//! write to a state that no leader has read. Both come from the leader of a deleted group of the same name.
 
 use kafka_protocol::messages::WriteShareGroupStateResponse as Fields;
 use kafka_protocol::messages::write_share_group_state_response::{
     PartitionResult, WriteStateResult,
 };
 use ottla_protocol::messages::{
-    WriteShareGroupStateRequest, WriteShareGroupStateResponse, WrittenState,
+    ShareStateWrite, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
 };
 use ottla_share::StateBatch;
-use ottla_share::state::{Input, Write};
+use ottla_share::state::{Input, StateWrite};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
-use super::share_state::{self, Told};
+use super::share_state::{self, StateOutcome};
 
 #[derive(Debug)]
 pub(crate) struct WriteShareGroupState;
@@ -30,29 +30,29 @@ impl ApiHandler for WriteShareGroupState {
         ctx: &RequestContext,
         request: WriteShareGroupStateRequest,
     ) -> Reply<WriteShareGroupStateResponse> {
-        let ask = |of: WrittenState| {
-            let batches = of.batches.iter().map(|of| StateBatch {
-                first: of.first_offset,
-                last: of.last_offset,
-                state: of.delivery_state,
-                deliveries: of.delivery_count,
+        let to_input = |data: ShareStateWrite| {
+            let batches = data.batches.iter().map(|data| StateBatch {
+                first: data.first_offset,
+                last: data.last_offset,
+                state: data.delivery_state,
+                deliveries: data.delivery_count,
             });
-            let write = Write {
-                state_epoch: of.state_epoch,
-                leader_epoch: of.leader_epoch,
-                start: of.start_offset,
-                done: of.delivery_complete_count,
+            let write = StateWrite {
+                state_epoch: data.state_epoch,
+                leader_epoch: data.leader_epoch,
+                start: data.start_offset,
+                done: data.delivery_complete_count,
                 batches: batches.collect(),
             };
-            (of.partition, |token, key| Input::Write { token, key, write })
+            (data.partition, |token, key| Input::Write { token, key, write })
         };
-        let write = |told: Told| {
+        let write = |outcome: StateOutcome| {
             PartitionResult::default()
-                .with_partition(told.partition)
-                .with_error_code(told.code)
-                .with_error_message(told.message)
+                .with_partition(outcome.partition)
+                .with_error_code(outcome.code)
+                .with_error_message(outcome.message)
         };
-        share_state::answer(ctx, &request.group_id, request.topics, ask, write, |topics| {
+        share_state::handle(ctx, &request.group_id, request.topics, to_input, write, |topics| {
             let topic = |(id, partitions)| {
                 WriteStateResult::default().with_topic_id(id).with_partitions(partitions)
             };

@@ -1,10 +1,10 @@
 //! WriteTxnMarkers (key 27), versions 1-2.
 //!
-//! Behaviour: ends transactions on partitions that this broker leads, with a control batch each, and answers
-//! once these are committed. One that comes again is written again: it ends nothing more. From v2 on a marker
-//! says whether its epoch is above its transaction's, and then ends no later one (KIP-1228).
-//! On partitions of `__consumer_offsets` the group coordinator ends them, and shows the offsets.
-//! It is asked by coordinators of transactions, and by people through `kafka-transactions abort`.
+//! Behaviour: ends transactions on partitions that this broker leads by writing a control batch to each, and
+//! responds once these are committed. A repeated marker is written again and has no further effect. From v2
+//! on a marker states whether its epoch is above its transaction's, and then cannot end a later transaction
+//! (KIP-1228). On `__consumer_offsets` the group coordinator writes the marker and makes the offsets visible.
+//! Transaction coordinators send this request, and operators through `kafka-transactions abort`.
 //! Differences from Apache Kafka: none intended.
 
 use std::sync::Arc;
@@ -16,43 +16,43 @@ use kafka_protocol::messages::write_txn_markers_response::{
 use kafka_protocol::messages::{
     ProducerId as WireProducerId, TopicName, WriteTxnMarkersResponse as Fields,
 };
-use ottla_coordinator::shard::{Producer, TransactionMarker, TransactionResult, Unserved};
+use ottla_coordinator::shard::{CoordinatorError, Producer, TransactionMarker, TransactionResult};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
     WritableTxnMarker, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchHeader, ControlType, EndTxnMarker, HEADER};
-use ottla_replication::partition::{Outcome, Partition, Submission, SubmittedBatch, Until};
+use ottla_replication::partition::{AckLevel, Outcome, Partition, Submission, SubmittedBatch};
 use ottla_replication::wait::{Countdown, Waiting};
-use ottla_storage::known_bugs::KnownBug;
+use ottla_storage::known_bugs::PlantedStorageBug;
 use ottla_storage::{AppendOrigin, LeaderBatch};
 
 use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use crate::coordinators::groups::OFFSETS_TOPIC;
-use crate::coordinators::runtime::Answer;
+use crate::coordinators::runtime::ReplyHandle;
 
-/// For the commit of all markers (Kafka's `request.timeout.ms`).
-const COMMITTED_WITHIN: Duration = Duration::from_secs(30);
+/// The timeout for committing all markers (Kafka's `request.timeout.ms`).
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// From this `transaction.version` on each transaction has an epoch of its own.
-const OWN_EPOCHS_FROM: i8 = 2;
+const EPOCH_BUMP_FROM: i8 = 2;
 
 #[derive(Debug)]
 pub(crate) struct WriteTxnMarkers;
 
-/// A marker on its way into one partition.
-struct Marking {
+/// A marker that is being written to one partition.
+struct PendingMarker {
     producer_id: WireProducerId,
     topic: TopicName,
     index: i32,
-    sent: Result<Sent, ErrorCode>,
+    sent: Result<MarkerWrite, ErrorCode>,
 }
 
-enum Sent {
-    ToLog(Arc<Submission>),
-    /// To the group coordinator.
-    ToGroups(Answer<()>),
+enum MarkerWrite {
+    Log(Arc<Submission>),
+    /// The group coordinator writes the marker.
+    GroupCoordinator(ReplyHandle<()>),
 }
 
 impl ApiHandler for WriteTxnMarkers {
@@ -65,14 +65,14 @@ impl ApiHandler for WriteTxnMarkers {
         request: WriteTxnMarkersRequest,
     ) -> Reply<WriteTxnMarkersResponse> {
         let wait = Countdown::held();
-        let mut markings = Vec::new();
+        let mut writes = Vec::new();
         for marker in &request.markers {
-            if ctx.broker.is_none() {
+            if ctx.from_broker.is_none() {
                 let (id, peer) = (marker.fields.producer_id.0, ctx.connection.peer);
                 tracing::info!(producer_id = id, client = %peer, "a client ends a transaction by hand");
             }
             for topic in &marker.fields.topics {
-                markings.extend(topic.partition_indexes.iter().map(|index| Marking {
+                writes.extend(topic.partition_indexes.iter().map(|index| PendingMarker {
                     producer_id: marker.fields.producer_id,
                     topic: topic.name.clone(),
                     index: *index,
@@ -82,14 +82,14 @@ impl ApiHandler for WriteTxnMarkers {
         }
         wait.done();
         let clock = Arc::clone(&ctx.services.clock);
-        let deadline = ctx.now.mono.plus(COMMITTED_WITHIN);
+        let deadline = ctx.now.mono.plus(COMMIT_TIMEOUT);
         Reply::staged(async move {
             tokio::select! {
                 biased;
                 () = Waiting(wait) => {}
                 () = clock.sleep_until(deadline) => {}
             }
-            respond(markings).await
+            respond(writes).await
         })
     }
 }
@@ -100,7 +100,7 @@ fn write(
     topic: &str,
     index: i32,
     wait: &Arc<Countdown>,
-) -> Result<Sent, ErrorCode> {
+) -> Result<MarkerWrite, ErrorCode> {
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let entry = ctx.services.topics.by_name(topic).ok_or(unknown)?;
     let partition: Arc<Partition> = entry.partition(index).map_err(|_| unknown)?;
@@ -110,82 +110,83 @@ fn write(
     let fields = &marker.fields;
     let coordinator_epoch = fields.coordinator_epoch;
     let (id, epoch) = (ProducerId(fields.producer_id.0), ProducerEpoch(fields.producer_epoch));
-    let has_own_epoch = marker.transaction_version >= OWN_EPOCHS_FROM;
+    let bumps_epoch = marker.transaction_version >= EPOCH_BUMP_FROM;
     if topic == OFFSETS_TOPIC {
         let committed = fields.transaction_result;
         let result = if committed { TransactionResult::Commit } else { TransactionResult::Abort };
         let producer = Producer { id, epoch };
         let marker = TransactionMarker { producer, coordinator_epoch, result };
         let groups = ctx.services.groups.runtime();
-        let ended = groups.end_transaction(index, ctx.now, (marker, has_own_epoch));
-        return ended.map(Sent::ToGroups).map_err(of_groups);
+        let ended = groups.end_transaction(index, ctx.now, (marker, bumps_epoch));
+        return ended.map(MarkerWrite::GroupCoordinator).map_err(map_group_error);
     }
     let kind = if fields.transaction_result { ControlType::Commit } else { ControlType::Abort };
-    let marker_of = EndTxnMarker { kind, coordinator_epoch };
-    let bytes = marker_of.batch(id, epoch, ctx.now.wall).map_err(|error| {
+    let control = EndTxnMarker { kind, coordinator_epoch };
+    let bytes = control.batch(id, epoch, ctx.now.wall).map_err(|error| {
         tracing::error!(%error, "a marker cannot be made");
         ErrorCode::UnknownServerError
     })?;
     let header = BatchHeader::parse(&bytes).map_err(|_| ErrorCode::UnknownServerError)?;
     let frame_bytes = bytes.len();
     let batch = LeaderBatch { header, payload: bytes.slice(HEADER..) };
-    let origin = if has_own_epoch { AppendOrigin::MarkerAbove } else { AppendOrigin::Coordinator };
+    let origin =
+        if bumps_epoch { AppendOrigin::BumpedEpochMarker } else { AppendOrigin::Coordinator };
     let batch = SubmittedBatch { batch, origin, frame_bytes };
-    let early = KnownBug::EarlyMarker.is_back();
-    let until = if early { Until::Appended } else { Until::Committed };
-    Ok(Sent::ToLog(partition.submit(batch, ctx.now, until, Some(wait))))
+    let early = PlantedStorageBug::EarlyMarker.is_planted();
+    let until = if early { AckLevel::Appended } else { AckLevel::Committed };
+    Ok(MarkerWrite::Log(partition.submit(batch, ctx.now, until, Some(wait))))
 }
 
-/// Coordinators of transactions know the codes of partitions, and not those of groups.
-fn of_groups(error: Unserved) -> ErrorCode {
+/// Maps a group coordinator error to a partition error, the only kind that transaction coordinators handle.
+fn map_group_error(error: CoordinatorError) -> ErrorCode {
     match error {
-        Unserved::NotCoordinator
-        | Unserved::NotAvailable
-        | Unserved::Loading
-        | Unserved::TransactionEnded => ErrorCode::NotLeaderOrFollower,
-        Unserved::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        Unserved::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
-        Unserved::RecordTooLarge => ErrorCode::UnknownServerError,
+        CoordinatorError::NotCoordinator
+        | CoordinatorError::NotAvailable
+        | CoordinatorError::Loading
+        | CoordinatorError::TransactionEnded => ErrorCode::NotLeaderOrFollower,
+        CoordinatorError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        CoordinatorError::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
+        CoordinatorError::RecordTooLarge => ErrorCode::UnknownServerError,
     }
 }
 
-/// What became of a marker. All but a fenced epoch is tried again by coordinators.
-async fn code(sent: Result<Sent, ErrorCode>) -> ErrorCode {
+/// The result of a marker write. Coordinators retry every error except a fenced epoch.
+async fn await_result(sent: Result<MarkerWrite, ErrorCode>) -> ErrorCode {
     let submission = match sent {
-        Ok(Sent::ToLog(submission)) => submission,
-        Ok(Sent::ToGroups(answer)) => {
-            return answer.wait().await.map_or_else(of_groups, |()| ErrorCode::None);
+        Ok(MarkerWrite::Log(submission)) => submission,
+        Ok(MarkerWrite::GroupCoordinator(reply)) => {
+            return reply.wait().await.map_or_else(map_group_error, |()| ErrorCode::None);
         }
         Err(code) => return code,
     };
     match submission.outcome() {
         Outcome::Committed(_) => ErrorCode::None,
-        Outcome::Appended(_) if submission.until() == Until::Appended => ErrorCode::None,
+        Outcome::Appended(_) if submission.ack_level() == AckLevel::Appended => ErrorCode::None,
         Outcome::Pending | Outcome::Appended(_) => ErrorCode::RequestTimedOut,
-        Outcome::Refused(error) => error.code(),
+        Outcome::Rejected(error) => error.code(),
         Outcome::NotLeader | Outcome::Unknown(_) => ErrorCode::NotLeaderOrFollower,
     }
 }
 
-/// By producer and topic, in the request's order.
-async fn respond(markings: Vec<Marking>) -> WriteTxnMarkersResponse {
+/// Groups the results by producer and topic, in request order.
+async fn respond(writes: Vec<PendingMarker>) -> WriteTxnMarkersResponse {
     let mut markers: Vec<WritableTxnMarkerResult> = Vec::new();
-    for marking in markings {
+    for pending in writes {
         let result = WritableTxnMarkerPartitionResult::default()
-            .with_partition_index(marking.index)
-            .with_error_code(code(marking.sent).await.code());
-        let known = markers.iter().position(|of| of.producer_id == marking.producer_id);
+            .with_partition_index(pending.index)
+            .with_error_code(await_result(pending.sent).await.code());
+        let known = markers.iter().position(|marker| marker.producer_id == pending.producer_id);
         let at = known.unwrap_or_else(|| {
-            let of = WritableTxnMarkerResult::default().with_producer_id(marking.producer_id);
-            markers.push(of);
+            let marker = WritableTxnMarkerResult::default().with_producer_id(pending.producer_id);
+            markers.push(marker);
             markers.len() - 1
         });
         let topics = &mut markers[at].topics;
-        match topics.iter_mut().find(|topic| topic.name == marking.topic) {
+        match topics.iter_mut().find(|topic| topic.name == pending.topic) {
             Some(topic) => topic.partitions.push(result),
             None => topics.push(
                 WritableTxnMarkerTopicResult::default()
-                    .with_name(marking.topic)
+                    .with_name(pending.topic)
                     .with_partitions(vec![result]),
             ),
         }

@@ -1,21 +1,20 @@
-//! One line of the audit log.
+//! Formats one line of the audit log, and escapes the names that clients chose. It does no I/O.
 //!
-//! Owns: its fields, and how names stand in it that clients chose. Never: writes it anywhere. Invariants:
-//! whatever somebody is called, a line is one JSON object without a break in it, and of bounded length; no
-//! field has room for a secret.
+//! Invariants: for any name, a line is one JSON object of bounded length without a line break. No field holds
+//! a secret.
 
 use ottla_protocol::model::Timestamp;
-use ottla_security::acl::{Question, Rule};
-use ottla_security::calendar::text_of_millis;
+use ottla_security::acl::{AccessRequest, Rule};
+use ottla_security::calendar::format_utc_millis;
 use serde::Serialize;
 
-/// No more is shown of a name.
+/// Longer names are truncated.
 const NAME_CHARS_MAX: usize = 256;
 
 #[derive(Serialize, Debug)]
 struct Line<'a> {
     time: String,
-    /// The broker that writes it.
+    /// The broker that writes the line.
     node: i32,
     event: &'static str,
     #[serde(flatten)]
@@ -32,7 +31,7 @@ enum Fields<'a> {
         operation: &'static str,
         resource: &'static str,
         name: &'a str,
-        /// What decided.
+        /// The kind of rule that made the decision.
         rule: &'static str,
     },
     Login {
@@ -49,25 +48,25 @@ enum Fields<'a> {
     },
 }
 
-/// Who writes a line, and when.
+/// Builds a line with this node id and timestamp.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Written {
+pub(super) struct LineBuilder {
     pub(super) node: i32,
     pub(super) at: Timestamp,
 }
 
-impl Written {
-    /// Somebody asked for a right.
-    pub(super) fn access(self, question: &Question<'_>, allowed: bool, rule: Rule<'_>) -> String {
+impl LineBuilder {
+    /// The line for an authorization decision.
+    pub(super) fn access(self, query: &AccessRequest<'_>, allowed: bool, rule: Rule<'_>) -> String {
         self.line(
             "access",
             Fields::Access {
                 allowed,
-                principal: cut(&question.principal.to_string()).to_owned(),
-                host: question.host,
-                operation: question.operation.name(),
-                resource: question.resource.name(),
-                name: cut(question.name),
+                principal: truncate_name(&query.principal.to_string()).to_owned(),
+                host: query.host,
+                operation: query.operation.name(),
+                resource: query.resource.name(),
+                name: truncate_name(query.name),
                 rule: match rule {
                     Rule::SuperUser => "super user",
                     Rule::Acl(_) => "ACL",
@@ -78,49 +77,49 @@ impl Written {
         )
     }
 
-    /// Somebody came, and said who they are, or could not prove it.
+    /// The line for a successful or failed authentication.
     pub(super) fn login(
         self,
         (host, listener): (String, &str),
-        who: Result<String, String>,
+        result: Result<String, String>,
     ) -> String {
-        let cut = |text: String| cut(&text).to_owned();
-        let allowed = who.is_ok();
-        let (principal, reason) = match who {
-            Ok(principal) => (Some(cut(principal)), None),
-            Err(reason) => (None, Some(cut(reason))),
+        let shorten = |text: String| truncate_name(&text).to_owned();
+        let allowed = result.is_ok();
+        let (principal, reason) = match result {
+            Ok(principal) => (Some(shorten(principal)), None),
+            Err(reason) => (None, Some(shorten(reason))),
         };
         self.line("login", Fields::Login { allowed, principal, host, listener, reason })
     }
 
-    /// Lines that are missing before this one.
+    /// The line that reports how many earlier lines were lost.
     pub(super) fn lost(self, lines: u64) -> String {
         self.line("lost", Fields::Lost { lines })
     }
 
     fn line(self, event: &'static str, of: Fields<'_>) -> String {
-        let line = Line { time: text_of_millis(self.at.0), node: self.node, event, of };
-        // Strings and numbers are always JSON.
-        visible(&serde_json::to_string(&line).unwrap_or_default())
+        let line = Line { time: format_utc_millis(self.at.0), node: self.node, event, of };
+        // Serializing strings and numbers cannot fail.
+        escape_invisible(&serde_json::to_string(&line).unwrap_or_default())
     }
 }
 
-/// The beginning of a name that somebody chose, for a line of a log.
-pub(super) fn cut(name: &str) -> &str {
+/// Truncates a client-supplied name for logging.
+pub(super) fn truncate_name(name: &str) -> &str {
     name.char_indices().nth(NAME_CHARS_MAX).map_or(name, |(end, _)| &name[..end])
 }
 
-/// Escapes what would change how a terminal or an editor shows the rest. In JSON it can only stand in a
-/// string.
-fn visible(json: &str) -> String {
-    let hides = |c: char| {
+/// Escapes characters that would change how a terminal or editor shows the rest. In JSON they occur only
+/// inside strings.
+fn escape_invisible(json: &str) -> String {
+    let is_invisible = |c: char| {
         c.is_control()
             || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}')
             || matches!(c, '\u{2060}'..='\u{206f}' | '\u{feff}')
     };
     let mut text = String::with_capacity(json.len());
     for c in json.chars() {
-        if hides(c) {
+        if is_invisible(c) {
             text.push_str(&format!("\\u{:04x}", u32::from(c)));
         } else {
             text.push(c);
@@ -136,14 +135,19 @@ mod tests {
     use ottla_security::acl::{Operation, ResourceKind};
 
     #[test]
-    fn a_name_stays_text() {
-        let written = Written { node: 3, at: Timestamp(1_766_307_600_123) };
+    fn hostile_names_are_escaped_and_truncated() {
+        let builder = LineBuilder { node: 3, at: Timestamp(1_766_307_600_123) };
         let principal = Principal::user("ann\"\n\u{202e}}{\u{9b}31m");
         let name = "x".repeat(9_000);
         let (operation, resource) = (Operation::Write, ResourceKind::Topic);
-        let question =
-            Question { principal: &principal, host: "10.0.0.7", operation, resource, name: &name };
-        let line = written.access(&question, false, Rule::NoAcl);
+        let query = AccessRequest {
+            principal: &principal,
+            host: "10.0.0.7",
+            operation,
+            resource,
+            name: &name,
+        };
+        let line = builder.access(&query, false, Rule::NoAcl);
         assert!(line.chars().all(|c| !c.is_control() && c != '\u{202e}'), "{line}");
         assert!(line.len() < 600);
         let read: serde_json::Value = serde_json::from_str(&line).unwrap();

@@ -1,8 +1,7 @@
-//! Brings the lines of the audit log to where they are to be.
+//! Writes audit log lines to stderr, a file or a topic.
 //!
-//! Owns: the file, which may be moved away under the broker, and the records of the topic, which is made on
-//! first use. Never: keeps anybody waiting but itself. A line may stand in the topic twice, when an answer
-//! was lost.
+//! The file may be rotated while the broker runs, and the topic is created on first use. The writer blocks no
+//! other task. A line may appear twice in the topic if a Produce response was lost.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -15,30 +14,30 @@ use std::time::Duration;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use ottla_config::audit::AuditPlace;
+use ottla_config::audit::AuditDestination;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId};
 use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
 use tokio::sync::mpsc;
 
-use super::line::Written;
+use super::line::LineBuilder;
+use crate::cluster::broker_client::BrokerClient;
+use crate::cluster::controller_client::ControllerClient;
 use crate::cluster::leaders::Leaders;
-use crate::cluster::orders::Orders;
-use crate::cluster::requests::BrokerRequests;
 use crate::net::limits::ConnectionTable;
 use crate::platform::clock::Clock;
-use crate::platform::stop::Stopping;
+use crate::platform::stop::StopSignal;
 
-/// Lines that are written at once; as records they are far below what a topic takes in one batch.
-const TOGETHER_MAX: usize = 256;
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// How often it is looked whether connections have ended, once the broker stops.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The version of Produce that names topics and that every broker serves.
+/// The maximum number of lines per write. As records they are far below a topic's batch size limit.
+const BATCH_LINES_MAX: usize = 256;
+const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+/// How often to check during shutdown whether all connections have closed.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A Produce version that uses topic names and that every broker supports.
 const PRODUCE_VERSION: i16 = 9;
 
-/// Why there is no audit log.
+/// The audit log file cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[error("ottla.audit.log: {}: {error}", .path.display())]
 pub struct AuditError {
@@ -46,41 +45,41 @@ pub struct AuditError {
     error: io::Error,
 }
 
-/// Where lines go.
+/// The opened destination of the audit log.
 #[derive(Debug)]
-pub(crate) enum Place {
+pub(crate) enum OpenSink {
     Stderr,
     File(PathBuf, Arc<File>),
     Topic(String),
 }
 
-/// What a topic needs.
+/// The services that the writer needs, mainly to produce to a topic.
 #[derive(Debug)]
-pub(crate) struct Means {
+pub(crate) struct WriterParts {
     pub(crate) leaders: Arc<Leaders>,
-    pub(crate) orders: Arc<Orders>,
-    pub(crate) requests: Arc<BrokerRequests>,
+    pub(crate) commands: Arc<ControllerClient>,
+    pub(crate) requests: Arc<BrokerClient>,
     pub(crate) connections: Arc<ConnectionTable>,
 }
 
-/// The one who waits for disks and other brokers.
+/// The task that writes queued lines. Only this task waits for disks and other brokers.
 #[derive(Debug)]
-pub(crate) struct Writer {
-    place: Place,
+pub(crate) struct AuditWriter {
+    sink: OpenSink,
     lines: mpsc::Receiver<String>,
     lost: Arc<AtomicU64>,
-    /// Of those, how many the log tells of.
-    told: u64,
+    /// How many lost lines the audit log has already reported.
+    lost_reported: u64,
     node: NodeId,
     clock: Clock,
 }
 
-impl Place {
-    pub(super) fn open(place: &AuditPlace) -> Result<Self, AuditError> {
-        Ok(match place {
-            AuditPlace::Stderr => Self::Stderr,
-            AuditPlace::Topic(name) => Self::Topic(name.clone()),
-            AuditPlace::File(path) => {
+impl OpenSink {
+    pub(super) fn open(sink: &AuditDestination) -> Result<Self, AuditError> {
+        Ok(match sink {
+            AuditDestination::Stderr => Self::Stderr,
+            AuditDestination::Topic(name) => Self::Topic(name.clone()),
+            AuditDestination::File(path) => {
                 let opened = open(path);
                 let file = opened.map_err(|error| AuditError { path: path.clone(), error })?;
                 Self::File(path.clone(), Arc::new(file))
@@ -89,9 +88,9 @@ impl Place {
     }
 }
 
-/// Finds what would make [`Place::open`] fail, without creating anything.
-pub(crate) fn check(place: &AuditPlace) -> Result<(), AuditError> {
-    let AuditPlace::File(path) = place else { return Ok(()) };
+/// Finds what would make [`OpenSink::open`] fail, without creating anything.
+pub(crate) fn check(sink: &AuditDestination) -> Result<(), AuditError> {
+    let AuditDestination::File(path) = sink else { return Ok(()) };
     match OpenOptions::new().append(true).open(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(AuditError { path: path.clone(), error })
@@ -101,68 +100,71 @@ pub(crate) fn check(place: &AuditPlace) -> Result<(), AuditError> {
 }
 
 fn open(path: &Path) -> io::Result<File> {
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)?;
     }
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)
 }
 
-impl Writer {
+impl AuditWriter {
     pub(super) fn new(
-        place: Place,
+        sink: OpenSink,
         lines: mpsc::Receiver<String>,
         lost: Arc<AtomicU64>,
         (node, clock): (NodeId, &Clock),
     ) -> Self {
-        Self { place, lines, lost, told: 0, node, clock: Arc::clone(clock) }
+        Self { sink, lines, lost, lost_reported: 0, node, clock: Arc::clone(clock) }
     }
 
     /// Writes until the broker has stopped and its last connection has ended.
-    pub(crate) async fn run(mut self, means: Means, mut stop: Stopping) {
-        let mut lines = Vec::with_capacity(TOGETHER_MAX);
+    pub(crate) async fn run(mut self, parts: WriterParts, mut stop: StopSignal) {
+        let mut lines = Vec::with_capacity(BATCH_LINES_MAX);
         loop {
             tokio::select! {
                 biased;
                 () = stop.stopped() => break,
-                count = self.lines.recv_many(&mut lines, TOGETHER_MAX) => if count == 0 { return },
+                count = self.lines.recv_many(&mut lines, BATCH_LINES_MAX) => if count == 0 { return },
             }
-            self.write(&mut lines, &means, &mut stop).await;
+            self.write(&mut lines, &parts, &mut stop).await;
         }
         loop {
             while let Ok(line) = self.lines.try_recv() {
                 lines.push(line);
-                if lines.len() == TOGETHER_MAX {
-                    self.write(&mut lines, &means, &mut stop).await;
+                if lines.len() == BATCH_LINES_MAX {
+                    self.write(&mut lines, &parts, &mut stop).await;
                 }
             }
-            self.write(&mut lines, &means, &mut stop).await;
-            if means.connections.open() == 0 && self.lines.is_empty() {
+            self.write(&mut lines, &parts, &mut stop).await;
+            if parts.connections.open() == 0 && self.lines.is_empty() {
                 return;
             }
-            self.clock.sleep_until(self.clock.now().mono.plus(LOOK_EVERY)).await;
+            self.clock.sleep_until(self.clock.now().mono.plus(DRAIN_POLL_INTERVAL)).await;
         }
     }
 
-    async fn write(&mut self, lines: &mut Vec<String>, means: &Means, stop: &mut Stopping) {
+    async fn write(&mut self, lines: &mut Vec<String>, parts: &WriterParts, stop: &mut StopSignal) {
         let lost = self.lost.load(Ordering::Relaxed);
-        if lost > self.told {
-            let written = Written { node: self.node.0, at: self.clock.now().wall };
-            tracing::warn!(lines = lost - self.told, "the audit log lacks some: it is too slow");
-            lines.push(written.lost(lost - self.told));
-            self.told = lost;
+        if lost > self.lost_reported {
+            let written = LineBuilder { node: self.node.0, at: self.clock.now().wall };
+            tracing::warn!(
+                lines = lost - self.lost_reported,
+                "the audit log lacks some: it is too slow"
+            );
+            lines.push(written.lost(lost - self.lost_reported));
+            self.lost_reported = lost;
         }
         if lines.is_empty() {
             return;
         }
-        let written = match &mut self.place {
-            Place::Stderr => blocking(lines, |text| io::stderr().write_all(text)).await,
-            Place::File(path, file) => {
-                *file = current(path, file);
+        let written = match &mut self.sink {
+            OpenSink::Stderr => write_blocking(lines, |text| io::stderr().write_all(text)).await,
+            OpenSink::File(path, file) => {
+                *file = reopen_if_rotated(path, file);
                 let file = Arc::clone(file);
-                blocking(lines, move |text| (&*file).write_all(text)).await
+                write_blocking(lines, move |text| (&*file).write_all(text)).await
             }
-            Place::Topic(name) => {
-                let topic = Topic { name, node: self.node, clock: &self.clock, means };
+            OpenSink::Topic(name) => {
+                let topic = Topic { name, node: self.node, clock: &self.clock, means: parts };
                 topic.append(lines, stop).await
             }
         };
@@ -175,17 +177,19 @@ impl Writer {
     }
 }
 
-/// The file of this name now: the one before may have been moved away, as logrotate does.
-fn current(path: &Path, file: &Arc<File>) -> Arc<File> {
-    let id = |of: io::Result<std::fs::Metadata>| of.ok().map(|of| (of.dev(), of.ino()));
+/// The file that is now at `path`. The previous one may have been renamed, as logrotate does.
+fn reopen_if_rotated(path: &Path, file: &Arc<File>) -> Arc<File> {
+    let id = |metadata: io::Result<std::fs::Metadata>| {
+        metadata.ok().map(|metadata| (metadata.dev(), metadata.ino()))
+    };
     if id(std::fs::metadata(path)) == id(file.metadata()) {
         return Arc::clone(file);
     }
     open(path).map_or_else(|_| Arc::clone(file), Arc::new)
 }
 
-/// On a thread that may wait: a pipe may be full, a disk slow.
-async fn blocking(
+/// Writes on a blocking thread, because a pipe may be full or a disk slow.
+async fn write_blocking(
     lines: &[String],
     write: impl FnOnce(&[u8]) -> io::Result<()> + Send + 'static,
 ) -> Result<(), String> {
@@ -199,54 +203,55 @@ struct Topic<'a> {
     name: &'a str,
     node: NodeId,
     clock: &'a Clock,
-    means: &'a Means,
+    means: &'a WriterParts,
 }
 
 impl Topic<'_> {
-    /// Tries as long as the broker runs; what comes meanwhile waits in the queue.
-    async fn append(&self, lines: &[String], stop: &mut Stopping) -> Result<(), String> {
-        let mut is_told = false;
+    /// Retries until the broker stops. New lines wait in the queue meanwhile.
+    async fn append(&self, lines: &[String], stop: &mut StopSignal) -> Result<(), String> {
+        let mut has_warned = false;
         loop {
             let Err(reason) = self.send(lines).await else { return Ok(()) };
-            if stop.pause(self.clock, AGAIN_AFTER).await.is_break() {
+            if stop.pause(self.clock, RETRY_BACKOFF).await.is_break() {
                 return Err(reason);
             }
-            if !is_told {
+            if !has_warned {
                 tracing::warn!(topic = self.name, reason, "the audit log waits for its topic");
-                is_told = true;
+                has_warned = true;
             }
         }
     }
 
     async fn send(&self, lines: &[String]) -> Result<(), String> {
-        let Means { leaders, orders, requests, .. } = self.means;
+        let WriterParts { leaders, commands, requests, .. } = self.means;
         let image = leaders.image();
         let Some(topic) = image.topic(self.name) else {
-            let failed = orders.create_missing(vec![self.name.to_owned()]).await;
+            let failed = commands.create_missing(vec![self.name.to_owned()]).await;
             let code = failed.first().map_or(ErrorCode::UnknownTopicOrPartition, |(_, code)| *code);
             return Err(code.message().to_owned());
         };
-        // What one broker notes stays in its order.
+        // Each broker uses one partition, so its lines stay in order.
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
-        let at = PartitionId(self.node.0.rem_euclid(count));
-        let partition = topic.partition(at).ok_or("the topic has no partitions")?;
-        let leader = leaders.view(topic.id, at, partition).leader;
-        let request = self.request(at, lines)?;
-        let asked = requests.ask(
+        let index = PartitionId(self.node.0.rem_euclid(count));
+        let partition = topic.partition(index).ok_or("the topic has no partitions")?;
+        let leader = leaders.view(topic.id, index, partition).leader;
+        let request = self.request(index, lines)?;
+        let pending = requests.send(
             leader.ok_or("nobody leads its partition")?,
             PRODUCE_VERSION,
             &request,
-            ANSWER_WITHIN,
+            PRODUCE_TIMEOUT,
         );
-        let answer = asked.await.map_err(|error| error.to_string())?;
-        let mut partitions = answer.responses.iter().flat_map(|of| &of.partition_responses);
-        let code = partitions
-            .next()
-            .map_or(ErrorCode::UnknownServerError, |of| ErrorCode::from_code(of.error_code));
+        let response = pending.await.map_err(|error| error.to_string())?;
+        let mut partitions =
+            response.responses.iter().flat_map(|result| &result.partition_responses);
+        let code = partitions.next().map_or(ErrorCode::UnknownServerError, |result| {
+            ErrorCode::from_code(result.error_code)
+        });
         if code == ErrorCode::None { Ok(()) } else { Err(code.message().to_owned()) }
     }
 
-    fn request(&self, at: PartitionId, lines: &[String]) -> Result<ProduceRequest, String> {
+    fn request(&self, index: PartitionId, lines: &[String]) -> Result<ProduceRequest, String> {
         let now = self.clock.now().wall;
         let mut batch = BatchBuilder::new(Compression::default());
         for line in lines {
@@ -254,10 +259,10 @@ impl Topic<'_> {
             batch.push(record).map_err(|error| error.to_string())?;
         }
         let batch = batch.build().map_err(|error| error.to_string())?;
-        let data = PartitionProduceData::default().with_index(at.0).with_records(Some(batch));
+        let data = PartitionProduceData::default().with_index(index.0).with_records(Some(batch));
         let name = TopicName(StrBytes::from_string(self.name.to_owned()));
         let topic = TopicProduceData::default().with_name(name).with_partition_data(vec![data]);
-        let millis = i32::try_from(ANSWER_WITHIN.as_millis()).unwrap_or(i32::MAX);
+        let millis = i32::try_from(PRODUCE_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
         Ok(ProduceRequest::default()
             .with_acks(-1)
             .with_timeout_ms(millis)

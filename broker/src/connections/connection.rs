@@ -1,10 +1,10 @@
 //! One client connection: a single task that reads frames, runs handlers and writes responses.
 //!
-//! Owns: the order of responses, how many requests may be under way, idle and first-frame
-//! deadlines. Never: what a request means. Invariants: responses leave in request order; a request is
-//! dispatched only after its frame's bytes were reserved and the guard has passed its body; a request
-//! that is refused ends the connection only after everything before it was answered, as in Kafka,
-//! which does not look at a request before the answer to the one before it has left.
+//! Limits the requests in flight and enforces the idle and first-frame timeouts. It does not interpret
+//! requests.
+//! Invariants: responses are sent in request order. A request is dispatched only after its frame's bytes are
+//! reserved and its body has passed the guard. A rejected request closes the connection only after all
+//! earlier responses are sent, as in Kafka, which reads a request only after sending the previous response.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -17,61 +17,61 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use ottla_protocol::model::MonoTime;
-use ottla_replication::{movable, turn, workers};
+use ottla_replication::{inline_scope, movable, workers};
 use tokio::io::AsyncWrite as _;
 
-use crate::api::dispatch::{self, ClientIds};
+use crate::api::dispatch::{self, ClientIdCache};
 use crate::api::handler::{Dispatched, Outcome};
+use crate::client_session::ConnectionInfo;
 use crate::net::budget::Reservation;
-use crate::net::inbound::{Head, Inbound};
+use crate::net::inbound::{FrameStatus, Inbound};
 use crate::net::outbound::Outbound;
 use crate::platform::clock::Sleep;
 use crate::platform::interruptible::Interruptible;
 use crate::platform::stream::Stream;
 use crate::services::Services;
-use crate::visitor::ConnectionInfo;
 
-/// Requests of one connection that may wait for their answers at once.
+/// The maximum number of requests in flight on one connection.
 const PIPELINE_MAX: usize = 1024;
 /// Frames up to this length are covered by the pipeline limit and reserve nothing.
 const RESERVE_ABOVE: usize = 4 * 1024;
-/// Answers that wait for the socket beyond this many bytes stop the reading of requests.
+/// The connection stops reading requests while this many response bytes wait for the socket.
 const OUTBOUND_MAX: usize = 256 * 1024;
-/// What a closing connection still takes from its peer, so that the close is no reset: a reset may
-/// overtake the answers.
+/// How many bytes a closing connection reads and discards to avoid a TCP reset, which could overtake the
+/// responses.
 const DISCARD_MAX: usize = 1024 * 1024;
-/// Requests one wake-up serves before other connections get their turn.
-const TURN_MAX: usize = 128;
-/// The same as a time, for requests that are expensive.
-const TURN_TIME_MAX: Duration = Duration::from_millis(10);
+/// The number of requests that one wake-up serves before yielding to other connections.
+const POLL_REQUESTS_MAX: usize = 128;
+/// The time after which a wake-up yields, for expensive requests.
+const POLL_TIME_MAX: Duration = Duration::from_millis(10);
 /// A longer frame of any API is decoded and handled outside the runtime's workers.
 const WORKER_FRAME_MAX: usize = 4 << 20;
-/// How long a client may be silent within a frame that holds a part of the common budget.
-const STALLED_MAX: Duration = Duration::from_secs(30);
-/// What a silent client gets once it is asked for single bytes.
-const LAST_LOOK: Duration = Duration::from_secs(1);
+/// How long a client may stall in a frame that holds part of the shared byte budget.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The extra time that a stalled client gets once the socket wakes for every byte.
+const FINAL_READ_GRACE: Duration = Duration::from_secs(1);
 /// How long a new connection may take for its first frame.
-const FIRST_FRAME: Duration = Duration::from_secs(30);
+const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why a connection ended; said in the log at debug level, refusals at warn.
+/// Why a connection closed. Logged at debug level, rejections at warn.
 #[derive(Debug)]
-pub(crate) enum End {
+pub(crate) enum CloseReason {
     PeerClosed,
     Idle,
     ShuttingDown,
-    Refused(String),
+    Rejected(String),
     Io(io::Error),
 }
 
-type Later = Pin<Box<dyn Future<Output = Outcome> + Send>>;
-type Held = Pin<Box<dyn Future<Output = Dispatched> + Send>>;
-type Reserving = Pin<Box<dyn Future<Output = Option<Reservation>> + Send>>;
+type OutcomeFuture = Pin<Box<dyn Future<Output = Outcome> + Send>>;
+type HeldFuture = Pin<Box<dyn Future<Output = Dispatched> + Send>>;
+type ReservationFuture = Pin<Box<dyn Future<Output = Option<Reservation>> + Send>>;
 
 /// A request whose response has not been written.
 struct Pending {
-    reply: Later,
-    /// Length of an answer that is complete, zero for others.
-    answer_bytes: usize,
+    reply: OutcomeFuture,
+    /// The length of the response if it is already complete, otherwise zero.
+    response_bytes: usize,
     #[allow(dead_code, reason = "held until the response is written")]
     reservation: Option<Reservation>,
 }
@@ -83,51 +83,52 @@ pub(crate) struct Connection {
     inbound: Inbound,
     outbound: Outbound,
     pending: VecDeque<Pending>,
-    /// A request whose effects are yet to come, behind all that is pending. Nothing is dispatched before.
-    held: Option<(Held, Option<Reservation>)>,
-    /// Bytes of answers in `pending` that are complete and wait for their turn.
-    answered_bytes: usize,
-    /// Why the connection ends once what came before is answered; nothing is read any more.
-    refused: Option<String>,
-    client_ids: ClientIds,
+    /// A request that has not taken effect yet, ordered after all pending ones. No other request is
+    /// dispatched until it has.
+    held: Option<(HeldFuture, Option<Reservation>)>,
+    /// The bytes of complete responses in `pending` that wait behind an earlier request.
+    ready_bytes: usize,
+    /// The reason to close once the earlier responses are sent. While it is set, nothing is read.
+    rejection: Option<String>,
+    client_ids: ClientIdCache,
     /// Bytes reserved for the frame at the head of `inbound`, once they were granted.
     reserved: Option<Reservation>,
-    reserving: Option<Reserving>,
+    reserving: Option<ReservationFuture>,
     last_active: MonoTime,
     /// When the first request of this wake-up was dispatched.
-    turn_began: MonoTime,
+    poll_started: MonoTime,
     frames_seen: bool,
     idle_timer: Sleep,
-    /// Set while a client waits that used more than its quota.
-    pause: Option<(MonoTime, Sleep)>,
+    /// Set while the client is throttled for exceeding its quota.
+    throttle: Option<(MonoTime, Sleep)>,
     peer_closed: bool,
 }
 
 impl Connection {
-    /// `begun` was read of the stream already.
+    /// `buffered` holds the bytes already read from the stream.
     pub(crate) fn new(
         stream: Stream,
         services: Arc<Services>,
         info: Arc<ConnectionInfo>,
-        begun: BytesMut,
+        buffered: BytesMut,
     ) -> Self {
         let now = services.clock.now().mono;
-        let first = services.edge.idle_max.min(FIRST_FRAME);
+        let first = services.limits.idle_max.min(FIRST_FRAME_TIMEOUT);
         Self {
-            inbound: Inbound::beginning_with(begun, &services.edge),
+            inbound: Inbound::new(buffered, &services.limits),
             outbound: Outbound::default(),
             pending: VecDeque::new(),
             held: None,
-            answered_bytes: 0,
-            refused: None,
-            client_ids: ClientIds::default(),
+            ready_bytes: 0,
+            rejection: None,
+            client_ids: ClientIdCache::default(),
             reserved: None,
             reserving: None,
             last_active: now,
-            turn_began: now,
+            poll_started: now,
             frames_seen: false,
             idle_timer: services.clock.sleep_until(now.plus(first)),
-            pause: None,
+            throttle: None,
             peer_closed: false,
             stream: Interruptible::new(stream),
             services,
@@ -135,8 +136,8 @@ impl Connection {
         }
     }
 
-    /// Runs until the peer leaves, is refused, or `shutdown` completes and all is answered.
-    pub(crate) async fn run(mut self, shutdown: impl Future<Output = ()>) -> End {
+    /// Runs until the peer closes, a request is rejected, or `shutdown` completes and all responses are sent.
+    pub(crate) async fn run(mut self, shutdown: impl Future<Output = ()>) -> CloseReason {
         let mut shutdown = std::pin::pin!(shutdown);
         let mut draining = false;
         let (interrupt, peer) = (self.stream.interrupter(), self.info.peer);
@@ -148,18 +149,19 @@ impl Connection {
             if !draining && shutdown.as_mut().poll(cx).is_ready() {
                 draining = true;
             }
-            // What it has replicas do, this thread does, as far as it can.
-            match turn::taken(|| self.poll(cx, draining)) {
+            // Replica tasks that the requests wake run inline on this thread where possible.
+            match inline_scope::run(|| self.poll(cx, draining)) {
                 ControlFlow::Break(end) => Poll::Ready(end),
                 ControlFlow::Continue(()) => Poll::Pending,
             }
         })
         .await;
-        self.services.sharing.disconnected(self.info.id);
+        self.services.share_partitions.disconnected(self.info.id);
         if self.stream.socket().is_none() {
-            // TLS tells an end from a cut; who does not take that is not waited for.
+            // TLS distinguishes a clean close from truncation. Send the notification, but do not wait for the
+            // peer to read it.
             std::future::poll_fn(|cx| {
-                let _told = Pin::new(&mut *self.stream).poll_shutdown(cx);
+                let _shutdown = Pin::new(&mut *self.stream).poll_shutdown(cx);
                 Poll::Ready(())
             })
             .await;
@@ -168,51 +170,51 @@ impl Connection {
     }
 
     /// Makes all progress that can be made now. Returns with wake-ups registered.
-    fn poll(&mut self, cx: &mut Context<'_>, draining: bool) -> ControlFlow<End> {
-        let mut turn = TURN_MAX;
+    fn poll(&mut self, cx: &mut Context<'_>, draining: bool) -> ControlFlow<CloseReason> {
+        let mut requests_left = POLL_REQUESTS_MAX;
         loop {
             let took_effect = self.poll_held(cx);
-            let answered = self.poll_answers(cx) || took_effect;
+            let responded = self.poll_responses(cx) || took_effect;
             let full = self.is_full();
             self.poll_write(cx)?;
-            // Answers that found no room find some now, and only this round would ask them.
+            // The write freed capacity for waiting responses, and no other wake-up would poll them.
             let drained = full && !self.is_full();
             let mut read = false;
-            if self.refused.is_none() && !draining {
-                read = self.poll_read(cx, &mut turn)?;
+            if self.rejection.is_none() && !draining {
+                read = self.poll_read(cx, &mut requests_left)?;
             }
-            if let ControlFlow::Break(end) = self.ended(draining) {
+            if let ControlFlow::Break(end) = self.check_finished(draining) {
                 return ControlFlow::Break(end);
             }
-            if turn == 0 {
+            if requests_left == 0 {
                 cx.waker().wake_by_ref();
                 return ControlFlow::Continue(());
             }
-            if !answered && !read && !drained {
+            if !responded && !read && !drained {
                 return self.poll_idle(cx);
             }
         }
     }
 
-    /// Nothing more will come and everything before is answered and written.
-    fn ended(&mut self, draining: bool) -> ControlFlow<End> {
+    /// Breaks once no more requests will come and all responses are written.
+    fn check_finished(&mut self, draining: bool) -> ControlFlow<CloseReason> {
         if !self.pending.is_empty() || self.held.is_some() || !self.outbound.is_empty() {
             return ControlFlow::Continue(());
         }
-        if let Some(reason) = self.refused.take() {
+        if let Some(reason) = self.rejection.take() {
             self.stream.discard(DISCARD_MAX);
-            return ControlFlow::Break(End::Refused(reason));
+            return ControlFlow::Break(CloseReason::Rejected(reason));
         }
         if draining {
-            return ControlFlow::Break(End::ShuttingDown);
+            return ControlFlow::Break(CloseReason::ShuttingDown);
         }
         if self.peer_closed {
-            return ControlFlow::Break(End::PeerClosed);
+            return ControlFlow::Break(CloseReason::PeerClosed);
         }
         ControlFlow::Continue(())
     }
 
-    /// A client that does not take its answers gets no more of them, and is not read from.
+    /// While a client does not read its responses, no more are queued and its requests are not read.
     fn is_full(&self) -> bool {
         self.outbound.len() >= OUTBOUND_MAX
     }
@@ -222,17 +224,17 @@ impl Connection {
         let Some((held, _)) = &mut self.held else { return false };
         let Poll::Ready(dispatched) = held.as_mut().poll(cx) else { return false };
         let reservation = self.held.take().and_then(|(_, reservation)| reservation);
-        self.keep(dispatched, reservation);
+        self.enqueue(dispatched, reservation);
         true
     }
 
-    /// Moves answers from the head of the queue to the outbound segments, as long as there is room.
-    fn poll_answers(&mut self, cx: &mut Context<'_>) -> bool {
+    /// Moves ready responses from the head of the queue to the outbound buffer, until that is full.
+    fn poll_responses(&mut self, cx: &mut Context<'_>) -> bool {
         let mut any = false;
         while !self.is_full() {
             let Some(head) = self.pending.front_mut() else { break };
             let Poll::Ready(outcome) = head.reply.as_mut().poll(cx) else { break };
-            self.answered_bytes = self.answered_bytes.saturating_sub(head.answer_bytes);
+            self.ready_bytes = self.ready_bytes.saturating_sub(head.response_bytes);
             self.pending.pop_front();
             any = true;
             self.finish(outcome);
@@ -247,24 +249,24 @@ impl Connection {
         match outcome {
             Outcome::Write(frame) => {
                 self.outbound.push(frame);
-                if let Some(reason) = self.info.visitor.session().failure() {
-                    self.refused = Some(format!("failed re-authentication: {reason}"));
+                if let Some(reason) = self.info.client.session().failure() {
+                    self.rejection = Some(format!("failed re-authentication: {reason}"));
                 }
             }
-            Outcome::Silent => {}
+            Outcome::NoResponse => {}
             Outcome::Disconnect(reason) => {
-                // What came behind the refused request is not answered.
+                // Requests after the rejected one get no response.
                 self.pending.clear();
                 self.held = None;
-                self.refused = Some(reason);
+                self.rejection = Some(reason);
             }
         }
     }
 
-    fn poll_write(&mut self, cx: &mut Context<'_>) -> ControlFlow<End> {
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> ControlFlow<CloseReason> {
         let before = self.outbound.len();
         match self.outbound.poll_write(cx, &mut self.stream) {
-            Poll::Ready(Err(error)) => return ControlFlow::Break(End::Io(error)),
+            Poll::Ready(Err(error)) => return ControlFlow::Break(CloseReason::Io(error)),
             Poll::Pending if self.outbound.len() < before => {
                 self.last_active = self.services.clock.now().mono;
             }
@@ -274,31 +276,35 @@ impl Connection {
     }
 
     /// Dispatches what is in the buffer, then reads more. True when a request was dispatched.
-    fn poll_read(&mut self, cx: &mut Context<'_>, turn: &mut usize) -> ControlFlow<End, bool> {
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        requests_left: &mut usize,
+    ) -> ControlFlow<CloseReason, bool> {
         let mut dispatched = false;
-        while self.refused.is_none() && self.may_accept() && !self.is_paused(cx) {
+        while self.rejection.is_none() && self.may_accept() && !self.is_throttled(cx) {
             match self.inbound.head() {
                 Err(error) => {
-                    self.refused = Some(error.to_string());
+                    self.rejection = Some(error.to_string());
                     break;
                 }
-                Ok(Head::Frame(size)) => {
+                Ok(FrameStatus::Complete(size)) => {
                     if !self.poll_reserve(cx, size) {
                         break;
                     }
                     self.dispatch(size);
                     dispatched = true;
-                    if *turn == TURN_MAX {
-                        self.turn_began = self.last_active;
+                    if *requests_left == POLL_REQUESTS_MAX {
+                        self.poll_started = self.last_active;
                     }
-                    let is_late = self.last_active.since(self.turn_began) > TURN_TIME_MAX;
-                    *turn = if is_late { 0 } else { *turn - 1 };
-                    if *turn == 0 {
+                    let is_late = self.last_active.since(self.poll_started) > POLL_TIME_MAX;
+                    *requests_left = if is_late { 0 } else { *requests_left - 1 };
+                    if *requests_left == 0 {
                         break;
                     }
                     continue;
                 }
-                Ok(Head::Partial(size)) => {
+                Ok(FrameStatus::Partial(size)) => {
                     let held = self.reserved.is_some();
                     if !self.poll_reserve(cx, size) {
                         break;
@@ -307,7 +313,7 @@ impl Connection {
                         self.expect_progress();
                     }
                 }
-                Ok(Head::Empty) => {}
+                Ok(FrameStatus::Empty) => {}
             }
             if self.peer_closed || !self.fill(cx)? {
                 break;
@@ -320,25 +326,25 @@ impl Connection {
         self.held.is_none()
             && self.pending.len() < PIPELINE_MAX
             && !self.is_full()
-            && self.answered_bytes < OUTBOUND_MAX
+            && self.ready_bytes < OUTBOUND_MAX
     }
 
-    /// A client that used more than its quota is not read from until it has waited.
-    fn is_paused(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(until) = self.info.visitor.paused_until() else { return false };
+    /// Whether the client is throttled for exceeding its quota. Its requests are not read meanwhile.
+    fn is_throttled(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(until) = self.info.client.throttled_until() else { return false };
         if until.since(self.services.clock.now().mono).is_zero() {
-            self.pause = None;
+            self.throttle = None;
             return false;
         }
-        let timer = match &mut self.pause {
-            Some((of, timer)) if *of == until => timer,
-            pause => &mut pause.insert((until, self.services.clock.sleep_until(until))).1,
+        let timer = match &mut self.throttle {
+            Some((deadline, timer)) if *deadline == until => timer,
+            throttle => &mut throttle.insert((until, self.services.clock.sleep_until(until))).1,
         };
         timer.as_mut().poll(cx).is_pending()
     }
 
     /// Reads once; false when there is nothing to read now.
-    fn fill(&mut self, cx: &mut Context<'_>) -> ControlFlow<End, bool> {
+    fn fill(&mut self, cx: &mut Context<'_>) -> ControlFlow<CloseReason, bool> {
         match self.inbound.poll_read(cx, &mut self.stream) {
             Poll::Pending => ControlFlow::Continue(false),
             Poll::Ready(Ok(0)) => {
@@ -346,12 +352,12 @@ impl Connection {
                 ControlFlow::Continue(false)
             }
             Poll::Ready(Ok(_)) => {
-                if matches!(self.inbound.head(), Ok(Head::Partial(_))) {
+                if matches!(self.inbound.head(), Ok(FrameStatus::Partial(_))) {
                     self.last_active = self.services.clock.now().mono;
                 }
                 ControlFlow::Continue(true)
             }
-            Poll::Ready(Err(error)) => ControlFlow::Break(End::Io(error)),
+            Poll::Ready(Err(error)) => ControlFlow::Break(CloseReason::Io(error)),
         }
     }
 
@@ -361,12 +367,12 @@ impl Connection {
             return true;
         }
         if self.reserving.is_none() {
-            if let Some(reservation) = self.services.edge.budget.try_take(size) {
+            if let Some(reservation) = self.services.limits.budget.try_reserve(size) {
                 self.reserved = Some(reservation);
                 return true;
             }
-            let budget = self.services.edge.budget.clone();
-            self.reserving = Some(Box::pin(async move { budget.take(size).await }));
+            let budget = self.services.limits.budget.clone();
+            self.reserving = Some(Box::pin(async move { budget.reserve(size).await }));
         }
         let Some(wait) = self.reserving.as_mut() else { return false };
         match wait.as_mut().poll(cx) {
@@ -379,12 +385,12 @@ impl Connection {
         }
     }
 
-    /// From here on the client holds a part of the budget that everybody shares, and must use it.
+    /// Starts the stall timeout, because the client now holds part of the shared byte budget.
     fn expect_progress(&mut self) {
         let now = self.services.clock.now().mono;
         self.last_active = now;
-        if self.services.edge.idle_max > STALLED_MAX {
-            self.idle_timer = self.services.clock.sleep_until(now.plus(STALLED_MAX));
+        if self.services.limits.idle_max > STALL_TIMEOUT {
+            self.idle_timer = self.services.clock.sleep_until(now.plus(STALL_TIMEOUT));
         }
     }
 
@@ -394,43 +400,44 @@ impl Connection {
         let now = self.services.clock.now();
         self.last_active = now.mono;
         self.frames_seen = true;
-        self.info.visitor.note_heard(now.mono);
-        let handle =
-            || dispatch::request(&self.services, &self.info, &mut self.client_ids, frame, now);
+        self.info.client.record_request(now.mono);
+        let handle = || {
+            dispatch::client_request(&self.services, &self.info, &mut self.client_ids, frame, now)
+        };
         let dispatched = if size > WORKER_FRAME_MAX { workers::blocking(handle) } else { handle() };
-        self.keep(dispatched, reservation);
+        self.enqueue(dispatched, reservation);
     }
 
-    /// Puts what became of a request behind what is pending.
-    fn keep(&mut self, dispatched: Dispatched, reservation: Option<Reservation>) {
+    /// Queues a dispatched request behind the pending ones.
+    fn enqueue(&mut self, dispatched: Dispatched, reservation: Option<Reservation>) {
         match dispatched {
             Dispatched::Now(outcome) if self.pending.is_empty() => self.finish(outcome),
-            Dispatched::Now(Outcome::Disconnect(reason)) => self.refused = Some(reason),
+            Dispatched::Now(Outcome::Disconnect(reason)) => self.rejection = Some(reason),
             Dispatched::Now(outcome) => {
-                let answer_bytes = outcome.len();
-                self.answered_bytes += answer_bytes;
+                let response_bytes = outcome.len();
+                self.ready_bytes += response_bytes;
                 let reply = Box::pin(std::future::ready(outcome));
-                self.pending.push_back(Pending { reply, answer_bytes, reservation });
+                self.pending.push_back(Pending { reply, response_bytes, reservation });
             }
             Dispatched::Later(reply) => {
-                self.pending.push_back(Pending { reply, answer_bytes: 0, reservation });
+                self.pending.push_back(Pending { reply, response_bytes: 0, reservation });
             }
             Dispatched::Held(held) => self.held = Some((held, reservation)),
         }
     }
 
-    /// Closes a connection that said nothing for too long, did not take its answers or stopped within a
-    /// large frame; otherwise arms the timer again. A client that waits for an answer may be silent.
-    fn poll_idle(&mut self, cx: &mut Context<'_>) -> ControlFlow<End> {
+    /// Closes a connection that is idle, does not read its responses, or stalls in a large frame; otherwise
+    /// rearms the timer. A client that waits for a response is not idle.
+    fn poll_idle(&mut self, cx: &mut Context<'_>) -> ControlFlow<CloseReason> {
         while self.idle_timer.as_mut().poll(cx).is_ready() {
             let now = self.services.clock.now().mono;
             if !self.frames_seen {
-                return ControlFlow::Break(End::Idle);
+                return ControlFlow::Break(CloseReason::Idle);
             }
-            let idle_max = self.services.edge.idle_max;
+            let idle_max = self.services.limits.idle_max;
             let stalled = self.reserved.is_some() && self.may_accept();
-            let silence_max = if stalled { idle_max.min(STALLED_MAX) } else { idle_max };
-            // One that has closed its side can say nothing any more: it is not exempt.
+            let silence_max = if stalled { idle_max.min(STALL_TIMEOUT) } else { idle_max };
+            // A client that has closed its side can send nothing more, so it is not exempt.
             let waits =
                 (!self.pending.is_empty() || self.held.is_some()) && self.outbound.is_empty();
             let exempt = waits && !stalled && !self.peer_closed;
@@ -439,10 +446,10 @@ impl Connection {
             if deadline > now {
                 self.idle_timer = self.services.clock.sleep_until(deadline);
             } else if self.inbound.wake_for_any(&self.stream) {
-                // Bytes of a slow client may have come without waking anybody.
-                self.idle_timer = self.services.clock.sleep_until(now.plus(LAST_LOOK));
+                // A slow client's bytes may have arrived without waking this task.
+                self.idle_timer = self.services.clock.sleep_until(now.plus(FINAL_READ_GRACE));
             } else {
-                return ControlFlow::Break(End::Idle);
+                return ControlFlow::Break(CloseReason::Idle);
             }
         }
         ControlFlow::Continue(())

@@ -1,7 +1,7 @@
-//! The acceptance of connections.
+//! A listener's accept loop.
 //!
-//! Owns: the set of a listener's connection tasks, and their drain at shutdown. Never: reads a
-//! byte of a connection, or decides how many there may be (see [`crate::net::limits`]).
+//! Spawns a task per connection and drains them at shutdown. It reads no connection data; the connection
+//! limits are in [`crate::net::limits`].
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -11,20 +11,20 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::task::JoinSet;
 
-use super::connection::{Connection, End};
-use super::login;
-use crate::net::limits::{Admission, ConnectionLimits, NotAdmitted};
+use super::authentication;
+use super::connection::{CloseReason, Connection};
+use crate::client_session::{ClientSession, ConnectionInfo};
+use crate::net::limits::{ConnectionLimits, ConnectionPermit, LimitExceeded};
 use crate::platform::live_config::Configuration;
 use crate::platform::sockets::{BoundListener, Incoming};
-use crate::platform::stop::Stopping;
+use crate::platform::stop::StopSignal;
 use crate::services::Services;
-use crate::visitor::{ConnectionInfo, Visitor};
 
-/// After `accept` failed for want of descriptors or memory, so that the loop does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The delay after `accept` fails for lack of descriptors or memory, so that the loop does not spin.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Accepts until `stop` turns true, then drains: connections finish what they have accepted.
-pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut stop: Stopping) {
+pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut stop: StopSignal) {
     let stopping = stop.clone();
     let mut tasks = JoinSet::new();
     let mut limits = CurrentLimits::of(&services);
@@ -55,13 +55,13 @@ pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut 
                         Err(reason) => {
                             let (services, stop) = (Arc::clone(&services), stopping.clone());
                             let name = Arc::clone(&listener.name);
-                            tasks.spawn(refuse(services, stop, incoming, name, reason));
+                            tasks.spawn(reject(services, stop, incoming, name, reason));
                         }
                     }
                 },
                 Err(error) => {
                     tracing::warn!(listener = %listener.name, %error, "accept failed");
-                    let resume = services.clock.now().mono.plus(ACCEPT_PAUSE);
+                    let resume = services.clock.now().mono.plus(ACCEPT_BACKOFF);
                     services.clock.sleep_until(resume).await;
                 }
             },
@@ -71,7 +71,7 @@ pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut 
     while tasks.join_next().await.is_some() {}
 }
 
-/// The limits as they are now, made once per configuration.
+/// The current connection limits, rebuilt when the configuration changes.
 #[derive(Debug)]
 struct CurrentLimits {
     of: Arc<Configuration>,
@@ -81,7 +81,7 @@ struct CurrentLimits {
 impl CurrentLimits {
     fn of(services: &Services) -> Self {
         let of = services.configuration();
-        Self { limits: ConnectionLimits::of(&of.broker), of }
+        Self { limits: ConnectionLimits::from_config(&of.broker), of }
     }
 
     fn get(&mut self, services: &Services) -> &ConnectionLimits {
@@ -92,26 +92,26 @@ impl CurrentLimits {
     }
 }
 
-/// Waits for a connection's turn where they come too fast, then for room. An address that has too many, or
-/// makes too many in a second, gets no more.
+/// Waits for the connection rate limit, then for a free slot. Rejects an address that exceeds its own
+/// connection count or rate.
 async fn admit(
     services: &Services,
     limits: &mut CurrentLimits,
     listener: &Arc<str>,
     peer: IpAddr,
-) -> Result<Admission, NotAdmitted> {
+) -> Result<ConnectionPermit, LimitExceeded> {
     let now = services.clock.now().mono;
-    let wait = services.connections.pace(listener, limits.get(services), now);
+    let wait = services.connections.throttle(listener, limits.get(services), now);
     if !wait.is_zero() {
         services.clock.sleep_until(now.plus(wait)).await;
     }
-    let mut told = false;
+    let mut has_warned = false;
     let mut changes = services.config.subscribe();
     loop {
         let freed = services.connections.freed();
         match services.connections.admit(listener, peer, limits.get(services)) {
-            Err(full @ NotAdmitted::Full(_)) => {
-                if !std::mem::replace(&mut told, true) {
+            Err(full @ LimitExceeded::Full(_)) => {
+                if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!("{full}");
                 }
                 tokio::select! {
@@ -123,27 +123,28 @@ async fn admit(
             admitted => {
                 let now = services.clock.now().mono;
                 let (image, quotas) = (services.metadata.image(), &services.quotas);
-                let of_clients = image.security().quotas();
-                let Some(wait) = quotas.too_many_connections(of_clients, peer, now) else {
+                let client_quotas = image.security().quotas();
+                let Some(wait) = quotas.connection_throttle(client_quotas, peer, now) else {
                     return admitted;
                 };
-                services.connections.forget(listener, limits.get(services), now);
-                return Err(NotAdmitted::TooFast { ip: peer, wait });
+                services.connections.unrecord(listener, limits.get(services), now);
+                return Err(LimitExceeded::RateLimited { ip: peer, wait });
             }
         }
     }
 }
 
-/// Closes a connection that was not admitted; that of an address in too much of a hurry not at once.
-async fn refuse(
+/// Closes a connection that was not admitted. If its address exceeds the connection rate, the close is
+/// delayed.
+async fn reject(
     services: Arc<Services>,
-    mut stop: Stopping,
+    mut stop: StopSignal,
     incoming: Incoming,
     listener: Arc<str>,
-    reason: NotAdmitted,
+    reason: LimitExceeded,
 ) {
     let peer = incoming.peer;
-    let NotAdmitted::TooFast { wait, .. } = reason else {
+    let LimitExceeded::RateLimited { wait, .. } = reason else {
         tracing::warn!(%peer, %listener, %reason, "connection refused");
         return;
     };
@@ -155,20 +156,20 @@ async fn refuse(
     }
 }
 
-/// Serves a connection of which `begun` was read already, where there is room for it.
+/// Serves an accepted connection if the limits admit it. `buffered` holds the bytes already read.
 pub(crate) async fn serve_one(
     listener: &BoundListener,
     services: &Arc<Services>,
-    stop: &Stopping,
+    stop: &StopSignal,
     incoming: Incoming,
-    begun: BytesMut,
+    buffered: BytesMut,
 ) {
     let mut limits = CurrentLimits::of(services);
     match admit(services, &mut limits, &listener.name, incoming.peer.ip()).await {
-        Ok(admission) => run(listener, services, stop, incoming, (admission, begun)).await,
+        Ok(admission) => run(listener, services, stop, incoming, (admission, buffered)).await,
         Err(reason) => {
             let (services, name) = (Arc::clone(services), Arc::clone(&listener.name));
-            refuse(services, stop.clone(), incoming, name, reason).await;
+            reject(services, stop.clone(), incoming, name, reason).await;
         }
     }
 }
@@ -177,65 +178,68 @@ pub(crate) async fn serve_one(
 fn run(
     listener: &BoundListener,
     services: &Arc<Services>,
-    stop: &Stopping,
+    stop: &StopSignal,
     incoming: Incoming,
-    (admission, begun): (Admission, BytesMut),
+    (admission, buffered): (ConnectionPermit, BytesMut),
 ) -> impl Future<Output = ()> + Send + 'static {
     let Incoming { stream, local, peer } = incoming;
-    let stranger = ConnectionInfo {
+    let unauthenticated = ConnectionInfo {
         id: services.connections.next_id(),
         peer,
         local: local.unwrap_or(listener.address),
         listener: Arc::clone(&listener.name),
-        visitor: Visitor::default(),
+        client: ClientSession::default(),
     };
     let mut stop = stop.clone();
     let services = Arc::clone(services);
-    ottla_replication::movable::with_turns(async move {
-        let entering = login::enter(&services, stranger, stream, begun);
-        let entered = tokio::select! {
+    ottla_replication::movable::with_inline_scope(async move {
+        let handshake = authentication::authenticate(&services, unauthenticated, stream, buffered);
+        let authenticated = tokio::select! {
             biased;
             () = stop.stopped() => return,
-            entered = entering => entered,
+            authenticated = handshake => authenticated,
         };
-        let Some((info, stream, begun)) = entered else { return };
-        let connection = Connection::new(stream, Arc::clone(&services), Arc::clone(&info), begun);
-        let seat = admission
-            .makes_room
-            .then(|| services.connections.seats.take(Arc::<ConnectionInfo>::clone(&info)));
-        let ends = async {
-            match &seat {
-                Some(seat) => tokio::select! {
+        let Some((info, stream, buffered)) = authenticated else { return };
+        let connection =
+            Connection::new(stream, Arc::clone(&services), Arc::clone(&info), buffered);
+        let slot = admission
+            .is_evictable
+            .then(|| services.connections.eviction.register(Arc::<ConnectionInfo>::clone(&info)));
+        let shutdown = async {
+            match &slot {
+                Some(slot) => tokio::select! {
                     biased;
                     () = stop.stopped() => {}
-                    () = seat.lost() => {}
+                    () = slot.evicted() => {}
                 },
                 None => stop.stopped().await,
             }
         };
-        let end = connection.run(ends).await;
-        if matches!(end, End::Refused(_)) {
-            services.metrics.refused.inc();
+        let end = connection.run(shutdown).await;
+        if matches!(end, CloseReason::Rejected(_)) {
+            services.metrics.rejected_connections.inc();
         }
-        if let (Some(reason), Some(trail)) =
-            (info.visitor.session().failure(), services.access.trail())
+        if let (Some(reason), Some(audit_log)) =
+            (info.client.session().failure(), services.access.audit_log())
         {
-            trail.login(info.peer.ip(), &info.listener, Err(reason.to_owned()));
+            audit_log.record_login(info.peer.ip(), &info.listener, Err(reason.to_owned()));
         }
-        report(&info, end);
+        log_close(&info, end);
         drop(admission);
     })
 }
 
-fn report(info: &ConnectionInfo, end: End) {
+fn log_close(info: &ConnectionInfo, end: CloseReason) {
     let (peer, listener) = (info.peer, &*info.listener);
     match end {
-        End::Refused(reason) => {
+        CloseReason::Rejected(reason) => {
             tracing::warn!(%peer, listener, reason, "connection closed: request refused");
         }
-        End::Io(error) => tracing::debug!(%peer, listener, %error, "connection broke"),
-        End::PeerClosed => tracing::trace!(%peer, listener, "connection closed by its peer"),
-        End::Idle => tracing::debug!(%peer, listener, "idle connection closed"),
-        End::ShuttingDown => tracing::trace!(%peer, listener, "connection drained"),
+        CloseReason::Io(error) => tracing::debug!(%peer, listener, %error, "connection broke"),
+        CloseReason::PeerClosed => {
+            tracing::trace!(%peer, listener, "connection closed by its peer")
+        }
+        CloseReason::Idle => tracing::debug!(%peer, listener, "idle connection closed"),
+        CloseReason::ShuttingDown => tracing::trace!(%peer, listener, "connection drained"),
     }
 }

@@ -1,36 +1,38 @@
-//! The gateway of a container, as the other side of its published ports.
+//! Detects whether this process runs in a container, and finds the gateways of its default routes.
 //!
-//! Owns: whether this process is in a container, and which addresses its default routes lead to: a
-//! client on the host that dials a published port comes from there. Never: decides what such a client is
-//! told. Everything is read below a root directory, so that a test brings its own.
+//! A client on the host that connects to a published port appears to come from a gateway. The parent module
+//! decides which address that client gets. All paths are relative to a root directory, which tests replace.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
-/// What Docker and Podman leave in the file system of a container.
-const MARKS: [&str; 2] = [".dockerenv", "run/.containerenv"];
-/// Where a pod's account is. The gateway of a pod is its node, where nothing is published.
+/// Files that Docker and Podman create in a container.
+const CONTAINER_MARKERS: [&str; 2] = [".dockerenv", "run/.containerenv"];
+/// A pod's service account directory. A pod's gateway is its node, which publishes no ports.
 const KUBERNETES: &str = "var/run/secrets/kubernetes.io";
 const ROUTES_4: &str = "proc/net/route";
 const ROUTES_6: &str = "proc/net/ipv6_route";
 
-/// The gateways of the container that has this root; none where it is no container, or one whose
-/// gateway is not its host.
-pub(crate) fn of_container(root: &Path) -> BTreeSet<IpAddr> {
-    let is_container = MARKS.iter().any(|mark| root.join(mark).exists());
+/// The gateways of the container with this root. Empty outside a container, or if the gateway is not the
+/// container's host.
+pub(crate) fn detect(root: &Path) -> BTreeSet<IpAddr> {
+    let is_container = CONTAINER_MARKERS.iter().any(|mark| root.join(mark).exists());
     if !is_container || root.join(KUBERNETES).exists() {
         return BTreeSet::new();
     }
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
     let (four, six) = (read(ROUTES_4), read(ROUTES_6));
-    four.lines().filter_map(gateway_4).chain(six.lines().filter_map(gateway_6)).collect()
+    four.lines()
+        .filter_map(parse_ipv4_route)
+        .chain(six.lines().filter_map(parse_ipv6_route))
+        .collect()
 }
 
 /// The gateway of a line of `/proc/net/route` that is a default route: `Iface Destination Gateway
 /// Flags RefCnt Use Metric Mask …`, addresses as hexadecimal words of the machine's byte order.
-fn gateway_4(line: &str) -> Option<IpAddr> {
+fn parse_ipv4_route(line: &str) -> Option<IpAddr> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let word = |index: usize| u32::from_str_radix(fields.get(index)?, 16).ok();
     let (destination, gateway, mask) = (word(1)?, word(2)?, word(7)?);
@@ -38,9 +40,9 @@ fn gateway_4(line: &str) -> Option<IpAddr> {
         .then(|| IpAddr::V4(Ipv4Addr::from(gateway.to_ne_bytes())))
 }
 
-/// The same of `/proc/net/ipv6_route`: `destination length source length gateway …`, addresses in the
-/// order of the network.
-fn gateway_6(line: &str) -> Option<IpAddr> {
+/// The same for `/proc/net/ipv6_route`: `destination length source length gateway …`, with addresses in
+/// network byte order.
+fn parse_ipv6_route(line: &str) -> Option<IpAddr> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let address = |index: usize| u128::from_str_radix(fields.get(index)?, 16).ok();
     let (destination, length, gateway) = (address(0)?, address(1)?, address(4)?);
@@ -73,22 +75,22 @@ mod tests {
     #[test]
     fn the_default_routes_of_a_container_are_its_gateways() {
         let expected = ["172.17.0.1", "fd4d:6169::1"].map(|text| text.parse().unwrap());
-        for mark in MARKS {
+        for mark in CONTAINER_MARKERS {
             let root = root(&[(mark, "")]);
-            assert_eq!(of_container(root.path()), BTreeSet::from(expected), "{mark}");
+            assert_eq!(detect(root.path()), BTreeSet::from(expected), "{mark}");
         }
     }
 
     #[test]
-    fn a_machine_and_a_pod_have_none() {
-        assert!(of_container(root(&[]).path()).is_empty());
+    fn a_plain_host_and_a_pod_have_no_gateways() {
+        assert!(detect(root(&[]).path()).is_empty());
         let pod = root(&[(".dockerenv", ""), ("var/run/secrets/kubernetes.io/token", "x")]);
-        assert!(of_container(pod.path()).is_empty());
+        assert!(detect(pod.path()).is_empty());
     }
 
     #[test]
-    fn lines_that_are_no_routes_are_passed_over() {
+    fn malformed_route_lines_are_skipped() {
         let odd = [(ROUTES_4, "eth0 zz\n\n0 0 0\n"), (ROUTES_6, "x\n"), (".dockerenv", "")];
-        assert!(of_container(root(&odd).path()).is_empty());
+        assert!(detect(root(&odd).path()).is_empty());
     }
 }

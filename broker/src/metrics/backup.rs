@@ -1,13 +1,11 @@
-//! Metrics of the metadata backup and of the lease on the object store.
-//!
-//! Owns: their names. Never: accesses the store.
+//! Metrics of the metadata backup and the store lease. Reading them does not access the object store.
 
 use super::exposition::Exposition;
 use crate::services::Services;
 
 pub(super) fn encode(out: &mut Exposition, services: &Services) {
-    let Some(keeper) = &services.backup else { return };
-    let status = keeper.status();
+    let Some(backup) = &services.backup else { return };
+    let status = backup.status();
     out.gauge(
         "ottla_remote_backup_age_seconds",
         "Seconds since the object store last had all metadata and group offsets that this broker backs up",

@@ -1,13 +1,12 @@
-//! What a scrape reads of groups and transactions.
+//! Metrics of groups and transactions, under the names of Kafka's JMX beans and of kafka_exporter.
 //!
-//! Owns: their series, under the names of Kafka's JMX beans and of kafka_exporter. Never: counts, asks or
-//! decides.
+//! This module only reads the coordinators' state and counters, and sends no requests.
 
 use ottla_coordinator::group::{ConsumerGroupState, GroupState, StreamsGroupState};
 
-use super::exposition::{Exposition, Kind, Labels};
+use super::exposition::{Exposition, Labels, MetricType};
 use crate::coordinators::runtime::ShardCounts;
-use crate::coordinators::sharing::Overview;
+use crate::coordinators::share_partitions::SharePartitionStats;
 use crate::maintenance::late_transactions;
 use crate::services::Services;
 
@@ -19,40 +18,42 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
     let transactions = services.transactions.runtime().counts();
     encode_shards(out, "transaction", &transactions);
     encode_transactions(out, services, &transactions);
-    encode_shards(out, "share", &services.shares.runtime().counts());
+    encode_shards(out, "share", &services.share_state.runtime().counts());
     encode_shares(out, services);
 }
 
-/// What members of share groups have of the partitions that are led here.
+/// Encodes share sessions, and the in-flight records of the share partitions that this broker leads.
 fn encode_shares(out: &mut Exposition, services: &Services) {
-    let (sessions, partitions) = services.sharing.sessions.counts();
+    let (sessions, partitions) = services.share_partitions.sessions.counts();
     let name = |of: &str| format!("kafka_server_sharesessioncache_{of}count");
     out.gauge(&name("sharesessions"), "Members of share groups that read from here", sessions);
     out.gauge(&name("sharepartitions"), "Partitions that they read, added up", partitions);
-    let shares = services.sharing.overview();
+    let shares = services.share_partitions.stats();
     let help = "Records that a share group is not done with: locked by a member, waiting for another try, \
                 or on the way to the dead letter topic";
-    let mut family = out.family("ottla_share_group_records", Kind::Gauge, help);
+    let mut family = out.family("ottla_share_group_records", MetricType::Gauge, help);
     for share in &shares {
         let counts = &share.counts;
         let states =
-            [("locked", counts.locked), ("waiting", counts.waiting), ("dying", counts.dying)];
+            [("locked", counts.locked), ("waiting", counts.waiting), ("dying", counts.archiving)];
         for (state, count) in states {
             family.series(&labels(share, Some(state)), count);
         }
     }
     let help = "The most deliveries of a record that a share group is not done with";
-    let mut family = out.family("ottla_share_group_deliveries_max", Kind::Gauge, help);
+    let mut family = out.family("ottla_share_group_deliveries_max", MetricType::Gauge, help);
     for share in &shares {
         family.series(&labels(share, None), share.counts.deliveries);
     }
 }
 
-fn labels(share: &Overview, state: Option<&str>) -> Labels {
+fn labels(share: &SharePartitionStats, state: Option<&str>) -> Labels {
     let (group, topic, partition) = (&share.key.group, &share.topic, &share.key.partition);
     match state {
-        None => Labels::of(&[("consumergroup", group), ("topic", topic), ("partition", partition)]),
-        Some(state) => Labels::of(&[
+        None => {
+            Labels::new(&[("consumergroup", group), ("topic", topic), ("partition", partition)])
+        }
+        Some(state) => Labels::new(&[
             ("consumergroup", group),
             ("topic", topic),
             ("partition", partition),
@@ -69,9 +70,9 @@ fn encode_groups(out: &mut Exposition, services: &Services) {
     });
     let sizes: Vec<(String, usize)> = sizes.into_iter().flatten().collect();
     let name = "kafka_consumergroup_members";
-    let mut family = out.family(name, Kind::Gauge, "Members of a group");
+    let mut family = out.family(name, MetricType::Gauge, "Members of a group");
     for (group, members) in &sizes {
-        family.series(&Labels::of(&[("consumergroup", group)]), members);
+        family.series(&Labels::new(&[("consumergroup", group)]), members);
     }
     let name = "kafka_coordinator_group_groupmetadatamanager_numgroups";
     out.gauge(name, "Groups that this broker coordinates", sizes.len());
@@ -85,7 +86,8 @@ fn encode_groups(out: &mut Exposition, services: &Services) {
         out.gauge(&format!("{name}{suffix}"), &format!("Groups in the state {state}"), count);
     }
     let name = "kafka_server_group_coordinator_metrics_consumer_group_count";
-    let mut family = out.family(name, Kind::Gauge, "Groups of the consumer protocol, by state");
+    let mut family =
+        out.family(name, MetricType::Gauge, "Groups of the consumer protocol, by state");
     for state in [
         ConsumerGroupState::Empty,
         ConsumerGroupState::Assigning,
@@ -94,14 +96,15 @@ fn encode_groups(out: &mut Exposition, services: &Services) {
     ] {
         let count: usize =
             groups.inspect(|shard| shard.count_consumers_in(state)).into_iter().sum();
-        family.series(&Labels::of(&[("state", &state.name())]), count);
+        family.series(&Labels::new(&[("state", &state.name())]), count);
     }
 }
 
 fn encode_streams(out: &mut Exposition, services: &Services) {
     let groups = services.groups.runtime();
     let name = "kafka_server_group_coordinator_metrics_streams_group_count";
-    let mut family = out.family(name, Kind::Gauge, "Groups of the streams protocol, by state");
+    let mut family =
+        out.family(name, MetricType::Gauge, "Groups of the streams protocol, by state");
     for state in [
         StreamsGroupState::Empty,
         StreamsGroupState::NotReady,
@@ -110,28 +113,28 @@ fn encode_streams(out: &mut Exposition, services: &Services) {
         StreamsGroupState::Stable,
     ] {
         let count: usize = groups.inspect(|shard| shard.count_streams_in(state)).into_iter().sum();
-        family.series(&Labels::of(&[("state", &state.name())]), count);
+        family.series(&Labels::new(&[("state", &state.name())]), count);
     }
 }
 
-/// Kafka's rates are told by their counts, as JMX exporters name them.
+/// Kafka's rates are reported as counts, under the names that JMX exporters use.
 fn encode_rebalances(out: &mut Exposition, services: &Services) {
     for (kind, count) in services.groups.rebalances().counts() {
         let name = format!("kafka_server_group_coordinator_metrics_{kind}_rebalance_count");
         let help = "How often groups coordinated here shared their partitions or tasks anew";
-        out.family(&name, Kind::Unknown, help).value(count);
+        out.family(&name, MetricType::Unknown, help).value(count);
     }
 }
 
-/// The partitions of an internal topic that are coordinated here.
+/// Encodes the internal topic partitions that this broker coordinates.
 fn encode_shards(out: &mut Exposition, kind: &str, counts: &ShardCounts) {
     let name = |of: &str| format!("kafka_server_{kind}_coordinator_metrics_{of}");
     let help = "Partitions of the coordinator's topic here, by state";
-    let mut family = out.family(&name("num_partitions"), Kind::Gauge, help);
+    let mut family = out.family(&name("num_partitions"), MetricType::Gauge, help);
     for (state, count) in
         [("active", counts.active), ("loading", counts.loading), ("failed", counts.failed)]
     {
-        family.series(&Labels::of(&[("state", &state)]), count);
+        family.series(&Labels::new(&[("state", &state)]), count);
     }
     let millis = |time: std::time::Duration| time.as_secs_f64() * 1_000.0;
     let help = "Milliseconds that reading a partition took, the longest since the start";
@@ -157,8 +160,8 @@ fn encode_transactions(out: &mut Exposition, services: &Services, shards: &Shard
     let help = "Led partitions with a transaction that should have ended by itself";
     let name = "kafka_server_replicamanager_partitionswithlatetransactionscount";
     out.gauge(name, help, late.count());
-    // Kafka's rate of failures is told by its count, as JMX exporters name it.
+    // Kafka's failure rate is reported as a count, under the name that JMX exporters use.
     let help = "Partitions that were written to and did not belong to their transaction";
     let name = "kafka_server_addpartitionstotxnmanager_verificationfailurerate_count";
-    out.family(name, Kind::Unknown, help).value(services.metrics.transactions.failures());
+    out.family(name, MetricType::Unknown, help).value(services.metrics.transactions.failures());
 }

@@ -1,7 +1,7 @@
-//! The text in which Prometheus reads metrics.
+//! Writes the Prometheus exposition formats.
 //!
-//! Owns: families and series in OpenMetrics, and its translation to Prometheus' older text format. Never:
-//! knows a metric.
+//! Builds families and series in OpenMetrics, and converts them to the older Prometheus text format. It
+//! defines no metrics.
 
 use std::fmt::{Display, Write};
 
@@ -13,7 +13,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The one that `Accept` prefers; plain text where it says nothing of OpenMetrics.
+    /// The format that `Accept` prefers; plain text if it does not list OpenMetrics.
     pub(crate) fn preferred(accept: &str) -> Self {
         let open = quality(accept, "application/openmetrics-text");
         let text = quality(accept, "text/plain");
@@ -28,9 +28,9 @@ impl Format {
     }
 }
 
-/// How much a header such as `Accept` or `Accept-Encoding` wants `name`, from 0 to 1.
+/// The quality value of `name` in a header such as `Accept` or `Accept-Encoding`, from 0 to 1.
 pub(crate) fn quality(header: &str, name: &str) -> f32 {
-    let of = |range: &str| {
+    let parse = |range: &str| {
         let mut parts = range.split(';').map(str::trim);
         if !parts.next()?.eq_ignore_ascii_case(name) {
             return None;
@@ -38,24 +38,24 @@ pub(crate) fn quality(header: &str, name: &str) -> f32 {
         let given = parts.find_map(|part| part.strip_prefix("q="));
         Some(given.map_or(1.0, |text| text.parse().unwrap_or(0.0)))
     };
-    header.split(',').filter_map(of).fold(0.0, f32::max)
+    header.split(',').filter_map(parse).fold(0.0, f32::max)
 }
 
-/// What a family's values are.
+/// The type of a metric family.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(super) enum MetricType {
     Counter,
     Gauge,
-    /// A number under a name that belongs to another type.
+    /// For a value whose name is reserved for another type.
     Unknown,
 }
 
-/// Labels of a series as they are written, made once for all families that have them.
+/// The formatted labels of a series, reusable across families.
 #[derive(Clone, Debug)]
 pub(super) struct Labels(String);
 
 impl Labels {
-    pub(super) fn of(pairs: &[(&str, &dyn Display)]) -> Self {
+    pub(super) fn new(pairs: &[(&str, &dyn Display)]) -> Self {
         let mut text = String::from("{");
         for (index, (name, value)) in pairs.iter().enumerate() {
             let comma = if index > 0 { "," } else { "" };
@@ -68,18 +68,18 @@ impl Labels {
     }
 }
 
-/// OpenMetrics as it is written, family by family.
+/// An OpenMetrics document, built family by family.
 #[derive(Debug, Default)]
 pub(super) struct Exposition(pub(super) String);
 
 impl Exposition {
     /// Begins a family, whose series follow before the next one begins. A counter's name comes without
     /// `_total`.
-    pub(super) fn family(&mut self, name: &str, kind: Kind, help: &str) -> Family<'_> {
+    pub(super) fn family(&mut self, name: &str, kind: MetricType, help: &str) -> Family<'_> {
         let (word, suffix) = match kind {
-            Kind::Counter => ("counter", "_total"),
-            Kind::Gauge => ("gauge", ""),
-            Kind::Unknown => ("unknown", ""),
+            MetricType::Counter => ("counter", "_total"),
+            MetricType::Gauge => ("gauge", ""),
+            MetricType::Unknown => ("unknown", ""),
         };
         self.0.push_str(&format!("# HELP {name} {help}.\n# TYPE {name} {word}\n"));
         Family { text: &mut self.0, name: format!("{name}{suffix}") }
@@ -87,15 +87,15 @@ impl Exposition {
 
     /// A gauge without labels.
     pub(super) fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
-        self.family(name, Kind::Gauge, help).value(value);
+        self.family(name, MetricType::Gauge, help).value(value);
     }
 
     /// A counter without labels; its name comes without `_total`.
     pub(super) fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.family(name, Kind::Counter, help).value(value);
+        self.family(name, MetricType::Counter, help).value(value);
     }
 
-    /// The whole in the format that was asked for.
+    /// Returns the document in the requested format.
     pub(super) fn finish(mut self, format: Format) -> String {
         match format {
             Format::OpenMetrics => {
@@ -119,20 +119,20 @@ impl Family<'_> {
         let _written = writeln!(self.text, "{}{labels} {value}", self.name);
     }
 
-    /// The only one, without labels.
+    /// Writes the family's only series, without labels.
     pub(super) fn value(&mut self, value: impl Display) {
         let _written = writeln!(self.text, "{} {value}", self.name);
     }
 }
 
-/// The older format gives a counter's family the name of its series, has another word for what is unknown,
-/// and neither units nor an end.
+/// Converts OpenMetrics to the older text format. That format names a counter family after its series, uses
+/// "untyped" for "unknown", and has no units or end marker.
 fn to_text(open: &str) -> String {
     let mut text = String::with_capacity(open.len());
     let mut help = None;
     for line in open.lines() {
-        if let Some(said) = line.strip_prefix("# HELP ") {
-            help = said.split_once(' ');
+        if let Some(rest) = line.strip_prefix("# HELP ") {
+            help = rest.split_once(' ');
         } else if let Some((name, kind)) =
             line.strip_prefix("# TYPE ").and_then(|typed| typed.split_once(' '))
         {
@@ -154,11 +154,11 @@ fn to_text(open: &str) -> String {
 mod tests {
     use super::*;
 
-    fn written() -> Exposition {
+    fn sample() -> Exposition {
         let mut all = Exposition::default();
         all.gauge("up", "Whether it is", 1);
-        let mut sent = all.family("sent_bytes", Kind::Counter, "What went out");
-        sent.series(&Labels::of(&[("to", &"a\\\"b\n"), ("partition", &3)]), 7);
+        let mut sent = all.family("sent_bytes", MetricType::Counter, "What went out");
+        sent.series(&Labels::new(&[("to", &"a\\\"b\n"), ("partition", &3)]), 7);
         all
     }
 
@@ -169,16 +169,16 @@ mod tests {
             "# HELP up Whether it is.\n# TYPE up gauge\nup 1\n\
              # HELP sent_bytes What went out.\n# TYPE sent_bytes counter\n{series}# EOF\n"
         );
-        assert_eq!(written().finish(Format::OpenMetrics), open);
+        assert_eq!(sample().finish(Format::OpenMetrics), open);
         let text = format!(
             "# HELP up Whether it is.\n# TYPE up gauge\nup 1\n\
              # HELP sent_bytes_total What went out.\n# TYPE sent_bytes_total counter\n{series}"
         );
-        assert_eq!(written().finish(Format::Text), text);
+        assert_eq!(sample().finish(Format::Text), text);
     }
 
     #[test]
-    fn the_scraper_chooses() {
+    fn the_accept_header_selects_the_format() {
         let prometheus = "application/openmetrics-text;version=1.0.0,\
                           application/openmetrics-text;version=0.0.1;q=0.75,\
                           text/plain;version=0.0.4;q=0.5,*/*;q=0.1";

@@ -1,8 +1,9 @@
-//! Committed offsets and consumer lag, under the names of kafka_exporter.
+//! Metrics of committed offsets and consumer lag, under the names of kafka_exporter.
 //!
-//! Owns: these series, and the ListOffsets requests by which a group's coordinator learns the high watermarks
-//! of partitions that other brokers lead. Never: fails a scrape. Invariant: a sum covers every partition
-//! that the group has committed to, or it is absent and `ottla_consumergroup_lag_unknown_partitions` says so.
+//! A group's coordinator sends ListOffsets to get the high watermarks of partitions that other brokers lead.
+//! A failed request never fails the scrape.
+//! Invariant: a sum covers every partition that the group has committed to. Otherwise it is absent, and
+//! `ottla_consumergroup_lag_unknown_partitions` counts the missing partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use ottla_protocol::messages::ListOffsetsRequest;
 use ottla_protocol::model::{NodeId, PartitionId, TopicName};
 use tokio::task::JoinError;
 
-use super::exposition::{Exposition, Kind, Labels};
+use super::exposition::{Exposition, Labels, MetricType};
 use crate::coordinators::groups::GroupOffset;
 use crate::services::Services;
 
@@ -26,7 +27,7 @@ const LATEST: i64 = -1;
 
 type Partition = (TopicName, i32);
 
-/// The partitions that are asked for in one request.
+/// The key by which partitions are grouped into requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Destination {
     leader: NodeId,
@@ -64,7 +65,7 @@ impl GroupLag {
         Ok(lag)
     }
 
-    /// What this broker knows itself. A follower's high watermark may be old: it stands in only where the
+    /// Collects the locally known values. A follower's high watermark may be stale, so it is used only if the
     /// leader does not respond.
     fn local(services: &Services) -> (Self, Requests) {
         let committed = services.groups.committed_offsets();
@@ -72,7 +73,8 @@ impl GroupLag {
         let image = services.metadata.image();
         let (mut high_watermarks, mut requests) = (BTreeMap::new(), Requests::new());
         for (name, index) in partitions {
-            let replica = services.topics.by_name(&name).and_then(|of| of.partition(index).ok());
+            let replica =
+                services.topics.by_name(&name).and_then(|entry| entry.partition(index).ok());
             if let Some(replica) = replica {
                 high_watermarks.insert((name.clone(), index), replica.high_watermark().get());
             }
@@ -95,7 +97,7 @@ impl GroupLag {
             let (group, topic) = (&committed.group, &committed.partition.topic);
             let index = &committed.partition.partition;
             let labels =
-                Labels::of(&[("consumergroup", group), ("topic", topic), ("partition", index)]);
+                Labels::new(&[("consumergroup", group), ("topic", topic), ("partition", index)]);
             let offset = committed.offset.get();
             let total = totals.entry((group, topic)).or_default();
             total.offsets = total.offsets.saturating_add(offset);
@@ -111,28 +113,28 @@ impl GroupLag {
         }
         let by_topic = |value: fn(&Totals) -> Option<i64>| -> Vec<(Labels, i64)> {
             let each = totals.iter().filter_map(|((group, topic), total)| {
-                Some((Labels::of(&[("consumergroup", group), ("topic", topic)]), value(total)?))
+                Some((Labels::new(&[("consumergroup", group), ("topic", topic)]), value(total)?))
             });
             each.collect()
         };
-        let mut family = |name: &str, kind: Kind, help: &str, all: &[(Labels, i64)]| {
+        let mut family = |name: &str, kind: MetricType, help: &str, all: &[(Labels, i64)]| {
             let mut family = out.family(name, kind, help);
             all.iter().for_each(|(labels, value)| family.series(labels, value));
         };
         let help = "Committed offset of a group";
-        family("kafka_consumergroup_current_offset", Kind::Gauge, help, &offsets);
+        family("kafka_consumergroup_current_offset", MetricType::Gauge, help, &offsets);
         let help = "Records between a group's committed offset and the partition's high watermark";
-        family("kafka_consumergroup_lag", Kind::Gauge, help, &lags);
+        family("kafka_consumergroup_lag", MetricType::Gauge, help, &lags);
         // OpenMetrics does not allow a gauge's name to end in `_sum`.
         let help = "Committed offsets of a group in a topic, added up";
         let sums = by_topic(|total| Some(total.offsets));
-        family("kafka_consumergroup_current_offset_sum", Kind::Unknown, help, &sums);
+        family("kafka_consumergroup_current_offset_sum", MetricType::Unknown, help, &sums);
         let help = "Lag of a group in a topic, where it is known for all partitions";
         let sums = by_topic(|total| (total.unknown_partitions == 0).then_some(total.lag));
-        family("kafka_consumergroup_lag_sum", Kind::Unknown, help, &sums);
+        family("kafka_consumergroup_lag_sum", MetricType::Unknown, help, &sums);
         let help = "Partitions that are missing from a group's lag because no leader responds";
         let unknown = by_topic(|total| Some(total.unknown_partitions));
-        family("ottla_consumergroup_lag_unknown_partitions", Kind::Gauge, help, &unknown);
+        family("ottla_consumergroup_lag_unknown_partitions", MetricType::Gauge, help, &unknown);
     }
 }
 
@@ -140,15 +142,15 @@ fn partition_of(committed: &GroupOffset) -> Partition {
     (committed.partition.topic.clone(), committed.partition.partition.get())
 }
 
-/// Asks one leader; partitions for which it has no answer are left out.
+/// Queries one leader. Partitions without a result are omitted.
 async fn high_watermarks(
     services: &Services,
     leader: NodeId,
     partitions: Vec<Partition>,
 ) -> Vec<(Partition, i64)> {
     let request = request(&partitions);
-    let requests = &services.sharing.keeper.requests;
-    let response = match requests.ask(leader, LIST_OFFSETS, &request, LEADER_TIMEOUT).await {
+    let requests = &services.share_partitions.persister.requests;
+    let response = match requests.send(leader, LIST_OFFSETS, &request, LEADER_TIMEOUT).await {
         Ok(response) => response,
         Err(error) => {
             tracing::debug!(%leader, %error, "no high watermarks for the consumer lag metrics");
@@ -158,8 +160,10 @@ async fn high_watermarks(
     let mut found = Vec::new();
     for topic in &response.topics {
         let name = TopicName::from(topic.name.0.as_str());
-        let answered = topic.partitions.iter().filter(|partition| partition.error_code == 0);
-        found.extend(answered.map(|of| ((name.clone(), of.partition_index), of.offset)));
+        let succeeded = topic.partitions.iter().filter(|partition| partition.error_code == 0);
+        found.extend(
+            succeeded.map(|result| ((name.clone(), result.partition_index), result.offset)),
+        );
     }
     found
 }

@@ -1,25 +1,24 @@
-//! What a scrape reads of partitions.
-//!
-//! Owns: their series, under the names of Kafka's JMX beans and of kafka_exporter. Never: a disk access.
+//! Partition metrics, under the names of Kafka's JMX beans and of kafka_exporter. Reading them does no disk
+//! I/O.
 
 use std::sync::Arc;
 
 use ottla_protocol::model::PartitionId;
 
-use super::exposition::{Exposition, Kind, Labels};
+use super::exposition::{Exposition, Labels, MetricType};
 use super::is_active_controller;
 use crate::metadata::topics::TopicEntry;
 use crate::services::Services;
 
-/// A partition that has a replica here.
+/// A replica on this broker.
 struct Replica {
     labels: Labels,
     bytes: u64,
-    led: Option<Led>,
+    leader_stats: Option<LeaderStats>,
 }
 
-/// What its leader knows of a partition.
-struct Led {
+/// The values that only a partition's leader reports.
+struct LeaderStats {
     leader: i32,
     high_watermark: i64,
     log_start: i64,
@@ -29,24 +28,24 @@ struct Led {
     is_preferred: bool,
 }
 
-impl Led {
-    fn is_behind(&self) -> bool {
+impl LeaderStats {
+    fn is_under_replicated(&self) -> bool {
         self.in_sync < self.replicas
     }
 
-    fn is_below_least(&self) -> bool {
+    fn is_under_min_isr(&self) -> bool {
         self.in_sync < self.min_in_sync
     }
 }
 
-/// One value of a partition as its leader tells it.
-type Value = fn(&Led) -> i64;
+/// Extracts one metric from the leader's values.
+type Value = fn(&LeaderStats) -> i64;
 
 fn count(value: usize) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-const TOLD_BY_LEADERS: &[(&str, &str, Value)] = &[
+const LEADER_METRICS: &[(&str, &str, Value)] = &[
     ("kafka_topic_partition_current_offset", "High watermark of a partition", |of| {
         of.high_watermark
     }),
@@ -61,10 +60,10 @@ const TOLD_BY_LEADERS: &[(&str, &str, Value)] = &[
     (
         "kafka_topic_partition_under_replicated_partition",
         "1 where a replica is not in sync",
-        |of| i64::from(of.is_behind()),
+        |of| i64::from(of.is_under_replicated()),
     ),
     ("kafka_cluster_partition_underminisr", "1 below min.insync.replicas", |of| {
-        i64::from(of.is_below_least())
+        i64::from(of.is_under_min_isr())
     }),
     ("kafka_cluster_partition_atminisr", "1 where no replica may be lost any more", |of| {
         i64::from(of.in_sync == of.min_in_sync)
@@ -73,21 +72,23 @@ const TOLD_BY_LEADERS: &[(&str, &str, Value)] = &[
 
 pub(super) fn encode(out: &mut Exposition, services: &Services) {
     let topics = services.topics.all();
-    let here: Vec<Replica> = topics.iter().flat_map(|topic| replicas(services, topic)).collect();
-    for (name, help, value) in TOLD_BY_LEADERS {
-        let mut family = out.family(name, Kind::Gauge, help);
-        for (labels, led) in here.iter().filter_map(|of| Some((&of.labels, of.led.as_ref()?))) {
+    let local: Vec<Replica> = topics.iter().flat_map(|topic| replicas(services, topic)).collect();
+    for (name, help, value) in LEADER_METRICS {
+        let mut family = out.family(name, MetricType::Gauge, help);
+        for (labels, led) in
+            local.iter().filter_map(|of| Some((&of.labels, of.leader_stats.as_ref()?)))
+        {
             family.series(labels, value(led));
         }
     }
     let mut sizes =
-        out.family("kafka_log_log_size", Kind::Gauge, "Bytes of a partition's segments");
-    here.iter().for_each(|replica| sizes.series(&replica.labels, replica.bytes));
-    encode_counts(out, &topics, &here);
+        out.family("kafka_log_log_size", MetricType::Gauge, "Bytes of a partition's segments");
+    local.iter().for_each(|replica| sizes.series(&replica.labels, replica.bytes));
+    encode_counts(out, &topics, &local);
     if is_active_controller(services) {
         encode_topics(out, services);
     }
-    let offline = if is_active_controller(services) { offline(services, &topics) } else { 0 };
+    let offline = if is_active_controller(services) { offline_count(services, &topics) } else { 0 };
     let help = "Partitions that nobody leads, on the active controller";
     out.gauge("kafka_controller_kafkacontroller_offlinepartitionscount", help, offline);
 }
@@ -101,9 +102,9 @@ fn replicas(services: &Services, topic: &Arc<TopicEntry>) -> Vec<Replica> {
         let Ok((bytes, marks)) = found else { continue };
         let state = assigned.and_then(|topic| topic.partition(PartitionId(index)));
         let leads = partition.is_leader() && !partition.is_offline();
-        let led = state.filter(|_| leads).map(|state| {
+        let leader_stats = state.filter(|_| leads).map(|state| {
             let view = services.leaders.view(topic.id, PartitionId(index), state);
-            Led {
+            LeaderStats {
                 leader: services.node_id.0,
                 high_watermark: marks.high_watermark.get(),
                 log_start: marks.log_start.get(),
@@ -113,14 +114,14 @@ fn replicas(services: &Services, topic: &Arc<TopicEntry>) -> Vec<Replica> {
                 is_preferred: state.preferred_leader() == Some(services.node_id),
             }
         });
-        let labels = Labels::of(&[("topic", &topic.name), ("partition", &index)]);
-        replicas.push(Replica { labels, bytes, led });
+        let labels = Labels::new(&[("topic", &topic.name), ("partition", &index)]);
+        replicas.push(Replica { labels, bytes, leader_stats });
     }
     replicas
 }
 
-fn encode_counts(out: &mut Exposition, topics: &[Arc<TopicEntry>], here: &[Replica]) {
-    let led = || here.iter().filter_map(|replica| replica.led.as_ref());
+fn encode_counts(out: &mut Exposition, topics: &[Arc<TopicEntry>], local: &[Replica]) {
+    let led = || local.iter().filter_map(|replica| replica.leader_stats.as_ref());
     let all: usize = topics.iter().map(|topic| topic.partitions().count()).sum();
     for (name, help, value) in [
         ("partitioncount", "Replicas on this broker", all),
@@ -128,27 +129,27 @@ fn encode_counts(out: &mut Exposition, topics: &[Arc<TopicEntry>], here: &[Repli
         (
             "underreplicatedpartitions",
             "Led partitions with replicas that are not in sync",
-            led().filter(|of| of.is_behind()).count(),
+            led().filter(|stats| stats.is_under_replicated()).count(),
         ),
         (
             "underminisrpartitioncount",
             "Led partitions below min.insync.replicas",
-            led().filter(|of| of.is_below_least()).count(),
+            led().filter(|stats| stats.is_under_min_isr()).count(),
         ),
     ] {
         out.gauge(&format!("kafka_server_replicamanager_{name}"), help, value);
     }
 }
 
-/// What is told once for the whole cluster.
+/// Encodes the cluster-wide metrics.
 fn encode_topics(out: &mut Exposition, services: &Services) {
     let image = services.metadata.image();
     let brokers = image.brokers().filter(|broker| !broker.fenced).count();
     out.gauge("kafka_brokers", "Brokers that take part, on the active controller", brokers);
     let help = "Partitions of a topic, on the active controller";
-    let mut family = out.family("kafka_topic_partitions", Kind::Gauge, help);
+    let mut family = out.family("kafka_topic_partitions", MetricType::Gauge, help);
     for topic in image.topics() {
-        family.series(&Labels::of(&[("topic", &topic.name)]), topic.partitions.len());
+        family.series(&Labels::new(&[("topic", &topic.name)]), topic.partitions.len());
     }
     let states = image.topics().flat_map(|topic| topic.iter());
     out.counter(
@@ -158,8 +159,8 @@ fn encode_topics(out: &mut Exposition, services: &Services) {
     );
 }
 
-/// Partitions of the whole cluster that nobody leads.
-fn offline(services: &Services, topics: &[Arc<TopicEntry>]) -> usize {
+/// The number of partitions in the cluster without a leader.
+fn offline_count(services: &Services, topics: &[Arc<TopicEntry>]) -> usize {
     let image = services.metadata.image();
     let leaderless = |topic: &Arc<ottla_coordinator::metadata::TopicImage>| {
         let of = topic.iter().filter(|(id, state)| {
@@ -173,7 +174,7 @@ fn offline(services: &Services, topics: &[Arc<TopicEntry>]) -> usize {
     };
     match services.cluster() {
         Some(_) => image.topics().map(leaderless).sum(),
-        // One broker's partitions are led by it, or lie in a directory that failed.
+        // A standalone broker leads all partitions, except those in a failed directory.
         None => topics
             .iter()
             .map(|topic| unserved(topic) + topic.partition_count() - topic.partitions().count())

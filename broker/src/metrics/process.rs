@@ -1,7 +1,7 @@
-//! What the operating system counts for this process.
+//! Process metrics from the operating system.
 //!
-//! Owns: the series that every program with a Prometheus client has, and disk traffic under Kafka's names.
-//! Never: fails; what a system does not tell is left out.
+//! These are the standard series of Prometheus clients, and disk traffic under Kafka's names. Values that the
+//! system does not provide are omitted, without an error.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::exposition::Exposition;
 
-/// Of the times in `/proc/self/stat` (`USER_HZ`).
+/// The unit of the times in `/proc/self/stat` (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// A field of a file of lines such as `name: value kB`.
@@ -18,7 +18,7 @@ fn field(text: &str, name: &str) -> Option<u64> {
     value.split_whitespace().next()?.parse().ok()
 }
 
-/// User and system time, which stand behind the command's name, in parentheses.
+/// User plus system time. The fields follow the command name, which is in parentheses.
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, fields) = stat.rsplit_once(") ")?;
     let mut times = fields.split(' ').skip(11).map(|ticks| ticks.parse::<f64>().ok());
@@ -31,23 +31,23 @@ pub(super) fn encode(out: &mut Exposition) {
         out.counter("process_cpu_seconds", "Processor time that was used", seconds);
     }
     let status = read("status");
-    for (name, of, help) in [
+    for (name, key, help) in [
         ("process_resident_memory_bytes", "VmRSS", "Memory in use"),
         ("process_virtual_memory_bytes", "VmSize", "Address space in use"),
     ] {
-        if let Some(kilobytes) = field(&status, of) {
+        if let Some(kilobytes) = field(&status, key) {
             out.gauge(name, help, kilobytes * 1024);
         }
     }
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
-        // One of them is the folder that is being read.
+        // One descriptor belongs to this directory listing.
         out.gauge("process_open_fds", "Open files and sockets", open.count().saturating_sub(1));
     }
-    if let Some(most) = getrlimit(Resource::Nofile).current {
-        out.gauge("process_max_fds", "Most files and sockets that may be open", most);
+    if let Some(limit) = getrlimit(Resource::Nofile).current {
+        out.gauge("process_max_fds", "Most files and sockets that may be open", limit);
     }
     let disk = read("io");
-    for (name, of, help) in [
+    for (name, key, help) in [
         ("kafka_server_kafkaserver_linux_disk_read_bytes", "read_bytes", "Bytes read from disks"),
         (
             "kafka_server_kafkaserver_linux_disk_write_bytes",
@@ -55,7 +55,7 @@ pub(super) fn encode(out: &mut Exposition) {
             "Bytes written to disks",
         ),
     ] {
-        if let Some(bytes) = field(&disk, of) {
+        if let Some(bytes) = field(&disk, key) {
             out.gauge(name, help, bytes);
         }
     }

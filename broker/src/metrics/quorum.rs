@@ -1,44 +1,43 @@
-//! What a scrape reads of the metadata log, its controllers, and the links between nodes.
+//! Metrics of the metadata log, its controllers and the peer links, under the names of Kafka's JMX beans.
 //!
-//! Owns: their series, under the names of Kafka's JMX beans. Never: asks another node. A node that is alone
-//! leads its own log.
+//! Reading them sends no requests. A standalone node reports itself as the leader.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::exposition::{Exposition, Kind, Labels};
+use super::exposition::{Exposition, Labels, MetricType};
 use super::is_active_controller;
-use super::window::Window;
+use super::rate_window::RateWindow;
 use crate::services::Services;
 
-/// What is measured between scrapes.
+/// Rates measured between scrapes.
 #[derive(Debug, Default)]
 pub(super) struct Rates {
-    records: Window,
-    commits: Window,
-    commit_seconds: Window,
+    records: RateWindow,
+    commits: RateWindow,
+    commit_seconds: RateWindow,
 }
 
-/// A node's part in the quorum, in Kafka's words.
-struct Standing {
+/// A node's role in the quorum, in Kafka's terms.
+struct QuorumStatus {
     state: &'static str,
     leader: i32,
     epoch: i32,
     vote: i32,
 }
 
-fn standing(services: &Services) -> Standing {
+fn quorum_status(services: &Services) -> QuorumStatus {
     let me = services.node_id;
     let Some(cluster) = services.cluster() else {
         let log = services.metadata.partition();
-        let epoch = if log.responds() { log.leader_epoch().get() } else { -1 };
-        return Standing { state: "leader", leader: me.0, epoch, vote: me.0 };
+        let epoch = if log.is_responsive() { log.leader_epoch().get() } else { -1 };
+        return QuorumStatus { state: "leader", leader: me.0, epoch, vote: me.0 };
     };
     let controller = cluster.controller();
-    let votes = cluster.metadata.membership().voter_ids().any(|replica| replica.node == me);
-    Standing {
+    let is_voter = cluster.metadata.membership().voter_ids().any(|replica| replica.node == me);
+    QuorumStatus {
         state: match controller.node {
-            _ if controller.here => "leader",
-            _ if !votes => "observer",
+            _ if controller.is_local => "leader",
+            _ if !is_voter => "observer",
             Some(_) => "follower",
             None => "unattached",
         },
@@ -53,11 +52,11 @@ impl Rates {
         let help = "1 on the active controller";
         let active = u8::from(is_active_controller(services));
         out.gauge("kafka_controller_kafkacontroller_activecontrollercount", help, active);
-        let Standing { state, leader, epoch, vote } = standing(services);
+        let QuorumStatus { state, leader, epoch, vote } = quorum_status(services);
         let name = |of: &str| format!("kafka_server_raftmetrics_{of}");
         let help = "1, with this node's part in the metadata quorum as label";
-        let labels = Labels::of(&[("current_state", &state)]);
-        out.family(&name("current_state"), Kind::Gauge, help).series(&labels, 1);
+        let labels = Labels::new(&[("current_state", &state)]);
+        out.family(&name("current_state"), MetricType::Gauge, help).series(&labels, 1);
         let log = services.metadata.partition();
         for (of, help, value) in [
             ("current_leader", "The active controller, -1 where none is known", i64::from(leader)),
@@ -69,8 +68,9 @@ impl Rates {
             out.gauge(&name(of), help, value);
         }
         let help = "Metadata voters that this node does not hear, or whose disk is gone";
-        let missing =
-            services.cluster().map_or(0, |cluster| crate::cluster::voters::missing(cluster));
+        let missing = services
+            .cluster()
+            .map_or(0, |cluster| crate::cluster::voters::unavailable_count(cluster));
         out.gauge("ottla_metadata_voters_missing", help, missing);
         self.encode_rates(out, services, state == "leader");
         encode_links(out, services);
@@ -127,8 +127,8 @@ fn encode_links(out: &mut Exposition, services: &Services) {
         out.counter(name, help, counter.load(Ordering::Relaxed));
     }
     let help = "From a heartbeat to its answer, the last one";
-    let mut family = out.family("ottla_peer_round_trip_seconds", Kind::Gauge, help);
+    let mut family = out.family("ottla_peer_round_trip_seconds", MetricType::Gauge, help);
     for (node, took) in cluster.peers.round_trips() {
-        family.series(&Labels::of(&[("node", &node)]), took.as_secs_f64());
+        family.series(&Labels::new(&[("node", &node)]), took.as_secs_f64());
     }
 }

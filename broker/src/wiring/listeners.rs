@@ -1,7 +1,7 @@
-//! Where the broker listens, and what others are told of that.
+//! Binds the broker's listeners and computes their advertised addresses.
 //!
-//! Owns: binding every socket, ports of `0`, the addresses for clients, for other brokers and for the
-//! cluster's metadata. Never: accepts.
+//! Resolves port `0`, and derives the addresses for clients, peers and the cluster metadata. It accepts no
+//! connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,52 +16,52 @@ use ottla_protocol::model::NodeId;
 use tokio::net::TcpListener;
 
 use super::StartError;
-use crate::cluster::addresses::is_every_interface;
+use crate::cluster::addresses::is_wildcard_host;
 use crate::endpoints::{Advertised, Endpoints, gateway};
-use crate::platform::host::{Host, machine_name};
-use crate::platform::sockets::{self, Addresses, BoundListener, SocketOptions};
+use crate::platform::host::{Host, read_hostname};
+use crate::platform::sockets::{self, BoundListener, ListenAddresses, SocketOptions};
 
-/// Whether other brokers connect to a listener: controller listeners, or that of brokers among themselves
-/// where a node has none.
+/// Whether peers connect to this listener: a controller listener, or the inter-broker listener if the node
+/// has none.
 pub(super) fn is_for_peers(config: &BrokerConfig, listener: &str) -> bool {
-    let role = |name: &str| config.listeners.listeners.iter().find(|of| of.name == *name);
+    let role = |name: &str| config.listeners.listeners.iter().find(|entry| entry.name == *name);
     let controllers =
-        config.listeners.listeners.iter().any(|of| of.role == ListenerRole::Controller);
+        config.listeners.listeners.iter().any(|entry| entry.role == ListenerRole::Controller);
     if controllers {
-        return role(listener).is_some_and(|of| of.role == ListenerRole::Controller);
+        return role(listener).is_some_and(|entry| entry.role == ListenerRole::Controller);
     }
     listener == config.listeners.inter_broker
 }
 
 /// Where peers find this node, as `host:port`.
-pub(super) fn own_address(
+pub(super) fn local_peer_address(
     config: &BrokerConfig,
     ports: &[BoundListener],
     all: &[BoundListener],
 ) -> String {
     let Some(port) = ports.first() else { return String::new() };
     let known = advertised(config, std::slice::from_ref(port));
-    let host = known.first().map(|end| end.host.clone()).unwrap_or_default();
+    let host = known.first().map(|endpoint| endpoint.host.clone()).unwrap_or_default();
     let specified = host.parse::<IpAddr>().is_ok_and(|address| !address.is_unspecified());
-    let host = if specified { host } else { told_host(&advertised(config, all)) };
+    let host = if specified { host } else { advertised_host(&advertised(config, all)) };
     if host.contains(':') {
         return format!("[{host}]:{}", port.address.port());
     }
     format!("{host}:{}", port.address.port())
 }
 
-/// A host that clients are told is one that peers may use as well.
-fn told_host(endpoints: &[Endpoint]) -> String {
-    let told = endpoints.iter().find(|end| !is_every_interface(&end.host));
-    let host = told.map(|end| end.host.clone()).or_else(machine_name);
+/// A host advertised to clients, which peers can use as well.
+fn advertised_host(endpoints: &[Endpoint]) -> String {
+    let specific = endpoints.iter().find(|endpoint| !is_wildcard_host(&endpoint.host));
+    let host = specific.map(|endpoint| endpoint.host.clone()).or_else(read_hostname);
     host.unwrap_or_else(|| "localhost".to_owned())
 }
 
-/// Gives listeners on every interface a host that other machines can reach.
-pub(super) fn name_hosts(endpoints: &mut [Endpoint]) {
-    let host = told_host(endpoints);
-    let unnamed = endpoints.iter_mut().filter(|end| is_every_interface(&end.host));
-    unnamed.for_each(|end| end.host.clone_from(&host));
+/// Replaces wildcard hosts with a host that other machines can reach.
+pub(super) fn replace_wildcard_hosts(endpoints: &mut [Endpoint]) {
+    let host = advertised_host(endpoints);
+    let unnamed = endpoints.iter_mut().filter(|endpoint| is_wildcard_host(&endpoint.host));
+    unnamed.for_each(|endpoint| endpoint.host.clone_from(&host));
 }
 
 pub(super) async fn bind_all(
@@ -76,10 +76,10 @@ pub(super) async fn bind_all(
         only_v6: false,
     };
     let mut bound = Vec::new();
-    for wanted in &config.listeners.listeners {
-        let place = Place::of(wanted);
-        let listening = sockets::bind(host, &wanted.name, place.addresses()?, options).await;
-        bound.push(listening.map_err(|error| place.refused(error))?);
+    for listener in &config.listeners.listeners {
+        let target = BindTarget::new(listener);
+        let listening = sockets::bind(host, &listener.name, target.addresses()?, options).await;
+        bound.push(listening.map_err(|error| target.bind_error(error))?);
     }
     Ok(bound)
 }
@@ -89,64 +89,66 @@ pub(super) async fn bind_all(
 pub(super) fn check_addresses(
     config: &BrokerConfig,
 ) -> Result<Vec<(Arc<str>, SocketAddr)>, StartError> {
-    let local = |place: Place<'_>| {
-        let address = place.addresses()?.first;
+    let local = |target: BindTarget<'_>| {
+        let address = target.addresses()?.primary;
         // An unconnected UDP socket on any port: the configured port may belong to the running broker.
-        UdpSocket::bind((address.ip(), 0)).map_err(|error| place.refused(error))?;
+        UdpSocket::bind((address.ip(), 0)).map_err(|error| target.bind_error(error))?;
         Ok::<_, StartError>(address)
     };
     let mut all = Vec::new();
     for listener in &config.listeners.listeners {
-        all.push((Arc::<str>::from(listener.name.as_str()), local(Place::of(listener))?));
+        all.push((Arc::<str>::from(listener.name.as_str()), local(BindTarget::new(listener))?));
     }
     if let Some(http) = &config.http {
-        let place = Place { listener: HTTP, host: &http.host, port: http.port };
-        let own = local(place)?;
-        let overlaps =
-            |ip: IpAddr| ip == own.ip() || ip.is_unspecified() || own.ip().is_unspecified();
-        if own.port() != 0 && all.iter().any(|(_, it)| it.port() == own.port() && overlaps(it.ip()))
+        let target = BindTarget { listener: HTTP, host: &http.host, port: http.port };
+        let http_address = local(target)?;
+        let overlaps = |ip: IpAddr| {
+            ip == http_address.ip() || ip.is_unspecified() || http_address.ip().is_unspecified()
+        };
+        if http_address.port() != 0
+            && all.iter().any(|(_, it)| it.port() == http_address.port() && overlaps(it.ip()))
         {
-            return Err(place.refused(io::ErrorKind::AddrInUse.into()));
+            return Err(target.bind_error(io::ErrorKind::AddrInUse.into()));
         }
     }
     all.retain(|(name, _)| is_for_peers(config, name));
     Ok(all)
 }
 
-/// Health and metrics are for the operating system's users: a simulated host has none.
+/// Binds the HTTP port. A simulated host has none.
 pub(super) fn bind_http(
     host: &Host,
     config: &BrokerConfig,
 ) -> Result<Option<TcpListener>, StartError> {
     let (Some(http), Host::System) = (&config.http, host) else { return Ok(None) };
-    let place = Place { listener: HTTP, host: &http.host, port: http.port };
-    let bound = sockets::bind_socket(place.addresses()?.first, SocketOptions::default());
-    bound.map(Some).map_err(|error| place.refused(error))
+    let target = BindTarget { listener: HTTP, host: &http.host, port: http.port };
+    let bound = sockets::bind_socket(target.addresses()?.primary, SocketOptions::default());
+    bound.map(Some).map_err(|error| target.bind_error(error))
 }
 
-/// What messages call the HTTP port.
+/// The name of the HTTP port in error messages.
 const HTTP: &str = "HTTP";
 
-/// Where one listener is to be, for messages.
+/// A listener's name and configured address, for binding and error messages.
 #[derive(Clone, Copy, Debug)]
-struct Place<'a> {
+struct BindTarget<'a> {
     listener: &'a str,
     host: &'a str,
     port: u16,
 }
 
-impl<'a> Place<'a> {
-    fn of(listener: &'a Listener) -> Self {
+impl<'a> BindTarget<'a> {
+    fn new(listener: &'a Listener) -> Self {
         let host = listener.host.as_deref().unwrap_or("0.0.0.0");
         Self { listener: &listener.name, host, port: listener.port }
     }
 
-    /// All interfaces and `localhost` are places of IPv4 and of IPv6: many clients try only the
-    /// latter.
-    fn addresses(self) -> Result<Addresses, StartError> {
-        let both = |first: Ipv4Addr, twin: Ipv6Addr| Addresses {
-            first: SocketAddr::from((first, self.port)),
-            twin: Some(SocketAddr::from((twin, self.port))),
+    /// The addresses to bind. The wildcard and `localhost` bind both IPv4 and IPv6, because many clients try
+    /// only IPv6.
+    fn addresses(self) -> Result<ListenAddresses, StartError> {
+        let both = |primary: Ipv4Addr, twin: Ipv6Addr| ListenAddresses {
+            primary: SocketAddr::from((primary, self.port)),
+            ipv6: Some(SocketAddr::from((twin, self.port))),
         };
         match self.host {
             "0.0.0.0" => return Ok(both(Ipv4Addr::UNSPECIFIED, Ipv6Addr::UNSPECIFIED)),
@@ -154,16 +156,17 @@ impl<'a> Place<'a> {
             _ => {}
         }
         let mut resolved =
-            (self.host, self.port).to_socket_addrs().map_err(|error| self.refused(error))?;
-        let first = resolved.next().ok_or_else(|| self.refused(io::ErrorKind::NotFound.into()))?;
-        Ok(Addresses { first, twin: None })
+            (self.host, self.port).to_socket_addrs().map_err(|error| self.bind_error(error))?;
+        let primary =
+            resolved.next().ok_or_else(|| self.bind_error(io::ErrorKind::NotFound.into()))?;
+        Ok(ListenAddresses { primary, ipv6: None })
     }
 
-    fn refused(self, error: io::Error) -> StartError {
+    fn bind_error(self, error: io::Error) -> StartError {
         StartError::Bind {
             listener: self.listener.to_owned(),
             address: format!("{}:{}", self.host, self.port),
-            cure: match error.kind() {
+            hint: match error.kind() {
                 io::ErrorKind::AddrInUse if self.listener == HTTP => {
                     "Another process has this port: set ottla.http.listener to another one, or to \
                      nothing"
@@ -182,7 +185,7 @@ impl<'a> Place<'a> {
     }
 }
 
-/// What clients are told, with the ports that were really bound.
+/// The addresses advertised to clients, with the ports that were actually bound.
 pub(super) fn endpoints(
     config: &BrokerConfig,
     bound: &[BoundListener],
@@ -213,20 +216,21 @@ pub(super) fn endpoints(
     Endpoints::new(node_id, config.node.rack.clone(), by_listener, gateways)
 }
 
-/// Said aloud where it applies: it is a guess, and `advertised.listeners` overrides it.
+/// Detects the container's gateways. Logs a warning for each, because this is a heuristic that
+/// `advertised.listeners` overrides.
 pub(super) fn gateways(
     host: &Host,
     config: &BrokerConfig,
     bound: &[BoundListener],
 ) -> BTreeSet<IpAddr> {
-    // From outside nobody reaches a loopback address.
+    // A loopback address is unreachable from outside the container.
     if bound.iter().all(|bound| bound.address.ip().is_loopback()) {
         return BTreeSet::new();
     }
     if !matches!(host, Host::System) || config.listeners.advertised != AdvertisedListeners::Auto {
         return BTreeSet::new();
     }
-    let gateways = gateway::of_container(Path::new("/"));
+    let gateways = gateway::detect(Path::new("/"));
     for gateway in &gateways {
         tracing::warn!(
             %gateway,
@@ -238,15 +242,15 @@ pub(super) fn gateways(
     gateways
 }
 
-/// Bound to every address, a client is answered with the one it used.
+/// A listener on the wildcard address advertises the address that each client used.
 fn default_address(bound: &BoundListener) -> Advertised {
     if bound.address.ip().is_unspecified() {
-        return Advertised::AsReached;
+        return Advertised::LocalAddress;
     }
     Advertised::Address { host: bound.address.ip().to_string(), port: bound.address.port() }
 }
 
-/// What this broker says of its listeners to the cluster.
+/// The endpoints that this broker registers with the cluster.
 pub(super) fn advertised(config: &BrokerConfig, bound: &[BoundListener]) -> Vec<Endpoint> {
     let advertised = match &config.listeners.advertised {
         AdvertisedListeners::Fixed(all) => all.as_slice(),
@@ -266,8 +270,8 @@ pub(super) fn advertised(config: &BrokerConfig, bound: &[BoundListener]) -> Vec<
     bound.iter().map(endpoint).collect()
 }
 
-/// What a bound listener speaks.
+/// The security protocol of a bound listener.
 pub(super) fn protocol(config: &BrokerConfig, bound: &BoundListener) -> SecurityProtocol {
-    let of = config.listeners.listeners.iter().find(|of| of.name == *bound.name);
-    of.map_or(SecurityProtocol::Plaintext, |of| of.protocol)
+    let entry = config.listeners.listeners.iter().find(|entry| entry.name == *bound.name);
+    entry.map_or(SecurityProtocol::Plaintext, |entry| entry.protocol)
 }

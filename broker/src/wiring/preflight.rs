@@ -1,7 +1,7 @@
-//! The first part of a start, which binds no port and writes nothing, and `config check` on top of it.
+//! The startup checks that bind no port and write nothing, and `config check`, which reuses them.
 //!
-//! Owns: every refusal that follows from the configuration and the files that it names. Never: a rule of its
-//! own; [`check`] calls what the start calls. A new step of the start that can refuse a configuration belongs
+//! Finds every error that follows from the configuration and the files that it names. [`check`] has no rules
+//! of its own: it calls the same code as startup. A new startup step that can reject a configuration belongs
 //! in [`Preflight::run`], so that `config check` has it too.
 
 use std::io;
@@ -18,19 +18,19 @@ use ottla_storage::fs::FileSystem;
 use ottla_storage::log_dir::{LogDirError, is_blank};
 
 use super::listeners::check_addresses;
-use super::peers::Links;
-use super::{BrokerOptions, StartError, storage, tiers};
-use crate::access::{Access, AccessError};
+use super::peer_auth::PeerAuthSetup;
+use super::{BrokerOptions, StartError, remote_store, storage};
+use crate::access_control::{AccessControl, AccessError};
 use crate::audit;
 use crate::cluster::identity::IdentityFile;
-use crate::cluster::plan::Plan;
+use crate::cluster::mode::ClusterMode;
 use crate::platform::clock::SystemClock;
 use crate::platform::live_config::Configuration;
 
-/// What a start builds from the configuration alone.
+/// The components that startup builds from the configuration alone.
 pub(super) struct Preflight {
-    pub(super) access: Access,
-    pub(super) tier: Option<tiers::Place>,
+    pub(super) access: AccessControl,
+    pub(super) tier: Option<remote_store::StoreSetup>,
 }
 
 impl Preflight {
@@ -40,31 +40,35 @@ impl Preflight {
         disk: (&Arc<dyn FileSystem>, &[PathBuf]),
         store: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Self, StartError> {
-        let access = Access::new(config, machine)?;
-        Ok(Self { access, tier: tiers::Place::of(config, machine, disk, store)? })
+        let access = AccessControl::new(config, machine)?;
+        Ok(Self {
+            access,
+            tier: remote_store::StoreSetup::from_config(config, machine, disk, store)?,
+        })
     }
 }
 
-/// Finds what would stop a broker from starting, without starting it. Logs the same warnings as a start.
+/// Finds errors that would stop a broker from starting, without starting it. Logs the same warnings as
+/// startup.
 ///
 /// # Errors
-/// The error that the start would end with. Ports in use and other nodes are not looked at.
+/// The error that startup would return. Ports in use and other nodes are not checked.
 pub fn check(options: BrokerOptions) -> Result<(), StartError> {
     // A runtime that is never driven: tasks such as the download of OAuth keys are spawned but never run.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(StartError::Runtime)?;
     let entered = runtime.enter();
-    let checked = check_entered(options);
+    let checked = check_in_runtime(options);
     drop(entered);
     runtime.shutdown_background();
     checked
 }
 
-fn check_entered(options: BrokerOptions) -> Result<(), StartError> {
-    let mut config = Configuration::of(options.config)?.broker;
+fn check_in_runtime(options: BrokerOptions) -> Result<(), StartError> {
+    let mut config = Configuration::from_layers(options.config)?.broker;
     // Opening the audit log would create it.
     if let Some(audit) = config.security.audit.take() {
-        audit::check(&audit.place).map_err(AccessError::from)?;
+        audit::check(&audit.destination).map_err(AccessError::from)?;
     }
     let (fs, dirs) = storage(&options.storage, &config);
     let machine = Machine { clock: SystemClock::shared(), host: options.host };
@@ -73,18 +77,18 @@ fn check_entered(options: BrokerOptions) -> Result<(), StartError> {
     check_directories(&*fs, &dirs, NodeId(config.node.node_id)).map_err(OpenError::Directory)?;
     let file = IdentityFile::new(fs, dirs);
     let numbers: Vec<u16> = ports.iter().map(|(_, address)| address.port()).collect();
-    if Plan::of(&config, &file, &numbers) == Plan::Alone {
+    if ClusterMode::detect(&config, &file, &numbers) == ClusterMode::Standalone {
         return Ok(());
     }
-    let links = Links::new(&config, ports.first(), &machine.host, &access, &machine.clock)?;
+    let links = PeerAuthSetup::new(&config, ports.first(), &machine.host, &access, &machine.clock)?;
     // Only a start can tell whether such a node forms a cluster or joins one that exists.
-    match links.refusal_to_form.filter(|_| config.node.quorum.is_controller && file.is_new()) {
-        Some(refusal) => Err(StartError::OpenCluster(refusal)),
+    match links.formation_error.filter(|_| config.node.quorum.is_controller && file.is_new()) {
+        Some(reason) => Err(StartError::OpenCluster(reason)),
         None => Ok(()),
     }
 }
 
-/// Refuses log directories of another node, and a list in which no directory can be created.
+/// Rejects log directories of another node, and a list in which no directory can be created.
 fn check_directories(
     fs: &dyn FileSystem,
     dirs: &[PathBuf],

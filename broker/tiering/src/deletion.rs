@@ -1,181 +1,195 @@
-//! Letting go of what is in the store.
+//! Applies `retention.*` to remote segments: advances a partition's start offset and deletes the segments
+//! below it.
 //!
-//! Owns: how far `retention.*` moves a partition's start, and deleting the segments before it. Never: records
-//! that may still be read. Invariant: the start is moved first, then objects go, then the list that named
-//! them.
+//! Readable records are never deleted. Invariant: the start offset moves first, then the objects are deleted,
+//! and last the list that named them.
 
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use ottla_objects::StoreError;
 use ottla_protocol::model::{MonoTime, Offset};
-use ottla_remote::list::Segment;
-use ottla_remote::note::{NextList, Step, Work};
-use ottla_remote::retention::{Fate, Limits, Retention};
-use ottla_remote::{List, ListId, ObjectKind, Totals};
+use ottla_remote::retention::{Retention, RetentionLimits, RetentionOutcome};
+use ottla_remote::segment_list::Segment;
+use ottla_remote::upload_state::{NextList, Step, StepKind};
+use ottla_remote::{ListId, ObjectKind, SegmentList, Totals};
 
-use crate::copying::{Attempt, Ready, oldest};
-use crate::counts::DeleteLag;
-use crate::current::Current;
-use crate::failure::Failure;
-use crate::lists::{Lists, Walk};
-use crate::rules::Rules;
-use crate::tools::Tools;
+use crate::attempt::{Attempt, PreparedList, oldest};
+use crate::context::TieringContext;
+use crate::error::TieringError;
+use crate::partition_view::PartitionView;
+use crate::policy::TieringPolicy;
+use crate::segment_lists::{ListLoader, SegmentCursor};
+use crate::stats::DeleteLag;
 
-/// So many segments go with one change of the list. It drops one page at the most.
-const AT_ONCE: usize = 256;
-/// So many of them at the same time.
-const SIDE_BY_SIDE: usize = 16;
-/// So many are looked at before the start is moved.
-const LOOKED_AT: usize = 4_096;
-/// How long a store is left alone that does not let us delete: all else goes on.
-const REFUSED_FOR: Duration = Duration::from_secs(5 * 60);
+/// The maximum number of segments removed by one change of the list. It drops at most one page.
+const SEGMENTS_PER_STEP: usize = 256;
+/// The number of segments deleted concurrently.
+const CONCURRENCY: usize = 16;
+/// The maximum number of segments scanned before the start offset is advanced.
+const SCANNED_MAX: usize = 4_096;
+/// How long deletion waits after the store rejects a delete. Other work continues.
+const REJECTION_BACKOFF: Duration = Duration::from_secs(5 * 60);
 
 /// Deletes segments of one partition.
 #[derive(Debug, Default)]
-pub(crate) struct Deletion {
-    /// The store refused: it is asked to delete again then.
-    refused_until: MonoTime,
-    /// Nothing was to be done: it is looked again then.
-    rests_until: MonoTime,
+pub(crate) struct SegmentDeleter {
+    /// When to retry after the store rejected a delete.
+    retry_at: MonoTime,
+    /// When to check again after there was nothing to delete.
+    idle_until: MonoTime,
 }
 
-fn lists<'a>(tools: &'a Tools, current: &Current) -> Lists<'a> {
+fn lists<'a>(context: &'a TieringContext, current: &PartitionView) -> ListLoader<'a> {
     let (topic_id, partition) = (current.topic_id(), current.partition());
-    Lists { store: &*tools.store, topic_id, partition }
+    ListLoader { store: &*context.store, topic_id, partition }
 }
 
-/// Below it nothing is read any more.
-fn end_of_gone(current: &Current) -> Offset {
-    if current.note.closing { Offset(i64::MAX) } else { current.start }
+/// The offset below which records can no longer be read.
+fn deletable_below(current: &PartitionView) -> Offset {
+    if current.upload_state.is_disabling { Offset(i64::MAX) } else { current.start }
 }
 
-impl Deletion {
-    /// Whether there may be something to do, as far as it is known without the store.
-    pub(crate) fn is_due(&self, tools: &Tools, current: &Current, rules: &Rules) -> bool {
-        let now = tools.clock.now().mono;
-        let Some(oldest) = current.note.oldest.filter(|_| now >= self.rests_until) else {
+impl SegmentDeleter {
+    /// Whether deletion may be due, judged without a store request.
+    pub(crate) fn is_due(
+        &self,
+        context: &TieringContext,
+        current: &PartitionView,
+        rules: &TieringPolicy,
+    ) -> bool {
+        let now = context.clock.now().mono;
+        let Some(oldest) = current.upload_state.oldest.filter(|_| now >= self.idle_until) else {
             return false;
         };
-        if oldest.to <= end_of_gone(current) && self.may_delete(now, current) {
+        if oldest.to <= deletable_below(current) && self.may_delete(now, current) {
             return true;
         }
-        if !rules.is_tiered || current.note.closing || current.start >= current.copied {
+        if !rules.is_tiered
+            || current.upload_state.is_disabling
+            || current.start >= current.uploaded
+        {
             return false;
         }
-        let (limits, totals) = (rules.limits, current.note.totals);
+        let (limits, totals) = (rules.limits, current.upload_state.totals);
         let mut retention =
-            Retention::new(limits, current.source.bytes + totals.bytes, tools.wall());
-        // What may not be deleted hides the oldest one that is read.
+            Retention::new(limits, current.source.bytes + totals.bytes, context.wall());
+        // A segment that could not be deleted hides the oldest readable one.
         if oldest.to <= current.start {
-            return limits != Limits::default();
+            return limits != RetentionLimits::default();
         }
-        retention.next(oldest.bytes, oldest.max_timestamp) != Fate::Stays
+        retention.evaluate(oldest.bytes, oldest.max_timestamp) != RetentionOutcome::Keep
     }
 
-    fn may_delete(&self, now: MonoTime, current: &Current) -> bool {
-        now >= self.refused_until && current.note.can_have_room()
+    fn may_delete(&self, now: MonoTime, current: &PartitionView) -> bool {
+        now >= self.retry_at && current.upload_state.can_free_capacity()
     }
 
-    /// There was nothing to do, whatever it looked like.
-    pub(crate) fn rest(&mut self, tools: &Tools) {
-        let interval = tools.config.get().broker.remote.task_interval;
-        self.rests_until = tools.clock.now().mono.plus(interval);
+    /// Postpones the next check, after a round found nothing to delete.
+    pub(crate) fn postpone(&mut self, context: &TieringContext) {
+        let interval = context.config.get().broker.remote.task_interval;
+        self.idle_until = context.clock.now().mono.plus(interval);
     }
 
-    /// Deletes the oldest segments of which nothing may be read any more; what is answered is to be finished.
-    /// `None` where there is nothing to do.
+    /// Deletes the oldest segments that have no readable records. Returns the step that the caller must
+    /// finish, or `None` if there is nothing to do.
     pub(crate) async fn run(
         &mut self,
-        tools: &Tools,
-        current: &mut Current,
-    ) -> Result<Option<Attempt>, Failure> {
-        let below = end_of_gone(current);
-        let has_some = current.note.oldest.is_some_and(|oldest| oldest.to <= below);
-        let may_delete = self.may_delete(tools.clock.now().mono, current);
-        let (Some(id), true) = (current.note.list.filter(|_| has_some), may_delete) else {
+        context: &TieringContext,
+        current: &mut PartitionView,
+    ) -> Result<Option<Attempt>, TieringError> {
+        let below = deletable_below(current);
+        let has_expired = current.upload_state.oldest.is_some_and(|oldest| oldest.to <= below);
+        let may_delete = self.may_delete(context.clock.now().mono, current);
+        let (Some(id), true) = (current.upload_state.list.filter(|_| has_expired), may_delete)
+        else {
             return Ok(None);
         };
-        let list = lists(tools, current).list(id).await?;
-        let lag = waiting(&list, below);
-        tools.counts.set_delete_lag(current.led.name(), lag);
-        let mut walk = Walk::over(&list, lists(tools, current));
-        let (mut gone, mut rest) = (Vec::new(), walk.next().await?);
-        while let Some(segment) = rest.take_if(|it| it.to <= below && gone.len() < AT_ONCE) {
-            gone.push(segment);
-            rest = walk.next().await?;
+        let list = lists(context, current).list(id).await?;
+        let lag = delete_lag(&list, below);
+        context.stats.set_delete_lag(current.leader.name(), lag);
+        let mut cursor = SegmentCursor::new(&list, lists(context, current));
+        let (mut removed, mut first_kept) = (Vec::new(), cursor.next().await?);
+        while let Some(segment) =
+            first_kept.take_if(|it| it.to <= below && removed.len() < SEGMENTS_PER_STEP)
+        {
+            removed.push(segment);
+            first_kept = cursor.next().await?;
         }
-        let deleted = self.delete_all(tools, current, &gone).await?;
-        rest = gone.drain(deleted..).next().or(rest);
-        let Some(to) = gone.last().map(|last| last.to) else { return Ok(None) };
-        let freed: u64 = gone.iter().map(|segment| segment.bytes).sum();
+        let deleted = self.delete_all(context, current, &removed).await?;
+        first_kept = removed.drain(deleted..).next().or(first_kept);
+        let Some(to) = removed.last().map(|last| last.to) else { return Ok(None) };
+        let freed: u64 = removed.iter().map(|segment| segment.bytes).sum();
         let lag = DeleteLag {
-            segments: lag.segments.saturating_sub(gone.len() as u64),
+            segments: lag.segments.saturating_sub(removed.len() as u64),
             bytes: lag.bytes.saturating_sub(freed),
         };
-        tools.counts.set_delete_lag(current.led.name(), lag);
-        let before = current.note.totals;
+        context.stats.set_delete_lag(current.leader.name(), lag);
+        let before = current.upload_state.totals;
         let totals = Totals {
-            segments: before.segments.saturating_sub(gone.len() as u64),
+            segments: before.segments.saturating_sub(removed.len() as u64),
             bytes: before.bytes.saturating_sub(freed),
             max_timestamp: before.max_timestamp,
         };
-        let ready = |step: Step| without(list, to, totals, rest.as_ref(), step.list());
-        Attempt::announce_list(tools, current, Work::Delete { to }, ready).await.map(Some)
+        let prepare =
+            |step: Step| truncated_list(list, to, totals, first_kept.as_ref(), step.list());
+        Attempt::announce_list(context, current, StepKind::Delete { to }, prepare).await.map(Some)
     }
 
-    /// Where the partition begins by `retention.*`, if that is later than now. What is on this disk alone the
-    /// partition looks after itself.
-    pub(crate) async fn expired(
+    /// The start offset according to `retention.*`, if it is higher than the current one. The partition
+    /// itself applies retention to records that are only local.
+    pub(crate) async fn retention_start(
         &self,
-        tools: &Tools,
-        current: &Current,
-        rules: &Rules,
-    ) -> Result<Option<Offset>, Failure> {
-        let Some(id) = current.note.list.filter(|_| rules.limits != Limits::default()) else {
+        context: &TieringContext,
+        current: &PartitionView,
+        rules: &TieringPolicy,
+    ) -> Result<Option<Offset>, TieringError> {
+        let Some(id) =
+            current.upload_state.list.filter(|_| rules.limits != RetentionLimits::default())
+        else {
             return Ok(None);
         };
-        let list = lists(tools, current).list(id).await?;
-        // What is over and could not be deleted does not count.
-        let mut walk = Walk::behind(&list, lists(tools, current), current.start);
-        let bytes = current.source.bytes + walk.bytes().await?;
-        let mut retention = Retention::new(rules.limits, bytes, tools.wall());
+        let list = lists(context, current).list(id).await?;
+        // Expired segments that could not be deleted do not count.
+        let mut cursor = SegmentCursor::starting_at(&list, lists(context, current), current.start);
+        let bytes = current.source.bytes + cursor.remaining_bytes().await?;
+        let mut retention = Retention::new(rules.limits, bytes, context.wall());
         let mut start = None;
-        for _ in 0..LOOKED_AT {
-            let Some(segment) = walk.next().await? else { break };
-            match retention.next(segment.bytes, segment.max_timestamp) {
-                Fate::Goes => start = Some(segment.to),
-                Fate::AsNext => {}
-                Fate::Stays => break,
+        for _ in 0..SCANNED_MAX {
+            let Some(segment) = cursor.next().await? else { break };
+            match retention.evaluate(segment.bytes, segment.max_timestamp) {
+                RetentionOutcome::Delete => start = Some(segment.to),
+                RetentionOutcome::SameAsNext => {}
+                RetentionOutcome::Keep => break,
             }
         }
         Ok(start)
     }
 
-    /// Deletes the objects of segments, the oldest first, and answers of how many: fewer where the store
-    /// refuses to.
+    /// Deletes the objects of segments, oldest first. Returns the number of segments deleted, which is lower
+    /// if the store rejects a delete.
     async fn delete_all(
         &mut self,
-        tools: &Tools,
-        current: &Current,
+        context: &TieringContext,
+        current: &PartitionView,
         segments: &[Segment],
-    ) -> Result<usize, Failure> {
-        let counters = tools.counters(&current.led.name().topic).deleted;
+    ) -> Result<usize, TieringError> {
+        let counters = context.counters(&current.leader.name().topic).deleted;
         let mut deleted = 0;
-        for some in segments.chunks(SIDE_BY_SIDE) {
-            counters.requests.inc_by(some.len() as u64);
-            let all = join_all(some.iter().map(|segment| delete(tools, segment))).await;
+        for batch in segments.chunks(CONCURRENCY) {
+            counters.requests.inc_by(batch.len() as u64);
+            let all = join_all(batch.iter().map(|segment| delete(context, segment))).await;
             let Some(error) = all.into_iter().find_map(Result::err) else {
-                deleted += some.len();
+                deleted += batch.len();
                 continue;
             };
             counters.errors.inc();
             if error.is_temporary() {
                 return Err(error.into());
             }
-            self.refused_until = tools.clock.now().mono.plus(REFUSED_FOR);
+            self.retry_at = context.clock.now().mono.plus(REJECTION_BACKOFF);
             tracing::warn!(
-                partition = %current.led.name(), %error,
+                partition = %current.leader.name(), %error,
                 "the store does not let go of records that are over; all else goes on"
             );
             break;
@@ -185,16 +199,16 @@ impl Deletion {
 }
 
 /// Deletes the objects of one segment.
-async fn delete(tools: &Tools, segment: &Segment) -> Result<(), StoreError> {
+async fn delete(context: &TieringContext, segment: &Segment) -> Result<(), StoreError> {
     let [log, indexes, manifest] = ObjectKind::ALL.map(|kind| segment.name(kind));
-    // The manifest first: a segment that has one is whole.
-    tools.store.delete(&manifest).await?;
-    let (log, indexes) = join(tools.store.delete(&log), tools.store.delete(&indexes)).await;
+    // Delete the manifest first: a segment that has one must be complete.
+    context.store.delete(&manifest).await?;
+    let (log, indexes) = join(context.store.delete(&log), context.store.delete(&indexes)).await;
     log.and(indexes)
 }
 
-/// Segments that end at or below an offset, and their bytes, as far as the list knows by itself.
-fn waiting(list: &List, below: Offset) -> DeleteLag {
+/// Counts the segments that end at or below an offset, and their bytes, without fetching pages.
+fn delete_lag(list: &SegmentList, below: Offset) -> DeleteLag {
     let pages = list.pages.iter().filter(|page| page.to <= below);
     let pages = pages.map(|page| (u64::from(page.segments), page.bytes));
     let newest = list.newest.iter().filter(|segment| segment.to <= below);
@@ -205,28 +219,34 @@ fn waiting(list: &List, below: Offset) -> DeleteLag {
     })
 }
 
-/// The list without what ends at or below `to`; `rest` is the first segment that stays.
-fn without(
-    mut list: List,
+/// Builds the list without the segments that end at or below `to`. `first_kept` is the first remaining
+/// segment.
+fn truncated_list(
+    mut list: SegmentList,
     to: Offset,
     totals: Totals,
-    rest: Option<&Segment>,
+    first_kept: Option<&Segment>,
     id: ListId,
-) -> Ready {
-    let pages = list.forget(to).into_iter().map(|page| page.id).collect();
+) -> PreparedList {
+    let pages = list.truncate_start(to).into_iter().map(|page| page.id).collect();
     let next = NextList {
-        id: rest.map(|_| id),
-        totals: if rest.is_some() { totals } else { Totals::default() },
-        oldest: rest.map(oldest),
+        id: first_kept.map(|_| id),
+        totals: if first_kept.is_some() { totals } else { Totals::default() },
+        oldest: first_kept.map(oldest),
         pages,
     };
-    Ready { next, list: list.encode(), page: None }
+    PreparedList { next, list: list.encode(), page: None }
 }
 
-/// Whether nothing in the store is young enough for `retention.*`: for that the store need not answer.
-pub(crate) fn all_expired(tools: &Tools, current: &Current, rules: &Rules) -> bool {
-    let totals = current.note.totals;
+/// Whether all remote segments have expired under `retention.*`. This works while the store is unavailable.
+pub(crate) fn all_expired(
+    context: &TieringContext,
+    current: &PartitionView,
+    rules: &TieringPolicy,
+) -> bool {
+    let totals = current.upload_state.totals;
     let bytes = current.source.bytes + totals.bytes;
-    let mut retention = Retention::new(rules.limits, bytes, tools.wall());
-    totals.segments > 0 && retention.next(totals.bytes, totals.max_timestamp) == Fate::Goes
+    let mut retention = Retention::new(rules.limits, bytes, context.wall());
+    totals.segments > 0
+        && retention.evaluate(totals.bytes, totals.max_timestamp) == RetentionOutcome::Delete
 }

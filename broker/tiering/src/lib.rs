@@ -1,46 +1,46 @@
-//! The second tier at work: what is copied to the object store, read from it and deleted there.
+//! Tiered storage: uploads segments to the object store, reads them, and deletes them.
 //!
-//! Owns: when that happens, at what rate, and who waits. Never: what is committed (the partition says so),
-//! or formats (`ottla-remote` has them).
+//! This crate does the scheduling and rate limiting. The partition decides what is committed, and
+//! `ottla-remote` defines the formats.
 //!
 //! ```text
-//!   schedule ──> work ──> copying ──┐
-//!      │          │ ╰───> deletion ─┴──> lists ──> store
-//!      │          ╰── current ──> mark (the partition's replicas)
-//!      ╰── purge: topics that are gone
+//!   scheduler ──> worker ──> attempt ───┐
+//!      │            │ ╰────> deletion ──┴──> segment lists ──> store
+//!      │            ╰── partition_view ──> remote state (the partition's replicas)
+//!      ╰── purge: deleted topics
 //! ```
 //!
-//! Only a partition's leader changes anything, and each change of the store goes the same way: the mark
-//! announces a step with a random id, its objects and a new list are written, the next mark has that list.
-//! Whoever leads next finds an announced step that is not its own, and deletes what it may have left. So a
-//! broker may die or fall asleep at any moment, and list and store agree in the end.
+//! Only a partition's leader changes the store, and always in the same way: the remote state announces a step
+//! with a random id, the step's objects and a new segment list are written, and the next remote state refers
+//! to that list. A new leader that finds another leader's step deletes its orphans. So a broker may crash or
+//! pause at any moment, and list and store eventually agree.
 
-mod copying;
-mod counts;
-mod current;
+mod attempt;
+mod context;
 mod deletion;
-mod failure;
-mod leavings;
-mod led;
-mod lists;
+mod encryption;
+mod error;
+mod leader_partition;
+mod orphans;
 mod outage;
-mod pace;
+mod partition_view;
+mod policy;
 mod purge;
+mod rate_limit;
 mod reader;
-mod rules;
-mod schedule;
-mod sealing;
-mod standing;
-mod tools;
+mod scheduler;
+mod segment_lists;
+mod stats;
+mod status;
 mod upload;
-mod work;
+mod worker;
 
 #[cfg(test)]
 mod tests;
 
-pub use counts::{DeleteLag, Throttled};
-pub use failure::Failure;
-pub use purge::{GoneTopic, GoneTopics, purge};
-pub use reader::{ReadFailure, Reader, ReaderParts, RemoteRead};
-pub use schedule::{Tiering, TieringParts};
-pub use standing::{Standing, standing};
+pub use error::TieringError;
+pub use purge::{PurgeQueue, TopicToPurge, purge};
+pub use reader::{RemoteRead, RemoteReadError, RemoteReader, RemoteReaderParts};
+pub use scheduler::{Tiering, TieringParts};
+pub use stats::{DeleteLag, ThrottleStats};
+pub use status::{TierStatus, tier_status};

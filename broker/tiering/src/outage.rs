@@ -1,62 +1,63 @@
-//! The store while it fails: who finds out whether it is back.
+//! Backoff during an object store outage: partitions probe the store one after another, with a delay before
+//! each.
 //!
-//! Owns: that one partition after the other tries, with a pause before each. Never: asks the store.
-//! Invariant: however long a try takes, the next one may begin once its pause is over.
+//! This module sends no requests. Invariant: however long a probe takes, the next one may start once its
+//! delay has passed.
 
 use std::time::Duration;
 
 use ottla_protocol::model::MonoTime;
 use tokio::task::Id;
 
-/// Failures in a row, and when somebody may try next.
+/// The number of consecutive failures, and the time of the next probe.
 #[derive(Debug, Default)]
-pub(crate) struct Outage {
+pub(crate) struct OutageBackoff {
     failures: u32,
-    until: MonoTime,
-    /// Who tries. Those who were at it before tell nothing new.
-    tries: Option<Id>,
+    retry_at: MonoTime,
+    /// The probing task. Failures of rounds that started earlier add no information.
+    probe: Option<Id>,
 }
 
-impl Outage {
-    /// Nobody asks the store before.
-    pub(crate) const fn until(&self) -> MonoTime {
-        self.until
+impl OutageBackoff {
+    /// No round may access the store before this time.
+    pub(crate) const fn retry_at(&self) -> MonoTime {
+        self.retry_at
     }
 
-    /// A round that asks the store has begun.
-    pub(crate) fn begun(&mut self, id: Id, now: MonoTime, pause: impl Fn(u32) -> Duration) {
+    /// Records the start of a round that accesses the store.
+    pub(crate) fn on_start(&mut self, id: Id, now: MonoTime, backoff: impl Fn(u32) -> Duration) {
         if self.failures > 0 {
-            self.tries = Some(id);
-            self.until = now.plus(pause(self.failures));
+            self.probe = Some(id);
+            self.retry_at = now.plus(backoff(self.failures));
         }
     }
 
-    /// The store failed a round. Answers whether that is news.
-    pub(crate) fn failed(
+    /// Records a store failure. Returns whether it starts a new outage.
+    pub(crate) fn on_failure(
         &mut self,
         id: Id,
         now: MonoTime,
-        pause: impl Fn(u32) -> Duration,
+        backoff: impl Fn(u32) -> Duration,
     ) -> bool {
-        if self.failures > 0 && self.tries != Some(id) {
+        if self.failures > 0 && self.probe != Some(id) {
             return false;
         }
         self.failures = self.failures.saturating_add(1);
-        self.until = now.plus(pause(self.failures));
-        self.tries = None;
+        self.retry_at = now.plus(backoff(self.failures));
+        self.probe = None;
         self.failures == 1
     }
 
-    /// A round ended that may not have asked the store: the next one tries.
-    pub(crate) fn passed(&mut self, id: Id, now: MonoTime) {
-        if self.tries == Some(id) {
-            self.until = now;
-            self.tries = None;
+    /// Records the end of a round that may not have accessed the store, so the next round probes.
+    pub(crate) fn on_inconclusive(&mut self, id: Id, now: MonoTime) {
+        if self.probe == Some(id) {
+            self.retry_at = now;
+            self.probe = None;
         }
     }
 
-    /// The store did what it was asked for. Answers how often it had failed.
-    pub(crate) fn answered(&mut self) -> u32 {
+    /// Records a successful round. Returns the number of failures before it.
+    pub(crate) fn on_success(&mut self) -> u32 {
         std::mem::take(self).failures
     }
 }

@@ -1,7 +1,6 @@
-//! The objects of topics that are gone.
+//! Purges the objects of deleted topics: finds them by topic id, and deletes them until none is left.
 //!
-//! Owns: finding them by the topic's id, and deleting them until none is left. Never: deletes what belongs to
-//! another topic, or to nobody that is known: a bucket may be another cluster's, too.
+//! Objects of other or unknown topics are never deleted, because another cluster may share the bucket.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -9,61 +8,64 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::{BoxFuture, join_all};
 use ottla_objects::ObjectStore;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, PartitionId, TopicName, Uuid};
 use ottla_remote::names::{self, ListName};
 use ottla_remote::{ListId, ObjectKind};
 
-use crate::failure::Failure;
-use crate::leavings::LATE_FOR;
-use crate::lists::{Lists, Walk};
-use crate::tools::Tools;
+use crate::context::TieringContext;
+use crate::error::TieringError;
+use crate::orphans::LATE_UPLOAD_WINDOW;
+use crate::segment_lists::{ListLoader, SegmentCursor};
 
-/// A topic that was deleted, and had a second tier.
+/// A deleted topic that used tiered storage.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct GoneTopic {
+pub struct TopicToPurge {
     pub id: Uuid,
     pub name: TopicName,
 }
 
-/// Who keeps in mind which topics are gone.
-pub trait GoneTopics: Send + Sync + std::fmt::Debug {
-    /// Those whose objects this broker is to delete: none but on the one broker whose turn it is.
-    fn left(&self) -> Vec<GoneTopic>;
-    /// Nothing is left of them.
-    fn forget(&self, topics: Vec<Uuid>) -> BoxFuture<'_, Result<(), ErrorCode>>;
+/// Tracks the deleted topics that have yet to be purged.
+pub trait PurgeQueue: Send + Sync + std::fmt::Debug {
+    /// The topics that this broker must purge. Empty on all brokers except the responsible one.
+    fn pending(&self) -> Vec<TopicToPurge>;
+    /// Records that these topics have no objects left.
+    fn mark_purged(&self, topics: Vec<Uuid>) -> BoxFuture<'_, Result<(), ErrorCode>>;
 }
 
-/// Deletes everything that a topic has in the store, and answers how many objects there were.
+/// Deletes all of a topic's objects, and returns their number.
 ///
 /// # Errors
-/// The store's. What is gone by then is gone: it is tried again from the beginning.
-pub async fn purge(store: &dyn ObjectStore, topic: &GoneTopic) -> Result<u64, Failure> {
-    // Segments that were taken over lie elsewhere, and only the lists know where.
-    let mut deleted = delete_foreign(store, topic).await?;
-    deleted += delete_below(store, &names::topic_folder(&topic.name, topic.id)).await?;
-    deleted += delete_below(store, &names::our_topic_folder(topic.id)).await?;
+/// A store request fails. Completed deletes stay in effect, and a retry starts from the beginning.
+pub async fn purge(store: &dyn ObjectStore, topic: &TopicToPurge) -> Result<u64, TieringError> {
+    // Segments taken over from another cluster are in other directories, which only the lists record.
+    let mut deleted = delete_adopted(store, topic).await?;
+    deleted += delete_prefix(store, &names::topic_prefix(&topic.name, topic.id)).await?;
+    deleted += delete_prefix(store, &names::topic_lists_dir(topic.id)).await?;
     Ok(deleted)
 }
 
-async fn delete_foreign(store: &dyn ObjectStore, topic: &GoneTopic) -> Result<u64, Failure> {
-    let (own, mut deleted) = (names::topic_folder(&topic.name, topic.id), 0);
+async fn delete_adopted(
+    store: &dyn ObjectStore,
+    topic: &TopicToPurge,
+) -> Result<u64, TieringError> {
+    let (topic_dir, mut deleted) = (names::topic_prefix(&topic.name, topic.id), 0);
     for (partition, id) in newest_lists(store, topic.id).await? {
-        let lists = Lists { store, topic_id: topic.id, partition };
+        let lists = ListLoader { store, topic_id: topic.id, partition };
         let list = match lists.list(id).await {
-            Err(Failure::Store(error)) if error.is_absent() => continue,
+            Err(TieringError::Store(error)) if error.is_not_found() => continue,
             list => list?,
         };
-        let mut walk = Walk::over(&list, lists);
+        let mut cursor = SegmentCursor::new(&list, lists);
         loop {
-            let segment = match walk.next().await {
-                // Pages go after all that they name: a deletion before this one came as far as that.
-                Err(Failure::Store(error)) if error.is_absent() => break,
+            let segment = match cursor.next().await {
+                // Pages are deleted after their segments, so an earlier purge already got this far.
+                Err(TieringError::Store(error)) if error.is_not_found() => break,
                 next => next?,
             };
             let Some(segment) = segment else { break };
-            if segment.folder.starts_with(&own) {
+            if segment.dir.starts_with(&topic_dir) {
                 continue;
             }
             let names = ObjectKind::ALL.map(|kind| segment.name(kind));
@@ -78,8 +80,8 @@ async fn delete_foreign(store: &dyn ObjectStore, topic: &GoneTopic) -> Result<u6
 async fn newest_lists(
     store: &dyn ObjectStore,
     topic_id: Uuid,
-) -> Result<BTreeMap<PartitionId, ListId>, Failure> {
-    let (prefix, mut newest) = (names::our_topic_folder(topic_id), BTreeMap::new());
+) -> Result<BTreeMap<PartitionId, ListId>, TieringError> {
+    let (prefix, mut newest) = (names::topic_lists_dir(topic_id), BTreeMap::new());
     let mut after: Option<String> = None;
     loop {
         let found = store.list(&prefix, after.as_deref()).await?;
@@ -92,7 +94,7 @@ async fn newest_lists(
     }
 }
 
-async fn delete_below(store: &dyn ObjectStore, prefix: &str) -> Result<u64, Failure> {
+async fn delete_prefix(store: &dyn ObjectStore, prefix: &str) -> Result<u64, TieringError> {
     let (mut deleted, mut after): (u64, Option<String>) = (0, None);
     loop {
         let found = store.list(prefix, after.as_deref()).await?;
@@ -104,8 +106,8 @@ async fn delete_below(store: &dyn ObjectStore, prefix: &str) -> Result<u64, Fail
     }
 }
 
-/// A few at a time.
-async fn delete_all(store: &dyn ObjectStore, names: &[String]) -> Result<(), Failure> {
+/// Deletes objects, a few at a time.
+async fn delete_all(store: &dyn ObjectStore, names: &[String]) -> Result<(), TieringError> {
     for names in names.chunks(16) {
         let deleted = join_all(names.iter().map(|name| store.delete(name))).await;
         deleted.into_iter().collect::<Result<Vec<()>, _>>()?;
@@ -113,37 +115,45 @@ async fn delete_all(store: &dyn ObjectStore, names: &[String]) -> Result<(), Fai
     Ok(())
 }
 
-/// Looks after topics that are gone, as long as the broker runs.
-pub(crate) async fn run(tools: &Tools, gone: Arc<dyn GoneTopics>, mut stopping: Stopping) {
-    // When each was found empty first.
+/// Purges deleted topics until the broker stops.
+pub(crate) async fn run(
+    context: &TieringContext,
+    queue: Arc<dyn PurgeQueue>,
+    mut stopping: StopSignal,
+) {
+    // When each topic was first found empty.
     let mut empty: HashMap<Uuid, MonoTime> = HashMap::new();
     loop {
-        let interval = tools.config.get().broker.remote.task_interval;
-        if stopping.pause(&tools.clock, interval).await.is_break() {
+        let interval = context.config.get().broker.remote.task_interval;
+        if stopping.pause(&context.clock, interval).await.is_break() {
             return;
         }
         tokio::select! {
             biased;
             () = stopping.stopped() => return,
-            () = look(tools, &*gone, &mut empty) => {}
+            () = purge_due(context, &*queue, &mut empty) => {}
         }
     }
 }
 
-async fn look(tools: &Tools, gone: &dyn GoneTopics, empty: &mut HashMap<Uuid, MonoTime>) {
-    if tools.rests.load(Ordering::Relaxed) {
+async fn purge_due(
+    context: &TieringContext,
+    queue: &dyn PurgeQueue,
+    empty: &mut HashMap<Uuid, MonoTime>,
+) {
+    if context.is_suspended.load(Ordering::Relaxed) {
         return;
     }
-    let (left, mut done) = (gone.left(), Vec::new());
-    let ids: BTreeSet<Uuid> = left.iter().map(|topic| topic.id).collect();
+    let (pending, mut done) = (queue.pending(), Vec::new());
+    let ids: BTreeSet<Uuid> = pending.iter().map(|topic| topic.id).collect();
     empty.retain(|id, _| ids.contains(id));
-    for topic in left {
-        let now = tools.clock.now().mono;
+    for topic in pending {
+        let now = context.clock.now().mono;
         let since = empty.get(&topic.id).copied();
-        if since.is_some_and(|since| now.since(since) < LATE_FOR) {
+        if since.is_some_and(|since| now.since(since) < LATE_UPLOAD_WINDOW) {
             continue;
         }
-        match purge(&*tools.store, &topic).await {
+        match purge(&*context.store, &topic).await {
             Ok(0) if since.is_some() => done.push(topic.id),
             Ok(deleted) => {
                 tracing::info!(topic = %topic.name, deleted, "deleted the objects of a topic that is gone");
@@ -155,7 +165,7 @@ async fn look(tools: &Tools, gone: &dyn GoneTopics, empty: &mut HashMap<Uuid, Mo
         }
     }
     if !done.is_empty()
-        && let Err(error) = gone.forget(done).await
+        && let Err(error) = queue.mark_purged(done).await
     {
         tracing::debug!(?error, "topics that are gone are forgotten later");
     }

@@ -1,26 +1,26 @@
-//! Reading what only the object store has.
+//! Reads records from remote segments.
 //!
 //! ```text
-//!   offset ──> list (mark) ──> segment ──> layout (its indexes) ──> piece, of whole batches ──> the socket
-//!              in memory                   in memory                on disk, up to a limit
+//!   offset ──> segment list ──> segment ──> layout (its indexes) ──> block of whole batches ──> socket
+//!              in memory                    in memory                on disk, up to a limit
 //! ```
 //!
-//! Owns: the way of a read, and how long it may take. Never: changes anything in the store.
-//! Invariants: what was begun goes on when the fetch that wanted it gave up, so that the next one finds it;
-//! each thing is fetched once for all who want it; nothing is given out that was not found whole and sound.
+//! Implements the read path and its deadline, and never changes the store.
+//! Invariants: a download continues after the fetch that started it times out, so that the next fetch finds
+//! the data; concurrent readers share one download; only complete, validated data is returned.
 
-mod cache;
-mod coming;
-mod failure;
-mod kept;
+mod block_cache;
+mod block_writer;
+mod blocks;
+mod downloader;
+mod error;
 mod layout;
-mod once;
-mod pieces;
-mod runs;
-mod shelf;
-mod source;
-mod times;
-mod trails;
+mod lru;
+mod read_ahead;
+mod segment_lookup;
+mod single_flight;
+mod streams;
+mod timestamps;
 mod transactions;
 
 use std::io;
@@ -40,187 +40,191 @@ use ottla_replication::partition::{Isolation, Partition, ReadPlan};
 use ottla_storage::fs::FileSystem;
 use ottla_storage::{AbortedTxn, LogRead, LogSlice, MinOneBatch, TimestampedOffset};
 
-use crate::counts::Throttled;
-use cache::{Cache, Piece, PieceId};
-pub use failure::ReadFailure;
-use kept::Kept;
-use layout::Layout;
-use once::{Once, Waiting};
-use pieces::{Expanded, Found};
-use runs::Runs;
-use shelf::{Lists, Shelf};
-use source::Source;
-use trails::{Plan, Trails};
+use crate::stats::ThrottleStats;
+use block_cache::{Block, BlockCache, BlockId};
+use blocks::{BatchRange, ChunkCache};
+use downloader::Downloader;
+pub use error::RemoteReadError;
+use layout::SegmentLayout;
+use lru::LruCache;
+use read_ahead::{PrefetchPlan, ReadAhead};
+use segment_lookup::{ListCache, RemoteLog};
+use single_flight::{SharedFetch, SingleFlight};
+use streams::SegmentStreams;
 
-/// Where the records of segments stand, in memory.
-const LAYOUTS_BYTES: usize = 32 << 20;
+/// The memory budget for segment layouts.
+const LAYOUT_CACHE_BYTES: usize = 32 << 20;
 
-/// Reads the second tier for all partitions of this broker. Clones are the same.
+/// Reads from tiered storage for all partitions of this broker. Clones share their state.
 #[derive(Clone, Debug)]
-pub struct Reader(Arc<Parts>);
+pub struct RemoteReader(Arc<ReaderInner>);
 
-/// What a [`Reader`] is made of.
+/// The constructor arguments of a [`RemoteReader`].
 #[derive(Debug)]
-pub struct ReaderParts {
+pub struct RemoteReaderParts {
     pub store: Arc<dyn ObjectStore>,
     pub clock: Clock,
     pub host: Host,
     pub config: Arc<LiveConfig>,
     pub files: Arc<dyn FileSystem>,
-    /// For what was read; nobody else writes there. It is emptied.
-    pub folder: PathBuf,
+    /// The block cache's exclusive directory. It is emptied at startup.
+    pub cache_dir: PathBuf,
 }
 
-/// What a read found.
+/// The result of a remote read.
 #[derive(Debug)]
 pub struct RemoteRead {
     pub read: LogRead,
     /// Set for [`Isolation::ReadCommitted`] only.
     pub aborted: Option<Vec<AbortedTxn>>,
-    /// The time was up, and nothing was read. What is wanted is on its way, for whoever asks again.
-    pub is_late: bool,
+    /// The deadline passed before anything was read. The download continues for the next fetch.
+    pub is_timed_out: bool,
 }
 
 #[derive(Debug)]
-struct Parts {
-    source: Source,
+struct ReaderInner {
+    downloader: Downloader,
     host: Host,
-    cache: Arc<Cache>,
-    lists: Lists,
-    layouts: Kept<Uuid, Arc<Layout>>,
-    fetched_layouts: Once<Uuid, Arc<Layout>>,
-    fetched_pieces: Once<PieceId, Piece>,
-    fetched_chunks: Once<(Uuid, u32), Bytes>,
-    expanded: Expanded,
-    trails: Trails,
-    runs: Runs,
+    cache: Arc<BlockCache>,
+    lists: ListCache,
+    layouts: LruCache<Uuid, Arc<SegmentLayout>>,
+    layout_fetches: SingleFlight<Uuid, Arc<SegmentLayout>>,
+    block_fetches: SingleFlight<BlockId, Block>,
+    chunk_fetches: SingleFlight<(Uuid, u32), Bytes>,
+    decoded_chunks: ChunkCache,
+    read_ahead: ReadAhead,
+    streams: SegmentStreams,
 }
 
-impl Reader {
-    /// Waits for the disk.
+impl RemoteReader {
+    /// Blocks on disk I/O.
     ///
     /// # Errors
-    /// The folder cannot be made or emptied.
-    pub fn new(parts: ReaderParts) -> io::Result<Self> {
-        let ReaderParts { store, clock, host, config, files, folder } = parts;
+    /// The cache directory cannot be created or emptied.
+    pub fn new(parts: RemoteReaderParts) -> io::Result<Self> {
+        let RemoteReaderParts { store, clock, host, config, files, cache_dir } = parts;
         let bytes_max = config.get().broker.remote.cache.bytes_max.0;
-        Ok(Self(Arc::new(Parts {
-            source: Source::new(store, clock, config),
+        Ok(Self(Arc::new(ReaderInner {
+            downloader: Downloader::new(store, clock, config),
             host,
-            cache: Arc::new(Cache::new(files, folder, bytes_max)?),
-            lists: Lists::default(),
-            layouts: Kept::new(LAYOUTS_BYTES),
-            fetched_layouts: Once::default(),
-            fetched_pieces: Once::default(),
-            fetched_chunks: Once::default(),
-            expanded: pieces::expanded(),
-            trails: Trails::default(),
-            runs: Runs::default(),
+            cache: Arc::new(BlockCache::new(files, cache_dir, bytes_max)?),
+            lists: ListCache::default(),
+            layouts: LruCache::new(LAYOUT_CACHE_BYTES),
+            layout_fetches: SingleFlight::default(),
+            block_fetches: SingleFlight::default(),
+            chunk_fetches: SingleFlight::default(),
+            decoded_chunks: blocks::new_chunk_cache(),
+            read_ahead: ReadAhead::default(),
+            streams: SegmentStreams::default(),
         })))
     }
 
-    /// Batches from the one with `plan.from` on, as [`Partition::read`] answers them where the disk has
-    /// them.
+    /// Reads batches starting with the one that contains `plan.from`, as [`Partition::read`] does for local
+    /// records.
     ///
     /// # Errors
-    /// The offset is not in the store; or the store failed for longer than anybody waits.
+    /// The offset is not in the store, or the store failed for longer than the retry timeout.
     pub async fn read(
         &self,
         partition: &Partition,
         plan: ReadPlan,
-        until: MonoTime,
-    ) -> Result<RemoteRead, ReadFailure> {
-        let shelf = Shelf::of(partition)?;
-        if plan.from < shelf.start || plan.from >= shelf.copied {
-            return Err(ReadFailure::OutOfRange {
+        deadline: MonoTime,
+    ) -> Result<RemoteRead, RemoteReadError> {
+        let remote = RemoteLog::from_partition(partition)?;
+        if plan.from < remote.start || plan.from >= remote.uploaded {
+            return Err(RemoteReadError::OutOfRange {
                 offset: plan.from,
-                start: shelf.start,
-                end: shelf.copied,
+                start: remote.start,
+                end: remote.uploaded,
             });
         }
         let reading = async {
-            let read = self.0.read(&shelf, &plan).await?;
+            let read = self.0.read(&remote, &plan).await?;
             let aborted = match plan.isolation {
                 Isolation::ReadCommitted => {
-                    let local = |from, upto| transactions::of_disk(partition, from, upto);
+                    let local = |from, upto| transactions::local_aborted(partition, from, upto);
                     let range = plan.from..read.next_offset;
-                    Some(self.0.aborted(shelf, range, local, || Shelf::of(partition)).await?)
+                    Some(
+                        self.0
+                            .aborted(remote, range, local, || RemoteLog::from_partition(partition))
+                            .await?,
+                    )
                 }
                 _ => None,
             };
-            Ok(RemoteRead { read, aborted, is_late: false })
+            Ok(RemoteRead { read, aborted, is_timed_out: false })
         };
         tokio::select! {
             biased;
             read = reading => read,
-            () = self.0.source.sleep_until(until) => {
+            () = self.0.downloader.sleep_until(deadline) => {
                 let aborted = (plan.isolation == Isolation::ReadCommitted).then(Vec::new);
-                Ok(RemoteRead { read: nothing(plan.from), aborted, is_late: true })
+                Ok(RemoteRead { read: empty_read(plan.from), aborted, is_timed_out: true })
             }
         }
     }
 
-    /// The first record of this time or a later one, in either tier.
+    /// Finds the first record at or after `time`, in either tier.
     ///
     /// # Errors
-    /// [`ReadFailure::Late`], or as [`Self::read`].
+    /// [`RemoteReadError::Timeout`], or as [`Self::read`].
     pub async fn offset_for_time(
         &self,
         partition: &Partition,
         time: Timestamp,
-        until: MonoTime,
-    ) -> Result<Option<TimestampedOffset>, ReadFailure> {
-        let disk = || times::of_disk(partition, time);
-        let looking = self.0.first_since(time, disk, || Shelf::of(partition));
+        deadline: MonoTime,
+    ) -> Result<Option<TimestampedOffset>, RemoteReadError> {
+        let disk = || timestamps::local_offset_for_time(partition, time);
+        let lookup = self.0.offset_for_time(time, disk, || RemoteLog::from_partition(partition));
         tokio::select! {
             biased;
-            found = looking => found,
-            () = self.0.source.sleep_until(until) => Err(ReadFailure::Late),
+            found = lookup => found,
+            () = self.0.downloader.sleep_until(deadline) => Err(RemoteReadError::Timeout),
         }
     }
 
-    /// Requests to the store that are under way or wait for their turn.
+    /// The number of store requests that are in flight or waiting for a permit.
     #[must_use]
     pub fn requests(&self) -> usize {
-        self.0.source.asked()
+        self.0.downloader.requests()
     }
 
-    /// How long the limit on bytes has held up reads.
+    /// How long the rate limit has delayed reads.
     #[must_use]
-    pub fn throttled(&self) -> Throttled {
-        self.0.source.throttled()
+    pub fn throttled(&self) -> ThrottleStats {
+        self.0.downloader.throttled()
     }
 }
 
-const fn nothing(at: Offset) -> LogRead {
+const fn empty_read(at: Offset) -> LogRead {
     LogRead { slices: Vec::new(), first_offset: at, next_offset: at, bytes: 0 }
 }
 
-impl Parts {
+impl ReaderInner {
     async fn read(
         self: &Arc<Self>,
-        shelf: &Shelf,
+        remote: &RemoteLog,
         plan: &ReadPlan,
-    ) -> Result<LogRead, ReadFailure> {
-        let trail = (shelf.topic_id, shelf.partition, plan.from);
-        let waits = !self.is_here(shelf, plan.from);
-        let now = self.source.now();
-        let fetching = self.trails.plan(trail, waits, self.cache.bytes_max(), now);
+    ) -> Result<LogRead, RemoteReadError> {
+        let reader_key = (remote.topic_id, remote.partition, plan.from);
+        let is_miss = !self.is_cached(remote, plan.from);
+        let now = self.downloader.now();
+        let fetching = self.read_ahead.plan(reader_key, is_miss, self.cache.bytes_max(), now);
         if fetching.ahead > 0 {
-            tokio::spawn(Arc::clone(self).read_ahead(*shelf, plan.from, fetching));
+            tokio::spawn(Arc::clone(self).prefetch(*remote, plan.from, fetching));
         }
-        let mut read = nothing(plan.from);
-        while read.next_offset < shelf.copied {
-            let (at, left) = (read.next_offset, plan.bytes_max.saturating_sub(read.bytes));
-            // Who has something does not wait for more.
-            if !read.is_empty() && (left == 0 || !self.is_here(shelf, at)) {
+        let mut read = empty_read(plan.from);
+        while read.next_offset < remote.uploaded {
+            let (at, remaining) = (read.next_offset, plan.bytes_max.saturating_sub(read.bytes));
+            // A read that already has data does not wait for more.
+            if !read.is_empty() && (remaining == 0 || !self.is_cached(remote, at)) {
                 break;
             }
-            let Some(segment) = self.segment(shelf, at).await? else { break };
+            let Some(segment) = self.segment(remote, at).await? else { break };
             let end = segment.to;
             let min_one = if read.is_empty() { plan.min_one } else { MinOneBatch::No };
-            let Some((piece, found)) =
-                self.stretch(segment, at, (left, min_one), fetching.bytes).await?
+            let Some((block, found)) =
+                self.read_segment(segment, at, (remaining, min_one), fetching.block_bytes).await?
             else {
                 read.next_offset = end;
                 continue;
@@ -233,185 +237,206 @@ impl Parts {
             }
             read.bytes += found.bytes;
             read.next_offset = found.next_offset;
-            let Found { position, bytes: len, .. } = found;
-            read.slices.push(LogSlice::File { file: piece.file, position, len });
+            let BatchRange { position, bytes: len, .. } = found;
+            read.slices.push(LogSlice::File { file: block.file, position, len });
         }
-        self.trails.go_on(trail, read.next_offset, read.bytes, self.source.now());
+        self.read_ahead.advance(reader_key, read.next_offset, read.bytes, self.downloader.now());
         Ok(read)
     }
 
-    /// Whether the record at `from` can be read without asking the store.
-    fn is_here(&self, shelf: &Shelf, from: Offset) -> bool {
-        let layout = self.known_segment(shelf, from).and_then(|it| self.layouts.get(&it.id));
+    /// Whether the record at `from` can be read without a store request.
+    fn is_cached(&self, remote: &RemoteLog, from: Offset) -> bool {
+        let layout = self.cached_segment(remote, from).and_then(|it| self.layouts.get(&it.id));
         layout.is_some_and(|it| self.cache.range(it.segment.id, it.position_of(from)).is_some())
     }
 
-    /// Batches of one segment, and the piece that has them.
-    async fn stretch(
+    /// Finds batches in one segment, and returns them with their block.
+    async fn read_segment(
         self: &Arc<Self>,
         segment: Segment,
         from: Offset,
         wanted: (u32, MinOneBatch),
-        piece_bytes: u64,
-    ) -> Result<Option<(Piece, Found)>, ReadFailure> {
+        block_bytes: u64,
+    ) -> Result<Option<(Block, BatchRange)>, RemoteReadError> {
         let layout = self.layout(segment).await?;
         let (id, mut position) = (layout.segment.id, layout.position_of(from));
         loop {
-            let of = Arc::clone(&layout);
-            let look = move |piece: Piece| {
-                let found = pieces::find(&piece, &of.segment, position, from, wanted);
-                (piece, found)
+            let layout_ref = Arc::clone(&layout);
+            let scan = move |block: Block| {
+                let found =
+                    blocks::find_batches(&block, &layout_ref.segment, position, from, wanted);
+                (block, found)
             };
-            // Each way to the disk's threads takes its time: what is open is searched at once, as a log is,
-            // and what is here is opened and searched in one go.
-            let (cache, search) = (Arc::clone(&self.cache), look.clone());
-            let here = match self.cache.ready(id, position) {
-                Some(piece) => Some(search(piece)),
-                None => self.host.on_disk(move || cache.open(id, position).map(search)).await?,
-            };
-            let (piece, found) = match here {
-                Some(looked) => looked,
+            // Switching to a disk thread is slow. So an open block is searched inline, like a local log, and
+            // any other cached block is opened and searched in one switch.
+            let (cache, search) = (Arc::clone(&self.cache), scan.clone());
+            let cached = match self.cache.get_if_open(id, position) {
+                Some(block) => Some(search(block)),
                 None => {
-                    let piece = match self.coming(id, position) {
-                        Some((_, coming)) => coming,
-                        None => match layout.piece(position, piece_bytes) {
-                            Some(range) => self.fetch_in_order(&layout, range),
+                    self.host.run_blocking(move || cache.open(id, position).map(search)).await?
+                }
+            };
+            let (block, found) = match cached {
+                Some(scanned) => scanned,
+                None => {
+                    let block = match self.block_in_flight(id, position) {
+                        Some((_, in_flight)) => in_flight,
+                        None => match layout.block_range(position, block_bytes) {
+                            Some(range) => self.fetch_sequential(&layout, range),
                             None => return Ok(None),
                         },
                     };
-                    let piece = piece.await?;
-                    self.host.on_disk(move || look(piece)).await?
+                    let block = block.await?;
+                    self.host.run_blocking(move || scan(block)).await?
                 }
             };
-            let start = piece.range.start;
+            let start = block.range.start;
             if found.is_err() {
-                // The next reader fetches it again.
+                // Evict the block, so that the next reader downloads it again.
                 let cache = Arc::clone(&self.cache);
-                self.host.on_disk(move || cache.forget(id, start)).await?;
+                self.host.run_blocking(move || cache.evict(id, start)).await?;
             }
-            let Some(found) = found.map_err(ReadFailure::disk)? else {
-                position = piece.range.end;
-                layout.learn(from, position);
+            let Some(found) = found.map_err(RemoteReadError::disk)? else {
+                position = block.range.end;
+                layout.record_position(from, position);
                 continue;
             };
             if found.is_end {
-                self.cache.was_read(id, start);
+                self.cache.mark_consumed(id, start);
             }
-            return Ok(Some((piece, found)));
+            return Ok(Some((block, found)));
         }
     }
 
-    async fn layout(self: &Arc<Self>, segment: Segment) -> Result<Arc<Layout>, ReadFailure> {
+    async fn layout(
+        self: &Arc<Self>,
+        segment: Segment,
+    ) -> Result<Arc<SegmentLayout>, RemoteReadError> {
         match self.layouts.get(&segment.id) {
             Some(layout) => Ok(layout),
-            None => self.lay_out(segment).await,
+            None => self.fetch_layout(segment).await,
         }
     }
 
-    /// Begins to fetch a layout, unless it is on its way.
-    fn lay_out(self: &Arc<Self>, segment: Segment) -> Waiting<Arc<Layout>> {
-        let (id, parts) = (segment.id, Arc::clone(self));
-        self.fetched_layouts.fetch(id, pieces::lay_out(parts, segment))
+    /// Starts fetching a layout, or joins the fetch in flight.
+    fn fetch_layout(self: &Arc<Self>, segment: Segment) -> SharedFetch<Arc<SegmentLayout>> {
+        let (id, inner) = (segment.id, Arc::clone(self));
+        self.layout_fetches.fetch(id, blocks::load_layout(inner, segment))
     }
 
-    /// The piece with the batch at `position`; `None` behind the last one.
-    async fn piece(
+    /// The block with the batch at `position`; `None` past the last batch.
+    async fn block(
         self: &Arc<Self>,
-        layout: &Arc<Layout>,
+        layout: &Arc<SegmentLayout>,
         position: u64,
         bytes: u64,
-    ) -> Result<Option<Piece>, ReadFailure> {
+    ) -> Result<Option<Block>, RemoteReadError> {
         let (cache, segment) = (Arc::clone(&self.cache), layout.segment.id);
-        if let Some(piece) = self.host.on_disk(move || cache.open(segment, position)).await? {
-            return Ok(Some(piece));
+        if let Some(block) = self.host.run_blocking(move || cache.open(segment, position)).await? {
+            return Ok(Some(block));
         }
-        match layout.piece(position, bytes) {
+        match layout.block_range(position, bytes) {
             Some(range) => self.fetch(layout, range).await.map(Some),
             None => Ok(None),
         }
     }
 
-    /// The piece with this byte that is on its way, and where it stands.
-    fn coming(&self, segment: Uuid, position: u64) -> Option<(Range<u64>, Waiting<Piece>)> {
-        let has = |id: &PieceId| id.segment == segment && id.range.contains(&position);
-        self.fetched_pieces.find(has).map(|(id, coming)| (id.range, coming))
+    /// The in-flight block that contains this byte, and its range.
+    fn block_in_flight(
+        &self,
+        segment: Uuid,
+        position: u64,
+    ) -> Option<(Range<u64>, SharedFetch<Block>)> {
+        let has = |id: &BlockId| id.segment == segment && id.range.contains(&position);
+        self.block_fetches.find(has).map(|(id, in_flight)| (id.range, in_flight))
     }
 
-    /// Begins to fetch a piece, unless it is on its way.
-    fn fetch(self: &Arc<Self>, layout: &Arc<Layout>, range: Range<u64>) -> Waiting<Piece> {
-        let id = PieceId { segment: layout.segment.id, range: range.clone() };
-        self.fetched_pieces.fetch(id, pieces::fetch(Arc::clone(self), Arc::clone(layout), range))
+    /// Starts fetching a block, or joins the fetch in flight.
+    fn fetch(
+        self: &Arc<Self>,
+        layout: &Arc<SegmentLayout>,
+        range: Range<u64>,
+    ) -> SharedFetch<Block> {
+        let id = BlockId { segment: layout.segment.id, range: range.clone() };
+        self.block_fetches.fetch(id, blocks::fetch(Arc::clone(self), Arc::clone(layout), range))
     }
 
-    /// The same for somebody who will want the next one, too.
-    fn fetch_in_order(self: &Arc<Self>, layout: &Arc<Layout>, range: Range<u64>) -> Waiting<Piece> {
-        let id = PieceId { segment: layout.segment.id, range: range.clone() };
-        self.fetched_pieces.fetch_with(id, || {
-            let of_run = Runs::order(self, layout, range.clone());
-            let alone = pieces::fetch(Arc::clone(self), Arc::clone(layout), range);
-            of_run.or_else(|_| alone)
+    /// Fetches a block for a reader that will also need the next one.
+    fn fetch_sequential(
+        self: &Arc<Self>,
+        layout: &Arc<SegmentLayout>,
+        range: Range<u64>,
+    ) -> SharedFetch<Block> {
+        let id = BlockId { segment: layout.segment.id, range: range.clone() };
+        self.block_fetches.fetch_with(id, || {
+            let streamed = SegmentStreams::request_block(self, layout, range.clone());
+            let fallback = blocks::fetch(Arc::clone(self), Arc::clone(layout), range);
+            streamed.or_else(|_| fallback)
         })
     }
 
-    /// Begins to fetch what a reader wants now, and what it will want next, also of later segments.
-    async fn read_ahead(self: Arc<Self>, shelf: Shelf, from: Offset, plan: Plan) {
-        if let Err(error) = self.try_read_ahead(&shelf, from, plan).await {
+    /// Starts fetching the blocks that a reader needs now and next, also from later segments.
+    async fn prefetch(self: Arc<Self>, remote: RemoteLog, from: Offset, plan: PrefetchPlan) {
+        if let Err(error) = self.try_prefetch(&remote, from, plan).await {
             tracing::debug!(%error, "nothing is read ahead of a reader of the second tier");
         }
     }
 
-    /// Small segments are many: one after the other, their layouts would take longer than their records.
-    async fn lay_out_ahead(
+    /// Fetches layouts concurrently. For many small segments, fetching them in sequence would take longer
+    /// than the records.
+    async fn prefetch_layouts(
         self: &Arc<Self>,
-        shelf: &Shelf,
+        remote: &RemoteLog,
         mut from: Offset,
-        plan: Plan,
-    ) -> Result<(), ReadFailure> {
+        plan: PrefetchPlan,
+    ) -> Result<(), RemoteReadError> {
         let mut bytes = 0;
-        while bytes <= plan.ahead && from < shelf.copied {
-            let Some(segment) = self.segment(shelf, from).await? else { break };
+        while bytes <= plan.ahead && from < remote.uploaded {
+            let Some(segment) = self.segment(remote, from).await? else { break };
             from = segment.to;
-            bytes += segment.bytes.max(plan.bytes);
+            bytes += segment.bytes.max(plan.block_bytes);
             if self.layouts.get(&segment.id).is_none() {
-                // It goes on without anybody who waits.
-                drop(self.lay_out(segment));
+                // The fetch continues without a waiter.
+                drop(self.fetch_layout(segment));
             }
         }
         Ok(())
     }
 
-    async fn try_read_ahead(
+    async fn try_prefetch(
         self: &Arc<Self>,
-        shelf: &Shelf,
+        remote: &RemoteLog,
         mut from: Offset,
-        plan: Plan,
-    ) -> Result<(), ReadFailure> {
-        self.lay_out_ahead(shelf, from, plan).await?;
-        let (mut there, mut bytes) = (0, plan.bytes);
-        while there < plan.ahead && from < shelf.copied {
-            let Some(segment) = self.segment(shelf, from).await? else { break };
+        plan: PrefetchPlan,
+    ) -> Result<(), RemoteReadError> {
+        self.prefetch_layouts(remote, from, plan).await?;
+        let (mut covered, mut bytes) = (0, plan.block_bytes);
+        while covered < plan.ahead && from < remote.uploaded {
+            let Some(segment) = self.segment(remote, from).await? else { break };
             let layout = self.layout(segment).await?;
             let (id, mut position) = (layout.segment.id, layout.position_of(from));
-            while there < plan.ahead {
-                let coming = || self.coming(id, position).map(|(range, _)| range);
-                let end = match self.cache.range(id, position).or_else(coming) {
+            while covered < plan.ahead {
+                let in_flight = || self.block_in_flight(id, position).map(|(range, _)| range);
+                let end = match self.cache.range(id, position).or_else(in_flight) {
                     Some(range) => range.end,
                     None => {
-                        let Some(range) = layout.piece(position, bytes) else { break };
-                        let is_ahead = there > 0;
-                        if is_ahead && !self.source.has_room_ahead(self.fetched_pieces.begun()) {
+                        let Some(range) = layout.block_range(position, bytes) else { break };
+                        let is_ahead = covered > 0;
+                        if is_ahead && !self.downloader.can_prefetch(self.block_fetches.in_flight())
+                        {
                             return Ok(());
                         }
                         let end = range.end;
-                        // It goes on without anybody who waits.
-                        drop(self.fetch_in_order(&layout, range));
+                        // The fetch continues without a waiter.
+                        drop(self.fetch_sequential(&layout, range));
                         end
                     }
                 };
-                // Small segments are many: each counts as a piece, but for the one that is read now.
-                let least = if there > 0 { plan.bytes } else { 0 };
-                there += (end - position).max(least);
-                (position, bytes) = (end, plan.bytes_ahead);
+                // There may be many small segments, so each counts as a full block, except the one being
+                // read.
+                let least = if covered > 0 { plan.block_bytes } else { 0 };
+                covered += (end - position).max(least);
+                (position, bytes) = (end, plan.next_block_bytes);
             }
             from = layout.segment.to;
         }

@@ -1,15 +1,14 @@
-//! Copying and deleting with leaders that die or fall asleep, and with a store that fails.
+//! Tests of uploads and deletions with leaders that crash or pause, and with a failing store.
 //!
-//! What holds at any moment: no record leaves the disk before the store has it. What holds in the end: the
-//! store has what the list says, and nothing else. A failure prints its seed with the command that replays
-//! it.
+//! At all times, no record leaves the disk before the store has it. Eventually, the store has exactly the
+//! listed segments. A failure prints its seed with the command that replays it.
 
+mod deleted_topics;
+mod edge_cases;
 mod failing;
 mod leaders;
-mod long;
+mod paging;
 mod partition;
-mod topics;
-mod troubles;
 
 use std::future::Future;
 use std::pin::pin;
@@ -22,102 +21,107 @@ use futures_util::poll;
 use ottla_config::ConfigLayers;
 use ottla_objects::memory::MemoryStore;
 use ottla_platform::clock::{Clock, ManualClock};
-use ottla_platform::host::{Host, Pending, SimulatedListener, SimulatedNetwork};
+use ottla_platform::host::{Host, NetworkFuture, SimulatedListener, SimulatedNetwork};
 use ottla_platform::live_config::{Configuration, LiveConfig};
 use ottla_platform::metrics::Metrics;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stream::ByteStream;
 use ottla_protocol::model::NodeId;
-use ottla_remote::plan::CopyRules;
-use ottla_remote::retention::Limits;
+use ottla_remote::retention::RetentionLimits;
+use ottla_remote::upload_policy::UploadPolicy;
 
-use crate::counts::Counts;
-use crate::failure::Failure;
-use crate::led::Led;
-use crate::pace::Pace;
-use crate::rules::Rules;
-use crate::tools::Tools;
-use crate::work::{Round, Turn, Work};
+use crate::context::TieringContext;
+use crate::error::TieringError;
+use crate::leader_partition::LeaderPartition;
+use crate::policy::TieringPolicy;
+use crate::rate_limit::RateLimiter;
+use crate::stats::TieringStats;
+use crate::worker::{PartitionWorker, RoundKind, RoundOutcome};
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 
-/// Copies at once, and keeps records for an hour.
-const RULES: Rules = Rules {
+/// Uploads immediately, and retains records for an hour.
+const RULES: TieringPolicy = TieringPolicy {
     is_tiered: true,
     max_lag: None,
-    copy: Some(CopyRules { bytes_max: 1_000, lag: Some(Duration::ZERO), lag_bytes: None }),
-    limits: Limits { age: Some(HOUR), bytes: None },
+    upload: Some(UploadPolicy { bytes_max: 1_000, lag: Some(Duration::ZERO), lag_bytes: None }),
+    limits: RetentionLimits { age: Some(HOUR), bytes: None },
 };
 
-/// A host whose disks answer at once, and which nobody talks to.
+/// A simulated host with instant disk I/O and no network.
 #[derive(Debug)]
-struct Nowhere;
+struct NoNetwork;
 
-impl SimulatedNetwork for Nowhere {
-    fn bind(&self, _: std::net::SocketAddr) -> Pending<'_, Box<dyn SimulatedListener>> {
+impl SimulatedNetwork for NoNetwork {
+    fn bind(&self, _: std::net::SocketAddr) -> NetworkFuture<'_, Box<dyn SimulatedListener>> {
         Box::pin(async { Err(std::io::ErrorKind::Unsupported.into()) })
     }
 
-    fn dial<'a>(&'a self, _: &'a str) -> Pending<'a, Box<dyn ByteStream>> {
+    fn dial<'a>(&'a self, _: &'a str) -> NetworkFuture<'a, Box<dyn ByteStream>> {
         Box::pin(async { Err(std::io::ErrorKind::Unsupported.into()) })
     }
 }
 
-/// What a broker works with that uses this client of the store.
-fn tools(store: &Arc<MemoryStore>, clock: &Arc<ManualClock>, seed: u64) -> Tools {
-    let configuration = Configuration::of(ConfigLayers::default()).expect("defaults");
-    Tools {
+/// The context of a broker that uses this store client.
+fn test_context(store: &Arc<MemoryStore>, clock: &Arc<ManualClock>, seed: u64) -> TieringContext {
+    let configuration = Configuration::from_layers(ConfigLayers::default()).expect("defaults");
+    TieringContext {
         store: Arc::clone(store) as _,
         config: Arc::new(LiveConfig::new(configuration)),
         clock: Arc::clone(clock) as Clock,
-        host: Host::Simulated(Arc::new(Nowhere)),
+        host: Host::Simulated(Arc::new(NoNetwork)),
         random: Arc::new(RandomSource::seeded(seed)),
         node: NodeId(1),
         metrics: Arc::new(Metrics::new(&[])),
-        pace: Pace::default(),
-        counts: Counts::default(),
-        rests: AtomicBool::new(false),
+        rate_limiter: RateLimiter::default(),
+        stats: TieringStats::default(),
+        is_suspended: AtomicBool::new(false),
     }
 }
 
-/// Looks what is due and does it, as the schedule has it done. Answers whether there may be more.
+/// Runs a check and the round that is due, like the scheduler. Returns whether there may be more work.
 async fn step(
-    work: &mut Work,
-    tools: &Tools,
-    led: &Arc<dyn Led>,
-    rules: &Rules,
-) -> Result<bool, Failure> {
-    let Round::Next(turn) = work.round(tools, led, rules, Turn::Look).await? else {
+    worker: &mut PartitionWorker,
+    context: &TieringContext,
+    leader: &Arc<dyn LeaderPartition>,
+    rules: &TieringPolicy,
+) -> Result<bool, TieringError> {
+    let RoundOutcome::Next(kind) =
+        worker.run_round(context, leader, rules, RoundKind::Check).await?
+    else {
         return Ok(false);
     };
-    assert_ne!(turn, Turn::Look, "it has just looked");
-    work.round(tools, led, rules, turn).await.map(|done| matches!(done, Round::Next(_)))
+    assert_ne!(kind, RoundKind::Check, "it has just looked");
+    worker
+        .run_round(context, leader, rules, kind)
+        .await
+        .map(|done| matches!(done, RoundOutcome::Next(_)))
 }
 
-/// Lets time pass until the work is done; `None` as soon as `stands_still`.
+/// Advances the clock until the future completes. Returns `None` as soon as `is_paused` is true.
 async fn drive<F: Future>(
     clock: &ManualClock,
-    work: F,
-    stands_still: impl Fn() -> bool,
+    future: F,
+    is_paused: impl Fn() -> bool,
 ) -> Option<F::Output> {
-    let mut work = pin!(work);
+    let mut future = pin!(future);
     loop {
-        if let Poll::Ready(done) = poll!(&mut work) {
+        if let Poll::Ready(done) = poll!(&mut future) {
             return Some(done);
         }
-        if stands_still() {
+        if is_paused() {
             return None;
         }
         clock.advance(Duration::from_millis(20));
-        // tokio lets a task do so much at once, and no more.
+        // Yield to reset tokio's cooperative budget.
         tokio::task::yield_now().await;
     }
 }
 
-/// Names the seed where a test panics.
-struct Seeded(u64);
+/// Prints the seed if a test panics.
+struct SeedGuard(u64);
 
-impl Drop for Seeded {
+impl Drop for SeedGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let seed = self.0;

@@ -1,7 +1,7 @@
-//! The records of one copy on their way to the store.
+//! Uploads the log object of one segment, and builds its indexes and manifest.
 //!
-//! Owns: reading them piece by piece, checking each batch on the way, and the objects that go with them.
-//! Never: holds a segment in memory, or goes on for a partition that somebody else leads by now.
+//! The log is read block by block and each batch is validated. A whole segment is never in memory, and the
+//! upload stops if the broker loses leadership.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -9,25 +9,25 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_objects::{Parts, StoreError, Trouble};
+use ottla_objects::{StoreError, StoreErrorKind, UploadSource};
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
-use ottla_remote::indexes::{Aborted, Indexed, Indexer, join};
-use ottla_remote::list::Segment;
-use ottla_remote::manifest::{IndexSpans, SegmentFacts};
-use ottla_remote::note::{Step, Work};
+use ottla_remote::indexes::{AbortedEntry, Indexer, SegmentIndexes, concat_indexes};
+use ottla_remote::manifest::{IndexSpans, RemoteSegmentMetadata};
+use ottla_remote::segment_list::Segment;
+use ottla_remote::upload_state::{Step, StepKind};
 use ottla_remote::{ChunkIndex, Manifest, ManifestError, ObjectKind};
-use ottla_replication::partition::RemoteRange;
+use ottla_replication::partition::UploadRange;
 use ottla_storage::LogSlice;
 use ottla_storage::leader_epoch::{EpochEntry, LeaderEpochCache};
 
-use crate::current::Current;
-use crate::failure::Failure;
-use crate::led::Led;
-use crate::sealing::{CHUNK, SealedParts, Sealing};
-use crate::tools::Tools;
+use crate::context::TieringContext;
+use crate::encryption::{CHUNK_BYTES, EncryptedSource, SegmentEncryptor};
+use crate::error::TieringError;
+use crate::leader_partition::LeaderPartition;
+use crate::partition_view::PartitionView;
 
-/// What is read at once.
-const PIECE: u64 = 1 << 20;
+/// The size of each disk read.
+const READ_BYTES: u64 = 1 << 20;
 
 /// A segment whose log is stored, with the objects that follow it.
 #[derive(Clone, Debug)]
@@ -39,22 +39,27 @@ pub(crate) struct Uploaded {
     pub(crate) manifest: Bytes,
 }
 
-struct LogParts<'a> {
-    tools: &'a Tools,
-    led: &'a dyn Led,
+struct LogSource<'a> {
+    context: &'a TieringContext,
+    leader: &'a dyn LeaderPartition,
     slices: VecDeque<LogSlice>,
-    /// Within the first slice.
+    /// The position within the first slice.
     position: u64,
     bytes: u64,
     indexer: Indexer,
 }
 
-impl<'a> LogParts<'a> {
-    fn of(tools: &'a Tools, current: &'a Current, range: &mut RemoteRange, base: Offset) -> Self {
+impl<'a> LogSource<'a> {
+    fn new(
+        context: &'a TieringContext,
+        current: &'a PartitionView,
+        range: &mut UploadRange,
+        base: Offset,
+    ) -> Self {
         let slices: VecDeque<LogSlice> = std::mem::take(&mut range.batches).into();
         Self {
-            tools,
-            led: &*current.led,
+            context,
+            leader: &*current.leader,
             bytes: slices.iter().map(|slice| slice.len() as u64).sum(),
             slices,
             position: 0,
@@ -62,23 +67,23 @@ impl<'a> LogParts<'a> {
         }
     }
 
-    /// What comes next, as the disk has it and as it was written.
+    /// Reads and validates the next block.
     async fn read(&mut self) -> io::Result<Option<Bytes>> {
         let Some(slice) = self.slices.front() else { return Ok(None) };
-        if !self.led.is_leader() {
+        if !self.leader.is_leader() {
             return Err(io::Error::other("another broker leads the partition by now"));
         }
         let (len, from) = (slice.len() as u64, self.position);
-        let size = (len - from).min(PIECE);
-        let piece = match slice {
+        let size = (len - from).min(READ_BYTES);
+        let block = match slice {
             LogSlice::Memory(bytes) => bytes.slice(from as usize..(from + size) as usize),
             LogSlice::File { file, position, .. } => {
                 let (file, at) = (Arc::clone(file), position + from);
                 let read = move || {
-                    let mut piece = vec![0; size as usize];
-                    file.read_exact_at(&mut piece, at).map(|()| Bytes::from(piece))
+                    let mut block = vec![0; size as usize];
+                    file.read_exact_at(&mut block, at).map(|()| Bytes::from(block))
                 };
-                self.tools.on_disk(read).await.map_err(io::Error::other)??
+                self.context.on_disk(read).await.map_err(io::Error::other)??
             }
         };
         self.position += size;
@@ -86,20 +91,20 @@ impl<'a> LogParts<'a> {
             self.slices.pop_front();
             self.position = 0;
         }
-        let checked = self.indexer.pass(&piece);
+        let checked = self.indexer.feed(&block);
         checked.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-        Ok(Some(piece))
+        Ok(Some(block))
     }
 }
 
 #[async_trait]
-impl Parts for LogParts<'_> {
+impl UploadSource for LogSource<'_> {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        let piece = self.read().await?;
-        if let Some(piece) = &piece {
-            self.tools.wait_for_pace(piece.len() as u64).await;
+        let block = self.read().await?;
+        if let Some(block) = &block {
+            self.context.throttle_upload(block.len() as u64).await;
         }
-        Ok(piece)
+        Ok(block)
     }
 
     fn bytes(&self) -> u64 {
@@ -107,93 +112,99 @@ impl Parts for LogParts<'_> {
     }
 }
 
-/// Stores the records from `from` on, of which the first batch begins at `base`, up to `to`.
+/// Uploads the records `from..to`. The first batch begins at `base`.
 pub(crate) async fn upload(
-    tools: &Tools,
-    current: &Current,
+    context: &TieringContext,
+    current: &PartitionView,
     step: Step,
     [base, from, to]: [Offset; 3],
-    sealing: Option<&Sealing>,
-) -> Result<Uploaded, Failure> {
-    let led = Arc::clone(&current.led);
-    let mut range = tools.on_disk(move || led.range(base, to)).await??;
-    let folder: Arc<str> = current.folder().into();
-    let name = ottla_remote::names::segment(&folder, base, step.id, ObjectKind::Log);
-    let mut parts = LogParts::of(tools, current, &mut range, base);
-    let stored = match sealing {
-        None => put(tools, &name, &mut parts).await?,
-        Some(sealing) => {
-            put(tools, &name, &mut SealedParts::new(&mut parts, sealing, &tools.host)).await?
+    encryptor: Option<&SegmentEncryptor>,
+) -> Result<Uploaded, TieringError> {
+    let leader = Arc::clone(&current.leader);
+    let mut range = context.on_disk(move || leader.range(base, to)).await??;
+    let dir: Arc<str> = current.segments_dir().into();
+    let name = ottla_remote::names::segment(&dir, base, step.id, ObjectKind::Log);
+    let mut source = LogSource::new(context, current, &mut range, base);
+    let stored = match encryptor {
+        None => put(context, &name, &mut source).await?,
+        Some(encryptor) => {
+            put(context, &name, &mut EncryptedSource::new(&mut source, encryptor, &context.host))
+                .await?
         }
     };
-    check_length(tools, name, stored).await?;
-    let mut indexed = parts.indexer.finish().map_err(|error| spoilt(current, &error))?;
+    check_length(context, name, stored).await?;
+    let mut indexed =
+        source.indexer.finish().map_err(|error| corrupt_log_error(current, &error))?;
     if indexed.max_timestamp == Timestamp::NONE {
-        // Records without a time are as old as their segment is.
+        // Records without timestamps use the time of their segment.
         let within = current.source.closed.iter().filter(|range| range.to <= to);
         let newest = within.map(|range| range.max_timestamp).max();
-        indexed.max_timestamp = newest.unwrap_or_else(|| tools.wall());
+        indexed.max_timestamp = newest.unwrap_or_else(|| context.wall());
     }
-    let facts = facts(tools, current, step, [base, to], &range, &indexed);
-    describe(indexed, &range, facts, (folder, from, stored), sealing)
+    let metadata = segment_metadata(context, current, step, [base, to], &range, &indexed);
+    build_objects(indexed, &range, metadata, (dir, from, stored), encryptor)
 }
 
-/// Gives how many bytes the store has to have.
-async fn put(tools: &Tools, name: &str, parts: &mut dyn Parts) -> Result<u64, StoreError> {
-    let bytes = parts.bytes();
-    tools.store.put(name, parts).await.map(|()| bytes)
+/// Uploads an object, and returns its expected size.
+async fn put(
+    context: &TieringContext,
+    name: &str,
+    source: &mut dyn UploadSource,
+) -> Result<u64, StoreError> {
+    let bytes = source.bytes();
+    context.store.put(name, source).await.map(|()| bytes)
 }
 
-/// Whether what is to be copied can be read to its end, so that the store gets nothing of it otherwise.
-pub(crate) async fn check_disk(
-    tools: &Tools,
-    current: &Current,
-    work: Work,
-) -> Result<(), Failure> {
-    let Work::Copy { base, to, .. } = work else { return Ok(()) };
-    let led = Arc::clone(&current.led);
-    let mut range = tools.on_disk(move || led.range(base, to)).await??;
-    let mut parts = LogParts::of(tools, current, &mut range, base);
-    while parts.read().await.map_err(|error| spoilt(current, &error))?.is_some() {}
-    parts.indexer.finish().map_err(|error| spoilt(current, &error))?;
+/// Reads and validates all records of an upload locally, so that no corrupt data is sent to the store.
+pub(crate) async fn validate_local(
+    context: &TieringContext,
+    current: &PartitionView,
+    kind: StepKind,
+) -> Result<(), TieringError> {
+    let StepKind::Upload { base, to, .. } = kind else { return Ok(()) };
+    let leader = Arc::clone(&current.leader);
+    let mut range = context.on_disk(move || leader.range(base, to)).await??;
+    let mut source = LogSource::new(context, current, &mut range, base);
+    while source.read().await.map_err(|error| corrupt_log_error(current, &error))?.is_some() {}
+    source.indexer.finish().map_err(|error| corrupt_log_error(current, &error))?;
     Ok(())
 }
 
-fn spoilt(current: &Current, error: &dyn std::fmt::Display) -> StoreError {
-    let cause = format!("the log of {} is damaged: {error}", current.led.name());
-    StoreError::new(Trouble::Source, cause, "let another replica lead it")
+fn corrupt_log_error(current: &PartitionView, error: &dyn std::fmt::Display) -> StoreError {
+    let cause = format!("the log of {} is damaged: {error}", current.leader.name());
+    StoreError::new(StoreErrorKind::Source, cause, "let another replica lead it")
 }
 
-/// Whether the store has as many bytes as were written.
+/// Checks that the stored object has the size that was written.
 pub(crate) async fn check_length(
-    tools: &Tools,
+    context: &TieringContext,
     name: String,
     expected: u64,
-) -> Result<(), Failure> {
-    match tools.store.size(&name).await?.unwrap_or_default() {
+) -> Result<(), TieringError> {
+    match context.store.size(&name).await?.unwrap_or_default() {
         found if found == expected => Ok(()),
-        found => Err(Failure::Length { name, expected, found }),
+        found => Err(TieringError::Length { name, expected, found }),
     }
 }
 
-fn facts(
-    tools: &Tools,
-    current: &Current,
+fn segment_metadata(
+    context: &TieringContext,
+    current: &PartitionView,
     step: Step,
     [base, to]: [Offset; 2],
-    range: &RemoteRange,
-    indexed: &Indexed,
-) -> SegmentFacts {
+    range: &UploadRange,
+    indexed: &SegmentIndexes,
+) -> RemoteSegmentMetadata {
     let mut epochs = BTreeMap::new();
     for entry in &range.epochs {
         if entry.start <= base {
-            // Only the last one of these has records here.
+            // Of the epochs that start at or before `base`, only the last has records in this segment.
             epochs.clear();
         }
         epochs.insert(entry.epoch.get(), entry.start.max(base).get());
     }
-    let name = current.led.name();
-    SegmentFacts {
+    let name = current.leader.name();
+    RemoteSegmentMetadata {
         topic: name.topic.to_string(),
         topic_id: current.topic_id(),
         partition: name.partition,
@@ -201,23 +212,23 @@ fn facts(
         from: base,
         to,
         max_timestamp: indexed.max_timestamp,
-        broker: tools.node,
-        copied_at: tools.wall(),
+        broker: context.node,
+        uploaded_at: context.wall(),
         epochs,
     }
 }
 
-fn describe(
-    indexed: Indexed,
-    range: &RemoteRange,
-    facts: SegmentFacts,
-    (folder, from, log_bytes): (Arc<str>, Offset, u64),
-    sealing: Option<&Sealing>,
-) -> Result<Uploaded, Failure> {
-    let aborted: Vec<Aborted> = range
+fn build_objects(
+    indexed: SegmentIndexes,
+    range: &UploadRange,
+    metadata: RemoteSegmentMetadata,
+    (dir, from, log_bytes): (Arc<str>, Offset, u64),
+    encryptor: Option<&SegmentEncryptor>,
+) -> Result<Uploaded, TieringError> {
+    let aborted: Vec<AbortedEntry> = range
         .aborted
         .iter()
-        .map(|txn| Aborted {
+        .map(|txn| AbortedEntry {
             producer_id: txn.producer_id,
             first_offset: txn.first_offset,
             last_offset: txn.last_offset,
@@ -225,35 +236,36 @@ fn describe(
         })
         .collect();
     let epochs = epochs_text(&range.epochs);
-    let (mut indexes, mut sizes) = join(&indexed, &range.producers, epochs.as_bytes(), &aborted)?;
+    let (mut indexes, mut sizes) =
+        concat_indexes(&indexed, &range.producers, epochs.as_bytes(), &aborted)?;
     let size = u32::try_from(indexed.bytes)?;
-    let chunks = match sealing {
-        None => ChunkIndex::plain(size, CHUNK).map_err(ManifestError::from)?,
-        Some(sealing) => {
-            (indexes, sizes) = sealing.indexes(&indexes, sizes)?;
-            Sealing::chunks(size)?
+    let chunks = match encryptor {
+        None => ChunkIndex::plain(size, CHUNK_BYTES).map_err(ManifestError::from)?,
+        Some(encryptor) => {
+            (indexes, sizes) = encryptor.encrypt_indexes(&indexes, sizes)?;
+            SegmentEncryptor::chunk_index(size)?
         }
     };
     let (first, last) = indexed.epochs.unwrap_or((LeaderEpoch::NONE, LeaderEpoch::NONE));
     let segment = Segment {
-        id: facts.id,
-        folder,
-        base: facts.from,
+        id: metadata.id,
+        dir,
+        base: metadata.from,
         from,
-        to: facts.to,
+        to: metadata.to,
         bytes: indexed.bytes,
         max_timestamp: indexed.max_timestamp,
         first_epoch: first,
         last_epoch: last,
         indexes: sizes,
-        transformed: sealing.is_some(),
+        transformed: encryptor.is_some(),
     };
     let manifest = Manifest {
         chunks,
-        indexes: IndexSpans::of(&sizes),
+        indexes: IndexSpans::from_sizes(&sizes),
         compressed: false,
-        encryption: sealing.map(|sealing| sealing.encryption.clone()),
-        segment: Some(facts),
+        encryption: encryptor.map(|encryptor| encryptor.encryption.clone()),
+        segment: Some(metadata),
     };
     Ok(Uploaded {
         segment,

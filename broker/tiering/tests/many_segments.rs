@@ -1,7 +1,7 @@
-//! What a partition with very many small segments in the object store costs a broker.
+//! Measures the cost of a partition with very many small remote segments.
 //!
-//! Owns: bytes of memory, counted by the allocator, and requests to the store; never time. `OTTLA_SEGMENTS`
-//! sets another number of segments, and `--nocapture` shows what they take.
+//! Counts allocated memory and store requests, never time. `OTTLA_SEGMENTS` sets the number of segments, and
+//! `--nocapture` prints the memory use.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_allocations::Counting;
+use ottla_allocations::CountingAllocator;
 use ottla_config::topic::Durability;
-use ottla_objects::{Found, KeyRing, ObjectStore, Parts, StoreError, Trouble};
+use ottla_objects::{KeyRing, ObjectInfo, ObjectStore, StoreError, StoreErrorKind, UploadSource};
 use ottla_platform::clock::{Clock, ManualClock};
 use ottla_platform::host::Host;
 use ottla_platform::live_config::{Configuration, LiveConfig};
@@ -23,38 +23,38 @@ use ottla_protocol::model::{
     LeaderEpoch, MonoTime, NodeId, Now, Offset, PartitionId, Timestamp, TopicPartition, Uuid,
 };
 use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
-use ottla_remote::indexes::{Indexer, join};
-use ottla_remote::list::{PAGE, Page};
+use ottla_remote::indexes::{Indexer, concat_indexes};
 use ottla_remote::names::{self, SegmentName};
-use ottla_remote::{List, ListId, Note, ObjectKind, PageRef, Segment};
-use ottla_replication::home::Home;
+use ottla_remote::segment_list::{Page, SEGMENTS_PER_PAGE};
+use ottla_remote::{ListId, ObjectKind, PageRef, Segment, SegmentList, UploadState};
+use ottla_replication::dir_handle::LogDirHandle;
 use ottla_replication::partition::{
-    Copies, Isolation, Partition, PartitionParts, ReadPlan, RemoteMark,
+    Isolation, Partition, PartitionParts, ReadPlan, RemoteState, ReplicationMode,
 };
 use ottla_storage::flush::{FlushCoordinator, SyncPolicy};
 use ottla_storage::fs::{FileSystem, MemoryFileSystem};
 use ottla_storage::log_dir::DirHealth;
 use ottla_storage::{LogResources, LogSettings, MinOneBatch, OpenContext, PartitionLog};
-use ottla_tiering::{Reader, ReaderParts};
+use ottla_tiering::{RemoteReader, RemoteReaderParts};
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const TOPIC: Uuid = Uuid::from_u128(77);
 const PARTITION: PartitionId = PartitionId(0);
 const LIST: ListId = ListId { generation: 1, id: Uuid::from_u128(1) };
 const RECORDS: i64 = 10;
-/// More is kept of no segment, even of those that were looked up last.
-const BYTES_OF_SEGMENT: usize = 144;
+/// The maximum memory per segment, even for recently looked up ones.
+const BYTES_PER_SEGMENT: usize = 144;
 
-/// A store with so many segments, which makes each object when it is asked for it.
+/// A store that generates the objects of its segments on demand.
 #[derive(Debug)]
-struct Generated {
+struct GeneratedStore {
     segments: usize,
-    /// What all have in common but their offsets.
+    /// The template for all segments, which differ only in their offsets.
     sample: Segment,
     indexes: Bytes,
-    asked: AtomicUsize,
+    requests: AtomicUsize,
     keys: Arc<KeyRing>,
 }
 
@@ -68,15 +68,15 @@ fn log(base: Offset) -> Bytes {
     builder.build().unwrap()
 }
 
-impl Generated {
+impl GeneratedStore {
     fn new(segments: usize) -> Self {
         let mut indexer = Indexer::new(Offset::ZERO);
-        indexer.pass(&log(Offset::ZERO)).unwrap();
+        indexer.feed(&log(Offset::ZERO)).unwrap();
         let indexed = indexer.finish().unwrap();
-        let (indexes, sizes) = join(&indexed, b"", b"", &[]).unwrap();
+        let (indexes, sizes) = concat_indexes(&indexed, b"", b"", &[]).unwrap();
         let sample = Segment {
             id: Uuid::nil(),
-            folder: names::segments_folder("t", TOPIC, PARTITION).into(),
+            dir: names::segments_dir("t", TOPIC, PARTITION).into(),
             base: Offset::ZERO,
             from: Offset::ZERO,
             to: Offset(RECORDS),
@@ -91,7 +91,7 @@ impl Generated {
             segments,
             sample,
             indexes: indexes.into(),
-            asked: AtomicUsize::new(0),
+            requests: AtomicUsize::new(0),
             keys: Arc::default(),
         }
     }
@@ -100,7 +100,7 @@ impl Generated {
         Offset(self.segments as i64 * RECORDS)
     }
 
-    fn of(&self, numbers: Range<usize>) -> Vec<Segment> {
+    fn segments_in(&self, numbers: Range<usize>) -> Vec<Segment> {
         let segment = |number: usize| {
             let base = Offset(number as i64 * RECORDS);
             let id = Uuid::from_u128(1 << 64 | number as u128);
@@ -110,31 +110,38 @@ impl Generated {
     }
 
     fn page(&self, number: usize) -> Page {
-        Page { segments: self.of(number * PAGE..(number + 1) * PAGE) }
+        Page {
+            segments: self
+                .segments_in(number * SEGMENTS_PER_PAGE..(number + 1) * SEGMENTS_PER_PAGE),
+        }
     }
 
-    fn list(&self) -> List {
-        let full = self.segments.saturating_sub(1) / PAGE;
-        let span = PAGE as i64 * RECORDS;
+    fn list(&self) -> SegmentList {
+        let full = self.segments.saturating_sub(1) / SEGMENTS_PER_PAGE;
+        let span = SEGMENTS_PER_PAGE as i64 * RECORDS;
         let page = |number: usize| PageRef {
             id: Uuid::from_u128(number as u128),
             from: Offset(number as i64 * span),
             to: Offset((number as i64 + 1) * span),
-            segments: PAGE as u32,
-            bytes: self.sample.bytes * PAGE as u64,
+            segments: SEGMENTS_PER_PAGE as u32,
+            bytes: self.sample.bytes * SEGMENTS_PER_PAGE as u64,
             max_timestamp: Timestamp(1),
             first_epoch: LeaderEpoch::ZERO,
         };
         let pages = (0..full).map(page).collect();
-        List { start: Offset::ZERO, pages, newest: self.of(full * PAGE..self.segments) }
+        SegmentList {
+            start: Offset::ZERO,
+            pages,
+            newest: self.segments_in(full * SEGMENTS_PER_PAGE..self.segments),
+        }
     }
 
     fn object(&self, name: &str) -> Bytes {
-        self.asked.fetch_add(1, Ordering::Relaxed);
+        self.requests.fetch_add(1, Ordering::Relaxed);
         if name == names::list(TOPIC, PARTITION, LIST) {
             return self.list().encode();
         }
-        let pages = 0..self.segments / PAGE;
+        let pages = 0..self.segments / SEGMENTS_PER_PAGE;
         let is_named = |number: &usize| {
             name == names::page(TOPIC, PARTITION, Uuid::from_u128(*number as u128))
         };
@@ -149,16 +156,16 @@ impl Generated {
 }
 
 fn read_only() -> StoreError {
-    StoreError::new(Trouble::Right, "nothing is written here", "read")
+    StoreError::new(StoreErrorKind::AccessDenied, "nothing is written here", "read")
 }
 
 #[async_trait]
-impl ObjectStore for Generated {
+impl ObjectStore for GeneratedStore {
     fn keys(&self) -> &Arc<KeyRing> {
         &self.keys
     }
 
-    async fn put(&self, _: &str, _: &mut dyn Parts) -> Result<(), StoreError> {
+    async fn put(&self, _: &str, _: &mut dyn UploadSource) -> Result<(), StoreError> {
         Err(read_only())
     }
 
@@ -186,71 +193,72 @@ impl ObjectStore for Generated {
         Err(read_only())
     }
 
-    async fn clear(&self, _: &str) -> Result<(), StoreError> {
+    async fn abort_and_delete(&self, _: &str) -> Result<(), StoreError> {
         Err(read_only())
     }
 
-    async fn list(&self, _: &str, _: Option<&str>) -> Result<Vec<Found>, StoreError> {
+    async fn list(&self, _: &str, _: Option<&str>) -> Result<Vec<ObjectInfo>, StoreError> {
         Ok(Vec::new())
     }
 }
 
 /// A partition all of whose records are in the store.
-fn partition(copied: Offset) -> Arc<Partition> {
+fn partition(uploaded: Offset) -> Arc<Partition> {
     let files: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::new());
-    let (dir, folder) = (Path::new("/data"), Path::new("/data/t-0"));
+    let (dir, log_dir) = (Path::new("/data"), Path::new("/data/t-0"));
     let now = Now { mono: MonoTime::default(), wall: Timestamp(1) };
     let context = OpenContext::new(now, LogResources::new(8, 1 << 20));
-    files.create_dir_all(folder).unwrap();
+    files.create_dir_all(log_dir).unwrap();
     let settings = LogSettings::default();
     let mut log =
-        PartitionLog::create(Arc::clone(&files), folder.into(), settings, &context).unwrap();
-    log.truncate_fully_and_start_at(copied, now).unwrap();
+        PartitionLog::create(Arc::clone(&files), log_dir.into(), settings, &context).unwrap();
+    log.truncate_fully_and_start_at(uploaded, now).unwrap();
     let partition = Partition::new(PartitionParts {
         name: TopicPartition::new("t", PARTITION.get()),
         topic_id: TOPIC,
         node: NodeId(1),
         log,
         epoch: LeaderEpoch::ZERO,
-        copies: Copies::One,
+        replication: ReplicationMode::Single,
         durability: Durability::Fsync,
-        home: Home {
+        dir_handle: LogDirHandle {
             flusher: FlushCoordinator::manual(files, dir.into(), SyncPolicy::default()),
             health: Arc::new(DirHealth::new(dir.into())),
-            alarm: Arc::default(),
+            failure_signal: Arc::default(),
         },
         flush_is_free: true,
     });
-    let note = Note { list: Some(LIST), ..Note::default() }.encode();
-    let mark = RemoteMark { generation: 1, start: Offset::ZERO, copied, note };
-    partition.set_remote_alone(&mark).unwrap().unwrap();
+    let upload_state = UploadState { list: Some(LIST), ..UploadState::default() }.encode();
+    let state = RemoteState { generation: 1, start: Offset::ZERO, uploaded, upload_state };
+    partition.set_remote_state_unreplicated(&state).unwrap().unwrap();
     partition
 }
 
-fn reader(store: &Arc<Generated>) -> Reader {
-    Reader::new(ReaderParts {
+fn reader(store: &Arc<GeneratedStore>) -> RemoteReader {
+    RemoteReader::new(RemoteReaderParts {
         store: Arc::clone(store) as _,
         clock: Arc::new(ManualClock::default()) as Clock,
         host: Host::System,
-        config: Arc::new(LiveConfig::new(Configuration::of(Default::default()).unwrap())),
+        config: Arc::new(LiveConfig::new(Configuration::from_layers(Default::default()).unwrap())),
         files: Arc::new(MemoryFileSystem::new()),
-        folder: "/cache".into(),
+        cache_dir: "/cache".into(),
     })
     .unwrap()
 }
 
-/// What a partition with so many segments holds before anybody reads, after one read, and after many all over it.
-async fn held(segments: usize) -> [usize; 3] {
-    let store = Arc::new(Generated::new(segments));
-    let before = ottla_allocations::held();
-    let now = || ottla_allocations::held().saturating_sub(before);
+/// The memory use with this many segments: before any read, after one read, and after many reads across the
+/// log.
+async fn memory_use(segments: usize) -> [usize; 3] {
+    let store = Arc::new(GeneratedStore::new(segments));
+    let before = ottla_allocations::live_bytes();
+    let now = || ottla_allocations::live_bytes().saturating_sub(before);
     let (partition, reader) = (partition(store.end()), reader(&store));
-    let begun = now();
-    assert_eq!(store.asked.load(Ordering::Relaxed), 0, "a start asks for nothing");
-    let mut found = [begun, 0, 0];
+    let initial = now();
+    assert_eq!(store.requests.load(Ordering::Relaxed), 0, "a start asks for nothing");
+    let mut found = [initial, 0, 0];
     let reads = 64.min(segments);
     for read in 0..reads {
-        // From the middle on, all over the log.
+        // Start in the middle, and spread the reads over the log.
         let number = (segments / 2 + read * segments / reads) % segments;
         let from = Offset(number as i64 * RECORDS + 3);
         let (isolation, min_one) = (Isolation::ReadUncommitted, MinOneBatch::Yes);
@@ -260,8 +268,8 @@ async fn held(segments: usize) -> [usize; 3] {
         assert_eq!(read_now.first_offset, Offset(number as i64 * RECORDS));
         found[if read == 0 { 1 } else { 2 }] = now();
         if read == 0 {
-            let asked = store.asked.load(Ordering::Relaxed);
-            assert!(asked < 12, "{asked} requests for one record");
+            let requests = store.requests.load(Ordering::Relaxed);
+            assert!(requests < 12, "{requests} requests for one record");
         }
     }
     found
@@ -271,15 +279,19 @@ async fn held(segments: usize) -> [usize; 3] {
 async fn many_segments_cost_a_broker_what_few_do_until_they_are_read() {
     let given = std::env::var("OTTLA_SEGMENTS").ok().and_then(|number| number.parse().ok());
     let segments = given.unwrap_or(20_000);
-    // What is made once in a process.
-    held(10).await;
-    let (few, many) = (held(10).await, held(segments).await);
+    // Warm up the process's one-time allocations.
+    memory_use(10).await;
+    let (few, many) = (memory_use(10).await, memory_use(segments).await);
     println!("{segments} segments hold {many:?} bytes, and 10 hold {few:?}");
     let more = |at: usize| many[at].saturating_sub(few[at]);
     assert!(more(0) < 4 << 10, "{} bytes before anybody reads", more(0));
     // A list and a page.
-    let references = segments / PAGE * 100;
-    assert!(more(1) < 2 * PAGE * BYTES_OF_SEGMENT + references, "{} bytes after a read", more(1));
-    let most = (segments * BYTES_OF_SEGMENT).min(32 << 20) + (1 << 20);
+    let references = segments / SEGMENTS_PER_PAGE * 100;
+    assert!(
+        more(1) < 2 * SEGMENTS_PER_PAGE * BYTES_PER_SEGMENT + references,
+        "{} bytes after a read",
+        more(1)
+    );
+    let most = (segments * BYTES_PER_SEGMENT).min(32 << 20) + (1 << 20);
     assert!(more(2) < most, "{} bytes for {segments} segments", more(2));
 }

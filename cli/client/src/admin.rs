@@ -1,7 +1,10 @@
-//! Requests that change topics: create, delete, grow, trim; and the sizes of what is on disk.
+//! Admin requests for topics: CreateTopics, DeleteTopics, CreatePartitions, DeleteRecords, and replica sizes
+//! from DescribeLogDirs.
 //!
-//! Owns: building these requests per version and reading their answers. Never: asks for consent or
-//! prints. Invariant: each function answers once per item that was asked for.
+//! Builds each request for the negotiated version and parses its response. It does not prompt for
+//! confirmation or print.
+//!
+//! Invariant: each function returns one result per requested item.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,18 +23,18 @@ use kafka_protocol::messages::{
     DescribeLogDirsResponse, TopicName,
 };
 use ottla_protocol::error_code::ErrorCode;
-pub use ottla_protocol::messages::PartitionTier;
+pub use ottla_protocol::messages::TieredPartitionStatus;
 
 use crate::error::ClientError;
-use crate::leaders::{self, Answers, Responses};
+use crate::leaders::{self, PartitionResults, Responses};
 use crate::metadata::ClusterView;
 use crate::offsets::Partition;
-use crate::{Client, Lane, text};
+use crate::{Client, ConnectionKind, text};
 
-/// How long a broker may take to say how much it holds, which is good to know and no more.
-const SIZES_WITHIN: Duration = Duration::from_secs(5);
+/// The timeout of DescribeLogDirs. It is short, because the sizes are only informational.
+const LOG_DIRS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A topic to create. -1 leaves a number to the broker.
+/// A topic to create. -1 selects the broker's default for a number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic {
     pub name: String,
@@ -42,40 +45,40 @@ pub struct NewTopic {
     pub configs: Vec<(String, String)>,
 }
 
-/// Whether the broker carries a change out or only checks it.
+/// Whether the broker applies a change or only validates it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Effect {
+pub enum ApplyMode {
     Apply,
     ValidateOnly,
 }
 
-/// What a broker said about one item.
+/// The broker's result for one item.
 #[derive(Clone, Debug)]
-pub struct Verdict {
+pub struct AdminResult {
     pub name: String,
     pub code: ErrorCode,
-    pub words: Option<String>,
+    pub message: Option<String>,
 }
 
 pub async fn create_topics(
     client: &Client,
     topics: &[NewTopic],
-    effect: Effect,
+    effect: ApplyMode,
 ) -> Result<CreateTopicsResponse, ClientError> {
     let timeout = client.timeout_ms();
     let build = |_| {
         CreateTopicsRequest::default()
             .with_topics(topics.iter().map(creatable).collect())
             .with_timeout_ms(timeout)
-            .with_validate_only(effect == Effect::ValidateOnly)
+            .with_validate_only(effect == ApplyMode::ValidateOnly)
     };
-    let refused = |response: &CreateTopicsResponse| {
+    let wrong_broker = |response: &CreateTopicsResponse| {
         response.topics.iter().any(|topic| is_not_controller(topic.error_code))
     };
-    client.controller::<CreateTopicsRequest>(build, refused).await
+    client.send_to_controller::<CreateTopicsRequest>(build, wrong_broker).await
 }
 
-/// What a broker with ZooKeeper answers that isn't the controller.
+/// Whether this is NOT_CONTROLLER, which a ZooKeeper-based broker returns if it is not the controller.
 pub(crate) const fn is_not_controller(code: i16) -> bool {
     code == ErrorCode::NotController.code()
 }
@@ -97,7 +100,10 @@ fn creatable(topic: &NewTopic) -> CreatableTopic {
         .with_configs(configs.collect())
 }
 
-pub async fn delete_topics(client: &Client, names: &[String]) -> Result<Vec<Verdict>, ClientError> {
+pub async fn delete_topics(
+    client: &Client,
+    names: &[String],
+) -> Result<Vec<AdminResult>, ClientError> {
     let timeout = client.timeout_ms();
     let build = |version: i16| {
         let request = DeleteTopicsRequest::default().with_timeout_ms(timeout);
@@ -110,24 +116,24 @@ pub async fn delete_topics(client: &Client, names: &[String]) -> Result<Vec<Verd
             request.with_topic_names(names.iter().map(|name| TopicName(text(name))).collect())
         }
     };
-    let refused = |response: &DeleteTopicsResponse| {
+    let wrong_broker = |response: &DeleteTopicsResponse| {
         response.responses.iter().any(|topic| is_not_controller(topic.error_code))
     };
-    let response = client.controller::<DeleteTopicsRequest>(build, refused).await?;
-    let verdicts = response.responses.into_iter().map(|topic| Verdict {
+    let response = client.send_to_controller::<DeleteTopicsRequest>(build, wrong_broker).await?;
+    let results = response.responses.into_iter().map(|topic| AdminResult {
         name: topic.name.map(|name| name.0.to_string()).unwrap_or_default(),
         code: ErrorCode::from_code(topic.error_code),
-        words: topic.error_message.map(|words| words.to_string()),
+        message: topic.error_message.map(|message| message.to_string()),
     });
-    Ok(verdicts.collect())
+    Ok(results.collect())
 }
 
 /// Grows topics to the given numbers of partitions.
 pub async fn create_partitions(
     client: &Client,
     topics: &[(String, i32)],
-    effect: Effect,
-) -> Result<Vec<Verdict>, ClientError> {
+    effect: ApplyMode,
+) -> Result<Vec<AdminResult>, ClientError> {
     let timeout = client.timeout_ms();
     let build = |_| {
         let topics = topics.iter().map(|(name, count)| {
@@ -139,27 +145,31 @@ pub async fn create_partitions(
         CreatePartitionsRequest::default()
             .with_topics(topics.collect())
             .with_timeout_ms(timeout)
-            .with_validate_only(effect == Effect::ValidateOnly)
+            .with_validate_only(effect == ApplyMode::ValidateOnly)
     };
-    let refused = |response: &CreatePartitionsResponse| {
+    let wrong_broker = |response: &CreatePartitionsResponse| {
         response.results.iter().any(|topic| is_not_controller(topic.error_code))
     };
-    let response = client.controller::<CreatePartitionsRequest>(build, refused).await?;
-    let verdicts = response.results.into_iter().map(|topic| Verdict {
+    let response =
+        client.send_to_controller::<CreatePartitionsRequest>(build, wrong_broker).await?;
+    let results = response.results.into_iter().map(|topic| AdminResult {
         name: topic.name.0.to_string(),
         code: ErrorCode::from_code(topic.error_code),
-        words: topic.error_message.map(|words| words.to_string()),
+        message: topic.error_message.map(|message| message.to_string()),
     });
-    Ok(verdicts.collect())
+    Ok(results.collect())
 }
 
-/// Deletes the records before each offset; answers each partition's new log start.
+/// Deletes the records before each offset. Returns each partition's new log start offset.
 pub async fn delete_records(
     client: &Client,
     before: &BTreeMap<Partition, i64>,
-) -> Result<Answers<i64>, ClientError> {
-    // What was deleted can be deleted again.
-    leaders::ask(client, before, |asked| delete_records_at(client, asked.leader, asked.of)).await
+) -> Result<PartitionResults<i64>, ClientError> {
+    // DeleteRecords is idempotent, so retries are safe.
+    leaders::query_leaders(client, before, |request| {
+        delete_records_at(client, request.leader, request.partitions)
+    })
+    .await
 }
 
 async fn delete_records_at(
@@ -169,7 +179,7 @@ async fn delete_records_at(
 ) -> Result<Responses<i64>, ClientError> {
     let timeout = client.timeout_ms();
     let response = client
-        .broker::<DeleteRecordsRequest>(leader, |_| {
+        .send_to::<DeleteRecordsRequest>(leader, |_| {
             let mut topics: BTreeMap<&str, Vec<DeleteRecordsPartition>> = BTreeMap::new();
             for ((topic, index), offset) in &before {
                 topics.entry(topic).or_default().push(
@@ -186,68 +196,70 @@ async fn delete_records_at(
             DeleteRecordsRequest::default().with_topics(topics.collect()).with_timeout_ms(timeout)
         })
         .await?;
-    let mut answers = Responses::new();
+    let mut results = Responses::new();
     for topic in response.topics {
         for found in topic.partitions {
             let code = ErrorCode::from_code(found.error_code);
-            let answer = if code.is_none() { Ok(found.low_watermark) } else { Err(code) };
-            answers.insert((topic.name.0.to_string(), found.partition_index), answer);
+            let result = if code.is_none() { Ok(found.low_watermark) } else { Err(code) };
+            results.insert((topic.name.0.to_string(), found.partition_index), result);
         }
     }
-    Ok(answers)
+    Ok(results)
 }
 
 /// Bytes on disk of each partition's leader.
 ///
 /// # Errors
-/// A broker does not tell: a sum without it would be too small.
+/// A broker does not report its sizes. A sum without them would be too small.
 pub async fn leader_sizes(
     client: &Client,
     view: &ClusterView,
 ) -> Result<BTreeMap<Partition, i64>, ClientError> {
-    Ok(replica_sizes(client, view).await.complete()?.of_partitions(view))
+    Ok(replica_sizes(client, view).await.require_complete()?.partition_sizes(view))
 }
 
-/// What brokers say to have on disk.
+/// The replica sizes that the brokers report.
 #[derive(Debug, Default)]
 pub struct ReplicaSizes {
     bytes: BTreeMap<(Partition, i32), i64>,
-    /// By what leaders tell.
-    tiers: BTreeMap<Partition, PartitionTier>,
-    told: BTreeSet<i32>,
-    /// Why others did not say.
-    untold: Vec<ClientError>,
+    /// Tiered storage state, as reported by the leaders.
+    tiers: BTreeMap<Partition, TieredPartitionStatus>,
+    responded: BTreeSet<i32>,
+    /// The errors of the brokers that did not report.
+    errors: Vec<ClientError>,
 }
 
 impl ReplicaSizes {
     /// # Errors
-    /// A broker does not tell.
-    pub fn complete(mut self) -> Result<Self, ClientError> {
-        match self.untold.pop() {
+    /// A broker did not report its sizes.
+    pub fn require_complete(mut self) -> Result<Self, ClientError> {
+        match self.errors.pop() {
             Some(error) => Err(error),
             None => Ok(self),
         }
     }
 
-    /// The second tiers of the partitions that have one.
-    pub const fn tiers(&self) -> &BTreeMap<Partition, PartitionTier> {
+    /// The tiered storage state of the partitions that use tiered storage.
+    pub const fn tiers(&self) -> &BTreeMap<Partition, TieredPartitionStatus> {
         &self.tiers
     }
 
-    /// `None` where its broker does not tell.
-    pub fn of(&self, partition: &Partition, broker: i32) -> Option<i64> {
+    /// The size of one replica; `None` if its broker did not report.
+    pub fn replica_size(&self, partition: &Partition, broker: i32) -> Option<i64> {
         let found = self.bytes.get(&(partition.clone(), broker)).copied();
-        found.or_else(|| self.told.contains(&broker).then_some(0))
+        found.or_else(|| self.responded.contains(&broker).then_some(0))
     }
 
-    /// Of each partition what its leader has, or the largest replica where that does not tell.
-    pub fn of_partitions(&self, view: &ClusterView) -> BTreeMap<Partition, i64> {
+    /// The size of each partition on its leader, or of its largest replica if the leader did not report.
+    pub fn partition_sizes(&self, view: &ClusterView) -> BTreeMap<Partition, i64> {
         let mut sizes = BTreeMap::new();
         for topic in &view.topics {
-            for of in &topic.partitions {
-                let partition = (topic.name.clone(), of.index);
-                let any = || of.replicas.iter().filter_map(|id| self.of(&partition, *id)).max();
-                if let Some(bytes) = self.of(&partition, of.leader).or_else(any) {
+            for info in &topic.partitions {
+                let partition = (topic.name.clone(), info.index);
+                let largest = || {
+                    info.replicas.iter().filter_map(|id| self.replica_size(&partition, *id)).max()
+                };
+                if let Some(bytes) = self.replica_size(&partition, info.leader).or_else(largest) {
                     sizes.insert(partition, bytes);
                 }
             }
@@ -256,23 +268,23 @@ impl ReplicaSizes {
     }
 }
 
-/// Bytes on disk of each replica. A broker that is gone is in the metadata for a while, and keeps nobody from
-/// moving what it held.
+/// Bytes on disk of each replica. An unavailable broker is not an error: it stays in the metadata for a
+/// while, and must not prevent reassigning its replicas.
 pub async fn replica_sizes(client: &Client, view: &ClusterView) -> ReplicaSizes {
     let mut sizes = ReplicaSizes::default();
     for broker in &view.brokers {
         let response = match log_dirs(client, broker.id).await {
             Ok(response) => response,
             Err(error) => {
-                sizes.untold.push(error);
+                sizes.errors.push(error);
                 continue;
             }
         };
-        sizes.told.insert(broker.id);
+        sizes.responded.insert(broker.id);
         for topic in response.results.into_iter().flat_map(|directory| directory.topics) {
             for found in topic.partitions.iter().filter(|found| !found.is_future_key) {
                 let partition = (topic.name.0.to_string(), found.partition_index);
-                let tier = PartitionTier::of(found).map(|tier| (partition.clone(), tier));
+                let tier = TieredPartitionStatus::read(found).map(|tier| (partition.clone(), tier));
                 sizes.tiers.extend(tier);
                 sizes.bytes.insert((partition, broker.id), found.partition_size);
             }
@@ -287,6 +299,6 @@ pub async fn log_dirs(
     broker: i32,
 ) -> Result<DescribeLogDirsResponse, ClientError> {
     let request = |_| DescribeLogDirsRequest::default().with_topics(None);
-    let patience = SIZES_WITHIN.min(client.options().patience);
-    client.broker_in(Lane::Requests, broker, request, patience).await
+    let timeout = LOG_DIRS_TIMEOUT.min(client.options().api_timeout);
+    client.send_on(ConnectionKind::Requests, broker, request, timeout).await
 }

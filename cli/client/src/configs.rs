@@ -1,7 +1,9 @@
 //! DescribeConfigs and IncrementalAlterConfigs for topics, brokers and groups.
 //!
-//! Owns: the two requests and their answers as plain values. Never: decides what to change.
-//! Invariant: broker configs are asked at that broker, as Kafka requires.
+//! Builds the two requests and converts their responses to plain values. The caller decides which configs to
+//! change.
+//!
+//! Invariant: a request for a broker's configs goes to that broker, as Kafka requires.
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -13,11 +15,11 @@ use kafka_protocol::messages::{
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
-use crate::admin::{Effect, Verdict};
+use crate::admin::{AdminResult, ApplyMode};
 use crate::error::ClientError;
 use crate::{Client, text};
 
-/// What carries configs.
+/// A resource that has configs.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Resource {
     Topic(String),
@@ -55,7 +57,7 @@ impl Resource {
         }
     }
 
-    /// How a person calls it: `topic orders`, `broker 1`, `every broker`.
+    /// The display name: `topic orders`, `broker 1`, `every broker`.
     pub fn title(&self) -> String {
         match self {
             Self::Broker(None) => "every broker".to_owned(),
@@ -119,32 +121,32 @@ pub async fn describe(
     resource: &Resource,
 ) -> Result<Vec<ConfigEntry>, ClientError> {
     let build = |version: i16| {
-        let asked = DescribeConfigsResource::default()
+        let requested = DescribeConfigsResource::default()
             .with_resource_type(resource.code())
             .with_resource_name(text(&resource.name()))
             .with_configuration_keys(None);
         let request = DescribeConfigsRequest::default()
-            .with_resources(vec![asked])
+            .with_resources(vec![requested])
             .with_include_synonyms(true);
         if version >= 3 { request.with_include_documentation(true) } else { request }
     };
     let response: DescribeConfigsResponse = match resource {
         Resource::Broker(Some(id)) | Resource::BrokerLogger(id) => {
-            client.broker(*id, build).await?
+            client.send_to(*id, build).await?
         }
-        _ => client.any(build).await?,
+        _ => client.send_any(build).await?,
     };
     let mut entries = Vec::new();
     for result in response.results {
         let code = ErrorCode::from_code(result.error_code);
         if !code.is_none() {
-            return Err(ClientError::Refused {
+            return Err(ClientError::Rejected {
                 what: resource.title(),
                 code,
                 message: result
                     .error_message
-                    .map(|words| words.to_string())
-                    .filter(|words| !words.is_empty()),
+                    .map(|message| message.to_string())
+                    .filter(|message| !message.is_empty()),
             });
         }
         entries.extend(result.configs.into_iter().map(|config| {
@@ -177,8 +179,8 @@ pub async fn alter(
     client: &Client,
     resource: &Resource,
     changes: &[(String, Change)],
-    effect: Effect,
-) -> Result<Verdict, ClientError> {
+    effect: ApplyMode,
+) -> Result<AdminResult, ClientError> {
     let build = |_| {
         let configs = changes.iter().map(|(name, change)| {
             AlterableConfig::default()
@@ -186,29 +188,33 @@ pub async fn alter(
                 .with_config_operation(change.code())
                 .with_value(change.value().map(text))
         });
-        let asked = AlterConfigsResource::default()
+        let requested = AlterConfigsResource::default()
             .with_resource_type(resource.code())
             .with_resource_name(text(&resource.name()))
             .with_configs(configs.collect());
         IncrementalAlterConfigsRequest::default()
-            .with_resources(vec![asked])
-            .with_validate_only(effect == Effect::ValidateOnly)
+            .with_resources(vec![requested])
+            .with_validate_only(effect == ApplyMode::ValidateOnly)
     };
     let response = match resource {
         Resource::Broker(Some(id)) | Resource::BrokerLogger(id) => {
-            client.broker(*id, build).await?
+            client.send_to(*id, build).await?
         }
-        _ => client.any(build).await?,
+        _ => client.send_any(build).await?,
     };
-    let verdict = response.responses.into_iter().next().map_or_else(
-        || Verdict { name: resource.name(), code: ErrorCode::UnknownServerError, words: None },
-        |answer| Verdict {
+    let result = response.responses.into_iter().next().map_or_else(
+        || AdminResult {
             name: resource.name(),
-            code: ErrorCode::from_code(answer.error_code),
-            words: answer.error_message.map(|words| words.to_string()),
+            code: ErrorCode::UnknownServerError,
+            message: None,
+        },
+        |altered| AdminResult {
+            name: resource.name(),
+            code: ErrorCode::from_code(altered.error_code),
+            message: altered.error_message.map(|message| message.to_string()),
         },
     );
-    Ok(verdict)
+    Ok(result)
 }
 
 /// Kafka's `ConfigEntry.ConfigSource`.

@@ -1,8 +1,10 @@
-//! One TCP connection to one broker, one request at a time.
+//! One TCP connection to one broker, with one request at a time.
 //!
-//! Owns: dialling, framing, correlation ids, ApiVersions and the choice of versions. Never: retries
-//! or knows the cluster. Invariant: a connection whose request was cut off (error, timeout or a
-//! dropped future) is broken and never used again; one whose broker asked for a pause is silent for it.
+//! Handles connecting, framing, correlation ids, and version negotiation with ApiVersions. It does not retry
+//! and knows nothing about the cluster.
+//!
+//! Invariants: a connection whose request was interrupted (by an error, a timeout or a dropped future) is
+//! broken and never reused. A throttled connection sends nothing until the throttle time has passed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,14 +21,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::entry::{Entry, Explained, Link};
-use crate::error::{Attempt, ClientError, span};
+use crate::error::{ClientError, ConnectFailure, span};
+use crate::handshake::{Diagnosis, Handshake, Transport};
 use crate::{ClientOptions, Throttled};
 
-/// The largest answer that is read. Fetch answers are bounded by what we ask for.
-pub const MAX_ANSWER_BYTES: usize = 512 << 20;
-/// How an alert of TLS begins.
-const ALERT: &str = "\u{15}\u{3}";
+/// The largest response that is read. Fetch responses are bounded by the requested size.
+pub const MAX_RESPONSE_BYTES: usize = 512 << 20;
+/// The first bytes of a TLS alert.
+const TLS_ALERT_PREFIX: &str = "\u{15}\u{3}";
 
 /// A broker's versions of one API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,51 +40,52 @@ pub struct Versions {
 /// An open connection with known API versions.
 #[derive(Debug)]
 pub struct Connection {
-    stream: Link,
+    stream: Transport,
     address: String,
     client_id: StrBytes,
     next_correlation: i32,
     api_versions: ApiVersionsResponse,
     versions: BTreeMap<i16, Versions>,
-    broken: bool,
-    /// Until then the broker does not want to hear more.
-    quiet_until: Option<Instant>,
-    entry: Option<Arc<dyn Entry>>,
-    /// Whether it has answered more than ApiVersions.
-    served: bool,
+    is_broken: bool,
+    /// The end of the throttle time from the last response.
+    throttled_until: Option<Instant>,
+    handshake: Option<Arc<dyn Handshake>>,
+    /// Whether the broker has responded to a request other than ApiVersions.
+    has_served: bool,
 }
 
 impl Connection {
-    /// Dials `address` (`host:port`), trying each address its name resolves to, and asks for the
+    /// Connects to `address` (`host:port`), trying each address that its name resolves to, and requests the
     /// API versions.
     pub async fn open(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
-        let patience = options.dial_patience;
-        let stream = timeout(patience, dial(address)).await.unwrap_or_else(|_| {
-            Err(unreachable(address, format!("no answer within {}", span(patience)), None))
+        let time_limit = options.connect_timeout;
+        let stream = timeout(time_limit, connect_tcp(address)).await.unwrap_or_else(|_| {
+            Err(unreachable(address, format!("no answer within {}", span(time_limit)), None))
         })?;
         // A failure to switch Nagle's algorithm off costs latency only.
         stream.set_nodelay(true).ok();
-        let stream = match &options.entry {
-            None => Link::Plain(stream),
-            Some(entry) => {
+        let stream = match &options.handshake {
+            None => Transport::Plain(stream),
+            Some(handshake) => {
                 let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
                 let host = host.trim_start_matches('[').trim_end_matches(']');
-                let entered = timeout(patience, entry.enter(host, stream)).await;
-                let entered = entered.map_err(|_| {
-                    let cause = format!("does not let this client in within {}", span(patience));
+                let secured = timeout(time_limit, handshake.perform(host, stream)).await;
+                let secured = secured.map_err(|_| {
+                    let cause = format!("does not let this client in within {}", span(time_limit));
                     unreachable(address, cause, None)
                 })?;
-                let entered = entered.map_err(|error| {
-                    let (cause, cure) = explain(Some(entry), &error);
+                let secured = secured.map_err(|error| {
+                    let (cause, hint) = explain(Some(handshake), &error);
                     if error.kind() == std::io::ErrorKind::PermissionDenied {
                         let address = address.to_owned();
-                        let attempt = Attempt { address, cause, cure, is_login_refused: true };
+                        let attempt =
+                            ConnectFailure { address, cause, hint, is_login_rejected: true };
                         return ClientError::Unreachable(vec![attempt]);
                     }
                     let cause = format!("does not let this client in: {cause}");
-                    unreachable(address, cause, cure)
+                    unreachable(address, cause, hint)
                 })?;
-                Link::Secured(entered)
+                Transport::Secured(secured)
             }
         };
         let mut connection = Self {
@@ -92,32 +95,35 @@ impl Connection {
             next_correlation: 0,
             api_versions: ApiVersionsResponse::default(),
             versions: BTreeMap::new(),
-            broken: false,
-            quiet_until: None,
-            entry: options.entry.clone(),
-            served: false,
+            is_broken: false,
+            throttled_until: None,
+            handshake: options.handshake.clone(),
+            has_served: false,
         };
-        connection.ask_versions(patience).await?;
+        connection.negotiate_versions(time_limit).await?;
         Ok(connection)
     }
 
-    /// Where it leads, as it was dialled.
+    /// The address with which the connection was opened.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    pub fn broken(&self) -> bool {
-        self.broken
+    pub fn is_broken(&self) -> bool {
+        self.is_broken
     }
 
-    /// The broker's answer to ApiVersions.
+    /// The broker's ApiVersions response.
     pub fn api_versions(&self) -> &ApiVersionsResponse {
         &self.api_versions
     }
 
     /// The highest version of `R` that both sides know.
     pub fn version_of<R: Request>(&self) -> Result<i16, ClientError> {
-        self.common_version(R::KEY, Versions { min: R::VERSIONS.min, max: our_maximum::<R>() })
+        self.common_version(
+            R::KEY,
+            Versions { min: R::VERSIONS.min, max: max_supported_version::<R>() },
+        )
     }
 
     fn common_version(&self, key: i16, ours: Versions) -> Result<i16, ClientError> {
@@ -137,21 +143,21 @@ impl Connection {
         Ok(version)
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub async fn call<R: Throttled>(
         &mut self,
         version: i16,
         request: &R,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<R::Response, ClientError> {
         let frame = self.frame(version, request)?;
         let header_version = R::Response::header_version(version);
-        let mut body = self.round_trip((R::KEY, header_version), frame, patience).await?;
+        let mut body = self.round_trip((R::KEY, header_version), frame, time_limit).await?;
         let response = R::Response::decode(&mut body, version)
             .map_err(|error| self.malformed(R::KEY, &error))?;
-        (self.broken, self.served) = (false, true);
+        (self.is_broken, self.has_served) = (false, true);
         let throttle = R::throttle(&response);
-        self.quiet_until = (!throttle.is_zero()).then(|| Instant::now() + throttle);
+        self.throttled_until = (!throttle.is_zero()).then(|| Instant::now() + throttle);
         Ok(response)
     }
 
@@ -160,20 +166,25 @@ impl Connection {
         &mut self,
         (key, header_version): (i16, i16),
         frame: Bytes,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Bytes, ClientError> {
-        self.be_quiet().await;
-        self.broken = true;
-        let mut answer = match timeout(patience, self.exchange(&frame)).await {
-            Ok(answer) => answer.map_err(|error| self.lost(key, error))?,
-            Err(_) => return Err(ClientError::TimedOut { what: self.what(key), after: patience }),
+        self.wait_for_throttle().await;
+        self.is_broken = true;
+        let mut response = match timeout(time_limit, self.exchange(&frame)).await {
+            Ok(response) => response.map_err(|error| self.connection_error(key, error))?,
+            Err(_) => {
+                return Err(ClientError::TimedOut {
+                    what: self.describe_request(key),
+                    after: time_limit,
+                });
+            }
         };
-        let header = ResponseHeader::decode(&mut answer, header_version)
+        let header = ResponseHeader::decode(&mut response, header_version)
             .map_err(|error| self.malformed(key, &error))?;
         if header.correlation_id != self.next_correlation {
             return Err(self.malformed(key, &"it belongs to another request"));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     fn malformed(&self, key: i16, cause: &dyn std::fmt::Display) -> ClientError {
@@ -181,25 +192,25 @@ impl Connection {
         ClientError::Malformed { address, api, cause: cause.to_string() }
     }
 
-    /// Waits as long as the last answer asked for: the broker would not read sooner, and the time would
-    /// count as its silence.
-    async fn be_quiet(&mut self) {
-        if let Some(until) = self.quiet_until.take() {
+    /// Waits for the throttle time of the last response. The broker would not read a request sooner, and the
+    /// wait would count towards the request timeout.
+    async fn wait_for_throttle(&mut self) {
+        if let Some(until) = self.throttled_until.take() {
             sleep_until(until).await;
         }
     }
 
-    /// Sends a request that has no answer (produce with `acks=0`).
+    /// Sends a request that has no response (Produce with `acks=0`).
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<(), ClientError> {
-        self.be_quiet().await;
+        self.wait_for_throttle().await;
         let frame = self.frame(version, request)?;
-        self.broken = true;
+        self.is_broken = true;
         let sent = async {
             self.stream.write_all(&frame).await?;
             self.stream.flush().await
         };
-        sent.await.map_err(|error| self.lost(R::KEY, error))?;
-        self.broken = false;
+        sent.await.map_err(|error| self.connection_error(R::KEY, error))?;
+        self.is_broken = false;
         Ok(())
     }
 
@@ -214,9 +225,9 @@ impl Connection {
         })
     }
 
-    /// The socket alone, for a caller that blocks and keeps many requests under way.
+    /// Returns the bare socket, for a caller that uses blocking I/O and keeps many requests in flight.
     pub fn into_std(self) -> std::io::Result<std::net::TcpStream> {
-        let Link::Plain(stream) = self.stream else {
+        let Transport::Plain(stream) = self.stream else {
             let reason = "this command speaks plain text only";
             return Err(std::io::Error::new(std::io::ErrorKind::Unsupported, reason));
         };
@@ -231,26 +242,27 @@ impl Connection {
         let mut prefix = [0; 4];
         self.stream.read_exact(&mut prefix).await?;
         let length = u32::from_be_bytes(prefix) as usize;
-        if !(4..=MAX_ANSWER_BYTES).contains(&length) {
+        if !(4..=MAX_RESPONSE_BYTES).contains(&length) {
             let text = String::from_utf8_lossy(&prefix).into_owned();
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text));
         }
-        let mut answer = BytesMut::with_capacity(length.min(1 << 20));
+        let mut response = BytesMut::with_capacity(length.min(1 << 20));
         let mut rest = (&mut self.stream).take(length as u64);
-        while answer.len() < length {
-            if rest.read_buf(&mut answer).await? == 0 {
+        while response.len() < length {
+            if rest.read_buf(&mut response).await? == 0 {
                 return Err(std::io::ErrorKind::UnexpectedEof.into());
             }
         }
-        Ok(answer.freeze())
+        Ok(response.freeze())
     }
 
-    /// Asks in the newest version, and then in one that the broker knows: it answers an unknown one in
-    /// version 0, with the versions of this API alone (KIP-511), or before 2.4 with none.
-    async fn ask_versions(&mut self, patience: Duration) -> Result<(), ClientError> {
+    /// Sends ApiVersions in the newest version, and falls back to one that the broker supports. A broker
+    /// responds to an unknown version in version 0, listing only the versions of this API (KIP-511), or none
+    /// before Kafka 2.4.
+    async fn negotiate_versions(&mut self, time_limit: Duration) -> Result<(), ClientError> {
         let mut version = ApiVersionsRequest::VERSIONS.max;
         let response = loop {
-            let response = self.ask_versions_in(version, patience).await?;
+            let response = self.request_api_versions(version, time_limit).await?;
             if version == 0 || response.error_code != ErrorCode::UnsupportedVersion.code() {
                 break response;
             }
@@ -268,84 +280,90 @@ impl Connection {
         Ok(())
     }
 
-    async fn ask_versions_in(
+    async fn request_api_versions(
         &mut self,
         version: i16,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<ApiVersionsResponse, ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("ottla-cli"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         let frame = self.frame(version, &request)?;
-        let mut answer = match timeout(patience, self.exchange(&frame)).await {
-            Ok(answer) => answer.map_err(|error| self.lost(ApiVersionsRequest::KEY, error))?,
+        let mut response = match timeout(time_limit, self.exchange(&frame)).await {
+            Ok(response) => {
+                response.map_err(|error| self.connection_error(ApiVersionsRequest::KEY, error))?
+            }
             Err(_) => {
                 return Err(ClientError::TimedOut {
-                    what: self.what(ApiVersionsRequest::KEY),
-                    after: patience,
+                    what: self.describe_request(ApiVersionsRequest::KEY),
+                    after: time_limit,
                 });
             }
         };
-        if answer.get_i32() != self.next_correlation {
+        if response.get_i32() != self.next_correlation {
             return Err(self.not_kafka("its first answer carries another request's number"));
         }
-        let is_refused = answer.len() >= 2
-            && i16::from_be_bytes([answer[0], answer[1]]) == ErrorCode::UnsupportedVersion.code();
-        ApiVersionsResponse::decode(&mut answer, if is_refused { 0 } else { version })
+        let is_unsupported = response.len() >= 2
+            && i16::from_be_bytes([response[0], response[1]])
+                == ErrorCode::UnsupportedVersion.code();
+        ApiVersionsResponse::decode(&mut response, if is_unsupported { 0 } else { version })
             .map_err(|error| self.not_kafka(&format!("ApiVersions cannot be read, {error}")))
     }
 
     fn not_kafka(&self, cause: &str) -> ClientError {
         let (address, cause) = (self.address.clone(), cause.to_owned());
-        ClientError::NotKafka { address, cause, cure: None }
+        ClientError::NotKafka { address, cause, hint: None }
     }
 
-    fn what(&self, key: i16) -> String {
+    fn describe_request(&self, key: i16) -> String {
         format!("{} of {}", api_name(key), self.address)
     }
 
-    fn lost(&self, key: i16, error: std::io::Error) -> ClientError {
+    fn connection_error(&self, key: i16, error: std::io::Error) -> ClientError {
         let (address, api) = (self.address.clone(), api_name(key));
-        let (cause, cure) = explain(self.entry.as_ref(), &error);
-        if cure.is_some() || error.kind() != std::io::ErrorKind::InvalidData {
-            let cure = cure.or_else(|| self.usual_cure(key));
-            return ClientError::Closed { address, api, cause, cure };
+        let (cause, hint) = explain(self.handshake.as_ref(), &error);
+        if hint.is_some() || error.kind() != std::io::ErrorKind::InvalidData {
+            let hint = hint.or_else(|| self.security_hint(key));
+            return ClientError::Closed { address, api, cause, hint };
         }
         let begun = error.to_string();
-        if begun.starts_with(ALERT) {
-            let cure = "set security.protocol=SSL, or SASL_SSL where it asks for a password";
-            let (cause, cure) = ("it speaks TLS".to_owned(), Some(cure.to_owned()));
-            return ClientError::NotKafka { address, cause, cure };
+        if begun.starts_with(TLS_ALERT_PREFIX) {
+            let hint = "set security.protocol=SSL, or SASL_SSL where it asks for a password";
+            let (cause, hint) = ("it speaks TLS".to_owned(), Some(hint.to_owned()));
+            return ClientError::NotKafka { address, cause, hint };
         }
         let cause = format!("its answer begins with {begun:?}");
-        ClientError::NotKafka { address, cause, cure: None }
+        ClientError::NotKafka { address, cause, hint: None }
     }
 
-    /// Of a plain connection that ends before anything was served on it.
-    fn usual_cure(&self, api: i16) -> Option<String> {
-        if self.served || self.entry.is_some() {
+    /// The likely fix when a plaintext connection closes before any request was served.
+    fn security_hint(&self, api: i16) -> Option<String> {
+        if self.has_served || self.handshake.is_some() {
             return None;
         }
-        let cure = if api == ApiVersionsRequest::KEY {
+        let hint = if api == ApiVersionsRequest::KEY {
             "a listener that speaks TLS ends plain connections like this: set security.protocol=SSL, or \
              SASL_SSL where it asks for a password"
         } else {
             "a listener that asks for a password ends connections like this: set \
              security.protocol=SASL_PLAINTEXT, sasl.mechanism, sasl.username and sasl.password"
         };
-        Some(cure.to_owned())
+        Some(hint.to_owned())
     }
 }
 
-/// What an error means, and what to do about it where the way into the listener knows that.
-fn explain(entry: Option<&Arc<dyn Entry>>, error: &std::io::Error) -> (String, Option<String>) {
-    match entry.and_then(|entry| entry.explain(error)) {
-        Some(Explained { cause, cure }) => (cause, Some(cure)),
+/// Returns the cause of an error, and a fix if the handshake knows one.
+fn explain(
+    handshake: Option<&Arc<dyn Handshake>>,
+    error: &std::io::Error,
+) -> (String, Option<String>) {
+    match handshake.and_then(|handshake| handshake.explain(error)) {
+        Some(Diagnosis { cause, hint }) => (cause, Some(hint)),
         None => (cause_text(error), None),
     }
 }
 
-/// A whole request as it goes over the wire.
+/// Encodes a request as a wire frame.
 pub fn encode_frame<R: Request>(
     client_id: &str,
     correlation: i32,
@@ -368,21 +386,21 @@ pub fn encode_frame<R: Request>(
     Ok(frame.freeze())
 }
 
-async fn dial(address: &str) -> Result<TcpStream, ClientError> {
+async fn connect_tcp(address: &str) -> Result<TcpStream, ClientError> {
     let resolved = tokio::net::lookup_host(address)
         .await
         .map_err(|error| unreachable(address, format!("cannot be resolved ({error})"), None))?;
-    let mut last = "resolves to no address".to_owned();
+    let mut last_error = "resolves to no address".to_owned();
     for target in resolved {
         match TcpStream::connect(target).await {
             Ok(stream) => return Ok(stream),
-            Err(error) => last = cause_text(&error),
+            Err(error) => last_error = cause_text(&error),
         }
     }
-    Err(unreachable(address, last, None))
+    Err(unreachable(address, last_error, None))
 }
 
-/// What the system says about a failed connection, without numbers.
+/// Describes a connection failure without the operating system's error number.
 pub fn cause_text(error: &std::io::Error) -> String {
     use std::io::ErrorKind as K;
     match error.kind() {
@@ -395,9 +413,14 @@ pub fn cause_text(error: &std::io::Error) -> String {
     }
 }
 
-fn unreachable(address: &str, cause: String, cure: Option<String>) -> ClientError {
+fn unreachable(address: &str, cause: String, hint: Option<String>) -> ClientError {
     let address = address.to_owned();
-    ClientError::Unreachable(vec![Attempt { address, cause, cure, is_login_refused: false }])
+    ClientError::Unreachable(vec![ConnectFailure {
+        address,
+        cause,
+        hint,
+        is_login_rejected: false,
+    }])
 }
 
 /// The API's name, or its number when it is newer than this program.
@@ -405,12 +428,12 @@ pub fn api_name(key: i16) -> String {
     guard::shape(key).map_or_else(|| format!("API {key}"), |shape| shape.name().to_owned())
 }
 
-/// The newest version this client speaks. Fetch and Produce stop where topics are named by id:
-/// the commands are about names, and a topic that was replaced in between is found again.
-fn our_maximum<R: Request>() -> i16 {
+/// The newest version that this client supports. Fetch and Produce stop before the versions that use topic
+/// ids: the commands work with names, so a topic that was recreated in the meantime is found again.
+fn max_supported_version<R: Request>() -> i16 {
     match ApiKey::try_from(R::KEY) {
         Ok(ApiKey::Fetch | ApiKey::Produce) => R::VERSIONS.max.min(12),
-        // Later ones are for brokers among themselves.
+        // Later versions are only used between brokers.
         Ok(ApiKey::AddPartitionsToTxn) => 3,
         _ => R::VERSIONS.max,
     }

@@ -1,7 +1,9 @@
-//! Asking every coordinator of the cluster for what it keeps.
+//! Sends a request to every coordinator of the cluster.
 //!
-//! Owns: who is asked, and when it is done again. Never: what is asked. Invariant: what a broker kept that
-//! has just gone is told by whoever has taken it over, or the answer is an error.
+//! Chooses the brokers and decides when to retry. The caller supplies the request.
+//!
+//! Invariant: the state of a broker that has just failed is reported by the new coordinator, or the call
+//! returns an error.
 
 use ottla_protocol::error_code::ErrorCode;
 
@@ -9,39 +11,43 @@ use crate::Client;
 use crate::error::ClientError;
 use crate::metadata::ClusterView;
 
-/// The answers of all brokers that may lead a partition of `topic`, which coordinators keep theirs in, with
-/// who gave them. A broker that was lost stays in the metadata for some seconds; what it led does not.
-pub(crate) async fn ask_all<T>(
+/// Returns the responses, with broker ids, of all brokers that may lead a partition of `topic`, the
+/// coordinators' internal topic. A failed broker stays in the metadata for a few seconds, but not as a
+/// leader.
+pub(crate) async fn query_all<T>(
     client: &Client,
     topic: &str,
-    ask: impl AsyncFn(i32) -> Result<T, ClientError>,
+    send: impl AsyncFn(i32) -> Result<T, ClientError>,
 ) -> Result<Vec<(i32, T)>, ClientError> {
     let mut deadline = client.deadline();
     loop {
         let view = client.metadata(Some(&[topic])).await?;
-        let (mut answers, mut missing) = (Vec::new(), None);
+        let (mut responses, mut failure) = (Vec::new(), None);
         for broker in &view.brokers {
-            match ask(broker.id).await {
-                Ok(answer) => answers.push((broker.id, answer)),
+            match send(broker.id).await {
+                Ok(response) => responses.push((broker.id, response)),
                 Err(error) if !error.retriable() => return Err(error),
-                Err(error) if may_lead(&view, topic, broker.id) => missing = Some(error),
+                Err(error) if may_lead(&view, topic, broker.id) => failure = Some(error),
                 Err(_) => {}
             }
         }
-        match missing {
-            None => return Ok(answers),
+        match failure {
+            None => return Ok(responses),
             Some(error) if !deadline.pause().await => return Err(error),
             Some(_) => {}
         }
     }
 }
 
-/// Whether a broker leads a partition, or that cannot be told.
+/// Whether the broker leads a partition of the topic. Also true if that is unknown.
 fn may_lead(view: &ClusterView, topic: &str, broker: i32) -> bool {
     let Some(topic) = view.topic(topic) else { return true };
     match topic.error {
-        ErrorCode::None => topic.partitions.iter().any(|of| of.leader == broker || of.leader < 0),
-        // Nobody has kept anything yet.
+        ErrorCode::None => topic
+            .partitions
+            .iter()
+            .any(|partition| partition.leader == broker || partition.leader < 0),
+        // No coordinator has stored any state yet.
         ErrorCode::UnknownTopicOrPartition => false,
         _ => true,
     }
@@ -53,7 +59,7 @@ mod tests {
     use crate::metadata::{PartitionView, TopicView};
 
     #[test]
-    fn only_whoever_leads_nothing_is_not_missed() {
+    fn only_a_broker_that_leads_no_partition_may_be_skipped() {
         let partition = |leader: i32| PartitionView { leader, ..PartitionView::default() };
         let view = |error, leaders: &[i32]| {
             let partitions = leaders.iter().map(|leader| partition(*leader)).collect();

@@ -1,6 +1,6 @@
-//! Where a leader's log ends what was written under an earlier one (KIP-320).
+//! Queries the end offsets of leader epochs with OffsetsForLeaderEpoch, to detect log truncation (KIP-320).
 //!
-//! Owns: OffsetsForLeaderEpoch and its answers. Never: decides what a shorter log means.
+//! The caller decides how to handle a truncated log.
 
 use std::collections::BTreeMap;
 
@@ -11,36 +11,37 @@ use kafka_protocol::messages::{OffsetForLeaderEpochRequest, TopicName};
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::error::ClientError;
-use crate::fetcher::Place;
+use crate::fetcher::FetchPosition;
 use crate::offsets::Partition;
 use crate::{Client, text};
 
-/// A question about one partition.
+/// The query for one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Question {
-    /// Of the last record that was read.
+pub(crate) struct EpochQuery {
+    /// The leader epoch of the last record that was read.
     pub(crate) epoch: i32,
-    /// Of the leader that is asked, so that an outdated one refuses.
+    /// The current leader epoch, so that a stale leader rejects the request.
     pub(crate) leader_epoch: i32,
 }
 
-/// The end of the asked epoch, or of the latest one before it that the leader has. -1: it has neither.
-pub(crate) type Ends = BTreeMap<Partition, Result<Place, ErrorCode>>;
+/// For each partition, the end offset of the requested epoch, or of the latest earlier epoch that the leader
+/// has. The offset is -1 if the leader has neither.
+pub(crate) type EpochEndOffsets = BTreeMap<Partition, Result<FetchPosition, ErrorCode>>;
 
-pub(crate) async fn ends(
+pub(crate) async fn end_offsets(
     client: &Client,
     leader: i32,
-    asked: &BTreeMap<Partition, Question>,
-) -> Result<Ends, ClientError> {
+    queries: &BTreeMap<Partition, EpochQuery>,
+) -> Result<EpochEndOffsets, ClientError> {
     let response = client
-        .broker::<OffsetForLeaderEpochRequest>(leader, |_| {
+        .send_to::<OffsetForLeaderEpochRequest>(leader, |_| {
             let mut topics: BTreeMap<&str, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
-            for ((topic, index), question) in asked {
+            for ((topic, index), query) in queries {
                 topics.entry(topic).or_default().push(
                     OffsetForLeaderPartition::default()
                         .with_partition(*index)
-                        .with_current_leader_epoch(question.leader_epoch)
-                        .with_leader_epoch(question.epoch),
+                        .with_current_leader_epoch(query.leader_epoch)
+                        .with_leader_epoch(query.epoch),
                 );
             }
             let topics = topics.into_iter().map(|(name, partitions)| {
@@ -53,13 +54,13 @@ pub(crate) async fn ends(
                 .with_topics(topics.collect())
         })
         .await?;
-    let mut ends = Ends::new();
+    let mut ends = EpochEndOffsets::new();
     for topic in response.topics {
         for found in topic.partitions {
             let code = ErrorCode::from_code(found.error_code);
-            let place = Place { offset: found.end_offset, epoch: found.leader_epoch };
-            let answer = if code.is_none() { Ok(place) } else { Err(code) };
-            ends.insert((topic.topic.0.to_string(), found.partition), answer);
+            let position = FetchPosition { offset: found.end_offset, epoch: found.leader_epoch };
+            let result = if code.is_none() { Ok(position) } else { Err(code) };
+            ends.insert((topic.topic.0.to_string(), found.partition), result);
         }
     }
     Ok(ends)

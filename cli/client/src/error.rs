@@ -1,7 +1,7 @@
-//! Why a request got no answer, or an answer that is an error.
+//! [`ClientError`]: a request got no response, or an error response.
 //!
-//! Owns: [`ClientError`], and which errors may pass. Never: retries.
-//! Invariant: every variant says which address or which request it is about.
+//! This module decides which errors are retriable, but does not retry. Invariant: every variant names the
+//! address or the request that failed.
 
 use std::time::Duration;
 
@@ -9,23 +9,23 @@ use ottla_protocol::error_code::ErrorCode;
 
 use crate::outage::Outage;
 
-/// What a broker's address answered to an attempt to connect.
+/// A failed attempt to connect to one broker address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Attempt {
+pub struct ConnectFailure {
     pub address: String,
     pub cause: String,
-    /// What to change, where that is known.
-    pub cure: Option<String>,
+    /// How to fix the failure, if known.
+    pub hint: Option<String>,
     /// The broker was reached and rejected the SASL credentials.
-    pub is_login_refused: bool,
+    pub is_login_rejected: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     #[error("{}", attempts_text(.0))]
-    Unreachable(Vec<Attempt>),
+    Unreachable(Vec<ConnectFailure>),
     #[error("{address} closed the connection while {api} was under way: {cause}")]
-    Closed { address: String, api: String, cause: String, cure: Option<String> },
+    Closed { address: String, api: String, cause: String, hint: Option<String> },
     #[error("no answer to {what} within {}", span(*after))]
     TimedOut { what: String, after: Duration },
     #[error("{partition} has {outage} (waited {})", span(*after))]
@@ -34,11 +34,11 @@ pub enum ClientError {
     Unsupported {
         address: String,
         api: String,
-        /// Empty: in no version at all.
+        /// Describes the versions that the broker supports. Empty if it supports none.
         offered: String,
     },
     #[error("{address} does not speak Kafka's protocol: {cause}")]
-    NotKafka { address: String, cause: String, cure: Option<String> },
+    NotKafka { address: String, cause: String, hint: Option<String> },
     #[error("the answer of {address} to {api} cannot be read: {cause}")]
     Malformed { address: String, api: String, cause: String },
     #[error("broker {0} is not in the cluster's metadata")]
@@ -49,11 +49,13 @@ pub enum ClientError {
     )]
     NoMajority { silent: Vec<i32>, voters: usize },
     #[error("{what}: {}", .message.as_deref().unwrap_or_else(|| .code.message()))]
-    Refused { what: String, code: ErrorCode, message: Option<String> },
+    Rejected { what: String, code: ErrorCode, message: Option<String> },
 }
 
-fn attempts_text(attempts: &[Attempt]) -> String {
-    if let Some(Attempt { address, cause, .. }) = attempts.iter().find(|of| of.is_login_refused) {
+fn attempts_text(attempts: &[ConnectFailure]) -> String {
+    if let Some(ConnectFailure { address, cause, .. }) =
+        attempts.iter().find(|of| of.is_login_rejected)
+    {
         return format!("{address}: {cause}");
     }
     let each: Vec<String> =
@@ -66,32 +68,34 @@ fn nodes(ids: &[i32]) -> String {
 }
 
 impl ClientError {
-    pub fn refused(what: impl Into<String>, code: ErrorCode) -> Self {
-        Self::Refused { what: what.into(), code, message: None }
+    pub fn rejected(what: impl Into<String>, code: ErrorCode) -> Self {
+        Self::Rejected { what: what.into(), code, message: None }
     }
 
     /// Whether the same request may succeed when it is sent again, perhaps to another broker.
     pub fn retriable(&self) -> bool {
         match self {
-            Self::Refused { code, .. } => code.retriable(),
-            // One that has just left, or come, and that not everybody knows about.
+            Self::Rejected { code, .. } => code.retriable(),
+            // The broker may have just left or joined, and the metadata is not yet current everywhere.
             Self::NoSuchBroker(_) => true,
-            _ => self.is_of_connection(),
+            _ => self.is_connection_error(),
         }
     }
 
-    /// Whether nothing is known of the request but that it was not answered.
+    /// Whether the request got no response, so that its outcome is unknown.
     #[must_use]
-    pub const fn is_of_connection(&self) -> bool {
+    pub const fn is_connection_error(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::Closed { .. } | Self::TimedOut { .. })
     }
 
-    /// What to change, where the way into the listener tells.
+    /// How to fix the error, if the handshake provided a hint.
     #[must_use]
-    pub fn cure(&self) -> Option<&str> {
+    pub fn hint(&self) -> Option<&str> {
         match self {
-            Self::Unreachable(attempts) => attempts.iter().find_map(|of| of.cure.as_deref()),
-            Self::Closed { cure, .. } | Self::NotKafka { cure, .. } => cure.as_deref(),
+            Self::Unreachable(attempts) => {
+                attempts.iter().find_map(|attempt| attempt.hint.as_deref())
+            }
+            Self::Closed { hint, .. } | Self::NotKafka { hint, .. } => hint.as_deref(),
             _ => None,
         }
     }
@@ -100,7 +104,9 @@ impl ClientError {
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
-            Self::Unreachable(attempts) if attempts.iter().any(|of| of.is_login_refused) => {
+            Self::Unreachable(attempts)
+                if attempts.iter().any(|attempt| attempt.is_login_rejected) =>
+            {
                 ErrorCode::SaslAuthenticationFailed.name()
             }
             Self::Unreachable(_) => "UNREACHABLE",
@@ -112,12 +118,12 @@ impl ClientError {
             Self::Malformed { .. } => "MALFORMED_ANSWER",
             Self::NoMajority { .. } => "NO_MAJORITY",
             Self::NoSuchBroker(_) => "BROKER_NOT_AVAILABLE",
-            Self::Refused { code, .. } => code.name(),
+            Self::Rejected { code, .. } => code.name(),
         }
     }
 }
 
-/// Whole seconds, or milliseconds below one.
+/// Formats a duration in whole seconds, or in milliseconds if it is below one second.
 pub(crate) fn span(span: Duration) -> String {
     if span < Duration::from_secs(1) {
         return format!("{}ms", span.as_millis());

@@ -1,9 +1,11 @@
-//! Reading partitions from their leaders, all leaders at once.
+//! Fetches partitions from their leaders, with one concurrent long poll per leader.
 //!
-//! Owns: places, leaders, one long poll per leader, recovery when leaders move or offsets vanish.
-//! Never: looks into records beyond batch headers. Invariants: chunks of one partition arrive in
-//! offset order without gaps, except where the log itself was trimmed or lost its end with a leader
-//! (which is reported); a partition in trouble holds up no other.
+//! The fetcher tracks each partition's position and leader, and recovers from leader changes and out-of-range
+//! offsets. It reads only batch headers, not records.
+//!
+//! Invariants: a partition's chunks arrive in offset order without gaps, unless the start of the log was
+//! deleted or a leader change truncated its end, which is reported. A failing partition does not delay the
+//! others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,21 +19,21 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::epochs::{self, Question};
+use crate::backoff::Backoff;
+use crate::epochs::{self, EpochQuery};
 use crate::error::ClientError;
 use crate::leaders::{self, PartitionError};
 use crate::offsets::{self, EARLIEST, Isolation, LATEST, Partition};
 use crate::records::Chunk;
-use crate::wait::Trouble;
-use crate::{Client, Lane, text};
+use crate::{Client, ConnectionKind, text};
 
-/// How long a partition may be unknown: brokers hear of a new one in less, and one that was deleted does
-/// not come back.
-const UNKNOWN_FOR: Duration = Duration::from_secs(10);
-/// Between two looks at what is due, where nothing says when.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How long to retry an unknown partition. Brokers learn of a new partition sooner than this, and a deleted
+/// partition does not come back.
+const UNKNOWN_PARTITION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the fetch loop wakes up when no retry is scheduled.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How much to ask for, and of what.
+/// The isolation level, limits and offset reset policy of a fetcher.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchSettings {
     pub isolation: Isolation,
@@ -50,30 +52,30 @@ pub enum OutOfRange {
     Fail,
 }
 
-/// From where to where a partition is read.
+/// The range of offsets to read from a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Span {
+pub struct FetchRange {
     pub from: i64,
-    /// `None`: for ever.
+    /// The exclusive end offset, or `None` to read indefinitely.
     pub until: Option<i64>,
 }
 
-impl Span {
-    fn done(self) -> bool {
+impl FetchRange {
+    fn is_done(self) -> bool {
         self.until.is_some_and(|until| self.from >= until)
     }
 }
 
-/// Where to read on: the next offset, and the epoch of the leader under which the record before it was
-/// written (-1: unknown).
+/// A consumer's position: the next offset to read, and the leader epoch of the preceding record (-1 if
+/// unknown).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct FetchPosition {
     pub offset: i64,
     pub epoch: i32,
 }
 
-impl Place {
-    /// An offset alone.
+impl FetchPosition {
+    /// A position with an unknown leader epoch.
     #[must_use]
     pub const fn at(offset: i64) -> Self {
         Self { offset, epoch: -1 }
@@ -83,11 +85,11 @@ impl Place {
 #[derive(Debug)]
 pub enum Event {
     Records(Chunk),
-    /// Something the user should know, that does not end the reading.
+    /// A warning for the user. Fetching continues.
     Warning(String),
 }
 
-/// A running reader. Dropping it ends its tasks.
+/// A handle to a running fetch loop. Dropping it aborts the loop's tasks.
 #[derive(Debug)]
 pub struct Fetcher {
     events: mpsc::Receiver<Result<Event, ClientError>>,
@@ -104,32 +106,33 @@ impl Fetcher {
     pub fn start(
         client: Arc<Client>,
         settings: FetchSettings,
-        spans: BTreeMap<Partition, Span>,
+        ranges: BTreeMap<Partition, FetchRange>,
     ) -> Self {
-        Self::resume(client, settings, spans, &BTreeMap::new())
+        Self::resume(client, settings, ranges, &BTreeMap::new())
     }
 
-    /// Reads on after records of the given epochs: where the log has lost them since, that is said.
+    /// Resumes fetching after records with the given leader epochs. Emits a warning if those records have
+    /// since been truncated from the log.
     pub fn resume(
         client: Arc<Client>,
         settings: FetchSettings,
-        spans: BTreeMap<Partition, Span>,
+        ranges: BTreeMap<Partition, FetchRange>,
         epochs: &BTreeMap<Partition, i32>,
     ) -> Self {
         let (sender, events) = mpsc::channel(2);
-        let readings =
-            spans.into_iter().filter(|(_, span)| !span.done()).map(|(partition, span)| {
+        let states =
+            ranges.into_iter().filter(|(_, range)| !range.is_done()).map(|(partition, range)| {
                 let epoch = epochs.get(&partition).copied().unwrap_or(-1);
-                (partition, Reading::new(span, epoch))
+                (partition, PartitionState::new(range, epoch))
             });
-        let reader = Reader {
+        let fetch_loop = FetchLoop {
             client,
             settings,
-            readings: readings.collect(),
+            states: states.collect(),
             polling: BTreeSet::new(),
             polls: JoinSet::new(),
         };
-        Self { events, task: tokio::spawn(reader.run(sender)) }
+        Self { events, task: tokio::spawn(fetch_loop.run(sender)) }
     }
 
     /// The next event; `None` when every partition is read to its end.
@@ -144,94 +147,105 @@ struct Leader {
     epoch: i32,
 }
 
-/// What a leader is asked for.
+/// The fetch offset and current leader epoch of one partition in a Fetch request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Wanted {
+struct FetchTarget {
     from: i64,
     leader_epoch: i32,
 }
 
-/// One partition that is being read.
+/// The fetch state of one partition.
 #[derive(Debug)]
-struct Reading {
-    span: Span,
-    /// Of the last batch that was read.
+struct PartitionState {
+    range: FetchRange,
+    /// The leader epoch of the last batch that was read.
     epoch: i32,
     leader: Option<Leader>,
-    /// The epoch of the latest leader whose log is known to go on where the reading is.
-    checked: i32,
-    trouble: Option<Trouble>,
-    /// Whether the user has been told that the partition waits for a broker.
+    /// The epoch of the latest leader whose log is known to match up to the current position.
+    validated_epoch: i32,
+    backoff: Option<Backoff>,
+    /// Whether the user has been warned that the partition is waiting for a broker.
     is_outage_reported: bool,
 }
 
-impl Reading {
-    const fn new(span: Span, epoch: i32) -> Self {
-        Self { span, epoch, leader: None, checked: -1, trouble: None, is_outage_reported: false }
+impl PartitionState {
+    const fn new(range: FetchRange, epoch: i32) -> Self {
+        Self {
+            range,
+            epoch,
+            leader: None,
+            validated_epoch: -1,
+            backoff: None,
+            is_outage_reported: false,
+        }
     }
 
-    /// Whether it is time to look for a leader.
-    fn lacks_leader(&self, now: Instant) -> bool {
-        self.leader.is_none() && self.trouble.is_none_or(|trouble| trouble.due() <= now)
+    /// Whether the leader is unknown and any backoff has elapsed.
+    fn needs_leader_lookup(&self, now: Instant) -> bool {
+        self.leader.is_none() && self.backoff.is_none_or(|backoff| backoff.retry_at() <= now)
     }
 
-    /// What to ask a leader that may lack what was read under another one.
-    fn unchecked(&self) -> Option<(Leader, Question)> {
-        let leader = self.leader.filter(|leader| self.epoch >= 0 && leader.epoch > self.checked)?;
-        Some((leader, Question { epoch: self.epoch, leader_epoch: leader.epoch }))
+    /// The epoch query to send, if the leader is new and may lack records that were read from an earlier
+    /// leader.
+    fn pending_validation(&self) -> Option<(Leader, EpochQuery)> {
+        let leader =
+            self.leader.filter(|leader| self.epoch >= 0 && leader.epoch > self.validated_epoch)?;
+        Some((leader, EpochQuery { epoch: self.epoch, leader_epoch: leader.epoch }))
     }
 
-    /// Takes the end of what the leader shares with what was read; answers what is lost.
-    fn compare(&mut self, shared: Place) -> Option<std::ops::Range<i64>> {
-        self.checked = self.leader.map_or(-1, |leader| leader.epoch);
-        // Without any end the log begins later: the next fetch tells.
-        if shared.offset < 0 || shared.offset >= self.span.from {
+    /// Compares the position with the leader's end offset for the last epoch read. If the log was truncated,
+    /// rewinds the position and returns the lost offsets.
+    fn validate_position(&mut self, epoch_end: FetchPosition) -> Option<std::ops::Range<i64>> {
+        self.validated_epoch = self.leader.map_or(-1, |leader| leader.epoch);
+        // A negative end offset means that the log starts after that epoch. The next fetch shows whether the
+        // position is still in range.
+        if epoch_end.offset < 0 || epoch_end.offset >= self.range.from {
             return None;
         }
-        let lost = shared.offset..self.span.from;
-        self.span.from = shared.offset;
-        self.epoch = shared.epoch;
+        let lost = epoch_end.offset..self.range.from;
+        self.range.from = epoch_end.offset;
+        self.epoch = epoch_end.epoch;
         Some(lost)
     }
 }
 
-type Answer = (i32, BTreeMap<Partition, Wanted>, Result<FetchResponse, ClientError>);
+type PollResult = (i32, BTreeMap<Partition, FetchTarget>, Result<FetchResponse, ClientError>);
 
-struct Reader {
+struct FetchLoop {
     client: Arc<Client>,
     settings: FetchSettings,
-    readings: BTreeMap<Partition, Reading>,
-    /// Leaders with a poll under way.
+    states: BTreeMap<Partition, PartitionState>,
+    /// Leaders with a Fetch request in flight.
     polling: BTreeSet<i32>,
-    polls: JoinSet<Answer>,
+    polls: JoinSet<PollResult>,
 }
 
 type Sender = mpsc::Sender<Result<Event, ClientError>>;
 
-impl Reader {
+impl FetchLoop {
     async fn run(mut self, sender: Sender) {
         if let Err(error) = self.read(&sender).await {
-            // Nobody listens any more: then nobody misses the error.
+            // If the receiver was dropped, the error is no longer needed.
             sender.send(Err(error)).await.ok();
         }
     }
 
     async fn read(&mut self, sender: &Sender) -> Result<(), ClientError> {
-        while !self.readings.is_empty() {
+        while !self.states.is_empty() {
             let mut events = self.find_leaders().await?;
-            events.extend(self.check_logs().await?);
+            events.extend(self.validate_positions().await?);
             self.start_polls();
-            let due = self.readings.values().filter(|reading| reading.leader.is_none());
-            let due = due.filter_map(|reading| reading.trouble).map(|trouble| trouble.due()).min();
-            let look = due.unwrap_or_else(|| Instant::now() + LOOK_EVERY);
+            let due = self.states.values().filter(|state| state.leader.is_none());
+            let due = due.filter_map(|state| state.backoff).map(|backoff| backoff.retry_at()).min();
+            let wake_at = due.unwrap_or_else(|| Instant::now() + CHECK_INTERVAL);
             if events.is_empty() {
                 tokio::select! {
-                    Some(answer) = self.polls.join_next() => {
-                        let Ok((leader, asked, answer)) = answer else { continue };
+                    Some(result) = self.polls.join_next() => {
+                        let Ok((leader, requested, result)) = result else { continue };
                         self.polling.remove(&leader);
-                        events = self.take(answer, &asked).await?;
+                        events = self.handle_response(result, &requested).await?;
                     }
-                    () = tokio::time::sleep_until(look) => {}
+                    () = tokio::time::sleep_until(wake_at) => {}
                 }
             }
             for event in events {
@@ -243,73 +257,79 @@ impl Reader {
         Ok(())
     }
 
-    /// Notes that a partition cannot be read now, and looks for its leader later. False once that goes
-    /// on for longer than `most`.
-    fn bears(&mut self, partition: &Partition, most: Duration) -> bool {
-        let Some(reading) = self.readings.get_mut(partition) else { return true };
+    /// Records a failure of the partition and schedules a leader lookup. Returns false once the partition has
+    /// been failing for longer than `timeout`.
+    fn back_off(&mut self, partition: &Partition, timeout: Duration) -> bool {
+        let Some(state) = self.states.get_mut(partition) else { return true };
         let now = Instant::now();
-        let trouble = Trouble::noted(reading.trouble, now);
-        reading.leader = None;
-        reading.trouble = Some(trouble);
-        trouble.lasts_at(now) <= most
+        let backoff = Backoff::after_failure(state.backoff, now);
+        state.leader = None;
+        state.backoff = Some(backoff);
+        backoff.failing_for(now) <= timeout
     }
 
-    fn bears_code(
+    fn on_partition_error(
         &mut self,
         partition: &Partition,
         error: &PartitionError,
     ) -> Result<(), ClientError> {
         let code = error.code;
-        let most = match code {
-            ErrorCode::UnknownTopicOrPartition => UNKNOWN_FOR.min(self.client.options().endurance),
-            _ => self.client.options().endurance,
+        let timeout = match code {
+            ErrorCode::UnknownTopicOrPartition => {
+                UNKNOWN_PARTITION_TIMEOUT.min(self.client.options().delivery_timeout)
+            }
+            _ => self.client.options().delivery_timeout,
         };
-        // As Kafka's own consumers: it is what a second tier answers whose store has failed.
-        let may_pass = code.retriable() || code == ErrorCode::UnknownServerError;
-        if may_pass && self.bears(partition, most) {
+        // Retry UNKNOWN_SERVER_ERROR, as Kafka's consumers do: tiered storage returns it when the object
+        // store fails.
+        let is_retriable = code.retriable() || code == ErrorCode::UnknownServerError;
+        if is_retriable && self.back_off(partition, timeout) {
             return Ok(());
         }
-        Err(error.about(partition))
+        Err(error.to_client_error(partition))
     }
 
-    /// The error, once one of these partitions has had too many.
-    fn bears_error<'a>(
+    /// Backs off all partitions of a failed request. Returns the error if it is not retriable, or if one of
+    /// the partitions has been failing for too long.
+    fn on_request_error<'a>(
         &mut self,
         partitions: impl Iterator<Item = &'a Partition>,
         error: ClientError,
     ) -> Result<(), ClientError> {
-        let most = self.client.options().endurance;
-        let mut borne = error.retriable();
+        let timeout = self.client.options().delivery_timeout;
+        let mut may_retry = error.retriable();
         for partition in partitions {
-            borne &= self.bears(partition, most);
+            may_retry &= self.back_off(partition, timeout);
         }
-        if borne { Ok(()) } else { Err(error) }
+        if may_retry { Ok(()) } else { Err(error) }
     }
 
-    /// Looks up the leaders that are not known; returns warnings of partitions that wait for a broker.
+    /// Looks up unknown leaders. Returns warnings for partitions that are waiting for a broker.
     async fn find_leaders(&mut self) -> Result<Vec<Event>, ClientError> {
         let mut warnings = Vec::new();
         let now = Instant::now();
-        let lacking = self.readings.iter().filter(|(_, reading)| reading.lacks_leader(now));
-        let lacking: Vec<Partition> = lacking.map(|(partition, _)| partition.clone()).collect();
-        if lacking.is_empty() {
+        let leaderless = self.states.iter().filter(|(_, state)| state.needs_leader_lookup(now));
+        let leaderless: Vec<Partition> =
+            leaderless.map(|(partition, _)| partition.clone()).collect();
+        if leaderless.is_empty() {
             return Ok(warnings);
         }
-        let mut topics: Vec<&str> = lacking.iter().map(|(topic, _)| topic.as_str()).collect();
+        let mut topics: Vec<&str> = leaderless.iter().map(|(topic, _)| topic.as_str()).collect();
         topics.dedup();
         let view = match self.client.metadata(Some(&topics)).await {
             Ok(view) => view,
-            Err(error) => return self.bears_error(lacking.iter(), error).map(|()| warnings),
+            Err(error) => {
+                return self.on_request_error(leaderless.iter(), error).map(|()| warnings);
+            }
         };
-        for partition in &lacking {
+        for partition in &leaderless {
             let topic = view.topic(&partition.0);
             let code = topic.map_or(ErrorCode::UnknownTopicOrPartition, |topic| topic.error);
             let found = topic.and_then(|topic| topic.partition(partition.1));
             let code = match found {
                 Some(found) if found.leader >= 0 => {
-                    if let Some(reading) = self.readings.get_mut(partition) {
-                        reading.leader =
-                            Some(Leader { id: found.leader, epoch: found.leader_epoch });
+                    if let Some(state) = self.states.get_mut(partition) {
+                        state.leader = Some(Leader { id: found.leader, epoch: found.leader_epoch });
                     }
                     continue;
                 }
@@ -318,48 +338,48 @@ impl Reader {
                 None => code,
             };
             let error = leaders::explain(&view, partition, code);
-            self.bears_code(partition, &error)?;
+            self.on_partition_error(partition, &error)?;
             if error.outage.as_ref().is_some_and(|outage| outage.needs_broker)
-                && let Some(reading) = self.readings.get_mut(partition)
-                && !std::mem::replace(&mut reading.is_outage_reported, true)
+                && let Some(state) = self.states.get_mut(partition)
+                && !std::mem::replace(&mut state.is_outage_reported, true)
             {
-                let error = error.about(partition);
+                let error = error.to_client_error(partition);
                 warnings.push(Event::Warning(format!("{error}; it is read when it is back")));
             }
         }
         Ok(warnings)
     }
 
-    /// Asks new leaders whether they have what was read under the ones before.
-    async fn check_logs(&mut self) -> Result<Vec<Event>, ClientError> {
-        let mut by_leader: BTreeMap<i32, BTreeMap<Partition, Question>> = BTreeMap::new();
-        for (partition, reading) in &self.readings {
-            if let Some((leader, question)) = reading.unchecked() {
-                by_leader.entry(leader.id).or_default().insert(partition.clone(), question);
+    /// Checks that new leaders have the records that were read from earlier leaders.
+    async fn validate_positions(&mut self) -> Result<Vec<Event>, ClientError> {
+        let mut by_leader: BTreeMap<i32, BTreeMap<Partition, EpochQuery>> = BTreeMap::new();
+        for (partition, state) in &self.states {
+            if let Some((leader, query)) = state.pending_validation() {
+                by_leader.entry(leader.id).or_default().insert(partition.clone(), query);
             }
         }
         let mut events = Vec::new();
-        for (leader, asked) in by_leader {
-            let mut ends = match epochs::ends(&self.client, leader, &asked).await {
+        for (leader, requested) in by_leader {
+            let mut ends = match epochs::end_offsets(&self.client, leader, &requested).await {
                 Ok(ends) => ends,
-                // Who does not know the question has no better answer than the log.
-                Err(ClientError::Unsupported { .. }) => epochs::Ends::new(),
+                // The broker does not support OffsetsForLeaderEpoch, so trust its log.
+                Err(ClientError::Unsupported { .. }) => epochs::EpochEndOffsets::new(),
                 Err(error) => {
-                    self.bears_error(asked.keys(), error)?;
+                    self.on_request_error(requested.keys(), error)?;
                     continue;
                 }
             };
-            for partition in asked.keys() {
-                let shared = match ends.remove(partition) {
+            for partition in requested.keys() {
+                let epoch_end = match ends.remove(partition) {
                     Some(Err(code)) => {
-                        self.bears_code(partition, &code.into())?;
+                        self.on_partition_error(partition, &code.into())?;
                         continue;
                     }
-                    Some(Ok(shared)) => shared,
-                    None => Place::at(-1),
+                    Some(Ok(epoch_end)) => epoch_end,
+                    None => FetchPosition::at(-1),
                 };
-                let reading = self.readings.get_mut(partition);
-                if let Some(lost) = reading.and_then(|reading| reading.compare(shared)) {
+                let state = self.states.get_mut(partition);
+                if let Some(lost) = state.and_then(|state| state.validate_position(epoch_end)) {
                     events.push(Event::Warning(format!(
                         "{}-{}: the records {} to {} were lost with a leader; reading goes on at {}",
                         partition.0,
@@ -375,38 +395,39 @@ impl Reader {
     }
 
     fn start_polls(&mut self) {
-        let mut by_leader: BTreeMap<i32, BTreeMap<Partition, Wanted>> = BTreeMap::new();
-        for (partition, reading) in &self.readings {
-            if let Some(leader) = reading.leader
-                && reading.unchecked().is_none()
+        let mut by_leader: BTreeMap<i32, BTreeMap<Partition, FetchTarget>> = BTreeMap::new();
+        for (partition, state) in &self.states {
+            if let Some(leader) = state.leader
+                && state.pending_validation().is_none()
                 && !self.polling.contains(&leader.id)
             {
-                let wanted = Wanted { from: reading.span.from, leader_epoch: leader.epoch };
-                by_leader.entry(leader.id).or_default().insert(partition.clone(), wanted);
+                let target = FetchTarget { from: state.range.from, leader_epoch: leader.epoch };
+                by_leader.entry(leader.id).or_default().insert(partition.clone(), target);
             }
         }
-        for (leader, asked) in by_leader {
+        for (leader, requested) in by_leader {
             self.polling.insert(leader);
             let (client, settings) = (Arc::clone(&self.client), self.settings);
             self.polls.spawn(async move {
-                let patience = client.options().request_patience + settings.max_wait;
-                let build = |_| request(&settings, &asked);
-                let answer =
-                    client.broker_in::<FetchRequest>(Lane::Fetch, leader, build, patience).await;
-                (leader, asked, answer)
+                let timeout = client.options().request_timeout + settings.max_wait;
+                let build = |_| build_request(&settings, &requested);
+                let result = client
+                    .send_on::<FetchRequest>(ConnectionKind::Fetch, leader, build, timeout)
+                    .await;
+                (leader, requested, result)
             });
         }
     }
 
-    async fn take(
+    async fn handle_response(
         &mut self,
-        answer: Result<FetchResponse, ClientError>,
-        asked: &BTreeMap<Partition, Wanted>,
+        result: Result<FetchResponse, ClientError>,
+        requested: &BTreeMap<Partition, FetchTarget>,
     ) -> Result<Vec<Event>, ClientError> {
-        let response = match answer {
+        let response = match result {
             Ok(response) => match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => Ok(response),
-                code => Err(ClientError::refused("fetch", code)),
+                code => Err(ClientError::rejected("fetch", code)),
             },
             Err(error) => Err(error),
         };
@@ -416,18 +437,18 @@ impl Reader {
                 for topic in response.responses {
                     for data in topic.partitions {
                         let partition = (topic.topic.0.to_string(), data.partition_index);
-                        if asked.contains_key(&partition) {
-                            self.take_partition(&partition, data, &mut events).await?;
+                        if requested.contains_key(&partition) {
+                            self.handle_partition(&partition, data, &mut events).await?;
                         }
                     }
                 }
             }
-            Err(error) => self.bears_error(asked.keys(), error)?,
+            Err(error) => self.on_request_error(requested.keys(), error)?,
         }
         Ok(events)
     }
 
-    async fn take_partition(
+    async fn handle_partition(
         &mut self,
         partition: &Partition,
         data: PartitionData,
@@ -436,15 +457,15 @@ impl Reader {
         match ErrorCode::from_code(data.error_code) {
             ErrorCode::None => {}
             ErrorCode::OffsetOutOfRange => {
-                let warning = self.out_of_range(partition).await?;
+                let warning = self.reset_offset(partition).await?;
                 events.push(Event::Warning(warning));
                 return Ok(());
             }
-            code => return self.bears_code(partition, &code.into()),
+            code => return self.on_partition_error(partition, &code.into()),
         }
-        let Some(reading) = self.readings.get_mut(partition) else { return Ok(()) };
-        reading.trouble = None;
-        reading.is_outage_reported = false;
+        let Some(state) = self.states.get_mut(partition) else { return Ok(()) };
+        state.backoff = None;
+        state.is_outage_reported = false;
         let records = data.records.unwrap_or_default();
         if records.is_empty() {
             return Ok(());
@@ -462,49 +483,50 @@ impl Reader {
             topic: partition.0.as_str().into(),
             partition: partition.1,
             records,
-            from: reading.span.from,
-            until: reading.span.until,
+            from: state.range.from,
+            until: state.range.until,
             aborted,
         };
-        let next = chunk.next();
-        reading.span.from = next.offset;
-        reading.epoch = next.epoch.max(reading.epoch);
-        // What this leader has given it has.
-        reading.checked = reading.leader.map_or(-1, |leader| leader.epoch).max(reading.checked);
-        if reading.span.done() {
-            self.readings.remove(partition);
+        let next = chunk.next_position();
+        state.range.from = next.offset;
+        state.epoch = next.epoch.max(state.epoch);
+        // These records came from the current leader, so the new position needs no validation.
+        state.validated_epoch =
+            state.leader.map_or(-1, |leader| leader.epoch).max(state.validated_epoch);
+        if state.range.is_done() {
+            self.states.remove(partition);
         }
         events.push(Event::Records(chunk));
         Ok(())
     }
 
-    async fn out_of_range(&mut self, partition: &Partition) -> Result<String, ClientError> {
-        let from = self.readings.get(partition).map_or(0, |reading| reading.span.from);
+    async fn reset_offset(&mut self, partition: &Partition) -> Result<String, ClientError> {
+        let from = self.states.get(partition).map_or(0, |state| state.range.from);
         let name = format!("{}-{}", partition.0, partition.1);
         let (time, where_to) = match self.settings.on_out_of_range {
             OutOfRange::ToStart => (EARLIEST, "start"),
             OutOfRange::ToEnd => (LATEST, "end"),
             OutOfRange::Fail => {
-                return Err(ClientError::Refused {
+                return Err(ClientError::Rejected {
                     what: name,
                     code: ErrorCode::OffsetOutOfRange,
                     message: Some(format!("offset {from} is not in the log")),
                 });
             }
         };
-        let question = BTreeMap::from([(partition.clone(), time)]);
-        let answers =
-            offsets::list_explained(&self.client, &question, self.settings.isolation).await?;
-        let found = match answers.get(partition) {
+        let query = BTreeMap::from([(partition.clone(), time)]);
+        let results =
+            offsets::list_explained(&self.client, &query, self.settings.isolation).await?;
+        let found = match results.get(partition) {
             Some(Ok(found)) => found.offset,
-            Some(Err(error)) => return Err(error.about(partition)),
-            None => return Err(ClientError::refused(name, ErrorCode::OffsetOutOfRange)),
+            Some(Err(error)) => return Err(error.to_client_error(partition)),
+            None => return Err(ClientError::rejected(name, ErrorCode::OffsetOutOfRange)),
         };
-        if let Some(reading) = self.readings.get_mut(partition) {
-            reading.span.from = found;
-            reading.epoch = -1;
-            if reading.span.done() {
-                self.readings.remove(partition);
+        if let Some(state) = self.states.get_mut(partition) {
+            state.range.from = found;
+            state.epoch = -1;
+            if state.range.is_done() {
+                self.states.remove(partition);
             }
         }
         Ok(format!(
@@ -513,14 +535,17 @@ impl Reader {
     }
 }
 
-fn request(settings: &FetchSettings, asked: &BTreeMap<Partition, Wanted>) -> FetchRequest {
+fn build_request(
+    settings: &FetchSettings,
+    requested: &BTreeMap<Partition, FetchTarget>,
+) -> FetchRequest {
     let mut topics: BTreeMap<&str, Vec<FetchPartition>> = BTreeMap::new();
-    for ((topic, index), wanted) in asked {
+    for ((topic, index), target) in requested {
         topics.entry(topic).or_default().push(
             FetchPartition::default()
                 .with_partition(*index)
-                .with_current_leader_epoch(wanted.leader_epoch)
-                .with_fetch_offset(wanted.from)
+                .with_current_leader_epoch(target.leader_epoch)
+                .with_fetch_offset(target.from)
                 .with_partition_max_bytes(settings.partition_max_bytes),
         );
     }
@@ -539,39 +564,46 @@ fn request(settings: &FetchSettings, asked: &BTreeMap<Partition, Wanted>) -> Fet
 mod tests {
     use super::*;
 
-    fn reading(from: i64, epoch: i32, leader: Leader) -> Reading {
-        let span = Span { from, until: None };
-        Reading { leader: Some(leader), ..Reading::new(span, epoch) }
+    fn partition_state(from: i64, epoch: i32, leader: Leader) -> PartitionState {
+        let range = FetchRange { from, until: None };
+        PartitionState { leader: Some(leader), ..PartitionState::new(range, epoch) }
     }
 
     #[test]
-    fn a_new_leader_is_asked_for_what_was_read() {
+    fn the_position_is_validated_with_a_new_leader() {
         let leader = Leader { id: 1, epoch: 4 };
-        assert_eq!(reading(0, -1, leader).unchecked(), None, "nothing was read yet");
         assert_eq!(
-            reading(9, 3, Leader { epoch: -1, ..leader }).unchecked(),
+            partition_state(0, -1, leader).pending_validation(),
+            None,
+            "nothing was read yet"
+        );
+        assert_eq!(
+            partition_state(9, 3, Leader { epoch: -1, ..leader }).pending_validation(),
             None,
             "an old broker"
         );
-        let mut reading = reading(9, 3, leader);
-        assert_eq!(reading.unchecked(), Some((leader, Question { epoch: 3, leader_epoch: 4 })));
-        assert_eq!(reading.compare(Place { offset: 12, epoch: 3 }), None);
-        assert_eq!(reading.unchecked(), None, "once is enough");
-        reading.leader = Some(Leader { id: 2, epoch: 5 });
-        assert_eq!(reading.compare(Place { offset: 7, epoch: 2 }), Some(7..9));
-        assert_eq!((reading.span.from, reading.epoch, reading.checked), (7, 2, 5));
+        let mut state = partition_state(9, 3, leader);
+        assert_eq!(
+            state.pending_validation(),
+            Some((leader, EpochQuery { epoch: 3, leader_epoch: 4 }))
+        );
+        assert_eq!(state.validate_position(FetchPosition { offset: 12, epoch: 3 }), None);
+        assert_eq!(state.pending_validation(), None, "once is enough");
+        state.leader = Some(Leader { id: 2, epoch: 5 });
+        assert_eq!(state.validate_position(FetchPosition { offset: 7, epoch: 2 }), Some(7..9));
+        assert_eq!((state.range.from, state.epoch, state.validated_epoch), (7, 2, 5));
     }
 
     #[test]
-    fn a_leader_is_looked_for_when_it_is_due() {
+    fn a_leader_lookup_waits_for_the_backoff() {
         let now = Instant::now();
-        let mut reading = reading(0, -1, Leader { id: 1, epoch: 0 });
-        assert!(!reading.lacks_leader(now));
-        reading.leader = None;
-        assert!(reading.lacks_leader(now));
-        let trouble = Trouble::noted(None, now);
-        reading.trouble = Some(trouble);
-        assert!(!reading.lacks_leader(now));
-        assert!(reading.lacks_leader(trouble.due()));
+        let mut state = partition_state(0, -1, Leader { id: 1, epoch: 0 });
+        assert!(!state.needs_leader_lookup(now));
+        state.leader = None;
+        assert!(state.needs_leader_lookup(now));
+        let backoff = Backoff::after_failure(None, now);
+        state.backoff = Some(backoff);
+        assert!(!state.needs_leader_lookup(now));
+        assert!(state.needs_leader_lookup(backoff.retry_at()));
     }
 }

@@ -1,7 +1,7 @@
-//! Groups from outside: list, describe, committed offsets, delete.
+//! Admin requests for groups: list, describe and delete groups, and fetch, commit and delete their offsets.
 //!
-//! Owns: these requests, groups of all protocols in one shape. Never: joins a group (`member`).
-//! Invariant: a group is asked for at its coordinator, also while that moves.
+//! Groups of all protocols are described by one type. Joining a group is in `member`. Invariant: a request
+//! about a group goes to its coordinator, and is retried while the coordinator moves.
 
 use std::collections::BTreeMap;
 
@@ -21,12 +21,14 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use ottla_protocol::error_code::ErrorCode;
 
-use crate::coordinators::ask_all;
-pub use crate::described::{Codes, GroupMemberView, GroupView, TaskView};
-use crate::described::{is_described, sorted};
+use crate::coordinators::query_all;
 use crate::error::ClientError;
+pub use crate::group_view::{GroupMemberView, GroupView, PartitionCodes, TaskView};
+use crate::group_view::{is_described, sorted_members};
 use crate::offsets::Partition;
-use crate::{Client, Coordinated, Lane, moving, shares, streams, text};
+use crate::{
+    Client, ConnectionKind, CoordinatorKey, coordinator_error, share_groups, streams_groups, text,
+};
 
 #[derive(Clone, Debug)]
 pub struct ListedGroup {
@@ -41,33 +43,33 @@ pub struct ListedGroup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
     pub offset: i64,
-    /// Of the leader under which the record before it was written; -1: unknown.
+    /// The leader epoch of the record before this offset, or -1 if unknown.
     pub epoch: i32,
     pub metadata: String,
 }
 
 impl Committed {
-    /// An offset alone.
+    /// An offset without a leader epoch or metadata.
     #[must_use]
     pub const fn at(offset: i64) -> Self {
         Self { offset, epoch: -1, metadata: String::new() }
     }
 }
 
-/// What to do while a transaction that commits offsets is under way.
+/// How to fetch offsets while a transactional offset commit is pending.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Pending {
-    /// Take those before it: for a look from outside.
+pub enum PendingOffsets {
+    /// Return the offsets from before the transaction. For inspecting a group.
     Ignore,
-    /// Wait for its end: for whoever reads on from there.
+    /// Wait for the transaction to end. For a consumer that resumes from the offsets.
     Await,
 }
 
-/// Every group of every broker, sorted by name.
+/// Lists the groups of all brokers, sorted by name.
 pub async fn list(client: &Client) -> Result<Vec<ListedGroup>, ClientError> {
     let mut groups = Vec::new();
-    let ask = async |broker| list_at(client, broker).await;
-    for (coordinator, response) in ask_all(client, "__consumer_offsets", ask).await? {
+    let send = async |broker| list_at(client, broker).await;
+    for (coordinator, response) in query_all(client, "__consumer_offsets", send).await? {
         groups.extend(response.groups.into_iter().map(|group| ListedGroup {
             id: group.group_id.0.to_string(),
             protocol_type: group.protocol_type.to_string(),
@@ -81,26 +83,26 @@ pub async fn list(client: &Client) -> Result<Vec<ListedGroup>, ClientError> {
     Ok(groups)
 }
 
-/// The groups of one broker, once it has loaded them.
+/// Lists the groups of one broker, retrying while the broker loads them.
 async fn list_at(client: &Client, broker: i32) -> Result<ListGroupsResponse, ClientError> {
     let mut deadline = client.deadline();
     loop {
         let response =
-            client.broker::<ListGroupsRequest>(broker, |_| ListGroupsRequest::default()).await?;
+            client.send_to::<ListGroupsRequest>(broker, |_| ListGroupsRequest::default()).await?;
         let code = ErrorCode::from_code(response.error_code);
         if code.is_none() {
             return Ok(response);
         }
         if !code.retriable() || !deadline.pause().await {
-            return Err(ClientError::refused(format!("groups of broker {broker}"), code));
+            return Err(ClientError::rejected(format!("groups of broker {broker}"), code));
         }
     }
 }
 
-/// One group, whichever protocol it uses. A group that does not exist is GROUP_ID_NOT_FOUND.
+/// Describes a group of any protocol. Fails with GROUP_ID_NOT_FOUND if the group does not exist.
 pub async fn describe(client: &Client, group: &str) -> Result<GroupView, ClientError> {
-    let of = Coordinated::Group(group);
-    client.at_coordinator(of, async |node| describe_at(client, group, node).await).await
+    let key = CoordinatorKey::Group(group);
+    client.with_coordinator(key, async |node| describe_at(client, group, node).await).await
 }
 
 async fn describe_at(
@@ -108,41 +110,41 @@ async fn describe_at(
     group: &str,
     coordinator: i32,
 ) -> Result<GroupView, ClientError> {
-    // Classic groups, and brokers without the newer protocols.
-    let known = |described| match described {
+    // Fall back to DescribeGroups for classic groups, and for brokers without the newer protocols.
+    let if_supported = |described| match described {
         Err(ClientError::Unsupported { .. }) => Ok(None),
         described => described,
     };
-    if let Some(view) = known(describe_consumer(client, group, coordinator).await)? {
+    if let Some(view) = if_supported(describe_consumer(client, group, coordinator).await)? {
         return Ok(view);
     }
-    if let Some(view) = known(streams::describe(client, group, coordinator).await)? {
+    if let Some(view) = if_supported(streams_groups::describe(client, group, coordinator).await)? {
         return Ok(view);
     }
-    if let Some(view) = shares::describe_at(client, group, coordinator).await? {
+    if let Some(view) = share_groups::describe_at(client, group, coordinator).await? {
         return Ok(view);
     }
     let response = client
-        .broker::<DescribeGroupsRequest>(coordinator, |_| {
+        .send_to::<DescribeGroupsRequest>(coordinator, |_| {
             DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))])
         })
         .await?;
     let Some(found) = response.groups.into_iter().next() else {
-        return Err(ClientError::refused(group, ErrorCode::GroupIdNotFound));
+        return Err(ClientError::rejected(group, ErrorCode::GroupIdNotFound));
     };
     let code = ErrorCode::from_code(found.error_code);
-    if let Some(moving) = moving(Coordinated::Group(group), code) {
-        return Err(moving);
+    if let Some(error) = coordinator_error(CoordinatorKey::Group(group), code) {
+        return Err(error);
     }
     // Before version 6 a group that does not exist is described as dead.
     if code == ErrorCode::GroupIdNotFound || (code.is_none() && &*found.group_state == "Dead") {
-        return Err(ClientError::refused(
+        return Err(ClientError::rejected(
             format!("group {group} does not exist"),
             ErrorCode::GroupIdNotFound,
         ));
     }
     if !code.is_none() {
-        return Err(ClientError::refused(format!("group {group}"), code));
+        return Err(ClientError::rejected(format!("group {group}"), code));
     }
     let members = found.members.into_iter().map(|member| GroupMemberView {
         member_id: member.member_id.to_string(),
@@ -158,7 +160,7 @@ async fn describe_at(
         state: found.group_state.to_string(),
         assignor: found.protocol_data.to_string(),
         coordinator,
-        members: sorted(members.collect()),
+        members: sorted_members(members.collect()),
     })
 }
 
@@ -168,7 +170,7 @@ async fn describe_consumer(
     coordinator: i32,
 ) -> Result<Option<GroupView>, ClientError> {
     let response = client
-        .broker::<ConsumerGroupDescribeRequest>(coordinator, |_| {
+        .send_to::<ConsumerGroupDescribeRequest>(coordinator, |_| {
             ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(group))])
         })
         .await?;
@@ -198,11 +200,11 @@ async fn describe_consumer(
         state: found.group_state.to_string(),
         assignor: found.assignor_name.to_string(),
         coordinator,
-        members: sorted(members.collect()),
+        members: sorted_members(members.collect()),
     }))
 }
 
-/// The partitions in a classic consumer's assignment; none when it is of another protocol.
+/// Decodes the partitions of a classic consumer's assignment. Returns none for another protocol type.
 pub fn assigned_partitions(mut assignment: Bytes) -> Vec<Partition> {
     if assignment.len() < 2 {
         return Vec::new();
@@ -227,22 +229,24 @@ pub fn assigned_partitions(mut assignment: Bytes) -> Vec<Partition> {
 pub async fn committed(
     client: &Client,
     group: &str,
-    pending: Pending,
+    pending: PendingOffsets,
 ) -> Result<BTreeMap<Partition, Committed>, ClientError> {
-    let of = Coordinated::Group(group);
-    client.at_coordinator(of, async |node| committed_at(client, group, node, pending).await).await
+    let key = CoordinatorKey::Group(group);
+    client
+        .with_coordinator(key, async |node| committed_at(client, group, node, pending).await)
+        .await
 }
 
 async fn committed_at(
     client: &Client,
     group: &str,
     coordinator: i32,
-    pending: Pending,
+    pending: PendingOffsets,
 ) -> Result<BTreeMap<Partition, Committed>, ClientError> {
     let response = client
-        .broker::<OffsetFetchRequest>(coordinator, |version| {
+        .send_to::<OffsetFetchRequest>(coordinator, |version| {
             let request = OffsetFetchRequest::default()
-                .with_require_stable(version >= 7 && pending == Pending::Await);
+                .with_require_stable(version >= 7 && pending == PendingOffsets::Await);
             if version >= 8 {
                 let asked = OffsetFetchRequestGroup::default()
                     .with_group_id(GroupId(text(group)))
@@ -255,12 +259,13 @@ async fn committed_at(
         .await?;
     let mut offsets = BTreeMap::new();
     let mut codes = vec![response.error_code];
-    let mut keep = |topic: &str, index: i32, offset: i64, epoch: i32, words: Option<StrBytes>| {
-        if offset >= 0 {
-            let metadata = words.map(|text| text.to_string()).unwrap_or_default();
-            offsets.insert((topic.to_owned(), index), Committed { offset, epoch, metadata });
-        }
-    };
+    let mut keep =
+        |topic: &str, index: i32, offset: i64, epoch: i32, raw_metadata: Option<StrBytes>| {
+            if offset >= 0 {
+                let metadata = raw_metadata.map(|text| text.to_string()).unwrap_or_default();
+                offsets.insert((topic.to_owned(), index), Committed { offset, epoch, metadata });
+            }
+        };
     for topic in response.topics {
         for found in topic.partitions {
             let (offset, epoch) = (found.committed_offset, found.committed_leader_epoch);
@@ -268,9 +273,9 @@ async fn committed_at(
             codes.push(found.error_code);
         }
     }
-    for answer in response.groups {
-        codes.push(answer.error_code);
-        for topic in answer.topics {
+    for entry in response.groups {
+        codes.push(entry.error_code);
+        for topic in entry.topics {
             for found in topic.partitions {
                 let (offset, epoch) = (found.committed_offset, found.committed_leader_epoch);
                 keep(&topic.name.0, found.partition_index, offset, epoch, found.metadata);
@@ -279,17 +284,17 @@ async fn committed_at(
         }
     }
     match codes.into_iter().map(ErrorCode::from_code).find(|code| !code.is_none()) {
-        // Retriable are a coordinator that moves and a transaction that is under way.
-        Some(code) => Err(ClientError::refused(format!("offsets of group {group}"), code)),
+        // The error is retriable if the coordinator is moving or a transactional commit is pending.
+        Some(code) => Err(ClientError::rejected(format!("offsets of group {group}"), code)),
         None => Ok(offsets),
     }
 }
 
-/// Who commits: a member of the group, or an administrator of an empty one.
+/// The sender of an offset commit: a group member, or an administrator if the group is empty.
 #[derive(Clone, Debug)]
 pub struct Committer {
     pub member_id: String,
-    /// Of a static member.
+    /// The group instance id of a static member.
     pub instance: Option<String>,
     pub generation: i32,
 }
@@ -300,16 +305,18 @@ impl Committer {
     }
 }
 
-/// Commits offsets; answers each partition's error.
+/// Commits offsets, and returns each partition's error code.
 pub async fn commit(
     client: &Client,
     group: &str,
     committer: &Committer,
     offsets: &BTreeMap<Partition, Committed>,
-) -> Result<Codes, ClientError> {
-    let of = Coordinated::Group(group);
+) -> Result<PartitionCodes, ClientError> {
+    let key = CoordinatorKey::Group(group);
     client
-        .at_coordinator(of, async |node| commit_at(client, (group, node), committer, offsets).await)
+        .with_coordinator(key, async |node| {
+            commit_at(client, (group, node), committer, offsets).await
+        })
         .await
 }
 
@@ -318,10 +325,10 @@ async fn commit_at(
     (group, coordinator): (&str, i32),
     committer: &Committer,
     offsets: &BTreeMap<Partition, Committed>,
-) -> Result<Codes, ClientError> {
+) -> Result<PartitionCodes, ClientError> {
     let response = client
-        .broker_in::<OffsetCommitRequest>(
-            Lane::Group,
+        .send_on::<OffsetCommitRequest>(
+            ConnectionKind::Group,
             coordinator,
             |version| {
                 let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
@@ -349,34 +356,34 @@ async fn commit_at(
                 }
                 request
             },
-            client.options().request_patience,
+            client.options().request_timeout,
         )
         .await?;
-    let mut answers = Codes::new();
+    let mut codes = PartitionCodes::new();
     for topic in response.topics {
         for found in topic.partitions {
             let code = ErrorCode::from_code(found.error_code);
-            if let Some(moving) = moving(Coordinated::Group(group), code) {
-                return Err(moving);
+            if let Some(error) = coordinator_error(CoordinatorKey::Group(group), code) {
+                return Err(error);
             }
-            answers.insert((topic.name.0.to_string(), found.partition_index), code);
+            codes.insert((topic.name.0.to_string(), found.partition_index), code);
         }
     }
-    Ok(answers)
+    Ok(codes)
 }
 
 /// Deletes a group with its offsets.
 pub async fn delete(client: &Client, group: &str) -> Result<ErrorCode, ClientError> {
-    let of = Coordinated::Group(group);
-    let ask = async |node| {
+    let key = CoordinatorKey::Group(group);
+    let send = async |node| {
         let build =
             |_| DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(group))]);
-        let response = client.broker::<DeleteGroupsRequest>(node, build).await?;
+        let response = client.send_to::<DeleteGroupsRequest>(node, build).await?;
         let code = response.results.first().map_or(-1, |result| result.error_code);
         let code = ErrorCode::from_code(code);
-        moving(of, code).map_or(Ok(code), Err)
+        coordinator_error(key, code).map_or(Ok(code), Err)
     };
-    client.at_coordinator(of, ask).await
+    client.with_coordinator(key, send).await
 }
 
 /// Deletes a group's offsets of the given partitions.
@@ -384,10 +391,12 @@ pub async fn delete_offsets(
     client: &Client,
     group: &str,
     partitions: &[Partition],
-) -> Result<Codes, ClientError> {
-    let of = Coordinated::Group(group);
+) -> Result<PartitionCodes, ClientError> {
+    let key = CoordinatorKey::Group(group);
     client
-        .at_coordinator(of, async |node| delete_offsets_at(client, group, node, partitions).await)
+        .with_coordinator(key, async |node| {
+            delete_offsets_at(client, group, node, partitions).await
+        })
         .await
 }
 
@@ -396,9 +405,9 @@ async fn delete_offsets_at(
     group: &str,
     coordinator: i32,
     partitions: &[Partition],
-) -> Result<Codes, ClientError> {
+) -> Result<PartitionCodes, ClientError> {
     let response = client
-        .broker::<OffsetDeleteRequest>(coordinator, |_| {
+        .send_to::<OffsetDeleteRequest>(coordinator, |_| {
             let mut topics: BTreeMap<&str, Vec<OffsetDeleteRequestPartition>> = BTreeMap::new();
             for (topic, index) in partitions {
                 topics
@@ -418,14 +427,14 @@ async fn delete_offsets_at(
         .await?;
     let code = ErrorCode::from_code(response.error_code);
     if !code.is_none() {
-        return Err(ClientError::refused(format!("group {group}"), code));
+        return Err(ClientError::rejected(format!("group {group}"), code));
     }
-    let mut answers = Codes::new();
+    let mut codes = PartitionCodes::new();
     for topic in response.topics {
         for found in topic.partitions {
             let partition = (topic.name.0.to_string(), found.partition_index);
-            answers.insert(partition, ErrorCode::from_code(found.error_code));
+            codes.insert(partition, ErrorCode::from_code(found.error_code));
         }
     }
-    Ok(answers)
+    Ok(codes)
 }

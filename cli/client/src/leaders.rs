@@ -1,8 +1,7 @@
-//! Requests about partitions that only their leaders answer.
+//! Routes per-partition requests to the partition leaders, and retries while leaders change.
 //!
-//! Owns: which broker is asked for which partition, and the retries while leaders move. Never: knows the
-//! request. Invariants: one answer for each partition that was asked about; a partition that waits for a
-//! broker does not use up the timeout (see [`crate::outage`]).
+//! The caller builds and sends the request itself. Invariants: every requested partition gets one result. A
+//! partition that is waiting for a broker does not use up the timeout (see [`crate::outage`]).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,27 +14,27 @@ use crate::error::ClientError;
 use crate::metadata::{ClusterView, Partition};
 use crate::outage::Outage;
 
-/// Why there is no answer for a partition.
+/// The reason why a request failed for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionError {
     pub code: ErrorCode,
-    /// Set where the metadata shows the cause.
+    /// Set if the metadata shows the cause.
     pub outage: Option<Outage>,
 }
 
 impl PartitionError {
-    /// Whether the partition exists and may answer later.
+    /// Whether the partition exists and a retry may succeed.
     #[must_use]
     pub fn is_temporary(&self) -> bool {
         // Waiting does not bring a deleted topic back.
         self.code != ErrorCode::UnknownTopicOrPartition && self.code.retriable()
     }
 
-    /// As the error of a whole operation.
+    /// Converts this error into the error of the whole operation.
     #[must_use]
-    pub fn about(&self, (topic, index): &Partition) -> ClientError {
+    pub fn to_client_error(&self, (topic, index): &Partition) -> ClientError {
         let (what, message) = (format!("{topic}-{index}"), Some(self.to_string()));
-        ClientError::Refused { what, code: self.code, message }
+        ClientError::Rejected { what, code: self.code, message }
     }
 }
 
@@ -60,74 +59,74 @@ impl fmt::Display for PartitionError {
     }
 }
 
-pub type Answers<A> = BTreeMap<Partition, Result<A, PartitionError>>;
+pub type PartitionResults<A> = BTreeMap<Partition, Result<A, PartitionError>>;
 
-/// What one leader responded.
+/// The per-partition results in one leader's response.
 pub(crate) type Responses<A> = BTreeMap<Partition, Result<A, ErrorCode>>;
 
-/// What one leader is asked.
+/// The per-partition queries for one leader.
 #[derive(Debug)]
-pub(crate) struct Questions<Q> {
+pub(crate) struct LeaderQueries<Q> {
     pub(crate) leader: i32,
-    pub(crate) of: BTreeMap<Partition, Q>,
-    /// The leader epochs in the metadata, so that an outdated leader refuses.
+    pub(crate) partitions: BTreeMap<Partition, Q>,
+    /// The leader epochs from the metadata, so that a stale leader rejects the request.
     pub(crate) epochs: BTreeMap<Partition, i32>,
 }
 
-/// Asks each leader about its partitions. The request must be safe to repeat.
-pub(crate) async fn ask<Q: Clone, A, F>(
+/// Queries each leader about its partitions. The request must be safe to retry.
+pub(crate) async fn query_leaders<Q: Clone, A, F>(
     client: &Client,
-    questions: &BTreeMap<Partition, Q>,
-    ask: impl Fn(Questions<Q>) -> F,
-) -> Result<Answers<A>, ClientError>
+    queries: &BTreeMap<Partition, Q>,
+    send: impl Fn(LeaderQueries<Q>) -> F,
+) -> Result<PartitionResults<A>, ClientError>
 where
     F: Future<Output = Result<Responses<A>, ClientError>>,
 {
-    let mut answers = Answers::new();
-    let mut open = questions.clone();
+    let mut results = PartitionResults::new();
+    let mut pending = queries.clone();
     let mut deadline = client.deadline();
     loop {
         let started = Instant::now();
-        let mut topics: Vec<&str> = open.keys().map(|(topic, _)| topic.as_str()).collect();
+        let mut topics: Vec<&str> = pending.keys().map(|(topic, _)| topic.as_str()).collect();
         topics.dedup();
         let view = client.metadata(Some(&topics)).await?;
-        // A leader without a majority is slow to refuse, so it is not asked again for every question.
-        open.retain(|partition, _| {
-            let refused = client.retries().given_up(partition, started);
-            let error = refused.map(|code| explain(&view, partition, code)).filter(needs_broker);
+        // A leader without a majority is slow to reject a request, so reuse its recent error.
+        pending.retain(|partition, _| {
+            let last_error = client.retries().given_up(partition, started);
+            let error = last_error.map(|code| explain(&view, partition, code)).filter(needs_broker);
             let Some(error) = error else { return true };
-            answers.insert(partition.clone(), Err(error));
+            results.insert(partition.clone(), Err(error));
             false
         });
-        let (by_leader, mut responses) = group_by_leader(&view, &open);
-        for questions in by_leader.into_values() {
-            // What a response leaves out was not answered.
-            for partition in questions.of.keys() {
+        let (by_leader, mut responses) = group_by_leader(&view, &pending);
+        for queries in by_leader.into_values() {
+            // A partition that is missing from the response counts as a network error.
+            for partition in queries.partitions.keys() {
                 responses.insert(partition.clone(), Err(ErrorCode::NetworkException));
             }
-            match ask(questions).await {
+            match send(queries).await {
                 Err(error) if error.retriable() => {}
                 other => responses.extend(other?),
             }
         }
         for (partition, response) in responses {
-            let answer = response.map_err(|code| explain(&view, &partition, code));
-            let is_retried = answer.as_ref().is_err_and(|error| {
+            let result = response.map_err(|code| explain(&view, &partition, code));
+            let is_retried = result.as_ref().is_err_and(|error| {
                 error.is_temporary() && client.may_retry(error.outage.as_ref(), started)
             });
             if !is_retried {
-                open.remove(&partition);
-                if let Err(error @ PartitionError { outage: Some(outage), code }) = &answer
+                pending.remove(&partition);
+                if let Err(error @ PartitionError { outage: Some(outage), code }) = &result
                     && outage.has_leader
                     && needs_broker(error)
                 {
                     client.retries().give_up(partition.clone(), *code, Instant::now());
                 }
             }
-            answers.insert(partition, answer);
+            results.insert(partition, result);
         }
-        if open.is_empty() || !deadline.pause().await {
-            return Ok(answers);
+        if pending.is_empty() || !deadline.pause().await {
+            return Ok(results);
         }
     }
 }
@@ -136,7 +135,7 @@ fn needs_broker(error: &PartitionError) -> bool {
     error.outage.as_ref().is_some_and(|outage| outage.needs_broker)
 }
 
-/// The error with what the metadata says of its cause.
+/// Combines an error code with the outage that the metadata shows, if any.
 pub(crate) fn explain(
     view: &ClusterView,
     partition: &Partition,
@@ -144,25 +143,25 @@ pub(crate) fn explain(
 ) -> PartitionError {
     let error = PartitionError::from(code);
     let found = view.partition(partition).filter(|_| error.is_temporary());
-    PartitionError { outage: found.and_then(|found| Outage::of(view, found)), ..error }
+    PartitionError { outage: found.and_then(|found| Outage::detect(view, found)), ..error }
 }
 
-/// The questions for each leader, and the errors of partitions that have none.
+/// Groups the queries by leader. Also returns the errors of partitions without a leader.
 fn group_by_leader<Q: Clone, A>(
     view: &ClusterView,
-    questions: &BTreeMap<Partition, Q>,
-) -> (BTreeMap<i32, Questions<Q>>, Responses<A>) {
+    queries: &BTreeMap<Partition, Q>,
+) -> (BTreeMap<i32, LeaderQueries<Q>>, Responses<A>) {
     let (mut by_leader, mut leaderless) = (BTreeMap::new(), Responses::new());
-    for (partition, question) in questions {
+    for (partition, query) in queries {
         let code = match view.partition(partition) {
             Some(found) if found.leader >= 0 => {
-                let asked = by_leader.entry(found.leader).or_insert_with(|| Questions {
+                let entry = by_leader.entry(found.leader).or_insert_with(|| LeaderQueries {
                     leader: found.leader,
-                    of: BTreeMap::new(),
+                    partitions: BTreeMap::new(),
                     epochs: BTreeMap::new(),
                 });
-                asked.of.insert(partition.clone(), question.clone());
-                asked.epochs.insert(partition.clone(), found.leader_epoch);
+                entry.partitions.insert(partition.clone(), query.clone());
+                entry.epochs.insert(partition.clone(), found.leader_epoch);
                 continue;
             }
             Some(_) => ErrorCode::LeaderNotAvailable,

@@ -8,29 +8,32 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Owns: whom to ask (any broker, a certain one, the controller, a coordinator), the connection
-//! pool, and the overall patience. Never: prints, reads settings, knows a command. Invariants: every
-//! request ends by a deadline; a change of the cluster is not sent again when nobody knows whether it
-//! was made.
+//! The client routes requests (to any broker, a specific one, the controller or a coordinator), pools
+//! connections and applies the overall timeout. It does not print, read configuration files or know about CLI
+//! commands.
 //!
-//! No library does all that the commands need (as of December 2026). rdkafka 0.40 wraps librdkafka: minutes
-//! of C to build and another megabyte and more in the binary, without reassignments, quorum and transactions
-//! of others in its admin part. rskafka 0.6 has neither groups nor transactions, samsa 0.1.8 no transactions
-//! and hardly an admin part; confluent-kafka 1.0 and kafkit-client 0.1 want Kafka 4.0 for groups. krafka 0.28
-//! comes closest, with breaking changes every few weeks; it hands out records, where our commands and benches
-//! read and write whole batches with the very code of the broker.
+//! Invariants: every request has a deadline. A change to the cluster is not retried if its outcome is
+//! unknown.
+//!
+//! No library does all that the commands need (as of December 2026). rdkafka 0.40 wraps librdkafka, which
+//! takes minutes to build and adds over a megabyte to the binary; its admin API lacks reassignments, the
+//! quorum and other producers' transactions. rskafka 0.6 has neither groups nor transactions. samsa 0.1.8 has
+//! no transactions and hardly any admin API. confluent-kafka 1.0 and kafkit-client 0.1 need Kafka 4.0 for
+//! groups. krafka 0.28 comes closest, but has breaking changes every few weeks and exposes single records,
+//! while our commands and benchmarks read and write whole batches with the broker's own code.
 
 pub mod admin;
+pub mod backoff;
+mod broker_cache;
 pub mod configs;
 pub mod connection;
 mod coordinators;
-mod described;
-mod directory;
-pub mod entry;
 mod epochs;
 pub mod error;
 pub mod fetcher;
+mod group_view;
 pub mod groups;
+pub mod handshake;
 pub mod leaders;
 pub mod member;
 pub mod metadata;
@@ -41,12 +44,11 @@ pub mod producer;
 pub mod quorum;
 pub mod records;
 pub mod replicas;
-pub mod shares;
-mod streams;
+mod sequencer;
+pub mod share_groups;
+mod streams_groups;
 mod throttle;
 pub mod transactions;
-mod turns;
-pub mod wait;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -58,34 +60,34 @@ use ottla_protocol::error_code::ErrorCode;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use backoff::Deadline;
+use broker_cache::BrokerCache;
 use connection::Connection;
-use directory::Directory;
-use entry::Entry;
-use error::{Attempt, ClientError};
+use error::{ClientError, ConnectFailure};
+use handshake::Handshake;
 use metadata::ClusterView;
-use outage::{Outage, Retries};
+use outage::{Outage, RetryTracker};
 pub use throttle::Throttled;
-use wait::Deadline;
 
-/// How long a topic may take to appear after it was asked for.
-const CREATION_PATIENCE: Duration = Duration::from_secs(3);
+/// How long to wait for a newly created topic to appear in the metadata.
+const TOPIC_CREATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How to reach the cluster.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// `host:port` of brokers to ask first.
+    /// The bootstrap servers, as `host:port`.
     pub bootstrap: Vec<String>,
     pub client_id: String,
     /// How long one operation may take, with its retries (`default.api.timeout.ms`).
-    pub patience: Duration,
-    /// How long one answer may take (`request.timeout.ms`).
-    pub request_patience: Duration,
-    /// How long reading and writing go on without success (`delivery.timeout.ms`).
-    pub endurance: Duration,
+    pub api_timeout: Duration,
+    /// How long to wait for one response (`request.timeout.ms`).
+    pub request_timeout: Duration,
+    /// How long fetching and producing are retried without success (`delivery.timeout.ms`).
+    pub delivery_timeout: Duration,
     /// How long one attempt to connect may take.
-    pub dial_patience: Duration,
-    /// What the listeners ask for; `None` where they speak plain text.
-    pub entry: Option<Arc<dyn Entry>>,
+    pub connect_timeout: Duration,
+    /// The TLS and SASL handshake that the listeners require; `None` for plaintext.
+    pub handshake: Option<Arc<dyn Handshake>>,
 }
 
 impl ClientOptions {
@@ -94,37 +96,38 @@ impl ClientOptions {
         Self {
             bootstrap: bootstrap.into_iter().map(Into::into).collect(),
             client_id: concat!("ottla-client/", env!("CARGO_PKG_VERSION")).to_owned(),
-            patience: Duration::from_secs(60),
-            request_patience: Duration::from_secs(30),
-            endurance: Duration::from_secs(120),
-            dial_patience: Duration::from_secs(10),
-            entry: None,
+            api_timeout: Duration::from_secs(60),
+            request_timeout: Duration::from_secs(30),
+            delivery_timeout: Duration::from_secs(120),
+            connect_timeout: Duration::from_secs(10),
+            handshake: None,
         }
     }
 }
 
-/// How often a connection may end as it does with a wrong setting: a broker that stops ends it as well.
-const EXPLAINED_MAX: u32 = 3;
+/// How many times a connection may close in a way that suggests a wrong setting before the client gives up. A
+/// broker that shuts down closes connections in the same way.
+const SUSPECT_CLOSES_MAX: u32 = 3;
 
-type Shared = Arc<Mutex<Connection>>;
+type SharedConnection = Arc<Mutex<Connection>>;
 
-/// What a connection is used for; a long poll must not hold up another kind of request.
+/// The purpose of a pooled connection. A long poll must not block other kinds of requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Lane {
+pub enum ConnectionKind {
     Requests,
     Fetch,
     Group,
 }
 
-/// What has a coordinator among the brokers.
+/// The group or transaction whose coordinator is needed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Coordinated<'a> {
+pub enum CoordinatorKey<'a> {
     Group(&'a str),
-    /// By its transactional id.
+    /// A transactional id.
     Transaction(&'a str),
 }
 
-impl Coordinated<'_> {
+impl CoordinatorKey<'_> {
     const fn key(&self) -> (i8, &str) {
         match self {
             Self::Group(name) => (0, name),
@@ -143,21 +146,21 @@ impl Coordinated<'_> {
 #[derive(Debug)]
 pub struct Client {
     options: ClientOptions,
-    directory: Directory,
-    pool: Mutex<BTreeMap<(Lane, i32), Shared>>,
-    /// The connection for what any broker answers, and whose it is.
-    entrance: Mutex<Option<(String, Shared)>>,
-    retries: std::sync::Mutex<Retries>,
+    directory: BrokerCache,
+    pool: Mutex<BTreeMap<(ConnectionKind, i32), SharedConnection>>,
+    /// The connection for requests that any broker can handle, and its address.
+    any_connection: Mutex<Option<(String, SharedConnection)>>,
+    retries: std::sync::Mutex<RetryTracker>,
 }
 
 impl Client {
-    /// Connects to the first bootstrap server that answers and reads the list of brokers.
+    /// Connects to the first bootstrap server that responds and reads the list of brokers.
     pub async fn connect(options: ClientOptions) -> Result<Arc<Self>, ClientError> {
         let client = Arc::new(Self {
             options,
-            directory: Directory::default(),
+            directory: BrokerCache::default(),
             pool: Mutex::default(),
-            entrance: Mutex::default(),
+            any_connection: Mutex::default(),
             retries: std::sync::Mutex::default(),
         });
         client.metadata(Some(&[])).await?;
@@ -169,62 +172,64 @@ impl Client {
     }
 
     pub fn deadline(&self) -> Deadline {
-        Deadline::after(self.options.patience)
+        Deadline::after(self.options.api_timeout)
     }
 
-    /// Whether to ask again for a partition after an attempt that began at `started` has failed.
+    /// Whether to retry a request for a partition after an attempt that began at `started` has failed.
     pub(crate) fn may_retry(&self, outage: Option<&Outage>, started: Instant) -> bool {
-        let timeout = self.options.patience.min(self.options.request_patience);
+        let timeout = self.options.api_timeout.min(self.options.request_timeout);
         self.retries().allow(outage, (started, Instant::now()), timeout)
     }
 
-    pub(crate) fn retries(&self) -> std::sync::MutexGuard<'_, Retries> {
+    pub(crate) fn retries(&self) -> std::sync::MutexGuard<'_, RetryTracker> {
         self.retries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What a broker is told about how long it may take: it shall answer before nobody listens.
+    /// The timeout to put into a request. It is a little shorter than the client's, so that the broker
+    /// responds before the client gives up.
     pub(crate) fn timeout_ms(&self) -> i32 {
-        let most = self.options.patience.min(self.options.request_patience);
-        i32::try_from((most - most / 20).as_millis()).unwrap_or(i32::MAX)
+        let timeout = self.options.api_timeout.min(self.options.request_timeout);
+        i32::try_from((timeout - timeout / 20).as_millis()).unwrap_or(i32::MAX)
     }
 
     /// The cluster's brokers and `topics` (`None`: every topic), as one broker sees them.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<ClusterView, ClientError> {
         let response =
-            self.any::<MetadataRequest>(|version| metadata::request(topics, version)).await?;
+            self.send_any::<MetadataRequest>(|version| metadata::request(topics, version)).await?;
         let view = ClusterView::from_response(response);
-        self.directory.learn(&view);
+        self.directory.update(&view);
         Ok(view)
     }
 
-    /// Waits a moment until every one of these new topics can be used: a broker may answer before its
-    /// own view of the cluster has a topic. A topic that takes longer is no failure.
+    /// Waits briefly until all of these new topics are usable: a broker may respond before its own metadata
+    /// has the topic. A topic that takes longer is not an error.
     pub async fn await_topics(&self, names: &[&str]) -> Result<(), ClientError> {
-        let mut pauses = Deadline::after(CREATION_PATIENCE);
+        let mut deadline = Deadline::after(TOPIC_CREATION_TIMEOUT);
         loop {
             let view = self.metadata(Some(names)).await?;
-            let is_there = |name: &&str| {
+            let is_ready = |name: &&str| {
                 view.topic(name).is_some_and(|topic| {
-                    let led = topic.partitions.iter().all(|partition| partition.leader >= 0);
-                    topic.error.is_none() && led && !topic.partitions.is_empty()
+                    let has_leaders =
+                        topic.partitions.iter().all(|partition| partition.leader >= 0);
+                    topic.error.is_none() && has_leaders && !topic.partitions.is_empty()
                 })
             };
-            if names.iter().all(is_there) || !pauses.pause().await {
+            if names.iter().all(is_ready) || !deadline.pause().await {
                 return Ok(());
             }
         }
     }
 
-    /// A topic that is about to be written to: brokers with `auto.create.topics.enable` create it
-    /// now, and are given a moment for it. `None`: it does not come to exist.
+    /// Returns the metadata of a topic to produce to. Brokers with `auto.create.topics.enable` create it now,
+    /// and the call waits briefly for that. Returns `None` if the topic does not appear.
     pub async fn topic_for_produce(
         &self,
         name: &str,
     ) -> Result<Option<metadata::TopicView>, ClientError> {
-        let mut pauses = Deadline::after(CREATION_PATIENCE);
+        let mut deadline = Deadline::after(TOPIC_CREATION_TIMEOUT);
         loop {
             let response = self
-                .any::<MetadataRequest>(|version| {
+                .send_any::<MetadataRequest>(|version| {
                     let request = metadata::request(Some(&[name]), version);
                     if version >= 4 {
                         request.with_allow_auto_topic_creation(true)
@@ -239,80 +244,81 @@ impl Client {
                 return Ok(Some(topic));
             }
             if !topic.error.is_none() && !topic.error.retriable() {
-                return Err(ClientError::refused(format!("topic {name}"), topic.error));
+                return Err(ClientError::rejected(format!("topic {name}"), topic.error));
             }
-            if !pauses.pause().await {
+            if !deadline.pause().await {
                 return Ok(None);
             }
         }
     }
 
-    /// Sends a request to whichever broker answers, and again to others while there is time.
-    pub async fn any<R: Throttled>(
+    /// Sends a request to any broker. After a connection error, retries on other brokers until the deadline.
+    pub async fn send_any<R: Throttled>(
         &self,
         build: impl Fn(i16) -> R,
     ) -> Result<R::Response, ClientError> {
-        self.ask_anybody(build, ClientError::is_of_connection).await
+        self.send_with_retries(build, ClientError::is_connection_error).await
     }
 
-    /// Sends a change of the cluster to its controller. Any broker of a KRaft cluster passes it on; one
-    /// with ZooKeeper says in its answer, which `refused` reads, that another has to be asked.
+    /// Sends a cluster change to the controller. Any broker of a KRaft cluster forwards it. A ZooKeeper-based
+    /// broker responds with NOT_CONTROLLER, which `is_not_controller` detects.
     ///
-    /// A change that may have been made is not sent again.
-    pub async fn controller<R: Throttled>(
+    /// A change that may have been applied is not retried.
+    pub async fn send_to_controller<R: Throttled>(
         &self,
         build: impl Fn(i16) -> R,
-        refused: impl Fn(&R::Response) -> bool,
+        is_not_controller: impl Fn(&R::Response) -> bool,
     ) -> Result<R::Response, ClientError> {
         let mut deadline = self.deadline();
-        let again = |error: &ClientError| {
-            error.is_of_connection() && !matches!(error, ClientError::TimedOut { .. })
+        let should_retry = |error: &ClientError| {
+            error.is_connection_error() && !matches!(error, ClientError::TimedOut { .. })
         };
-        let mut response = self.ask_anybody(&build, again).await?;
-        while refused(&response) && deadline.pause().await {
+        let mut response = self.send_with_retries(&build, should_retry).await?;
+        while is_not_controller(&response) && deadline.pause().await {
             let controller = self.metadata(Some(&[])).await?.controller;
-            match self.broker(controller, &build).await {
-                Ok(answer) => response = answer,
-                // It is down, or there is none at the moment.
-                Err(error) if again(&error) || matches!(error, ClientError::NoSuchBroker(_)) => {}
+            match self.send_to(controller, &build).await {
+                Ok(retried) => response = retried,
+                // The controller is down, or there is none at the moment.
+                Err(error)
+                    if should_retry(&error) || matches!(error, ClientError::NoSuchBroker(_)) => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(response)
     }
 
-    async fn ask_anybody<R: Throttled>(
+    async fn send_with_retries<R: Throttled>(
         &self,
         build: impl Fn(i16) -> R,
-        again: impl Fn(&ClientError) -> bool,
+        should_retry: impl Fn(&ClientError) -> bool,
     ) -> Result<R::Response, ClientError> {
-        // Who was never reached may not exist: waiting for long would only hide a wrong address.
-        let is_known = self.directory.is_known();
+        // A cluster that was never reached may not exist: a long wait would only hide a wrong address.
+        let is_known = self.directory.has_brokers();
         let mut deadline = Deadline::after(if is_known {
-            self.options.patience
+            self.options.api_timeout
         } else {
-            self.options.patience.min(self.options.request_patience)
+            self.options.api_timeout.min(self.options.request_timeout)
         });
-        let mut explained = 0;
+        let mut suspect_closes = 0;
         loop {
             let attempt = async {
-                let (address, shared) = self.entrance().await?;
-                let patience = deadline.left().min(self.options.request_patience);
-                let answer = tokio::select! {
-                    answer = call(&shared, &build, patience) => answer,
-                    lost = quorum::majority_lost(self) => Err(lost),
+                let (address, shared) = self.any_connection().await?;
+                let timeout = deadline.remaining().min(self.options.request_timeout);
+                let result = tokio::select! {
+                    result = call(&shared, &build, timeout) => result,
+                    lost = quorum::wait_for_majority_loss(self) => Err(lost),
                 };
-                if answer.as_ref().is_err_and(ClientError::is_of_connection) {
-                    self.directory.note_failure(&address);
+                if result.as_ref().is_err_and(ClientError::is_connection_error) {
+                    self.directory.record_failure(&address);
                 }
-                answer
+                result
             };
             match attempt.await {
-                Err(error) if again(&error) => {
-                    explained += u32::from(error.cure().is_some());
-                    let may_pass =
-                        matches!(error, ClientError::Closed { .. }) && explained < EXPLAINED_MAX;
-                    if !(is_known || may_pass) || !deadline.pause().await {
+                Err(error) if should_retry(&error) => {
+                    suspect_closes += u32::from(error.hint().is_some());
+                    let may_be_transient = matches!(error, ClientError::Closed { .. })
+                        && suspect_closes < SUSPECT_CLOSES_MAX;
+                    if !(is_known || may_be_transient) || !deadline.pause().await {
                         return Err(error);
                     }
                 }
@@ -322,51 +328,55 @@ impl Client {
     }
 
     /// Sends a request to broker `id`, once.
-    pub async fn broker<R: Throttled>(
+    pub async fn send_to<R: Throttled>(
         &self,
         id: i32,
         build: impl Fn(i16) -> R,
     ) -> Result<R::Response, ClientError> {
-        let patience = self.options.request_patience;
-        self.broker_in(Lane::Requests, id, build, patience).await
+        let timeout = self.options.request_timeout;
+        self.send_on(ConnectionKind::Requests, id, build, timeout).await
     }
 
-    /// The same on the connection of `lane`, with a patience of its own.
-    pub async fn broker_in<R: Throttled>(
+    /// Sends a request to broker `id`, once, on the given kind of connection and with the given timeout.
+    pub async fn send_on<R: Throttled>(
         &self,
-        lane: Lane,
+        kind: ConnectionKind,
         id: i32,
         build: impl Fn(i16) -> R,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<R::Response, ClientError> {
-        let shared = self.connection(lane, id).await?;
-        call(&shared, &build, patience).await
+        let shared = self.connection(kind, id).await?;
+        call(&shared, &build, timeout).await
     }
 
     /// The pooled connection to broker `id`, opened when there is none.
-    pub(crate) async fn connection(&self, lane: Lane, id: i32) -> Result<Shared, ClientError> {
+    pub(crate) async fn connection(
+        &self,
+        kind: ConnectionKind,
+        id: i32,
+    ) -> Result<SharedConnection, ClientError> {
         let address = self.address(id)?;
-        let known = self.pool.lock().await.get(&(lane, id)).cloned();
+        let known = self.pool.lock().await.get(&(kind, id)).cloned();
         if let Some(shared) = known {
             // A broker may have come back at another address.
-            let is_of_use = {
+            let is_usable = {
                 let connection = shared.lock().await;
-                !connection.broken() && connection.address() == address
+                !connection.is_broken() && connection.address() == address
             };
-            if is_of_use {
+            if is_usable {
                 return Ok(shared);
             }
         }
         let shared = Arc::new(Mutex::new(self.open(&address).await?));
-        self.pool.lock().await.insert((lane, id), Arc::clone(&shared));
+        self.pool.lock().await.insert((kind, id), Arc::clone(&shared));
         Ok(shared)
     }
 
-    /// Asks who coordinates, waiting until there is somebody.
-    pub async fn coordinator(&self, of: Coordinated<'_>) -> Result<i32, ClientError> {
+    /// Finds the coordinator, retrying until there is one.
+    pub async fn coordinator(&self, key: CoordinatorKey<'_>) -> Result<i32, ClientError> {
         let mut deadline = self.deadline();
         loop {
-            let found = self.find_coordinator(of).await?;
+            let found = self.find_coordinator(key).await?;
             let code = match found {
                 Ok(node) => {
                     if self.directory.address(node).is_none() {
@@ -377,18 +387,18 @@ impl Client {
                 Err(code) => code,
             };
             if !code.retriable() || !deadline.pause().await {
-                return Err(ClientError::refused(of.title(), code));
+                return Err(ClientError::rejected(key.title(), code));
             }
         }
     }
 
     pub(crate) async fn find_coordinator(
         &self,
-        of: Coordinated<'_>,
+        key: CoordinatorKey<'_>,
     ) -> Result<Result<i32, ErrorCode>, ClientError> {
-        let (kind, name) = of.key();
+        let (kind, name) = key.key();
         let response = self
-            .any::<FindCoordinatorRequest>(|version| {
+            .send_any::<FindCoordinatorRequest>(|version| {
                 let request = FindCoordinatorRequest::default().with_key_type(kind);
                 if version >= 4 {
                     request.with_coordinator_keys(vec![text(name)])
@@ -405,26 +415,27 @@ impl Client {
         Ok(if code.is_none() { Ok(node) } else { Err(code) })
     }
 
-    /// Asks whoever coordinates, and again while that moves, loads or cannot be reached.
+    /// Sends a request to the coordinator. Retries while the coordinator is moving, loading or unreachable.
     ///
-    /// `ask` answers such a state with the error that [`moving`] makes of its code.
-    pub async fn at_coordinator<T>(
+    /// `send` reports such a state by returning the error that [`coordinator_error`] builds from the error
+    /// code.
+    pub async fn with_coordinator<T>(
         &self,
-        of: Coordinated<'_>,
-        ask: impl AsyncFn(i32) -> Result<T, ClientError>,
+        key: CoordinatorKey<'_>,
+        send: impl AsyncFn(i32) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let mut deadline = self.deadline();
         loop {
-            let known = self.directory.coordinator(of.key());
+            let known = self.directory.coordinator(key.key());
             let node = match known {
                 Some(node) => node,
-                None => self.coordinator(of).await?,
+                None => self.coordinator(key).await?,
             };
-            self.directory.note_coordinator(of.key(), Some(node));
-            match ask(node).await {
+            self.directory.set_coordinator(key.key(), Some(node));
+            match send(node).await {
                 Err(error) if error.retriable() => {
-                    self.directory.note_coordinator(of.key(), None);
-                    // What was known may be old: the first time costs no pause.
+                    self.directory.set_coordinator(key.key(), None);
+                    // The cached coordinator may be stale, so the first retry has no backoff.
                     if known.is_none() && !deadline.pause().await {
                         return Err(error);
                     }
@@ -435,15 +446,15 @@ impl Client {
     }
 
     /// The level of a feature that the cluster has finalized; 0 where it has none.
-    pub async fn finalized(&self, feature: &str) -> Result<i16, ClientError> {
-        let (_, shared) = self.entrance().await?;
+    pub async fn finalized_level(&self, feature: &str) -> Result<i16, ClientError> {
+        let (_, shared) = self.any_connection().await?;
         let connection = shared.lock().await;
         let finalized = &connection.api_versions().finalized_features;
         let found = finalized.iter().find(|found| &*found.name == feature);
         Ok(found.map_or(0, |found| found.max_version_level))
     }
 
-    /// Where broker `id` is.
+    /// The address of broker `id`.
     pub fn address(&self, id: i32) -> Result<String, ClientError> {
         self.directory.address(id).ok_or(ClientError::NoSuchBroker(id))
     }
@@ -452,21 +463,21 @@ impl Client {
         Connection::open(address, &self.options).await
     }
 
-    async fn entrance(&self) -> Result<(String, Shared), ClientError> {
-        let mut slot = self.entrance.lock().await;
+    async fn any_connection(&self) -> Result<(String, SharedConnection), ClientError> {
+        let mut slot = self.any_connection.lock().await;
         if let Some((address, shared)) = slot.as_ref()
-            && !shared.lock().await.broken()
+            && !shared.lock().await.is_broken()
         {
             return Ok((address.clone(), Arc::clone(shared)));
         }
-        let connection = self.dial().await?;
+        let connection = self.connect_any().await?;
         let found = (connection.address().to_owned(), Arc::new(Mutex::new(connection)));
         *slot = Some(found.clone());
         Ok(found)
     }
 
-    /// A new connection to the first broker that answers: those that failed lately are asked last.
-    pub(crate) async fn dial(&self) -> Result<Connection, ClientError> {
+    /// Opens a new connection to the first broker that responds. Brokers that failed recently are tried last.
+    pub(crate) async fn connect_any(&self) -> Result<Connection, ClientError> {
         let candidates = self.directory.candidates(&self.options.bootstrap);
         let mut attempts = Vec::new();
         for address in &candidates {
@@ -475,12 +486,17 @@ impl Client {
                 Err(ClientError::Unreachable(mut causes)) => attempts.append(&mut causes),
                 Err(other) if candidates.len() == 1 => return Err(other),
                 Err(other) => {
-                    let cure = other.cure().map(str::to_owned);
+                    let hint = other.hint().map(str::to_owned);
                     let (address, cause) = (address.clone(), other.to_string());
-                    attempts.push(Attempt { address, cause, cure, is_login_refused: false });
+                    attempts.push(ConnectFailure {
+                        address,
+                        cause,
+                        hint,
+                        is_login_rejected: false,
+                    });
                 }
             }
-            self.directory.note_failure(address);
+            self.directory.record_failure(address);
         }
         Err(ClientError::Unreachable(attempts))
     }
@@ -489,23 +505,23 @@ impl Client {
 async fn call<R: Throttled>(
     shared: &Mutex<Connection>,
     build: &impl Fn(i16) -> R,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<R::Response, ClientError> {
     let mut connection = shared.lock().await;
     let version = connection.version_of::<R>()?;
-    connection.call(version, &build(version), patience).await
+    connection.call(version, &build(version), timeout).await
 }
 
-/// The error by which [`Client::at_coordinator`] knows that it has to look again; `None` for any other
-/// code, also one that is retriable by itself.
-pub fn moving(of: Coordinated<'_>, code: ErrorCode) -> Option<ClientError> {
-    let moves = matches!(
+/// Returns the error that makes [`Client::with_coordinator`] look up the coordinator again; `None` for any
+/// other code, even a retriable one.
+pub fn coordinator_error(key: CoordinatorKey<'_>, code: ErrorCode) -> Option<ClientError> {
+    let needs_lookup = matches!(
         code,
         ErrorCode::NotCoordinator
             | ErrorCode::CoordinatorNotAvailable
             | ErrorCode::CoordinatorLoadInProgress
     );
-    moves.then(|| ClientError::refused(of.title(), code))
+    needs_lookup.then(|| ClientError::rejected(key.title(), code))
 }
 
 /// A string for a request's field.

@@ -1,7 +1,8 @@
-//! Membership in a classic consumer group.
+//! A member of a classic consumer group: JoinGroup, SyncGroup with the range assignor, Heartbeat, LeaveGroup
+//! and offset commits.
 //!
-//! Owns: JoinGroup, SyncGroup with the range assignor, Heartbeat, LeaveGroup and the commits of one
-//! member. Never: fetches. Invariant: commits carry the generation that owns the partitions.
+//! The member does not fetch. Invariant: a commit carries the generation in which the partitions were
+//! assigned.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,21 +21,23 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::error::ClientError;
-use crate::fetcher::Place;
-use crate::groups::{self, Codes, Committed, Committer, Pending, assigned_partitions};
+use crate::fetcher::FetchPosition;
+use crate::groups::{
+    self, Committed, Committer, PartitionCodes, PendingOffsets, assigned_partitions,
+};
 use crate::metadata::ClusterView;
 use crate::offsets::Partition;
-use crate::turns::Turns;
-use crate::{Client, Coordinated, Lane, moving, text};
+use crate::sequencer::Sequencer;
+use crate::{Client, ConnectionKind, CoordinatorKey, coordinator_error, text};
 
 const PROTOCOL: &str = "range";
 
-/// How long a rebalance may take: Java's members come back within this unless they are told otherwise,
-/// and the coordinator waits for the slowest.
-const LONGEST_REBALANCE: Duration = Duration::from_secs(300);
-/// How often somebody who waits for the group asks whether it has another coordinator by now.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// How long a rebalance may take. By default, Java members rejoin within this time, and the coordinator waits
+/// for the slowest member.
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
+/// How often a member that is waiting for a rebalance checks whether the coordinator has moved.
+const COORDINATOR_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
 pub struct MemberSettings {
@@ -45,11 +48,11 @@ pub struct MemberSettings {
     pub rebalance_timeout: Duration,
 }
 
-/// What the coordinator says to a heartbeat or a commit.
+/// The member's status according to a heartbeat or commit response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum MemberStatus {
     Stable,
-    /// The group is being divided anew, or has forgotten this member: join again.
+    /// The member must rejoin: the group is rebalancing, or no longer knows this member.
     Rejoin,
 }
 
@@ -60,9 +63,10 @@ pub struct Member {
     coordinator: i32,
     member_id: String,
     generation: i32,
-    /// How many partitions each topic had when this member divided them; others watch otherwise.
-    divided: Option<BTreeMap<String, usize>>,
-    commits: Turns<Result<Codes, ClientError>>,
+    /// Each topic's partition count when this member computed the assignment. `None` if another member
+    /// computed it, and therefore watches for changes.
+    assigned_counts: Option<BTreeMap<String, usize>>,
+    commits: Sequencer<Result<PartitionCodes, ClientError>>,
 }
 
 impl Member {
@@ -73,18 +77,18 @@ impl Member {
             coordinator: -1,
             member_id: String::new(),
             generation: -1,
-            divided: None,
-            commits: Turns::default(),
+            assigned_counts: None,
+            commits: Sequencer::default(),
         }
     }
 
-    /// Joins, or joins again, and answers the partitions that are this member's.
+    /// Joins or rejoins the group, and returns the partitions assigned to this member.
     pub async fn join(&mut self) -> Result<Vec<Partition>, ClientError> {
         loop {
-            let group = Coordinated::Group(&self.settings.group);
+            let group = CoordinatorKey::Group(&self.settings.group);
             self.coordinator = self.client.coordinator(group).await?;
             let joined = match self.join_once().await {
-                // Others take their time. Whoever asks again with the same id keeps its place.
+                // Other members are slow to rejoin. A retry with the same member id keeps the membership.
                 Err(ClientError::TimedOut { .. }) => continue,
                 other => other?,
             };
@@ -100,46 +104,46 @@ impl Member {
                     continue;
                 }
                 _ if code.retriable() || code == ErrorCode::RebalanceInProgress => {
-                    tokio::time::sleep(RETRY_AFTER).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                     continue;
                 }
-                _ => return Err(self.refused(code)),
+                _ => return Err(self.group_error(code)),
             }
             self.member_id = joined.member_id.to_string();
             self.generation = joined.generation_id;
-            let leads = joined.leader == joined.member_id && !joined.skip_assignment;
-            self.divided = None;
-            let assignments = if leads { self.assign(&joined).await? } else { Vec::new() };
+            let is_leader = joined.leader == joined.member_id && !joined.skip_assignment;
+            self.assigned_counts = None;
+            let assignments = if is_leader { self.assign(&joined).await? } else { Vec::new() };
             if let Some(assignment) = self.sync(assignments).await? {
                 return Ok(assigned_partitions(assignment));
             }
         }
     }
 
-    /// Waits for `answer` as long as this coordinator is the group's.
-    async fn while_coordinated<T>(
+    /// Awaits `call`, but fails with NOT_COORDINATOR if the group's coordinator moves meanwhile.
+    async fn unless_coordinator_moves<T>(
         &self,
-        answer: impl Future<Output = Result<T, ClientError>>,
+        call: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
         let moved = async {
             loop {
-                tokio::time::sleep(LOOK_EVERY).await;
-                let group = Coordinated::Group(&self.settings.group);
+                tokio::time::sleep(COORDINATOR_CHECK_INTERVAL).await;
+                let group = CoordinatorKey::Group(&self.settings.group);
                 let found = self.client.find_coordinator(group).await;
                 if matches!(found, Ok(Ok(node)) if node != self.coordinator) {
-                    return self.refused(ErrorCode::NotCoordinator);
+                    return self.group_error(ErrorCode::NotCoordinator);
                 }
             }
         };
         tokio::select! {
-            answer = answer => answer,
+            call = call => call,
             error = moved => Err(error),
         }
     }
 
     async fn join_once(&self) -> Result<JoinGroupResponse, ClientError> {
         let settings = &self.settings;
-        let millis = |span: Duration| i32::try_from(span.as_millis()).unwrap_or(i32::MAX);
+        let millis = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
         let mut metadata = BytesMut::new();
         metadata.put_i16(0);
         let subscription = ConsumerProtocolSubscription::default()
@@ -168,21 +172,27 @@ impl Member {
             }
             request
         };
-        let answer = self.client.broker_in(Lane::Group, self.coordinator, build, self.patience());
-        self.while_coordinated(answer).await
+        let call = self.client.send_on(
+            ConnectionKind::Group,
+            self.coordinator,
+            build,
+            self.join_timeout(),
+        );
+        self.unless_coordinator_moves(call).await
     }
 
-    /// How long the other members may keep this one waiting.
-    fn patience(&self) -> Duration {
-        self.settings.rebalance_timeout.max(LONGEST_REBALANCE) + Duration::from_secs(5)
+    /// The timeout of JoinGroup and SyncGroup requests, which wait for the other members.
+    fn join_timeout(&self) -> Duration {
+        self.settings.rebalance_timeout.max(REBALANCE_TIMEOUT) + Duration::from_secs(5)
     }
 
-    /// Whether this member divided the partitions, and there are others now: nobody else looks.
-    pub async fn must_divide_anew(&self) -> Result<bool, ClientError> {
-        let Some(divided) = &self.divided else { return Ok(false) };
-        let names: Vec<&str> = divided.keys().map(String::as_str).collect();
+    /// Whether this member computed the assignment and a partition count has changed since. No other member
+    /// checks this.
+    pub async fn needs_rebalance(&self) -> Result<bool, ClientError> {
+        let Some(assigned_counts) = &self.assigned_counts else { return Ok(false) };
+        let names: Vec<&str> = assigned_counts.keys().map(String::as_str).collect();
         let view = self.client.metadata(Some(&names)).await?;
-        Ok(counts(&names, &view) != *divided)
+        Ok(partition_counts(&names, &view) != *assigned_counts)
     }
 
     async fn assign(
@@ -198,8 +208,8 @@ impl Member {
         names.sort_unstable();
         names.dedup();
         let view = self.client.metadata(Some(&names)).await?;
-        self.divided = Some(counts(&names, &view));
-        Ok(range(&subscriptions, &view)
+        self.assigned_counts = Some(partition_counts(&names, &view));
+        Ok(assign_ranges(&subscriptions, &view)
             .into_iter()
             .map(|(member, partitions)| {
                 SyncGroupRequestAssignment::default()
@@ -209,7 +219,7 @@ impl Member {
             .collect())
     }
 
-    /// The assignment, or `None` when the group changed meanwhile.
+    /// Sends SyncGroup. Returns the assignment, or `None` if the member must rejoin.
     async fn sync(
         &self,
         assignments: Vec<SyncGroupRequestAssignment>,
@@ -229,22 +239,27 @@ impl Member {
             }
             request
         };
-        let answer = self.client.broker_in(Lane::Group, self.coordinator, build, self.patience());
-        let response = match self.while_coordinated(answer).await {
+        let call = self.client.send_on(
+            ConnectionKind::Group,
+            self.coordinator,
+            build,
+            self.join_timeout(),
+        );
+        let response = match self.unless_coordinator_moves(call).await {
             Ok(response) => response,
             Err(error) if error.retriable() => return Ok(None),
             Err(error) => return Err(error),
         };
         let code = ErrorCode::from_code(response.error_code);
-        match standing(code) {
-            Some(Standing::Stable) => Ok(Some(response.assignment)),
-            Some(Standing::Rejoin) => Ok(None),
-            None => Err(self.refused(code)),
+        match status_from_code(code) {
+            Some(MemberStatus::Stable) => Ok(Some(response.assignment)),
+            Some(MemberStatus::Rejoin) => Ok(None),
+            None => Err(self.group_error(code)),
         }
     }
 
-    /// Tells the coordinator, wherever it is, that this member is alive.
-    pub async fn heartbeat(&self) -> Result<Standing, ClientError> {
+    /// Sends a heartbeat to the group's current coordinator.
+    pub async fn heartbeat(&self) -> Result<MemberStatus, ClientError> {
         let build = |version: i16| {
             let mut request = HeartbeatRequest::default()
                 .with_group_id(GroupId(text(&self.settings.group)))
@@ -255,35 +270,34 @@ impl Member {
             }
             request
         };
-        let of = Coordinated::Group(&self.settings.group);
-        // A beat that is not answered within a third of the session has to be sent again.
-        let patience =
-            self.client.options().request_patience.min(self.settings.session_timeout / 3);
-        let ask = async |node| {
-            let response = self.client.broker_in(Lane::Group, node, build, patience).await?;
+        let key = CoordinatorKey::Group(&self.settings.group);
+        // Retry a heartbeat that gets no response within a third of the session timeout.
+        let timeout = self.client.options().request_timeout.min(self.settings.session_timeout / 3);
+        let send = async |node| {
+            let response = self.client.send_on(ConnectionKind::Group, node, build, timeout).await?;
             let code = ErrorCode::from_code(response.error_code);
-            moving(of, code).map_or(Ok(code), Err)
+            coordinator_error(key, code).map_or(Ok(code), Err)
         };
-        match self.client.at_coordinator(of, ask).await {
-            Ok(code) => standing(code).ok_or_else(|| self.refused(code)),
-            // By now the group has forgotten this member.
-            Err(error) if error.retriable() => Ok(Standing::Rejoin),
+        match self.client.with_coordinator(key, send).await {
+            Ok(code) => status_from_code(code).ok_or_else(|| self.group_error(code)),
+            // By now the member's session has expired.
+            Err(error) if error.retriable() => Ok(MemberStatus::Rejoin),
             Err(error) => Err(error),
         }
     }
 
-    /// Commits the places to read on from.
+    /// Commits the positions from which to resume.
     pub async fn commit(
         &self,
-        places: &BTreeMap<Partition, Place>,
-    ) -> Result<Standing, ClientError> {
-        if places.is_empty() {
-            return Ok(Standing::Stable);
+        positions: &BTreeMap<Partition, FetchPosition>,
+    ) -> Result<MemberStatus, ClientError> {
+        if positions.is_empty() {
+            return Ok(MemberStatus::Stable);
         }
-        let offsets = places
+        let offsets = positions
             .iter()
-            .map(|(partition, place)| {
-                let Place { offset, epoch } = *place;
+            .map(|(partition, position)| {
+                let FetchPosition { offset, epoch } = *position;
                 (partition.clone(), Committed { offset, epoch, metadata: String::new() })
             })
             .collect();
@@ -294,35 +308,36 @@ impl Member {
         };
         let (client, group) = (Arc::clone(&self.client), self.settings.group.clone());
         let commit = async move { groups::commit(&client, &group, &committer, &offsets).await };
-        let answers = match self.commits.run(commit).await {
-            Ok(answers) => answers,
-            Err(error) if error.retriable() => return Ok(Standing::Rejoin),
+        let codes = match self.commits.run(commit).await {
+            Ok(codes) => codes,
+            Err(error) if error.retriable() => return Ok(MemberStatus::Rejoin),
             Err(error) => return Err(error),
         };
-        for code in answers.into_values() {
-            match standing(code) {
-                Some(Standing::Stable) => {}
-                Some(Standing::Rejoin) => return Ok(Standing::Rejoin),
-                None => return Err(self.refused(code)),
+        for code in codes.into_values() {
+            match status_from_code(code) {
+                Some(MemberStatus::Stable) => {}
+                Some(MemberStatus::Rejoin) => return Ok(MemberStatus::Rejoin),
+                None => return Err(self.group_error(code)),
             }
         }
-        Ok(Standing::Stable)
+        Ok(MemberStatus::Stable)
     }
 
-    /// The group's committed offsets, without those that a transaction may still take back or add.
+    /// Fetches the group's committed offsets, after any pending transactional commit has ended.
     pub async fn committed(&self) -> Result<BTreeMap<Partition, Committed>, ClientError> {
         loop {
-            match groups::committed(&self.client, &self.settings.group, Pending::Await).await {
-                // Its coordinator ends it in time.
-                Err(ClientError::Refused { code: ErrorCode::UnstableOffsetCommit, .. }) => {}
+            match groups::committed(&self.client, &self.settings.group, PendingOffsets::Await).await
+            {
+                // The transaction coordinator ends the transaction, at the latest when it times out.
+                Err(ClientError::Rejected { code: ErrorCode::UnstableOffsetCommit, .. }) => {}
                 other => return other,
             }
         }
     }
 
-    /// Leaves, so that the others need not wait for the session to end.
+    /// Leaves the group, so that the other members need not wait for the session to expire.
     pub async fn leave(&self) -> Result<(), ClientError> {
-        // A static member keeps its place.
+        // A static member stays in the group.
         if self.settings.instance.is_some() || self.member_id.is_empty() {
             return Ok(());
         }
@@ -336,34 +351,34 @@ impl Member {
                 request.with_member_id(text(&self.member_id))
             }
         };
-        let patience = self.client.options().request_patience;
+        let timeout = self.client.options().request_timeout;
         self.client
-            .broker_in::<LeaveGroupRequest>(Lane::Group, self.coordinator, build, patience)
+            .send_on::<LeaveGroupRequest>(ConnectionKind::Group, self.coordinator, build, timeout)
             .await?;
         Ok(())
     }
 
-    fn refused(&self, code: ErrorCode) -> ClientError {
-        ClientError::refused(format!("group {}", self.settings.group), code)
+    fn group_error(&self, code: ErrorCode) -> ClientError {
+        ClientError::rejected(format!("group {}", self.settings.group), code)
     }
 }
 
-/// `None`: the error ends the membership.
-fn standing(code: ErrorCode) -> Option<Standing> {
+/// Maps an error code to the member's status. Returns `None` for a fatal error.
+fn status_from_code(code: ErrorCode) -> Option<MemberStatus> {
     match code {
-        ErrorCode::None => Some(Standing::Stable),
+        ErrorCode::None => Some(MemberStatus::Stable),
         ErrorCode::RebalanceInProgress
         | ErrorCode::IllegalGeneration
         | ErrorCode::UnknownMemberId
         | ErrorCode::NotCoordinator
         | ErrorCode::CoordinatorNotAvailable
-        | ErrorCode::CoordinatorLoadInProgress => Some(Standing::Rejoin),
+        | ErrorCode::CoordinatorLoadInProgress => Some(MemberStatus::Rejoin),
         _ => None,
     }
 }
 
 /// How many partitions each of these topics has.
-fn counts(names: &[&str], view: &ClusterView) -> BTreeMap<String, usize> {
+fn partition_counts(names: &[&str], view: &ClusterView) -> BTreeMap<String, usize> {
     let count = |name: &&str| view.topic(name).map_or(0, |topic| topic.partitions.len());
     names.iter().map(|name| ((*name).to_owned(), count(name))).collect()
 }
@@ -379,7 +394,7 @@ fn subscribed_topics(mut metadata: Bytes) -> Vec<String> {
 }
 
 /// Kafka's RangeAssignor: per topic, members in order of their id take consecutive partitions.
-fn range(
+fn assign_ranges(
     subscriptions: &BTreeMap<String, Vec<String>>,
     view: &ClusterView,
 ) -> BTreeMap<String, Vec<Partition>> {
@@ -397,8 +412,8 @@ fn range(
         let (each, extra) =
             (topic.partitions.len() / members.len(), topic.partitions.len() % members.len());
         let mut rest = topic.partitions.iter();
-        for (place, member) in members.into_iter().enumerate() {
-            let share = each + usize::from(place < extra);
+        for (index, member) in members.into_iter().enumerate() {
+            let share = each + usize::from(index < extra);
             let taken = rest.by_ref().take(share);
             let taken = taken.map(|partition| (topic.name.clone(), partition.index));
             assignment.entry(member.clone()).or_default().extend(taken);
@@ -419,7 +434,7 @@ fn encode_assignment(partitions: &[Partition]) -> Bytes {
         ConsumerProtocolAssignment::default().with_assigned_partitions(topics.collect());
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
-    // Version 0 has no field that could be refused.
+    // Version 0 has no field that can fail to encode.
     if assignment.encode(&mut bytes, 0).is_err() {
         return Bytes::new();
     }
@@ -446,24 +461,24 @@ mod tests {
     }
 
     #[test]
-    fn range_is_kafkas() {
+    fn the_range_assignor_matches_kafka() {
         let both = vec!["a".to_owned(), "b".to_owned()];
         let subscriptions = BTreeMap::from([
             ("m1".to_owned(), both.clone()),
             ("m2".to_owned(), both),
             ("m3".to_owned(), vec!["a".to_owned()]),
         ]);
-        let assignment = range(&subscriptions, &view(&[("a", 4), ("b", 3)]));
-        let of = |member: &str| {
+        let assignment = assign_ranges(&subscriptions, &view(&[("a", 4), ("b", 3)]));
+        let key = |member: &str| {
             assignment[member].iter().map(|(t, p)| format!("{t}{p}")).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(of("m1"), "a0 a1 b0 b1");
-        assert_eq!(of("m2"), "a2 b2");
-        assert_eq!(of("m3"), "a3");
+        assert_eq!(key("m1"), "a0 a1 b0 b1");
+        assert_eq!(key("m2"), "a2 b2");
+        assert_eq!(key("m3"), "a3");
     }
 
     #[test]
-    fn assignment_survives_its_encoding() {
+    fn an_assignment_round_trips() {
         let partitions = vec![("a".to_owned(), 0), ("a".to_owned(), 3), ("b".to_owned(), 1)];
         assert_eq!(assigned_partitions(encode_assignment(&partitions)), partitions);
         assert!(assigned_partitions(Bytes::new()).is_empty());

@@ -1,6 +1,6 @@
-//! What a cluster looks like: brokers, topics, partitions and who leads them.
+//! The client's view of the cluster metadata: brokers, topics, partitions and leaders.
 //!
-//! Owns: the view and its reading from a Metadata answer. Never: asks for it. Invariant: topics are
+//! The view is built from a Metadata response. This module does not send the request. Invariant: topics are
 //! sorted by name and partitions by index.
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -44,7 +44,7 @@ pub struct TopicView {
 #[derive(Clone, Debug, Default)]
 pub struct PartitionView {
     pub index: i32,
-    /// -1: nobody.
+    /// The leader's broker id, or -1 if there is no leader.
     pub leader: i32,
     pub leader_epoch: i32,
     pub replicas: Vec<i32>,
@@ -59,7 +59,7 @@ pub(crate) fn request(topics: Option<&[&str]>, version: i16) -> MetadataRequest 
             .map(|name| MetadataRequestTopic::default().with_name(Some(TopicName(text(name)))))
             .collect()
     });
-    // No command creates a topic by asking about it.
+    // Looking up a topic must not auto-create it.
     let request = MetadataRequest::default().with_topics(named);
     if version >= 4 { request.with_allow_auto_topic_creation(false) } else { request }
 }
@@ -138,7 +138,7 @@ impl PartitionView {
         };
         Self {
             index: partition.partition_index,
-            // An isolated broker names a leader without an ISR: that is only its guess.
+            // An isolated broker reports a leader with an empty ISR. That leader is only a guess.
             leader: if partition.isr_nodes.is_empty() { -1 } else { partition.leader_id.0 },
             leader_epoch: partition.leader_epoch,
             replicas: ids(partition.replica_nodes),
@@ -151,7 +151,7 @@ impl PartitionView {
         self.in_sync.len() < self.replicas.len()
     }
 
-    /// Half of the replicas are gone, so that a group of them decides nothing any more.
+    /// Whether at least half of the replicas are offline, so that their Raft group cannot make progress.
     pub fn lacks_majority(&self) -> bool {
         self.replicas.len() > 1 && self.offline.len() * 2 >= self.replicas.len()
     }

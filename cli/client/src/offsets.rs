@@ -1,7 +1,7 @@
-//! ListOffsets over many partitions: each asked at its leader, retried while leaders move.
+//! Sends ListOffsets for many partitions to their leaders, and retries while leaders change.
 //!
-//! Owns: the request and its response. Never: interprets times (the caller gives Kafka's numbers).
-//! Invariant: one answer per distinct partition and question that was asked.
+//! Timestamps are not interpreted: the caller passes Kafka's protocol values. Invariant: every requested
+//! partition gets one result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use kafka_protocol::messages::{ListOffsetsRequest, TopicName};
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::error::ClientError;
-use crate::leaders::{self, Questions, Responses};
+use crate::leaders::{self, LeaderQueries, Responses};
 pub use crate::metadata::Partition;
 use crate::{Client, text};
 
-/// What to ask of a partition, as Kafka numbers it; other values are times in epoch milliseconds.
+/// The special timestamps of ListOffsets. Other values are times in epoch milliseconds.
 pub const LATEST: i64 = -1;
 pub const EARLIEST: i64 = -2;
 pub const MAX_TIMESTAMP: i64 = -3;
 
-/// Whether records of open transactions count.
+/// The isolation level: whether records of open transactions are visible.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Isolation {
     #[default]
@@ -39,46 +39,47 @@ impl Isolation {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OffsetAt {
-    /// -1: no record answers the question.
+    /// The offset, or -1 if no record matches the query.
     pub offset: i64,
     pub timestamp: i64,
-    /// Of the leader under which that record was written; -1: unknown.
+    /// The leader epoch of that record, or -1 if unknown.
     pub epoch: i32,
 }
 
-pub type Answers = BTreeMap<Partition, Result<OffsetAt, ErrorCode>>;
+pub type OffsetResults = BTreeMap<Partition, Result<OffsetAt, ErrorCode>>;
 
-/// Answers whose errors name the broker that a partition waits for.
-pub type ExplainedAnswers = leaders::Answers<OffsetAt>;
+/// Results whose errors name the broker that a partition is waiting for.
+pub type ExplainedOffsets = leaders::PartitionResults<OffsetAt>;
 
 /// [`list_explained`] for callers that need only Kafka's error codes.
 pub async fn list(
     client: &Arc<Client>,
-    questions: &BTreeMap<Partition, i64>,
+    timestamps: &BTreeMap<Partition, i64>,
     isolation: Isolation,
-) -> Result<Answers, ClientError> {
-    let answers = list_explained(client, questions, isolation).await?.into_iter();
-    Ok(answers.map(|(partition, answer)| (partition, answer.map_err(|error| error.code))).collect())
+) -> Result<OffsetResults, ClientError> {
+    let results = list_explained(client, timestamps, isolation).await?.into_iter();
+    Ok(results.map(|(partition, result)| (partition, result.map_err(|error| error.code))).collect())
 }
 
-/// Asks every partition of `questions` for the offset at its time.
+/// Looks up the offset for each partition and timestamp in `timestamps`.
 pub async fn list_explained(
     client: &Arc<Client>,
-    questions: &BTreeMap<Partition, i64>,
+    timestamps: &BTreeMap<Partition, i64>,
     isolation: Isolation,
-) -> Result<ExplainedAnswers, ClientError> {
-    leaders::ask(client, questions, |asked| ask(client, asked, isolation)).await
+) -> Result<ExplainedOffsets, ClientError> {
+    leaders::query_leaders(client, timestamps, |queries| list_at_leader(client, queries, isolation))
+        .await
 }
 
-async fn ask(
+async fn list_at_leader(
     client: &Client,
-    Questions { leader, of: asked, epochs }: Questions<i64>,
+    LeaderQueries { leader, partitions: queries, epochs }: LeaderQueries<i64>,
     isolation: Isolation,
 ) -> Result<Responses<OffsetAt>, ClientError> {
     let response = client
-        .broker::<ListOffsetsRequest>(leader, |version| {
+        .send_to::<ListOffsetsRequest>(leader, |version| {
             let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
-            for (partition @ (topic, index), time) in &asked {
+            for (partition @ (topic, index), time) in &queries {
                 topics.entry(topic).or_default().push(
                     ListOffsetsPartition::default()
                         .with_partition_index(*index)
@@ -97,11 +98,11 @@ async fn ask(
             if version >= 2 { request.with_isolation_level(isolation.code()) } else { request }
         })
         .await?;
-    let mut answers = Responses::new();
+    let mut results = Responses::new();
     for topic in response.topics {
         for partition in topic.partitions {
             let code = ErrorCode::from_code(partition.error_code);
-            let answer = if code.is_none() {
+            let result = if code.is_none() {
                 Ok(OffsetAt {
                     offset: partition.offset,
                     timestamp: partition.timestamp,
@@ -110,11 +111,11 @@ async fn ask(
             } else {
                 Err(code)
             };
-            answers.insert((topic.name.0.to_string(), partition.partition_index), answer);
+            results.insert((topic.name.0.to_string(), partition.partition_index), result);
         }
     }
-    for partition in asked.keys() {
-        answers.entry(partition.clone()).or_insert(Err(ErrorCode::UnknownTopicOrPartition));
+    for partition in queries.keys() {
+        results.entry(partition.clone()).or_insert(Err(ErrorCode::UnknownTopicOrPartition));
     }
-    Ok(answers)
+    Ok(results)
 }

@@ -1,7 +1,8 @@
-//! Why a partition cannot be served, and how long a command waits for it.
+//! Diagnoses why a partition is unavailable, and limits how long a command retries it.
 //!
-//! Owns: [`Outage`], read from the metadata, and the time that one client has already waited. Never: sends a
-//! request or reads a clock. Invariant: a command waits for an outage once, however many requests it makes.
+//! An [`Outage`] is derived from the metadata, and each client tracks how long it has already waited. This
+//! module sends no requests and reads no clock. Invariant: a command waits for an outage once, however many
+//! requests it makes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,13 +13,13 @@ use tokio::time::Instant;
 
 use crate::metadata::{ClusterView, Partition, PartitionView};
 
-/// How long to retry when too few replicas are online to elect a leader. It covers metadata that is a moment
-/// old, and Apache Kafka, which needs no majority.
-const GRACE: Duration = Duration::from_secs(1);
+/// How long to retry when too few replicas are online to elect a leader. This allows for slightly stale
+/// metadata, and for Apache Kafka, which needs no majority.
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// A failure that comes this long after the last retry starts a new wait.
-const FORGET_AFTER: Duration = Duration::from_secs(5);
+const RESET_AFTER: Duration = Duration::from_secs(5);
 
-/// The state of a partition whose leader does not answer.
+/// The state of an unavailable partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outage {
     pub has_leader: bool,
@@ -26,18 +27,18 @@ pub struct Outage {
     pub brokers_down: Vec<i32>,
     /// Brokers that run, but whose replica is offline, as after a disk failure.
     pub replicas_offline: Vec<i32>,
-    /// Too few replicas are online for an election: only the return of a broker ends it.
+    /// Too few replicas are online for an election, so the outage lasts until a broker returns.
     pub needs_broker: bool,
 }
 
 impl Outage {
-    /// `None` where the metadata shows no reason for a failure.
+    /// The partition's outage, or `None` if the metadata shows no reason for a failure.
     #[must_use]
-    pub fn of(view: &ClusterView, partition: &PartitionView) -> Option<Self> {
-        let runs = |id: &i32| view.brokers.iter().any(|broker| broker.id == *id);
+    pub fn detect(view: &ClusterView, partition: &PartitionView) -> Option<Self> {
+        let is_running = |id: &i32| view.brokers.iter().any(|broker| broker.id == *id);
         let (mut brokers_down, mut replicas_offline) = (Vec::new(), Vec::new());
         for id in &partition.replicas {
-            if !runs(id) {
+            if !is_running(id) {
                 brokers_down.push(*id);
             } else if partition.offline.contains(id) {
                 replicas_offline.push(*id);
@@ -56,13 +57,13 @@ impl Outage {
         })
     }
 
-    /// The same for a partition that has no leader and cannot elect one.
+    /// The partition's outage, but only if it has no leader and cannot elect one.
     #[must_use]
     pub fn offline(view: &ClusterView, partition: &PartitionView) -> Option<Self> {
-        Self::of(view, partition).filter(|outage| !outage.has_leader && outage.needs_broker)
+        Self::detect(view, partition).filter(|outage| !outage.has_leader && outage.needs_broker)
     }
 
-    /// What the partition waits for, such as `broker 3 is down`.
+    /// The cause as text, such as `broker 3 is down`.
     #[must_use]
     pub fn cause(&self) -> String {
         let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
@@ -88,27 +89,28 @@ impl fmt::Display for Outage {
     }
 }
 
-/// What one client has already waited for.
+/// Tracks how long one client has already retried each outage.
 #[derive(Debug, Default)]
-pub(crate) struct Retries {
-    /// The first and the last attempt, by the brokers that were missing.
+pub(crate) struct RetryTracker {
+    /// The times of the first and last attempt, keyed by the unavailable brokers.
     waits: BTreeMap<Vec<i32>, (Instant, Instant)>,
-    /// Partitions whose leader kept refusing for lack of a majority: with which error, and when last.
+    /// Partitions whose leader kept rejecting requests for lack of a majority, with the last error and its
+    /// time.
     given_up: BTreeMap<Partition, (ErrorCode, Instant)>,
 }
 
-impl Retries {
+impl RetryTracker {
     pub(crate) fn give_up(&mut self, partition: Partition, code: ErrorCode, now: Instant) {
         self.given_up.insert(partition, (code, now));
     }
 
-    /// The error with which a partition was given up a moment ago.
+    /// The partition's last error, if the client recently gave up on it.
     pub(crate) fn given_up(&self, partition: &Partition, now: Instant) -> Option<ErrorCode> {
         let (code, at) = self.given_up.get(partition)?;
-        (now.saturating_duration_since(*at) < FORGET_AFTER).then_some(*code)
+        (now.saturating_duration_since(*at) < RESET_AFTER).then_some(*code)
     }
 
-    /// Notes a failed attempt that ran from `started` to `now`, and says whether to try again. An election,
+    /// Records a failed attempt that ran from `started` to `now`, and returns whether to retry. An election,
     /// or a failure without a visible cause, is retried for `timeout`.
     pub(crate) fn allow(
         &mut self,
@@ -117,13 +119,13 @@ impl Retries {
         timeout: Duration,
     ) -> bool {
         let lasting = outage.filter(|outage| outage.needs_broker);
-        let awaited = lasting.map(|of| [&of.brokers_down[..], &of.replicas_offline[..]].concat());
-        let (first, last) = self.waits.entry(awaited.unwrap_or_default()).or_insert((started, now));
-        if started.saturating_duration_since(*last) > FORGET_AFTER {
+        let missing = lasting.map(|of| [&of.brokers_down[..], &of.replicas_offline[..]].concat());
+        let (first, last) = self.waits.entry(missing.unwrap_or_default()).or_insert((started, now));
+        if started.saturating_duration_since(*last) > RESET_AFTER {
             *first = started;
         }
         *last = now;
-        let limit = if lasting.is_some() { GRACE.min(timeout) } else { timeout };
+        let limit = if lasting.is_some() { GRACE_PERIOD.min(timeout) } else { timeout };
         now.saturating_duration_since(*first) < limit
     }
 }
@@ -135,12 +137,15 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// In a cluster of which brokers 1 and 2 run.
+    /// The outage of a partition in a cluster where brokers 1 and 2 are running.
     fn outage(leader: i32, replicas: &[i32], offline: &[i32]) -> Option<Outage> {
         let broker = |id| BrokerView { id, host: "h".to_owned(), port: id, rack: None };
         let view = ClusterView { brokers: vec![broker(1), broker(2)], ..ClusterView::default() };
         let (replicas, offline) = (replicas.to_vec(), offline.to_vec());
-        Outage::of(&view, &PartitionView { leader, replicas, offline, ..PartitionView::default() })
+        Outage::detect(
+            &view,
+            &PartitionView { leader, replicas, offline, ..PartitionView::default() },
+        )
     }
 
     #[test]
@@ -159,7 +164,7 @@ mod tests {
     #[test]
     fn an_election_is_waited_for_and_a_dead_broker_is_not() {
         let (election, dead) = (outage(-1, &[1, 2, 3], &[3]), outage(-1, &[3], &[3]));
-        let (start, mut retries) = (Instant::now(), Retries::default());
+        let (start, mut retries) = (Instant::now(), RetryTracker::default());
         let mut allow = |outage: &Option<Outage>, seconds: u64| {
             let now = start + Duration::from_secs(seconds);
             retries.allow(outage.as_ref(), (now, now), TIMEOUT)

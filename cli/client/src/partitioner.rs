@@ -1,8 +1,7 @@
-//! Which partition a key belongs to, as Java's default partitioner decides.
+//! Maps a record key to a partition with murmur2, like the Java client's default partitioner.
 //!
-//! Owns: murmur2 and the mapping to a partition. Never: chooses for records without a key.
-//! Invariant: equal to `org.apache.kafka.common.utils.Utils.murmur2`, so that keys meet across
-//! clients.
+//! Records without a key are not handled here. Invariant: the hash equals
+//! `org.apache.kafka.common.utils.Utils.murmur2`, so that clients agree on a key's partition.
 
 /// The partition of `key` among `partitions` (at least one).
 pub fn partition_of(key: &[u8], partitions: i32) -> i32 {
@@ -37,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_javas() {
+    fn murmur2_matches_the_java_client() {
         // The vectors of Kafka's UtilsTest.
         let vectors: [(&[u8], i32); 6] = [
             (b"21", -973_932_308),

@@ -1,11 +1,13 @@
-//! Sending records: partitions chosen, batches collected, sent and retried in order.
+//! The producer: assigns records to partitions, batches them, and sends and retries the batches in order.
 //!
-//! Owns: sticky and keyed partitioning, one batch per partition, sequences of the idempotent
-//! producer. Never: reads input, talks to brokers itself (`sending`, `transaction`). Invariant: with
-//! acks other than 0, what [`Producer::finish`] reports as sent has been acknowledged, in the order
-//! it was given per partition, and committed where there are transactions.
+//! This module does sticky and keyed partitioning, keeps one open batch per partition, and assigns the
+//! idempotent producer's sequence numbers. It reads no input, and leaves the requests to `send_task` and
+//! `transaction`.
+//!
+//! Invariant: unless acks is 0, the records that [`Producer::finish`] reports as sent were acknowledged, in
+//! push order within each partition. With transactions, they were also committed.
 
-mod sending;
+mod sender;
 mod transaction;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +25,7 @@ use crate::error::ClientError;
 use crate::metadata::TopicView;
 use crate::offsets::Partition;
 use crate::partitioner::partition_of;
-use sending::{Batch, Leaders, Outcome, Sender};
+use sender::{Batch, LeaderCache, SendOutcome, Sender};
 use transaction::Transaction;
 
 /// When a broker acknowledges.
@@ -38,24 +40,25 @@ pub enum Acks {
 pub struct ProducerSettings {
     pub acks: Acks,
     pub compression: Compression,
-    /// A batch is sent when it holds this much before compression.
+    /// A batch is sent when it reaches this size before compression.
     pub batch_bytes: usize,
-    /// What all batches that wait may hold together.
+    /// The maximum total size of all open batches.
     pub buffer_bytes: usize,
-    /// What a request may hold; a batch that is larger goes alone.
+    /// The maximum size of the batches in one request. A larger batch is sent alone.
     pub request_bytes: usize,
     pub idempotent: bool,
-    /// After this long the number of a topic's partitions is asked for again.
+    /// How long a topic's partition count is used before it is refreshed.
     pub metadata_age: Duration,
     pub transaction: Option<TransactionSettings>,
 }
 
-/// Who writes transactions.
+/// The settings of a transactional producer.
 #[derive(Clone, Debug)]
 pub struct TransactionSettings {
-    /// The transactional id: whoever comes with it next ends what this producer leaves open.
+    /// The transactional id. The next producer with this id aborts any transaction that this producer leaves
+    /// open.
     pub id: String,
-    /// After this long the coordinator aborts what is open.
+    /// The coordinator aborts a transaction that stays open for this long.
     pub timeout: Duration,
 }
 
@@ -64,10 +67,10 @@ impl Default for ProducerSettings {
         Self {
             acks: Acks::All,
             compression: Compression::NONE,
-            // Half of what a broker takes unless it is told otherwise.
+            // Half of a broker's default maximum batch size.
             batch_bytes: 512 << 10,
             buffer_bytes: 64 << 20,
-            // Far below `socket.request.max.bytes`, and enough to fill a long way.
+            // Far below `socket.request.max.bytes`, but enough to saturate a high-latency link.
             request_bytes: 8 << 20,
             idempotent: true,
             metadata_age: Duration::from_secs(300),
@@ -76,9 +79,9 @@ impl Default for ProducerSettings {
     }
 }
 
-/// What became of the records of one partition.
+/// The totals and offsets of the records sent to one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sent {
+pub struct SentStats {
     pub records: i64,
     pub bytes: i64,
     /// -1 with `acks=0`.
@@ -91,7 +94,7 @@ pub enum ProduceError {
     #[error(transparent)]
     Client(#[from] ClientError),
     #[error("{topic}-{partition}: {}", .words.as_deref().unwrap_or_else(|| .code.message()))]
-    Refused { topic: String, partition: i32, code: ErrorCode, words: Option<String> },
+    Rejected { topic: String, partition: i32, code: ErrorCode, words: Option<String> },
     #[error("a record cannot be put into a batch: {0}")]
     Build(#[from] BuildError),
     #[error("there is no partition {partition}: partitions count from 0, and there are {count}")]
@@ -103,42 +106,42 @@ pub enum ProduceError {
          producer has taken the id over",
         crate::error::span(*.timeout)
     )]
-    TooLong { id: String, timeout: Duration },
+    TransactionTimedOut { id: String, timeout: Duration },
     #[error("the sender ended unexpectedly: {0}")]
-    Ended(String),
+    SenderFailed(String),
 }
 
-/// Where a record shall go.
+/// The target partition of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Target {
     Partition(i32),
-    /// By its key, or to the partition that is being filled.
+    /// Chosen by the record's key, or the sticky partition if there is no key.
     Any,
 }
 
-/// How brokers know an idempotent producer.
+/// The producer id and epoch of an idempotent producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Identity {
+struct ProducerIdentity {
     id: ProducerId,
     epoch: ProducerEpoch,
 }
 
-/// A topic that is written to.
+/// The producer's state for one topic.
 #[derive(Debug)]
-struct Topic {
-    /// How many partitions it has, as of `looked_at`.
+struct TopicState {
+    /// The partition count, as of `refreshed_at`.
     partitions: i32,
-    looked_at: Instant,
+    refreshed_at: Instant,
     /// The partition that takes records without a key.
     sticky: i32,
     /// Partitions without a leader, which records without a key avoid.
     leaderless: BTreeSet<i32>,
     open: BTreeMap<i32, BatchBuilder>,
-    /// The idempotent producer's next ones.
+    /// The idempotent producer's next sequence number for each partition.
     sequences: BTreeMap<i32, i32>,
 }
 
-impl Topic {
+impl TopicState {
     fn partition(
         &self,
         name: &str,
@@ -172,19 +175,19 @@ struct InFlight {
 pub struct Producer {
     client: Arc<Client>,
     settings: ProducerSettings,
-    identity: Option<Identity>,
+    identity: Option<ProducerIdentity>,
     transaction: Option<Transaction>,
-    topics: BTreeMap<String, Topic>,
-    /// Of all open batches together.
+    topics: BTreeMap<String, TopicState>,
+    /// The total size of all open batches.
     open_bytes: usize,
-    sending: Option<JoinHandle<(Outcome, Result<(), ProduceError>)>>,
-    leaders: Option<Leaders>,
+    send_task: Option<JoinHandle<(SendOutcome, Result<(), ProduceError>)>>,
+    leaders: Option<LeaderCache>,
     in_flight: Vec<InFlight>,
-    sent: BTreeMap<Partition, Sent>,
-    /// What `sent` was at the last commit.
-    committed: BTreeMap<Partition, Sent>,
-    /// A batch was refused: what comes after it would stand in front of it, so nothing more is sent.
-    broken: bool,
+    sent: BTreeMap<Partition, SentStats>,
+    /// The value of `sent` at the last commit.
+    committed: BTreeMap<Partition, SentStats>,
+    /// A batch was rejected. Nothing more is sent, because later records would overtake that batch.
+    failed: bool,
 }
 
 impl Producer {
@@ -193,11 +196,11 @@ impl Producer {
         settings: ProducerSettings,
     ) -> Result<Self, ProduceError> {
         let (transaction, identity) = match &settings.transaction {
-            Some(of) => {
-                let (transaction, identity) = Transaction::open(&client, of).await?;
+            Some(txn_settings) => {
+                let (transaction, identity) = Transaction::open(&client, txn_settings).await?;
                 (Some(transaction), Some(identity))
             }
-            None if settings.idempotent => (None, sending::identity(&client).await?),
+            None if settings.idempotent => (None, sender::init_producer_id(&client).await?),
             None => (None, None),
         };
         Ok(Self {
@@ -207,22 +210,22 @@ impl Producer {
             transaction,
             topics: BTreeMap::new(),
             open_bytes: 0,
-            sending: None,
+            send_task: None,
             leaders: None,
             in_flight: Vec::new(),
             sent: BTreeMap::new(),
             committed: BTreeMap::new(),
-            broken: false,
+            failed: false,
         })
     }
 
-    /// Makes a topic known, before the first record for it.
+    /// Registers a topic. Call this before pushing the topic's first record.
     pub fn add_topic(&mut self, name: &str, partitions: i32) {
-        // Runs spread over partitions without a random generator: the process id differs.
+        // The process id spreads separate runs over the partitions without a random generator.
         let sticky = i32::try_from(std::process::id() % partitions.max(1).unsigned_abs());
-        let topic = Topic {
+        let topic = TopicState {
             partitions,
-            looked_at: Instant::now(),
+            refreshed_at: Instant::now(),
             sticky: sticky.unwrap_or(0),
             leaderless: BTreeSet::new(),
             open: BTreeMap::new(),
@@ -231,8 +234,9 @@ impl Producer {
         self.topics.entry(name.to_owned()).or_insert(topic);
     }
 
-    /// Notes which partitions of an added topic have no leader, so that records without a key go to others.
-    pub fn note_leaders(&mut self, view: &TopicView) {
+    /// Records which partitions of a registered topic have no leader, so that records without a key avoid
+    /// them.
+    pub fn update_leaders(&mut self, view: &TopicView) {
         if let Some(topic) = self.topics.get_mut(&view.name) {
             let leaderless = view.partitions.iter().filter(|partition| partition.leader < 0);
             topic.leaderless = leaderless.map(|partition| partition.index).collect();
@@ -240,11 +244,11 @@ impl Producer {
     }
 
     #[must_use]
-    pub fn knows(&self, topic: &str) -> bool {
+    pub fn has_topic(&self, topic: &str) -> bool {
         self.topics.contains_key(topic)
     }
 
-    /// Takes a record; sends when a batch is full.
+    /// Adds a record to its partition's batch. Flushes first if that batch or the buffer is full.
     pub async fn push(
         &mut self,
         topic: &str,
@@ -252,82 +256,86 @@ impl Producer {
         record: NewRecord<'_>,
     ) -> Result<(), ProduceError> {
         let age = self.settings.metadata_age;
-        let is_old = |of: &Topic| of.open.is_empty() && of.looked_at.elapsed() >= age;
-        if self.topics.get(topic).is_some_and(is_old) {
-            self.count_partitions(topic).await?;
+        let is_stale =
+            |state: &TopicState| state.open.is_empty() && state.refreshed_at.elapsed() >= age;
+        if self.topics.get(topic).is_some_and(is_stale) {
+            self.refresh_partition_count(topic).await?;
         }
-        let room = record_bytes(&record);
-        let Some(of) = self.topics.get(topic) else {
-            return Err(ClientError::refused(topic, ErrorCode::UnknownTopicOrPartition).into());
+        let size = record_bytes(&record);
+        let Some(state) = self.topics.get(topic) else {
+            return Err(ClientError::rejected(topic, ErrorCode::UnknownTopicOrPartition).into());
         };
-        let partition = of.partition(topic, target, record.key)?;
+        let partition = state.partition(topic, target, record.key)?;
         let full = |batch: &BatchBuilder| {
-            !batch.is_empty() && batch.size() + room > self.settings.batch_bytes
+            !batch.is_empty() && batch.size() + size > self.settings.batch_bytes
         };
-        let is_full = of.open.get(&partition).is_some_and(full)
-            || self.open_bytes > 0 && self.open_bytes + room > self.settings.buffer_bytes;
+        let is_full = state.open.get(&partition).is_some_and(full)
+            || self.open_bytes > 0 && self.open_bytes + size > self.settings.buffer_bytes;
         if is_full {
             self.flush().await?;
         }
         let compression = self.settings.compression;
-        if let Some(of) = self.topics.get_mut(topic) {
-            let batch = of.open.entry(partition).or_insert_with(|| BatchBuilder::new(compression));
+        if let Some(state) = self.topics.get_mut(topic) {
+            let batch =
+                state.open.entry(partition).or_insert_with(|| BatchBuilder::new(compression));
             batch.push(record)?;
-            self.open_bytes += room;
+            self.open_bytes += size;
         }
         Ok(())
     }
 
-    /// A topic may have grown since it was looked at; other producers choose by the new number.
-    async fn count_partitions(&mut self, name: &str) -> Result<(), ClientError> {
+    /// Refreshes a topic's partition count. Partitions may have been added, and other producers partition by
+    /// the new count.
+    async fn refresh_partition_count(&mut self, name: &str) -> Result<(), ClientError> {
         let view = self.client.metadata(Some(&[name])).await?;
         let found = view.topic(name).map_or(0, |topic| topic.partitions.len());
-        self.grow(name, found);
+        self.update_partition_count(name, found);
         Ok(())
     }
 
-    fn grow(&mut self, name: &str, partitions: usize) {
+    fn update_partition_count(&mut self, name: &str, partitions: usize) {
         if let Some(topic) = self.topics.get_mut(name) {
             topic.partitions = i32::try_from(partitions).unwrap_or(i32::MAX).max(topic.partitions);
-            topic.looked_at = Instant::now();
+            topic.refreshed_at = Instant::now();
         }
     }
 
-    /// Whether a record waits for company.
+    /// Whether any record is buffered in an open batch.
     #[must_use]
-    pub const fn holds_records(&self) -> bool {
+    pub const fn has_buffered_records(&self) -> bool {
         self.open_bytes > 0
     }
 
-    /// Sends every open batch, after the ones before are acknowledged.
+    /// Waits for the in-flight batches to be acknowledged, then sends every open batch.
     pub async fn flush(&mut self) -> Result<(), ProduceError> {
-        self.settle().await?;
-        let ready = self.take_open()?;
+        self.await_in_flight().await?;
+        let ready = self.drain_batches()?;
         if ready.is_empty() {
             return Ok(());
         }
         if let (Some(transaction), Some(identity)) = (&mut self.transaction, self.identity) {
             let partitions = ready.iter().map(|batch| batch.partition.clone());
-            let added = transaction.add(&self.client, identity, partitions.collect()).await;
-            added.inspect_err(|_| self.broken = true)?;
+            let added =
+                transaction.add_partitions(&self.client, identity, partitions.collect()).await;
+            added.inspect_err(|_| self.failed = true)?;
         }
         let sender = Sender {
             client: Arc::clone(&self.client),
             acks: self.settings.acks,
             request_bytes: self.settings.request_bytes,
-            transaction: self.transaction.as_ref().map(Transaction::terms),
+            transaction: self.transaction.as_ref().map(Transaction::produce_params),
         };
-        self.sending = Some(tokio::spawn(sender.send(ready, self.leaders.take())));
+        self.send_task = Some(tokio::spawn(sender.send(ready, self.leaders.take())));
         Ok(())
     }
 
-    /// The open batches as they are sent; none once one was refused.
-    fn take_open(&mut self) -> Result<Vec<Batch>, ProduceError> {
+    /// Removes the open batches and encodes them for sending. Returns none once a batch was rejected.
+    fn drain_batches(&mut self) -> Result<Vec<Batch>, ProduceError> {
         self.open_bytes = 0;
         let mut ready = Vec::new();
         for (name, topic) in &mut self.topics {
             for (index, mut batch) in std::mem::take(&mut topic.open) {
-                if self.broken || batch.is_empty() {
+                if self.failed || batch.is_empty() {
                     continue;
                 }
                 let records = batch.records_count();
@@ -349,27 +357,28 @@ impl Producer {
         Ok(ready)
     }
 
-    /// Ends the transaction: what was pushed since the one before becomes visible, all of it at once.
+    /// Commits the transaction: all records pushed since the last commit become visible atomically.
     pub async fn commit(&mut self) -> Result<(), ProduceError> {
         self.flush().await?;
-        self.settle().await?;
-        self.end(true).await?;
+        self.await_in_flight().await?;
+        self.end_transaction(true).await?;
         self.committed.clone_from(&self.sent);
         Ok(())
     }
 
-    /// Takes back what was pushed since the last commit. Sequences may have gaps then: no more is sent.
+    /// Aborts the records pushed since the last commit. This can leave gaps in the sequence numbers, so
+    /// nothing more is sent.
     async fn abort(&mut self) -> Result<(), ProduceError> {
-        self.broken = true;
+        self.failed = true;
         self.topics.values_mut().for_each(|topic| topic.open.clear());
         self.open_bytes = 0;
-        // Whatever became of them, no reader of committed records sees them.
-        self.settle().await.ok();
+        // The outcome of the in-flight batches does not matter: `read_committed` consumers never see them.
+        self.await_in_flight().await.ok();
         self.sent.clone_from(&self.committed);
-        self.end(false).await
+        self.end_transaction(false).await
     }
 
-    async fn end(&mut self, committed: bool) -> Result<(), ProduceError> {
+    async fn end_transaction(&mut self, committed: bool) -> Result<(), ProduceError> {
         if let (Some(transaction), Some(identity)) = (&mut self.transaction, self.identity) {
             let next = transaction.end(&self.client, identity, committed).await?;
             if next != identity {
@@ -380,57 +389,58 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends what is left, unless a batch was refused before; a transaction is committed, or else
-    /// aborted. Tells what was acknowledged, by partition, and how it ended.
-    pub async fn finish(mut self) -> (BTreeMap<Partition, Sent>, Result<(), ProduceError>) {
+    /// Sends the remaining records, unless a batch was rejected earlier. Commits an open transaction, or
+    /// aborts it after a failure. Returns the acknowledged totals by partition, and the result.
+    pub async fn finish(mut self) -> (BTreeMap<Partition, SentStats>, Result<(), ProduceError>) {
         if self.transaction.is_some() {
-            let committed = if self.broken { Ok(()) } else { self.commit().await };
-            if self.broken || committed.is_err() {
-                return (self.give_up().await, committed);
+            let committed = if self.failed { Ok(()) } else { self.commit().await };
+            if self.failed || committed.is_err() {
+                return (self.cancel().await, committed);
             }
             return (self.committed, committed);
         }
-        let ended = match self.flush().await {
-            Ok(()) => self.settle().await,
+        let result = match self.flush().await {
+            Ok(()) => self.await_in_flight().await,
             Err(error) => Err(error),
         };
-        (self.sent, ended)
+        (self.sent, result)
     }
 
-    /// Ends without sending what is left, and takes an open transaction back. Tells what stays.
-    pub async fn give_up(mut self) -> BTreeMap<Partition, Sent> {
+    /// Discards the unsent records and aborts an open transaction. Returns the totals of the records that
+    /// remain written.
+    pub async fn cancel(mut self) -> BTreeMap<Partition, SentStats> {
         if self.transaction.is_some() {
-            // It would end by its timeout; until then its readers wait.
+            // Without an abort, `read_committed` consumers would wait until the transaction times out.
             self.abort().await.ok();
             return self.committed;
         }
-        self.settle().await.ok();
+        self.await_in_flight().await.ok();
         self.sent
     }
 
-    async fn settle(&mut self) -> Result<(), ProduceError> {
-        // Whoever drops this future can still wait for what is on its way.
-        let Some(sending) = &mut self.sending else { return Ok(()) };
-        let (outcome, ended) = sending.await.unwrap_or_else(|error| {
-            (Outcome::default(), Err(ProduceError::Ended(error.to_string())))
+    async fn await_in_flight(&mut self) -> Result<(), ProduceError> {
+        // Cancel safety: the task handle stays in place, so a later call can still await it.
+        let Some(send_task) = &mut self.send_task else { return Ok(()) };
+        let (outcome, result) = send_task.await.unwrap_or_else(|error| {
+            (SendOutcome::default(), Err(ProduceError::SenderFailed(error.to_string())))
         });
-        self.sending = None;
-        self.broken |= ended.is_err();
+        self.send_task = None;
+        self.failed |= result.is_err();
         for topic in outcome.leaders.iter().flat_map(|leaders| &leaders.view().topics) {
-            self.note_leaders(topic);
+            self.update_leaders(topic);
         }
         self.leaders = outcome.leaders;
         for (topic, partitions) in outcome.partitions {
-            self.grow(&topic, partitions);
+            self.update_partition_count(&topic, partitions);
         }
         if outcome.was_split {
-            // What comes next is to fit without a refusal.
+            // Shrink later batches so that the broker does not reject them as too large.
             self.settings.batch_bytes /= 2;
         }
         for InFlight { partition, records, bytes } in std::mem::take(&mut self.in_flight) {
             let Some(written) = outcome.written.get(&partition) else { continue };
             let is_whole = written.records == i64::from(records);
-            let sent = self.sent.entry(partition).or_insert(Sent {
+            let sent = self.sent.entry(partition).or_insert(SentStats {
                 records: 0,
                 bytes: 0,
                 first_offset: written.first,
@@ -440,17 +450,19 @@ impl Producer {
             sent.bytes += if is_whole { bytes } else { written.bytes };
             sent.last_offset = sent.last_offset.max(written.last);
         }
-        match (ended, &self.transaction) {
-            (Err(ProduceError::Refused { code, .. }), Some(transaction)) if is_fence(code) => {
-                Err(transaction.fenced())
+        match (result, &self.transaction) {
+            (Err(ProduceError::Rejected { code, .. }), Some(transaction))
+                if is_fencing_error(code) =>
+            {
+                Err(transaction.fenced_error())
             }
-            (ended, _) => ended,
+            (result, _) => result,
         }
     }
 }
 
-/// Whether brokers say by this code that the producer's epoch is over.
-const fn is_fence(code: ErrorCode) -> bool {
+/// Whether this error code means that the producer's epoch has been fenced.
+const fn is_fencing_error(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch)
 }
 

@@ -1,7 +1,8 @@
-//! Who votes on the cluster's metadata, and whether they can decide anything.
+//! Describes the metadata quorum with DescribeQuorum, and checks whether a majority of its voters is
+//! available.
 //!
-//! Owns: the question, and the judgement of its answer. Never: changes who votes (`replicas`).
-//! Invariant: times are compared with the newest one of the same answer, so no clock of ours counts.
+//! Adding and removing voters is in `replicas`. Invariant: timestamps are compared with the newest timestamp
+//! of the same response, so the client's clock does not matter.
 
 use std::time::Duration;
 
@@ -15,27 +16,28 @@ use ottla_protocol::error_code::ErrorCode;
 use crate::error::ClientError;
 use crate::{Client, text};
 
-/// A voter that had everything this recently is in step.
-const IN_STEP_MS: i64 = 10_000;
-/// Voters are heard several times a second, those of Apache Kafka at least twice.
-const SILENT_MS: i64 = 2_000;
-/// An answer that takes longer may wait for voters that are gone.
-const LOOK_AFTER: Duration = Duration::from_secs(1);
+/// A voter is in sync if it was caught up within this time.
+const MAX_LAG_MS: i64 = 10_000;
+/// A voter is unresponsive after this long without contact. Voters make contact several times a second, and
+/// at least twice a second in Apache Kafka.
+const UNRESPONSIVE_AFTER_MS: i64 = 2_000;
+/// How long a request runs before each quorum check. A slower request may be waiting for unavailable voters.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How a replica of the metadata does.
+/// The status of a replica of the metadata log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
-    InStep,
-    /// It is there, and lacks what the others have.
-    Behind,
-    Silent,
+pub enum ReplicaStatus {
+    InSync,
+    /// The replica responds, but has not caught up.
+    Lagging,
+    Unresponsive,
 }
 
-/// The quorum as the broker knows it that was asked.
+/// The quorum as the responding broker sees it.
 #[derive(Clone, Debug)]
 pub struct Quorum {
     pub partition: PartitionData,
-    /// The time of the newest look at anybody, by the clock of whoever answered.
+    /// The newest caught-up timestamp of any replica, on the responding broker's clock.
     pub now: i64,
 }
 
@@ -46,19 +48,19 @@ impl Quorum {
         Self { partition, now }
     }
 
-    pub fn standing(&self, state: &ReplicaState) -> Standing {
-        let within = |at: i64, most: i64| at >= 0 && self.now.saturating_sub(at) <= most;
-        if !within(state.last_fetch_timestamp, SILENT_MS) {
-            Standing::Silent
-        } else if !self.led() || within(state.last_caught_up_timestamp, IN_STEP_MS) {
-            // Without a leader nobody knows what the others have.
-            Standing::InStep
+    pub fn status(&self, state: &ReplicaState) -> ReplicaStatus {
+        let within = |at: i64, max_age: i64| at >= 0 && self.now.saturating_sub(at) <= max_age;
+        if !within(state.last_fetch_timestamp, UNRESPONSIVE_AFTER_MS) {
+            ReplicaStatus::Unresponsive
+        } else if !self.has_leader() || within(state.last_caught_up_timestamp, MAX_LAG_MS) {
+            // Without a leader, the lag is unknown.
+            ReplicaStatus::InSync
         } else {
-            Standing::Behind
+            ReplicaStatus::Lagging
         }
     }
 
-    pub fn led(&self) -> bool {
+    pub fn has_leader(&self) -> bool {
         self.partition.leader_id.0 >= 0
     }
 
@@ -66,18 +68,20 @@ impl Quorum {
         self.partition.current_voters.iter().find(|state| state.replica_id.0 == node)
     }
 
-    /// Whether these voters could decide.
-    pub fn decides(&self, voters: &[&ReplicaState]) -> bool {
-        let there = voters.iter().filter(|state| self.standing(state) == Standing::InStep).count();
-        there > voters.len() / 2
+    /// Whether a majority of these voters is in sync.
+    pub fn has_majority(&self, voters: &[&ReplicaState]) -> bool {
+        let in_sync =
+            voters.iter().filter(|state| self.status(state) == ReplicaStatus::InSync).count();
+        in_sync > voters.len() / 2
     }
 
-    /// The voters that are not heard of, where the others are no majority.
-    pub fn lost(&self) -> Option<ClientError> {
+    /// An error that names the unresponsive voters, if the remaining voters are not a majority.
+    pub fn no_majority_error(&self) -> Option<ClientError> {
         let voters = &self.partition.current_voters;
-        let silent = voters.iter().filter(|state| self.standing(state) == Standing::Silent);
+        let silent =
+            voters.iter().filter(|state| self.status(state) == ReplicaStatus::Unresponsive);
         let silent: Vec<i32> = silent.map(|state| state.replica_id.0).collect();
-        // Version 0 has no times.
+        // Version 0 has no timestamps.
         (self.now >= 0 && voters.len() - silent.len() <= voters.len() / 2)
             .then_some(ClientError::NoMajority { silent, voters: voters.len() })
     }
@@ -90,8 +94,9 @@ fn request() -> DescribeQuorumRequest {
     DescribeQuorumRequest::default().with_topics(vec![topic])
 }
 
-/// A broker of ours that finds nobody who leads the metadata names the voters beside the error.
-fn read(response: DescribeQuorumResponse) -> Result<Quorum, ClientError> {
+/// Extracts the quorum from a response. An Ottla broker that finds no metadata leader returns the voters
+/// along with the error.
+fn parse_response(response: DescribeQuorumResponse) -> Result<Quorum, ClientError> {
     let words = |message: Option<kafka_protocol::protocol::StrBytes>| {
         message.map(|words| words.to_string()).filter(|words| !words.is_empty())
     };
@@ -99,49 +104,52 @@ fn read(response: DescribeQuorumResponse) -> Result<Quorum, ClientError> {
     let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
     let code = ErrorCode::from_code(response.error_code);
     match partition {
-        Some(of) if of.error_code != 0 => {
-            let (code, message) = (ErrorCode::from_code(of.error_code), words(of.error_message));
-            Err(ClientError::Refused { what: what(), code, message })
+        Some(data) if data.error_code != 0 => {
+            let (code, message) =
+                (ErrorCode::from_code(data.error_code), words(data.error_message));
+            Err(ClientError::Rejected { what: what(), code, message })
         }
-        Some(of) if !of.current_voters.is_empty() => Ok(Quorum::new(of)),
+        Some(data) if !data.current_voters.is_empty() => Ok(Quorum::new(data)),
         _ => {
             let message = words(response.error_message);
-            Err(ClientError::Refused { what: what(), code, message })
+            Err(ClientError::Rejected { what: what(), code, message })
         }
     }
 }
 
-/// The quorum as its leader sees it, or without one as a broker does.
+/// Describes the quorum as its leader sees it, or as a broker sees it if there is no leader.
 pub async fn describe(client: &Client) -> Result<Quorum, ClientError> {
-    read(client.any::<DescribeQuorumRequest>(|_| request()).await?)
+    parse_response(client.send_any::<DescribeQuorumRequest>(|_| request()).await?)
 }
 
-/// The controllers that vote, and where each is reached; none where the cluster does not tell.
+/// The ids and addresses of the voting controllers. Empty if the cluster does not report them.
 pub async fn controllers(client: &Client) -> Result<Vec<(i32, String)>, ClientError> {
-    let answer = client.any::<DescribeQuorumRequest>(|_| request()).await?;
+    let response = client.send_any::<DescribeQuorumRequest>(|_| request()).await?;
     let address = |listener: &Listener| match listener.host.contains(':') {
         true => format!("[{}]:{}", &*listener.host, listener.port),
         false => format!("{}:{}", &*listener.host, listener.port),
     };
-    let nodes = answer.nodes.iter();
+    let nodes = response.nodes.iter();
     let known = nodes.filter_map(|node| Some((node.node_id.0, address(node.listeners.first()?))));
     Ok(known.collect())
 }
 
-/// Ends when it turns out that a broker cannot answer, because the metadata has no majority: a broker waits
-/// for one longer than anybody would like to.
-pub(crate) async fn majority_lost(client: &Client) -> ClientError {
+/// Polls the metadata quorum, and returns once it has no majority. This lets a request fail early: the broker
+/// would wait for a majority longer than a user wants to.
+pub(crate) async fn wait_for_majority_loss(client: &Client) -> ClientError {
     loop {
-        tokio::time::sleep(LOOK_AFTER).await;
-        let look = async {
-            let mut connection = client.dial().await?;
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let check = async {
+            let mut connection = client.connect_any().await?;
             let version = connection.version_of::<DescribeQuorumRequest>()?;
-            read(connection.call(version, &request(), client.options().patience).await?)
+            parse_response(
+                connection.call(version, &request(), client.options().api_timeout).await?,
+            )
         };
-        if let Ok(quorum) = look.await
-            && let Some(lost) = quorum.lost()
+        if let Ok(quorum) = check.await
+            && let Some(error) = quorum.no_majority_error()
         {
-            return lost;
+            return error;
         }
     }
 }
@@ -152,10 +160,10 @@ mod tests {
 
     const NOW: i64 = 50_000;
 
-    fn state(node: i32, heard: i64, caught_up: i64) -> ReplicaState {
+    fn state(node: i32, last_fetch: i64, caught_up: i64) -> ReplicaState {
         ReplicaState::default()
             .with_replica_id(node.into())
-            .with_last_fetch_timestamp(heard)
+            .with_last_fetch_timestamp(last_fetch)
             .with_last_caught_up_timestamp(caught_up)
     }
 
@@ -165,26 +173,31 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_the_voters_must_be_in_step() {
+    fn a_majority_of_the_voters_must_be_in_sync() {
         let fresh = state(1, NOW, NOW);
-        let late = state(2, NOW, NOW - IN_STEP_MS - 1);
-        let gone = state(3, NOW - SILENT_MS - 1, NOW - SILENT_MS - 1);
+        let late = state(2, NOW, NOW - MAX_LAG_MS - 1);
+        let gone = state(3, NOW - UNRESPONSIVE_AFTER_MS - 1, NOW - UNRESPONSIVE_AFTER_MS - 1);
         let of = quorum(1, vec![fresh.clone(), late.clone(), gone.clone()]);
-        let standings = [&fresh, &late, &gone].map(|state| of.standing(state));
-        assert_eq!(standings, [Standing::InStep, Standing::Behind, Standing::Silent]);
-        assert!(of.decides(&[&fresh]));
-        assert!(!of.decides(&[&fresh, &late]), "one of two is no majority");
-        assert!(of.decides(&[&fresh, &fresh, &gone]));
-        assert!(!of.decides(&[]), "somebody has to decide");
-        assert!(of.lost().is_none(), "one that is behind comes to vote");
+        let standings = [&fresh, &late, &gone].map(|state| of.status(state));
+        assert_eq!(
+            standings,
+            [ReplicaStatus::InSync, ReplicaStatus::Lagging, ReplicaStatus::Unresponsive]
+        );
+        assert!(of.has_majority(&[&fresh]));
+        assert!(!of.has_majority(&[&fresh, &late]), "one of two is no majority");
+        assert!(of.has_majority(&[&fresh, &fresh, &gone]));
+        assert!(!of.has_majority(&[]), "somebody has to decide");
+        assert!(of.no_majority_error().is_none(), "one that is behind comes to vote");
     }
 
     #[test]
     fn voters_that_are_missing_are_named() {
         let of = quorum(-1, vec![state(1, NOW, NOW), state(2, NOW - 2_500, -1), state(3, -1, -1)]);
-        let Some(ClientError::NoMajority { silent, voters }) = of.lost() else { panic!("{of:?}") };
+        let Some(ClientError::NoMajority { silent, voters }) = of.no_majority_error() else {
+            panic!("{of:?}")
+        };
         assert_eq!((silent, voters), (vec![2, 3], 3));
         let of = quorum(-1, vec![state(1, NOW, NOW), state(2, NOW, -1), state(3, -1, -1)]);
-        assert!(of.lost().is_none(), "two of three will elect one");
+        assert!(of.no_majority_error().is_none(), "two of three will elect one");
     }
 }

@@ -1,8 +1,8 @@
-//! Records as commands see them, read from the batches of a Fetch answer.
+//! Decodes the batches of a Fetch response into a [`RecordView`] for each record.
 //!
-//! Owns: [`RecordView`], visibility (offset range, control batches, aborted transactions) and
-//! damage in what a broker sent. Never: copies a key or value. Invariant: records come in offset
-//! order and each at most once.
+//! Control batches, aborted transactions and records outside the offset range are skipped. Corrupt batches
+//! are reported. Keys and values are never copied. Invariant: records are visited in offset order, each at
+//! most once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,41 +10,41 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::records::{Batch, BatchIter, ControlRecord, ControlType};
 
-use crate::fetcher::Place;
+use crate::fetcher::FetchPosition;
 
-/// What one batch may expand to.
-const EXPANDED_MAX: usize = 1 << 30;
+/// The maximum decompressed size of one batch.
+const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
-/// One record, borrowed from the answer that carried it.
+/// One record, borrowed from the Fetch response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordView<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub offset: i64,
-    /// Of the leader under which it was written.
+    /// The leader epoch of the record's batch.
     pub epoch: i32,
-    /// Epoch milliseconds; -1: none.
+    /// Epoch milliseconds, or -1 if the record has no timestamp.
     pub timestamp: i64,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     pub headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
 }
 
-/// Batches of one partition and which of their records count.
+/// Fetched batches of one partition, with the bounds that decide which records are visible.
 #[derive(Clone, Debug)]
 pub struct Chunk {
     pub topic: Arc<str>,
     pub partition: i32,
     pub records: Bytes,
-    /// The first offset that counts.
+    /// The first visible offset.
     pub from: i64,
-    /// The first offset that does not; `None`: all to the end.
+    /// The exclusive end offset, or `None` for no limit.
     pub until: Option<i64>,
-    /// Aborted transactions as (producer id, first offset), when they are to be left out.
+    /// The aborted transactions to skip, as (producer id, first offset).
     pub aborted: Vec<(i64, i64)>,
 }
 
-/// Whether to go on after a record.
+/// Whether to continue after a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
     Next,
@@ -54,7 +54,7 @@ pub enum Step {
 /// A batch that cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{topic}-{partition} at offset {offset}: {cause}")]
-pub struct Damaged {
+pub struct CorruptBatch {
     pub topic: String,
     pub partition: i32,
     pub offset: i64,
@@ -62,25 +62,28 @@ pub struct Damaged {
 }
 
 impl Chunk {
-    /// What comes after the last whole batch; `from` when there is none.
-    pub fn next(&self) -> Place {
+    /// The position after the last complete batch, or `from` if there is none.
+    pub fn next_position(&self) -> FetchPosition {
         let last = BatchIter::new(&self.records).map_while(Result::ok).last();
         last.map_or_else(
-            || Place::at(self.from),
-            |batch| Place {
+            || FetchPosition::at(self.from),
+            |batch| FetchPosition {
                 offset: batch.header().next_offset().0.max(self.from),
                 epoch: batch.header().leader_epoch.0,
             },
         )
     }
 
-    /// Calls `visit` with every record that counts, until it says stop.
-    pub fn visit(&self, mut visit: impl FnMut(&RecordView<'_>) -> Step) -> Result<Step, Damaged> {
+    /// Calls `visit` with every visible record, until it returns `Step::Stop`.
+    pub fn visit(
+        &self,
+        mut visit: impl FnMut(&RecordView<'_>) -> Step,
+    ) -> Result<Step, CorruptBatch> {
         let mut aborted: Vec<(i64, i64)> = self.aborted.clone();
         aborted.sort_by_key(|(_, first)| std::cmp::Reverse(*first));
         let mut open: BTreeSet<i64> = BTreeSet::new();
         for batch in BatchIter::new(&self.records) {
-            let batch = batch.map_err(|error| self.damaged(self.from, &error))?;
+            let batch = batch.map_err(|error| self.corrupt(self.from, &error))?;
             let header = *batch.header();
             while let Some((producer, first)) = aborted.last().copied()
                 && first <= header.last_offset().0
@@ -94,9 +97,9 @@ impl Chunk {
                 }
                 continue;
             }
-            let of_aborted =
+            let is_aborted =
                 header.attributes.is_transactional() && open.contains(&header.producer_id.0);
-            if of_aborted || header.last_offset().0 < self.from {
+            if is_aborted || header.last_offset().0 < self.from {
                 continue;
             }
             if self.visit_batch(&batch, &mut visit)? == Step::Stop {
@@ -110,12 +113,13 @@ impl Chunk {
         &self,
         batch: &Batch<'_>,
         visit: &mut impl FnMut(&RecordView<'_>) -> Step,
-    ) -> Result<Step, Damaged> {
+    ) -> Result<Step, CorruptBatch> {
         let base = batch.header().base_offset.0;
-        batch.check_crc().map_err(|error| self.damaged(base, &error))?;
-        let records = batch.records(EXPANDED_MAX).map_err(|error| self.damaged(base, &error))?;
+        batch.check_crc().map_err(|error| self.corrupt(base, &error))?;
+        let records =
+            batch.records(MAX_DECOMPRESSED_BYTES).map_err(|error| self.corrupt(base, &error))?;
         for record in &records {
-            let record = record.map_err(|error| self.damaged(base, &error))?;
+            let record = record.map_err(|error| self.corrupt(base, &error))?;
             let offset = record.offset.0;
             if offset < self.from || self.until.is_some_and(|until| offset >= until) {
                 continue;
@@ -129,7 +133,7 @@ impl Chunk {
                 timestamp: record.timestamp.0,
                 key: record.key,
                 value: record.value,
-                headers: headers.map_err(|error| self.damaged(offset, &error))?,
+                headers: headers.map_err(|error| self.corrupt(offset, &error))?,
             };
             if visit(&view) == Step::Stop {
                 return Ok(Step::Stop);
@@ -138,8 +142,8 @@ impl Chunk {
         Ok(Step::Next)
     }
 
-    fn damaged(&self, offset: i64, cause: &impl ToString) -> Damaged {
-        Damaged {
+    fn corrupt(&self, offset: i64, cause: &impl ToString) -> CorruptBatch {
+        CorruptBatch {
             topic: self.topic.to_string(),
             partition: self.partition,
             offset,
@@ -149,7 +153,7 @@ impl Chunk {
 }
 
 fn is_abort(batch: &Batch<'_>) -> bool {
-    let Ok(records) = batch.records(EXPANDED_MAX) else { return false };
+    let Ok(records) = batch.records(MAX_DECOMPRESSED_BYTES) else { return false };
     let Some(Ok(record)) = records.iter().next() else { return false };
     matches!(
         ControlRecord::decode(record.key, record.value),
@@ -188,14 +192,14 @@ mod tests {
     }
 
     #[test]
-    fn only_the_asked_range_is_visible() {
+    fn only_the_requested_range_is_visible() {
         let two = vec![
             batch(0, &["a", "b", "c"]).build().expect("built"),
             batch(3, &["d", "e"]).build().expect("built"),
         ];
         let chunk = chunk(two, 1, Some(4));
         assert_eq!(offsets(&chunk), [1, 2, 3]);
-        assert_eq!(chunk.next().offset, 5);
+        assert_eq!(chunk.next_position().offset, 5);
     }
 
     #[test]
@@ -221,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_named() {
+    fn a_corrupt_batch_reports_its_cause() {
         let mut bytes = batch(0, &["a"]).build().expect("built").to_vec();
         let last = bytes.len() - 1;
         bytes[last] ^= 1;

@@ -1,6 +1,7 @@
-//! Requests about replicas: moves, elections, voters that come and go, brokers that leave.
+//! Admin requests for partition reassignments, leader elections, adding and removing voters, and
+//! unregistering brokers.
 //!
-//! Owns: building these requests and reading their answers. Never: decides where a replica goes.
+//! This module builds the requests and reads the responses. It does not decide replica placement.
 
 use kafka_protocol::messages::add_raft_voter_request::Listener;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
@@ -22,30 +23,30 @@ use crate::error::ClientError;
 use crate::offsets::Partition;
 use crate::{Client, text};
 
-/// What a broker said about one partition.
+/// The outcome of a request for one partition.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct PartitionOutcome {
     pub partition: Partition,
     pub code: ErrorCode,
-    pub words: Option<String>,
+    pub message: Option<String>,
 }
 
-/// A move that is under way.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Move {
+pub struct OngoingReassignment {
     pub partition: Partition,
     pub replicas: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,
 }
 
-/// Starts moves; no replicas cancels one.
+/// Starts reassignments. A replica list of `None` cancels the partition's reassignment.
 pub async fn reassign(
     client: &Client,
-    wanted: &[(Partition, Option<Vec<i32>>)],
-) -> Result<Vec<Answer>, ClientError> {
+    targets: &[(Partition, Option<Vec<i32>>)],
+) -> Result<Vec<PartitionOutcome>, ClientError> {
     let timeout = client.timeout_ms();
-    let topics: Vec<ReassignableTopic> = wanted
+    let topics: Vec<ReassignableTopic> = targets
         .iter()
         .map(|((topic, index), replicas)| {
             let replicas = replicas.as_ref().map(|ids| ids.iter().map(|id| (*id).into()).collect());
@@ -62,47 +63,51 @@ pub async fn reassign(
             .with_timeout_ms(timeout)
             .with_topics(topics.clone())
     };
-    let refused =
+    let wrong_controller =
         |response: &AlterPartitionReassignmentsResponse| is_not_controller(response.error_code);
-    let response = client.controller::<AlterPartitionReassignmentsRequest>(build, refused).await?;
-    let all = ErrorCode::from_code(response.error_code);
-    if !all.is_none() {
-        let words = response.error_message.map(|words| words.to_string());
-        let answer = |(partition, _): &(Partition, _)| Answer {
+    let response = client
+        .send_to_controller::<AlterPartitionReassignmentsRequest>(build, wrong_controller)
+        .await?;
+    let top_level = ErrorCode::from_code(response.error_code);
+    if !top_level.is_none() {
+        let message = response.error_message.map(|message| message.to_string());
+        let outcome = |(partition, _): &(Partition, _)| PartitionOutcome {
             partition: partition.clone(),
-            code: all,
-            words: words.clone(),
+            code: top_level,
+            message: message.clone(),
         };
-        return Ok(wanted.iter().map(answer).collect());
+        return Ok(targets.iter().map(outcome).collect());
     }
-    let answers = response.responses.into_iter().flat_map(|topic| {
+    let outcomes = response.responses.into_iter().flat_map(|topic| {
         let name = topic.name.to_string();
-        topic.partitions.into_iter().map(move |partition| Answer {
+        topic.partitions.into_iter().map(move |partition| PartitionOutcome {
             partition: (name.clone(), partition.partition_index),
             code: ErrorCode::from_code(partition.error_code),
-            words: partition.error_message.map(|words| words.to_string()),
+            message: partition.error_message.map(|message| message.to_string()),
         })
     });
-    Ok(answers.collect())
+    Ok(outcomes.collect())
 }
 
-/// Moves that are under way, by topic and partition.
-pub async fn moves(client: &Client) -> Result<Vec<Move>, ClientError> {
+/// Lists the reassignments in progress, sorted by topic and partition.
+pub async fn list_reassignments(client: &Client) -> Result<Vec<OngoingReassignment>, ClientError> {
     let timeout = client.timeout_ms();
     let build =
         |_| ListPartitionReassignmentsRequest::default().with_timeout_ms(timeout).with_topics(None);
-    let refused =
+    let wrong_controller =
         |response: &ListPartitionReassignmentsResponse| is_not_controller(response.error_code);
-    let response = client.controller::<ListPartitionReassignmentsRequest>(build, refused).await?;
+    let response = client
+        .send_to_controller::<ListPartitionReassignmentsRequest>(build, wrong_controller)
+        .await?;
     let ids = |nodes: Vec<kafka_protocol::messages::BrokerId>| {
         nodes.into_iter().map(|node| node.0).collect::<Vec<i32>>()
     };
-    let mut moves: Vec<Move> = response
+    let mut reassignments: Vec<OngoingReassignment> = response
         .topics
         .into_iter()
         .flat_map(|topic| {
             let name = topic.name.to_string();
-            topic.partitions.into_iter().map(move |partition| Move {
+            topic.partitions.into_iter().map(move |partition| OngoingReassignment {
                 partition: (name.clone(), partition.partition_index),
                 replicas: ids(partition.replicas),
                 adding: ids(partition.adding_replicas),
@@ -110,25 +115,25 @@ pub async fn moves(client: &Client) -> Result<Vec<Move>, ClientError> {
             })
         })
         .collect();
-    moves.sort_by(|left, right| left.partition.cmp(&right.partition));
-    Ok(moves)
+    reassignments.sort_by(|left, right| left.partition.cmp(&right.partition));
+    Ok(reassignments)
 }
 
-/// Which leader is wanted.
+/// The type of a leader election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Election {
-    /// The first replica.
+pub enum ElectionType {
+    /// Elect the first replica.
     Preferred,
-    /// Any that is left, at the price of what it lacks.
+    /// Elect any surviving replica. Records that it lacks are lost.
     Unclean,
 }
 
 /// Elects leaders.
 pub async fn elect(
     client: &Client,
-    election: Election,
+    election: ElectionType,
     partitions: &[Partition],
-) -> Result<Vec<Answer>, ClientError> {
+) -> Result<Vec<PartitionOutcome>, ClientError> {
     let timeout = client.timeout_ms();
     let topics: Vec<TopicPartitions> = partitions
         .iter()
@@ -140,36 +145,37 @@ pub async fn elect(
         .collect();
     let build = |_| {
         ElectLeadersRequest::default()
-            .with_election_type(i8::from(election == Election::Unclean))
+            .with_election_type(i8::from(election == ElectionType::Unclean))
             .with_timeout_ms(timeout)
             .with_topic_partitions(Some(topics.clone()))
     };
-    let refused = |response: &ElectLeadersResponse| is_not_controller(response.error_code);
-    let response = client.controller::<ElectLeadersRequest>(build, refused).await?;
-    let answers = response.replica_election_results.into_iter().flat_map(|topic| {
+    let wrong_controller = |response: &ElectLeadersResponse| is_not_controller(response.error_code);
+    let response =
+        client.send_to_controller::<ElectLeadersRequest>(build, wrong_controller).await?;
+    let outcomes = response.replica_election_results.into_iter().flat_map(|topic| {
         let name = topic.topic.to_string();
-        topic.partition_result.into_iter().map(move |partition| Answer {
+        topic.partition_result.into_iter().map(move |partition| PartitionOutcome {
             partition: (name.clone(), partition.partition_id),
             code: ErrorCode::from_code(partition.error_code),
-            words: partition.error_message.map(|words| words.to_string()),
+            message: partition.error_message.map(|message| message.to_string()),
         })
     });
-    Ok(answers.collect())
+    Ok(outcomes.collect())
 }
 
-/// Takes a broker out of the cluster.
+/// Unregisters a broker from the cluster.
 pub async fn unregister(
     client: &Client,
     id: i32,
 ) -> Result<(ErrorCode, Option<String>), ClientError> {
     let response = client
-        .controller::<UnregisterBrokerRequest>(
+        .send_to_controller::<UnregisterBrokerRequest>(
             |_| UnregisterBrokerRequest::default().with_broker_id(id.into()),
             |response| is_not_controller(response.error_code),
         )
         .await?;
-    let words = response.error_message.map(|words| words.to_string());
-    Ok((ErrorCode::from_code(response.error_code), words))
+    let message = response.error_message.map(|message| message.to_string());
+    Ok((ErrorCode::from_code(response.error_code), message))
 }
 
 /// A node with the directory that holds its metadata log.
@@ -179,7 +185,7 @@ pub struct Voter {
     pub directory: Uuid,
 }
 
-/// Lets a node vote on the metadata. `listener` is a name, a host and a port.
+/// Adds a voter to the metadata quorum. `listener` is a name, a host and a port.
 pub async fn add_voter(
     client: &Client,
     voter: Voter,
@@ -201,19 +207,21 @@ pub async fn add_voter(
             .with_listeners(listeners.clone());
         AddRaftVoterRequest { fields, ack_when_committed: true }
     };
-    let refused = |response: &AddRaftVoterResponse| is_not_controller(response.0.error_code);
-    let response = client.controller::<AddRaftVoterRequest>(build, refused).await?.0;
-    let words = response.error_message.map(|words| words.to_string());
-    Ok((ErrorCode::from_code(response.error_code), words))
+    let wrong_controller =
+        |response: &AddRaftVoterResponse| is_not_controller(response.0.error_code);
+    let response =
+        client.send_to_controller::<AddRaftVoterRequest>(build, wrong_controller).await?.0;
+    let message = response.error_message.map(|message| message.to_string());
+    Ok((ErrorCode::from_code(response.error_code), message))
 }
 
-/// Takes a node's vote.
+/// Removes a voter from the metadata quorum.
 pub async fn remove_voter(
     client: &Client,
     voter: Voter,
 ) -> Result<(ErrorCode, Option<String>), ClientError> {
     let response = client
-        .controller::<RemoveRaftVoterRequest>(
+        .send_to_controller::<RemoveRaftVoterRequest>(
             |_| {
                 RemoveRaftVoterRequest::default()
                     .with_cluster_id(None)
@@ -223,6 +231,6 @@ pub async fn remove_voter(
             |response| is_not_controller(response.error_code),
         )
         .await?;
-    let words = response.error_message.map(|words| words.to_string());
-    Ok((ErrorCode::from_code(response.error_code), words))
+    let message = response.error_message.map(|message| message.to_string());
+    Ok((ErrorCode::from_code(response.error_code), message))
 }

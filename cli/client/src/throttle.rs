@@ -1,15 +1,15 @@
-//! Being quiet when a broker asks for it (KIP-219).
+//! Reads the throttle time from each response type, for client-side throttling (KIP-219).
 //!
-//! Owns: where each answer says for how long. Never: waits (the connection does).
+//! The connection does the waiting.
 
 use std::time::Duration;
 
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
 
-/// A request whose answer may tell this client to be quiet for a while.
+/// A request whose response may carry a throttle time.
 pub trait Throttled: Request {
-    /// For how long nothing more shall be sent on the same connection.
+    /// How long the client must wait before it sends another request on the same connection.
     fn throttle(response: &Self::Response) -> Duration;
 }
 
@@ -95,14 +95,14 @@ impl Throttled for ottla_protocol::messages::DescribeShareGroupOffsetsRequest {
     }
 }
 
-/// Its answers have no such field.
+/// The response has no throttle time.
 impl Throttled for DescribeQuorumRequest {
     fn throttle(_response: &Self::Response) -> Duration {
         Duration::ZERO
     }
 }
 
-/// Its answers have no such field.
+/// The response has no throttle time.
 impl Throttled for WriteTxnMarkersRequest {
     fn throttle(_response: &Self::Response) -> Duration {
         Duration::ZERO

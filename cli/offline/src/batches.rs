@@ -1,7 +1,7 @@
-//! Walking over a `.log` file: every batch, and every place where one should be and is not.
+//! Scans a `.log` file, yielding every batch and a finding for every corrupt range.
 //!
-//! Owns: going on behind damage, and telling a torn end from damage in the middle. Never: decides
-//! what is to be done about either.
+//! The scan resumes after corruption, and distinguishes a torn tail from corruption in the middle of the
+//! file. The caller decides how to handle either.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,35 +13,35 @@ use ottla_protocol::records::{Batch, BatchError, BatchHeader};
 
 use super::old_formats::convert;
 use super::{Finding, FindingKind, OfflineError};
-use ottla_storage::file_name::{SegmentFileName, parse_aside};
+use ottla_storage::file_name::{SegmentFileName, parse_aside_file_name};
 use ottla_storage::fs::{File, FileSystem, OpenMode};
 use ottla_storage::segment::old_format::message_at;
 use ottla_storage::segment::scan::{
     BatchScan, Frame, FrameFault, Gaps, ScanError, find_frame, verify_crc,
 };
 
-/// A batch where it stands.
+/// A batch and its position in the segment file.
 #[derive(Clone, Debug)]
 pub struct SegmentBatch {
     pub position: u64,
     pub header: BatchHeader,
-    /// How many bytes of the file it takes.
-    pub stored: u64,
+    /// The size of the batch in the file.
+    pub stored_bytes: u64,
     bytes: Source,
 }
 
 #[derive(Clone, Debug)]
 enum Source {
     File(Arc<dyn File>),
-    /// Of an older format, as a batch of today's.
+    /// An old-format message, converted to a batch of the current format.
     Converted(Bytes),
 }
 
 impl SegmentBatch {
-    /// Header and payload.
+    /// Reads the header and payload.
     ///
     /// # Errors
-    /// The disk's.
+    /// Returns an I/O error if the batch cannot be read in full.
     pub fn read(&self) -> io::Result<Bytes> {
         let size = self.header.size();
         let bytes = match &self.bytes {
@@ -58,36 +58,38 @@ impl SegmentBatch {
     }
 }
 
-/// One step of a walk.
+/// One item of a segment scan.
 #[derive(Debug)]
-pub enum Walked {
+pub enum ScanItem {
     Batch(SegmentBatch),
     Finding(Finding),
 }
 
-/// A walk over one `.log` file, which ends at its end or where it cannot be read.
+/// An iterator over one `.log` file. It stops at the end of the file or at an I/O error.
 #[derive(Debug)]
-pub struct SegmentWalk {
+pub struct SegmentScanner {
     path: PathBuf,
     base: Offset,
     file: Arc<dyn File>,
     len: u64,
     scan: BatchScan,
-    /// The batch before the place where the walk is.
+    /// The batch before the current position.
     last: Option<Frame>,
-    /// It was said that there are messages of an older format.
-    told_old: bool,
+    /// Whether the finding about old-format messages has been reported.
+    reported_old_format: bool,
     done: bool,
 }
 
-impl SegmentWalk {
-    /// Opens a `.log` file, in whatever stage, or one with what recovery cut off.
+impl SegmentScanner {
+    /// Opens a `.log` file in any stage, or a file with data that recovery truncated.
     ///
     /// # Errors
-    /// The disk's, and `Unknown` for another name.
+    /// Returns an I/O error, or `PendingGuard` for any other file name.
     pub fn open(fs: &dyn FileSystem, path: &Path) -> Result<Self, OfflineError> {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let base = SegmentFileName::parse(name).map(|name| name.base).or_else(|| parse_aside(name));
+        let base = SegmentFileName::parse(name)
+            .map(|name| name.base)
+            .or_else(|| parse_aside_file_name(name));
         let base = base.ok_or_else(|| OfflineError::Unknown { path: path.to_owned() })?;
         let file = fs.open(path, OpenMode::Read).map_err(OfflineError::io(path))?;
         let len = file.len().map_err(OfflineError::io(path))?;
@@ -99,7 +101,7 @@ impl SegmentWalk {
             len,
             scan,
             last: None,
-            told_old: false,
+            reported_old_format: false,
             done: false,
         })
     }
@@ -110,27 +112,28 @@ impl SegmentWalk {
         self.base
     }
 
-    fn step(&mut self) -> Option<Walked> {
+    fn step(&mut self) -> Option<ScanItem> {
         let advanced = self.scan.advance();
         if let Err(ScanError::Fault { position, fault }) = &advanced
             && matches!(fault, FrameFault::Header(BatchError::Magic(0 | 1)))
-            && let Some(walked) = self.old(*position)
+            && let Some(item) = self.read_old_format(*position)
         {
-            return Some(walked);
+            return Some(item);
         }
         let error = match advanced {
             Ok(None) => return None,
             Ok(Some(frame)) => {
                 self.last = Some(frame);
-                return Some(Walked::Batch(SegmentBatch {
+                return Some(ScanItem::Batch(SegmentBatch {
                     position: frame.position,
                     header: frame.header,
-                    stored: frame.size(),
+                    stored_bytes: frame.size(),
                     bytes: Source::File(Arc::clone(&self.file)),
                 }));
             }
-            Err(ScanError::Fault { position, .. }) if self.was_misled() => {
-                // Its checksum tells whoever reads it; what follows is as good as it was.
+            Err(ScanError::Fault { position, .. }) if self.is_previous_corrupt() => {
+                // The previous batch is corrupt, which its CRC shows the caller. The batches after it are
+                // unaffected, so ignore the last offset in its header.
                 let from =
                     self.last.take().map_or(self.base, |last| last.header.base_offset.next());
                 self.scan = BatchScan::new(Arc::clone(&self.file), position..self.len, self.base)
@@ -144,24 +147,25 @@ impl SegmentWalk {
                 self.done = true;
                 FindingKind::Unreadable(error)
             }
-            ScanError::Fault { position, fault } => self.skip(position, fault),
+            ScanError::Fault { position, fault } => self.skip_corrupt(position, fault),
         };
-        Some(Walked::Finding(Finding { path: self.path.clone(), kind }))
+        Some(ScanItem::Finding(Finding { path: self.path.clone(), kind }))
     }
 
-    /// A message of an older format, where a whole one stands.
-    fn old(&mut self, position: u64) -> Option<Walked> {
+    /// Reads an old-format message, if a complete one starts at `position`.
+    fn read_old_format(&mut self, position: u64) -> Option<ScanItem> {
         let message = message_at(&*self.file, position..self.len).ok().flatten()?;
-        let finding = |kind| Some(Walked::Finding(Finding { path: self.path.clone(), kind }));
-        if !self.told_old {
-            self.told_old = true;
+        let finding = |kind| Some(ScanItem::Finding(Finding { path: self.path.clone(), kind }));
+        if !self.reported_old_format {
+            self.reported_old_format = true;
             return finding(FindingKind::OldFormat { magic: message.magic });
         }
-        let stored = message.bytes.len() as u64;
+        let stored_bytes = message.bytes.len() as u64;
         let next = message.offset.next();
         self.last = None;
-        self.scan = BatchScan::new(Arc::clone(&self.file), position + stored..self.len, self.base)
-            .expecting(next, Gaps::Allowed);
+        self.scan =
+            BatchScan::new(Arc::clone(&self.file), position + stored_bytes..self.len, self.base)
+                .expecting(next, Gaps::Allowed);
         let converted = convert(&message).and_then(|bytes| {
             let header = BatchHeader::parse(&bytes).map_err(|error| error.to_string())?;
             Ok((header, bytes))
@@ -169,7 +173,7 @@ impl SegmentWalk {
         match converted {
             Ok((header, bytes)) => {
                 let bytes = Source::Converted(bytes);
-                Some(Walked::Batch(SegmentBatch { position, header, stored, bytes }))
+                Some(ScanItem::Batch(SegmentBatch { position, header, stored_bytes, bytes }))
             }
             Err(reason) => {
                 finding(FindingKind::OldMessage { position, offset: message.offset, reason })
@@ -177,13 +181,13 @@ impl SegmentWalk {
         }
     }
 
-    /// Whether the batch before is damaged, so that where it ends says nothing.
-    fn was_misled(&self) -> bool {
+    /// Whether the previous batch is corrupt, so that its end cannot be trusted.
+    fn is_previous_corrupt(&self) -> bool {
         self.last.is_some_and(|last| verify_crc(&*self.file, &last).is_err())
     }
 
-    /// Looks for the next good batch, to go on there.
-    fn skip(&mut self, position: u64, fault: FrameFault) -> FindingKind {
+    /// Searches for the next valid batch and resumes there. Returns the finding for the skipped bytes.
+    fn skip_corrupt(&mut self, position: u64, fault: FrameFault) -> FindingKind {
         let from = self.scan.expected();
         let found = find_frame(&*self.file, position + 1..self.len, self.base, from);
         match found {
@@ -198,7 +202,7 @@ impl SegmentWalk {
                 let resumes = Some(next.position);
                 FindingKind::Frame { position, fault, resumes, from, to: Some(to) }
             }
-            // Nothing valid behind it: what a crash leaves of a write that nobody was answered.
+            // No valid batch follows: this is an unacknowledged write that a crash interrupted.
             Ok(None) => {
                 self.done = true;
                 FindingKind::TornTail { position, bytes: self.len - position, lost: false }
@@ -207,10 +211,10 @@ impl SegmentWalk {
     }
 }
 
-impl Iterator for SegmentWalk {
-    type Item = Walked;
+impl Iterator for SegmentScanner {
+    type Item = ScanItem;
 
-    fn next(&mut self) -> Option<Walked> {
+    fn next(&mut self) -> Option<ScanItem> {
         if self.done { None } else { self.step() }
     }
 }

@@ -1,6 +1,6 @@
-//! The entries of an index file, read in pieces.
+//! Reads the entries of an index file, one block at a time.
 //!
-//! Owns: leaving out what Kafka allocated and never used. Never: judges the entries.
+//! Space that Kafka preallocated but never used is skipped. The entries are not validated.
 
 use std::path::Path;
 
@@ -8,14 +8,14 @@ use super::{Finding, FindingKind, OfflineError};
 use ottla_storage::fs::{FileSystem, OpenMode};
 use ottla_storage::index::entries::IndexEntry;
 
-/// Entries that are read at once.
-const STEP_ENTRIES: usize = 1024;
+/// The number of entries in one read.
+const ENTRIES_PER_READ: usize = 1024;
 
-/// Hands every entry of an index file to `each`, with its number, and says what is behind the last
-/// one.
+/// Calls `each` with the number and value of every entry in an index file. Returns a finding if the file ends
+/// with a partial entry.
 ///
 /// # Errors
-/// The disk's, and whatever `each` returns.
+/// Returns an I/O error, or the error from `each`.
 pub fn read_index<E: IndexEntry>(
     fs: &dyn FileSystem,
     path: &Path,
@@ -26,15 +26,15 @@ pub fn read_index<E: IndexEntry>(
     let mut position = 0;
     loop {
         let bytes = file
-            .read_bytes_at(position, STEP_ENTRIES * E::WIDTH)
+            .read_bytes_at(position, ENTRIES_PER_READ * E::WIDTH)
             .map_err(OfflineError::io(path))?;
         for (index, entry) in bytes.chunks(E::WIDTH).enumerate() {
             if entry.len() < E::WIDTH {
                 let kind = FindingKind::IndexTail { bytes: entry.len() as u64 };
                 return Ok(Some(Finding { path: path.to_owned(), kind }));
             }
-            // A running Kafka's active indexes have zeros for all that is not written yet, be it
-            // everything; zeros before other entries are damage.
+            // A running Kafka's active indexes are zero-filled after the last entry, and may be all zeros.
+            // Zeros that precede other entries are corruption.
             if is_zero(entry) && is_zero(&bytes[index * E::WIDTH..]) {
                 return Ok(None);
             }

@@ -1,24 +1,24 @@
-//! Reading logs without a broker: what `ottla log dump|stat|verify|find|export` stands on.
+//! Reads log files without a broker, for `ottla log dump|stat|verify|find|export`.
 //!
-//! Owns: what a path is, decoding every file of a partition or data directory, ours or Apache
-//! Kafka's, finding damage. Never: writes, locks, repairs, or prints.
+//! The crate classifies paths, decodes every file of an Ottla or Apache Kafka partition or data directory,
+//! and detects corruption. It never writes, locks, repairs or prints.
 //!
-//! Invariants: nothing on disk makes it panic or allocate more than a small multiple of what it
-//! read; damage is an item among the others and the walk goes on behind it; a running broker may
-//! append to what is read.
+//! Invariants: no file content causes a panic, or an allocation of more than a small multiple of the bytes
+//! read. Corruption is reported as an item, and the scan continues after it. A running broker may append to
+//! the files during a scan.
 
 mod batches;
 pub mod dump;
-mod fates;
 mod indexes;
-pub mod internal;
-pub mod objects;
+pub mod internal_topics;
+pub mod object_fs;
 mod old_formats;
+mod paths;
 pub mod records;
 pub mod stat;
-mod subject;
 #[cfg(test)]
 mod tests;
+mod txn_outcomes;
 pub mod verify;
 
 use std::io;
@@ -35,13 +35,13 @@ use ottla_storage::leader_epoch::EpochFileError;
 use ottla_storage::producer_state::snapshot::SnapshotError;
 use ottla_storage::segment::scan::FrameFault;
 
-pub use batches::{SegmentBatch, SegmentWalk, Walked};
-pub use fates::Fate;
+pub use batches::{ScanItem, SegmentBatch, SegmentScanner};
 pub use indexes::read_index;
-pub use subject::{PartitionFiles, Subject, classify, partition_of, partitions_of, total_bytes};
-use subject::{files_of, folder_of};
+pub use paths::{PartitionFiles, PathKind, classify, partition_dirs, partition_of, total_bytes};
+use paths::{data_dir_files, parent_dir};
+pub use txn_outcomes::TxnOutcome;
 
-/// Why a path cannot be examined at all.
+/// An error that prevents inspecting a path at all.
 #[derive(Debug, Error)]
 pub enum OfflineError {
     #[error("{path}: {source}")]
@@ -55,7 +55,7 @@ pub enum OfflineError {
         "{path} holds no records; name a segment (.log), a partition's folder or a data directory"
     )]
     NoRecords { path: PathBuf },
-    /// The caller asked to stop.
+    /// The caller stopped the scan.
     #[error("stopped")]
     Stopped,
 }
@@ -67,20 +67,21 @@ impl OfflineError {
     }
 }
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Severity {
-    /// Nothing is wrong, but it is worth knowing.
+    /// Informational: nothing is wrong.
     Notice,
-    /// The broker puts it right by itself, without losing an acknowledged record.
+    /// The broker repairs this automatically, without losing an acknowledged record.
     Repairable,
-    /// The same, of bytes that are not as they were written, which no killed process leaves.
-    Rot,
+    /// Also repaired automatically, but bytes have changed since they were written, which a killed process
+    /// cannot cause.
+    BitRot,
     /// Records are lost or cannot be trusted.
-    Damage,
+    DataLoss,
 }
 
-/// Something that is not as it should be.
+/// A problem or notice about one file or directory.
 #[derive(Debug, Error)]
 #[error("{}: {kind}", path.display())]
 pub struct Finding {
@@ -95,7 +96,7 @@ impl Finding {
     }
 }
 
-/// What is wrong.
+/// The kinds of findings.
 #[derive(Debug, Error)]
 pub enum FindingKind {
     #[error(
@@ -106,7 +107,7 @@ pub enum FindingKind {
     Frame {
         position: u64,
         fault: FrameFault,
-        /// Where the next good batch begins, `None` when there is none.
+        /// The position of the next valid batch, or `None` if there is none.
         resumes: Option<u64>,
         from: Offset,
         to: Option<Offset>,
@@ -144,7 +145,7 @@ pub enum FindingKind {
     #[error("entry {entry} (offset {offset}) does not lead to its batch")]
     IndexEntry { entry: u64, offset: Offset },
     #[error("entry {entry} (offset {offset}) lies behind the log's end, as after a power cut")]
-    IndexBeyond { entry: u64, offset: Offset },
+    IndexPastEnd { entry: u64, offset: Offset },
     #[error("entry {entry} claims {claimed} ms, and offset {offset} has {found} ms already")]
     TimeEntry { entry: u64, claimed: i64, offset: Offset, found: i64 },
     #[error("entries do not ascend at entry {entry}")]
@@ -155,7 +156,7 @@ pub enum FindingKind {
         "no entry for what producer {producer} aborted at offset {offset}: Apache Kafka would show it \
          as committed; Ottla rebuilds the file at the first read_committed fetch there"
     )]
-    TransactionUnnamed { producer: i64, offset: Offset },
+    TransactionUnindexed { producer: i64, offset: Offset },
     #[error("{bytes} bytes behind the last whole entry")]
     IndexTail { bytes: u64 },
     #[error("it is missing")]
@@ -173,7 +174,7 @@ pub enum FindingKind {
     #[error("left over from an interrupted deletion, cleaning, swap or replacement")]
     LeftOver,
     #[error("no file that a broker writes")]
-    Foreign,
+    UnknownFile,
     #[error("what recovery cut off this log; `ottla log dump` and `export` read it")]
     CutOff,
     #[error("{0}")]
@@ -188,27 +189,27 @@ impl FindingKind {
             | Self::TimeEntry { .. }
             | Self::IndexOrder { .. }
             | Self::TransactionEntry { .. }
-            | Self::TransactionUnnamed { .. }
+            | Self::TransactionUnindexed { .. }
             | Self::Snapshot(_)
             | Self::Epochs(_)
-            | Self::NotText => Severity::Rot,
+            | Self::NotText => Severity::BitRot,
             Self::TornTail { lost: false, .. }
-            | Self::IndexBeyond { .. }
+            | Self::IndexPastEnd { .. }
             | Self::IndexTail { .. }
             | Self::Missing => Severity::Repairable,
-            // Kafka's compaction may leave a gap where nothing of a segment's end was kept.
+            // Kafka's compaction may leave a gap when it removes all records at the end of a segment.
             Self::SegmentGap { .. }
             | Self::LeftOver
-            | Self::Foreign
+            | Self::UnknownFile
             | Self::CutOff
             | Self::OldFormat { .. } => Severity::Notice,
-            // Also of what is new and has no place here yet.
-            _ => Severity::Damage,
+            // This is also the default for new kinds that are not listed above.
+            _ => Severity::DataLoss,
         }
     }
 }
 
-/// What is wrong with the records within a batch.
+/// An error in the records inside a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum RecordFault {
     #[error(transparent)]
@@ -221,23 +222,23 @@ fn shown<T: std::fmt::Display>(value: &Option<T>) -> String {
     value.as_ref().map_or_else(|| "the end".to_owned(), ToString::to_string)
 }
 
-/// Is told how many bytes were read since the last call, and may stop the walk.
+/// A callback that receives the number of bytes read since its last call, and may stop the scan.
 pub type Progress<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 
-pub(crate) fn advance(progress: Progress<'_>, bytes: u64) -> Result<(), OfflineError> {
+pub(crate) fn report_progress(progress: Progress<'_>, bytes: u64) -> Result<(), OfflineError> {
     match progress(bytes) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(()) => Err(OfflineError::Stopped),
     }
 }
 
-/// Within a folder, what cannot be read is a finding among others, and the walk goes on. What is gone by
-/// now is none: a running broker deletes segments.
-fn among_others(result: Result<(), OfflineError>) -> Result<Option<Finding>, OfflineError> {
+/// Turns an I/O error inside a directory into a finding, so that the scan continues. A file that no longer
+/// exists is ignored, because a running broker deletes segments.
+fn io_error_to_finding(result: Result<(), OfflineError>) -> Result<Option<Finding>, OfflineError> {
     match result {
         Err(OfflineError::Io { path, source }) => {
-            let is_gone = source.kind() == io::ErrorKind::NotFound;
-            Ok((!is_gone).then_some(Finding { path, kind: FindingKind::Unreadable(source) }))
+            let is_deleted = source.kind() == io::ErrorKind::NotFound;
+            Ok((!is_deleted).then_some(Finding { path, kind: FindingKind::Unreadable(source) }))
         }
         result => result.map(|()| None),
     }

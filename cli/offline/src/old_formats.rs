@@ -1,10 +1,9 @@
-//! Records in the formats from before Kafka 0.11, as batches of today's.
+//! Converts messages in formats 0 and 1 (before Kafka 0.11), compressed or not, to current record batches.
 //!
-//! Owns: what a message says, compressed or not. Never: finds messages, or checks their checksums (storage's
-//! `old_format` does).
+//! The storage crate's `old_format` locates the messages and verifies their checksums.
 //!
-//! A compressed message has the offset of the last one within. In format 1 those count from the first, in
-//! format 0 they are as they will be read.
+//! A compressed wrapper message has the offset of its last inner message. Inner offsets are relative to the
+//! first message in format 1, and absolute in format 0.
 
 use bytes::Bytes;
 use ottla_protocol::model::{Offset, Timestamp};
@@ -14,64 +13,65 @@ use ottla_protocol::records::{
 };
 use ottla_storage::segment::old_format::OldMessage;
 
-use crate::records::RECORDS_BYTES_MAX;
+use crate::records::MAX_DECOMPRESSED_BYTES;
 
-/// Where what the checksum covers begins.
-const MAGIC_AT: usize = 16;
+/// The position of the magic byte, where the checksummed bytes start.
+const MAGIC_POSITION: usize = 16;
 
 /// One record.
-struct Plain<'a> {
+struct LegacyRecord<'a> {
     offset: i64,
     timestamp: Timestamp,
     key: Option<&'a [u8]>,
     value: Option<&'a [u8]>,
 }
 
-/// One message's fields, and what follows it.
-struct Read<'a> {
-    plain: Plain<'a>,
+/// One message's fields, and the bytes after the message.
+struct ParsedMessage<'a> {
+    record: LegacyRecord<'a>,
     attributes: Attributes,
     rest: &'a [u8],
 }
 
-/// The message as a batch, with the offsets and times that a Kafka gives its readers.
+/// Converts a message to a batch, with the offsets and timestamps that a Kafka consumer would see.
 ///
 /// # Errors
-/// What cannot be read of it, in words.
+/// Returns the reason why the message cannot be decoded.
 pub(crate) fn convert(message: &OldMessage) -> Result<Bytes, String> {
-    let outer = read(&message.bytes).ok_or("its fields do not fit into it")?;
+    let outer = parse_message(&message.bytes).ok_or("its fields do not fit into it")?;
     let codec = outer.attributes.codec().ok_or("it names a codec that does not exist")?;
     if codec == Codec::None {
-        return build(&[outer.plain]);
+        return build_batch(&[outer.record]);
     }
-    let packed = outer.plain.value.unwrap_or_default();
-    let inner = decompress(codec, packed, RECORDS_BYTES_MAX).map_err(|error| error.to_string())?;
+    let compressed = outer.record.value.unwrap_or_default();
+    let inner =
+        decompress(codec, compressed, MAX_DECOMPRESSED_BYTES).map_err(|error| error.to_string())?;
     let mut records = Vec::new();
     let mut rest = &inner[..];
     while !rest.is_empty() {
-        let read = read(rest).ok_or("a message within it is damaged")?;
-        records.push(read.plain);
-        rest = read.rest;
+        let parsed = parse_message(rest).ok_or("a message within it is damaged")?;
+        records.push(parsed.record);
+        rest = parsed.rest;
     }
     let last = records.last().ok_or("it is compressed and holds nothing")?.offset;
-    let shift = outer.plain.offset.saturating_sub(last);
-    let appended = outer.attributes.timestamp_type() == TimestampType::LogAppendTime;
+    let shift = outer.record.offset.saturating_sub(last);
+    let is_log_append_time = outer.attributes.timestamp_type() == TimestampType::LogAppendTime;
     for record in &mut records {
         record.offset = record.offset.saturating_add(shift);
-        if appended {
-            record.timestamp = outer.plain.timestamp;
+        if is_log_append_time {
+            record.timestamp = outer.record.timestamp;
         }
     }
-    build(&records)
+    build_batch(&records)
 }
 
-fn build(records: &[Plain<'_>]) -> Result<Bytes, String> {
+fn build_batch(records: &[LegacyRecord<'_>]) -> Result<Bytes, String> {
     let first = records.first().map_or(0, |record| record.offset);
     let mut builder = BatchBuilder::new(Compression::NONE).with_base_offset(Offset(first));
     for record in records {
         let delta = i32::try_from(record.offset.saturating_sub(first))
             .map_err(|_| "its offsets do not ascend")?;
-        let Plain { timestamp, key, value, .. } = *record;
+        let LegacyRecord { timestamp, key, value, .. } = *record;
         let record = NewRecord { key, value, ..NewRecord::at(timestamp) };
         builder.push_at(delta, record).map_err(|error| error.to_string())?;
     }
@@ -79,11 +79,11 @@ fn build(records: &[Plain<'_>]) -> Result<Bytes, String> {
 }
 
 /// Reads the message at the start of `bytes`.
-fn read(bytes: &[u8]) -> Option<Read<'_>> {
+fn parse_message(bytes: &[u8]) -> Option<ParsedMessage<'_>> {
     let offset = i64::from_be_bytes(bytes.get(..8)?.try_into().ok()?);
     let size = usize::try_from(i32::from_be_bytes(bytes.get(8..12)?.try_into().ok()?)).ok()?;
     let (message, rest) = bytes.split_at_checked(12_usize.checked_add(size)?)?;
-    let (&[magic, attributes], mut fields) = message.get(MAGIC_AT..)?.split_first_chunk()?;
+    let (&[magic, attributes], mut fields) = message.get(MAGIC_POSITION..)?.split_first_chunk()?;
     let mut timestamp = Timestamp::NONE;
     if magic == 1 {
         let (time, after) = fields.split_first_chunk()?;
@@ -100,7 +100,7 @@ fn read(bytes: &[u8]) -> Option<Read<'_>> {
         Some(Some(value))
     };
     let (key, value) = (field()?, field()?);
-    let plain = Plain { offset, timestamp, key, value };
+    let record = LegacyRecord { offset, timestamp, key, value };
     let attributes = Attributes(i16::from(attributes));
-    Some(Read { plain, attributes, rest })
+    Some(ParsedMessage { record, attributes, rest })
 }

@@ -1,7 +1,8 @@
-//! Records of a segment, a partition or a data directory, in order: what `find` and `export` show.
+//! Scans the records of a segment, partition or data directory in order, for `ottla log find` and `ottla log
+//! export`.
 //!
-//! Owns: the query, skipping what cannot match without expanding it. Never: indexes: they may be
-//! damaged, and the headers of a log say enough.
+//! Batches that cannot match the query are skipped without decompression. Indexes are not used: they may be
+//! corrupt, and the batch headers are sufficient.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -11,27 +12,27 @@ use ottla_protocol::model::TopicPartition;
 use ottla_protocol::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{Batch, BatchHeader, ControlRecord, Record};
 
-use super::fates::{Endings, Fate};
+use super::txn_outcomes::{TxnMarkers, TxnOutcome};
 use super::{
-    Finding, FindingKind, OfflineError, PartitionFiles, Progress, RecordFault, SegmentBatch,
-    SegmentWalk, Subject, Walked, advance, among_others, classify, folder_of, partition_of,
-    partitions_of,
+    Finding, FindingKind, OfflineError, PartitionFiles, PathKind, Progress, RecordFault, ScanItem,
+    SegmentBatch, SegmentScanner, classify, io_error_to_finding, parent_dir, partition_dirs,
+    partition_of, report_progress,
 };
 use ottla_storage::file_name::{FileKind, SegmentFileName};
 use ottla_storage::fs::FileSystem;
 
-/// The most bytes that the records of one batch may expand to.
-pub(super) const RECORDS_BYTES_MAX: usize = 1 << 30;
+/// The maximum decompressed size of one batch.
+pub(super) const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
-/// Which records are wanted; every condition that is set must hold.
+/// A record filter. Every condition that is set must hold.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Query {
-    /// First offset.
+    /// The inclusive start offset.
     pub from: Option<Offset>,
-    /// The offset after the last.
+    /// The exclusive end offset.
     pub to: Option<Offset>,
     pub from_time: Option<Timestamp>,
-    /// The moment after the last.
+    /// The exclusive end timestamp.
     pub to_time: Option<Timestamp>,
     pub key: Option<Vec<u8>>,
     pub producer: Option<ProducerId>,
@@ -54,9 +55,9 @@ impl Query {
     }
 }
 
-/// A record with what its batch says of it.
+/// A copy of a record, with fields from its batch header.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FoundRecord {
+pub struct OwnedRecord {
     pub offset: Offset,
     pub timestamp: Timestamp,
     pub key: Option<Bytes>,
@@ -68,144 +69,149 @@ pub struct FoundRecord {
     /// -1 without an idempotent producer.
     pub sequence: i32,
     pub is_transactional: bool,
-    /// What a control record says; the record is no application's then.
+    /// The content of a control record, or `None` for an application's record.
     pub control: Option<Control>,
 }
 
-/// A control record; one that ends a transaction has its coordinator's epoch.
+/// A control record. Commit and abort markers carry the coordinator epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Control {
     Commit(i32),
     Abort(i32),
-    /// By the type in its key.
+    /// Another control record, with the type from its key.
     Other(i16),
     Damaged,
 }
 
-/// What a walk over records meets.
+/// One item of a record scan.
 #[derive(Debug)]
 pub enum RecordItem {
-    /// What follows is of this partition; `None` in a folder of another name.
+    /// The following items belong to this partition. `None` if the directory is not named after a partition.
     Partition(Option<TopicPartition>),
-    Record(FoundRecord, Fate),
+    Record(OwnedRecord, TxnOutcome),
     Finding(Finding),
 }
 
-/// Takes what a walk meets, and may stop it.
+/// A callback that receives the items, and may stop the scan.
 pub type RecordSink<'a> = &'a mut dyn FnMut(RecordItem) -> ControlFlow<()>;
 
-/// Walks over the records at a path that match the query.
+/// Passes the records at `path` that match the query to `sink`.
 ///
 /// # Errors
-/// The disk's; `Unknown` for what is nothing of a log; `NoRecords`; `Stopped`.
-pub fn records(
+/// Returns an I/O error, `PendingGuard` if the path is not part of a log, `NoRecords` or `RestoreError`.
+pub fn scan_records(
     fs: &dyn FileSystem,
     path: &Path,
     query: &Query,
     sink: RecordSink<'_>,
     progress: Progress<'_>,
 ) -> Result<(), OfflineError> {
-    let mut walk = Walk { fs, query: query.clone(), sink, progress, endings: None };
+    let mut scanner = RecordScanner { fs, query: query.clone(), sink, progress, markers: None };
     match classify(fs, path)? {
-        Subject::SegmentFile(name) if name.kind == FileKind::ProducerSnapshot => {
-            // It sums up what was written before.
-            walk.query.to = Some(query.to.map_or(name.base, |to| to.min(name.base)));
-            walk.partition(folder_of(path))
+        PathKind::SegmentFile(name) if name.kind == FileKind::ProducerSnapshot => {
+            // A producer snapshot covers the records before its offset, so scan those.
+            scanner.query.to = Some(query.to.map_or(name.base, |to| to.min(name.base)));
+            scanner.scan_partition(parent_dir(path))
         }
-        Subject::SegmentFile(name) => {
-            // An index leads into its segment.
+        PathKind::SegmentFile(name) => {
+            // For an index, scan the segment that it belongs to.
             let log = SegmentFileName { kind: FileKind::Log, ..name }.text();
-            walk.segment(&path.with_file_name(log))
+            scanner.scan_segment(&path.with_file_name(log))
         }
-        Subject::CutOff(_) => walk.segment(path),
-        Subject::Partition => walk.partition(path),
-        Subject::DataDirectory => partitions_of(fs, path)?.iter().try_for_each(|dir| {
-            let done = walk.partition(dir);
-            walk.give_finding(among_others(done)?)
+        PathKind::CutOff(_) => scanner.scan_segment(path),
+        PathKind::Partition => scanner.scan_partition(path),
+        PathKind::DataDirectory => partition_dirs(fs, path)?.iter().try_for_each(|dir| {
+            let result = scanner.scan_partition(dir);
+            scanner.emit_finding(io_error_to_finding(result)?)
         }),
         _ => Err(OfflineError::NoRecords { path: path.to_owned() }),
     }
 }
 
-struct Walk<'a> {
+struct RecordScanner<'a> {
     fs: &'a dyn FileSystem,
     query: Query,
     sink: RecordSink<'a>,
     progress: Progress<'a>,
-    /// Of the partition whose folder this is, once a record was in a transaction.
-    endings: Option<(PathBuf, Endings)>,
+    /// A partition directory and its transaction markers, loaded at the first transactional record.
+    markers: Option<(PathBuf, TxnMarkers)>,
 }
 
-impl Walk<'_> {
-    fn give(&mut self, item: RecordItem) -> Result<(), OfflineError> {
+impl RecordScanner<'_> {
+    fn emit(&mut self, item: RecordItem) -> Result<(), OfflineError> {
         match (self.sink)(item) {
             ControlFlow::Continue(()) => Ok(()),
             ControlFlow::Break(()) => Err(OfflineError::Stopped),
         }
     }
 
-    fn give_finding(&mut self, finding: Option<Finding>) -> Result<(), OfflineError> {
-        finding.map_or(Ok(()), |finding| self.give(RecordItem::Finding(finding)))
+    fn emit_finding(&mut self, finding: Option<Finding>) -> Result<(), OfflineError> {
+        finding.map_or(Ok(()), |finding| self.emit(RecordItem::Finding(finding)))
     }
 
-    fn fate(&mut self, path: &Path, record: &FoundRecord) -> Result<Fate, OfflineError> {
+    fn txn_outcome(
+        &mut self,
+        path: &Path,
+        record: &OwnedRecord,
+    ) -> Result<TxnOutcome, OfflineError> {
         if !record.is_transactional || record.control.is_some() {
-            return Ok(Fate::Kept);
+            return Ok(TxnOutcome::Committed);
         }
-        let dir = folder_of(path);
-        let endings = match &mut self.endings {
-            Some((of, endings)) if *of == *dir => endings,
-            slot => &mut slot.insert((dir.to_owned(), Endings::read(self.fs, dir)?)).1,
+        let dir = parent_dir(path);
+        let markers = match &mut self.markers {
+            Some((cached_dir, markers)) if *cached_dir == *dir => markers,
+            slot => &mut slot.insert((dir.to_owned(), TxnMarkers::read(self.fs, dir)?)).1,
         };
-        Ok(endings.of(record.producer_id, record.offset))
+        Ok(markers.outcome(record.producer_id, record.offset))
     }
 
-    fn partition(&mut self, dir: &Path) -> Result<(), OfflineError> {
+    fn scan_partition(&mut self, dir: &Path) -> Result<(), OfflineError> {
         let files = PartitionFiles::list(self.fs, dir)?;
         let logs: Vec<(Offset, u64)> = files.logs().collect();
         for (index, (base, bytes)) in logs.iter().enumerate() {
             let next = logs.get(index + 1).map(|next| next.0);
             let before = self.query.from.is_some_and(|from| next.is_some_and(|next| next <= from));
             if before || self.query.to.is_some_and(|to| *base >= to) {
-                advance(self.progress, *bytes)?;
+                report_progress(self.progress, *bytes)?;
                 continue;
             }
-            let done = self.segment(&files.path(*base, FileKind::Log));
-            self.give_finding(among_others(done)?)?;
+            let result = self.scan_segment(&files.path(*base, FileKind::Log));
+            self.emit_finding(io_error_to_finding(result)?)?;
         }
         Ok(())
     }
 
-    fn segment(&mut self, path: &Path) -> Result<(), OfflineError> {
-        self.give(RecordItem::Partition(partition_of(path)))?;
-        for walked in SegmentWalk::open(self.fs, path)? {
-            let batch = match walked {
-                Walked::Batch(batch) => batch,
-                Walked::Finding(finding) => {
-                    self.give_finding(Some(finding))?;
+    fn scan_segment(&mut self, path: &Path) -> Result<(), OfflineError> {
+        self.emit(RecordItem::Partition(partition_of(path)))?;
+        for scanned in SegmentScanner::open(self.fs, path)? {
+            let batch = match scanned {
+                ScanItem::Batch(batch) => batch,
+                ScanItem::Finding(finding) => {
+                    self.emit_finding(Some(finding))?;
                     continue;
                 }
             };
-            advance(self.progress, batch.stored)?;
+            report_progress(self.progress, batch.stored_bytes)?;
             if !self.query.may_match(&batch.header) {
                 continue;
             }
-            let finding = batch_records(path, &batch, |record| {
+            let finding = for_each_record(path, &batch, |record| {
                 if !self.query.matches(record) {
                     return Ok(());
                 }
-                let record = found(&batch.header, record);
-                let fate = self.fate(path, &record)?;
-                self.give(RecordItem::Record(record, fate))
+                let record = to_owned_record(&batch.header, record);
+                let outcome = self.txn_outcome(path, &record)?;
+                self.emit(RecordItem::Record(record, outcome))
             })?;
-            self.give_finding(finding)?;
+            self.emit_finding(finding)?;
         }
         Ok(())
     }
 }
 
-/// Hands every record of a batch to `each`; answers what is wrong with the batch, which ends it.
-pub(super) fn batch_records(
+/// Calls `each` with every record of a batch. Stops at the first problem in the batch and returns it as a
+/// finding.
+pub(super) fn for_each_record(
     path: &Path,
     batch: &SegmentBatch,
     mut each: impl FnMut(&Record<'_>) -> Result<(), OfflineError>,
@@ -218,7 +224,7 @@ pub(super) fn batch_records(
     };
     let parsed = Batch::parse(&bytes).ok().filter(|batch| batch.check_crc().is_ok());
     let Some(parsed) = parsed else { return finding(FindingKind::Crc { position, offset }) };
-    let records = match parsed.records(RECORDS_BYTES_MAX) {
+    let records = match parsed.records(MAX_DECOMPRESSED_BYTES) {
         Ok(records) => records,
         Err(fault) => return finding(FindingKind::Compression { position, offset, fault }),
     };
@@ -239,8 +245,8 @@ pub(super) fn batch_records(
     Ok(None)
 }
 
-pub(super) fn found(header: &BatchHeader, record: &Record<'_>) -> FoundRecord {
-    let own = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
+pub(super) fn to_owned_record(header: &BatchHeader, record: &Record<'_>) -> OwnedRecord {
+    let copy = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
     let sequence = match header.base_sequence {
         none @ ..0 => none,
         first => ottla_protocol::records::increment_sequence(first, record.offset_delta),
@@ -248,12 +254,12 @@ pub(super) fn found(header: &BatchHeader, record: &Record<'_>) -> FoundRecord {
     let headers = record
         .headers()
         .filter_map(Result::ok)
-        .map(|(key, value)| (String::from_utf8_lossy(key).into_owned(), value.map(own)));
-    FoundRecord {
+        .map(|(key, value)| (String::from_utf8_lossy(key).into_owned(), value.map(copy)));
+    OwnedRecord {
         offset: record.offset,
         timestamp: record.timestamp,
-        key: record.key.map(own),
-        value: record.value.map(own),
+        key: record.key.map(copy),
+        value: record.value.map(copy),
         headers: headers.collect(),
         leader_epoch: header.leader_epoch,
         producer_id: header.producer_id,

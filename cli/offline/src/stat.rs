@@ -1,7 +1,7 @@
-//! Sums over a partition: what `ottla log stat` shows.
+//! Computes partition statistics, for `ottla log stat`.
 //!
-//! Owns: counting, of what matches its CRC or is told of. Never: expands records: headers say how
-//! many there are.
+//! Every counted batch either matches its CRC or is reported as a finding. Records are never decompressed,
+//! because the batch headers have the counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 use ottla_protocol::model::{Offset, ProducerId, Timestamp, TopicPartition, Uuid};
 use ottla_protocol::records::{BatchHeader, HEADER};
 
-use super::dump::{Depth, Item, decode_small, dump};
+use super::dump::{Depth, Item, decode_metadata_file, dump};
 use super::{
-    Finding, FindingKind, OfflineError, PartitionFiles, Progress, SegmentBatch, SegmentWalk,
-    Subject, Walked, advance, among_others, classify, partition_of, partitions_of,
+    Finding, FindingKind, OfflineError, PartitionFiles, PathKind, Progress, ScanItem, SegmentBatch,
+    SegmentScanner, classify, io_error_to_finding, partition_dirs, partition_of, report_progress,
 };
 use ottla_storage::file_name::{FileKind, SegmentFileName};
 use ottla_storage::fs::FileSystem;
 
-/// Batches of one compression codec.
+/// Totals for the batches of one compression codec.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CodecStat {
     pub batches: u64,
@@ -27,7 +27,7 @@ pub struct CodecStat {
     pub payload_bytes: u64,
 }
 
-/// What a partition, or one file of it, holds.
+/// Statistics of a partition, or of one of its files.
 #[derive(Debug, Default)]
 pub struct PartitionStat {
     pub path: PathBuf,
@@ -36,7 +36,7 @@ pub struct PartitionStat {
     pub segments: u64,
     pub log_bytes: u64,
     pub index_bytes: u64,
-    /// Base of the first batch; `None` without any.
+    /// The base offset of the first batch, or `None` if there are no batches.
     pub first_offset: Option<Offset>,
     /// The offset after the last batch.
     pub next_offset: Offset,
@@ -52,17 +52,17 @@ pub struct PartitionStat {
     pub min_leader_epoch: Option<i32>,
     pub max_leader_epoch: Option<i32>,
     pub producers: BTreeSet<ProducerId>,
-    /// By the codec's name; `unknown` for ids that no codec has.
+    /// Keyed by codec name, with `unknown` for invalid codec ids.
     pub codecs: BTreeMap<&'static str, CodecStat>,
     pub findings: Vec<Finding>,
 }
 
 impl PartitionStat {
-    fn of(path: &Path) -> Self {
+    fn new(path: &Path) -> Self {
         Self { path: path.to_owned(), partition: partition_of(path), ..Self::default() }
     }
 
-    fn add(&mut self, header: &BatchHeader) {
+    fn add_batch(&mut self, header: &BatchHeader) {
         let size = header.size() as u64;
         let records = u64::try_from(header.records_count).unwrap_or(0);
         self.first_offset.get_or_insert(header.base_offset);
@@ -82,7 +82,7 @@ impl PartitionStat {
         let epoch = header.leader_epoch.0;
         self.min_leader_epoch = Some(self.min_leader_epoch.map_or(epoch, |min| min.min(epoch)));
         self.max_leader_epoch = Some(self.max_leader_epoch.map_or(epoch, |max| max.max(epoch)));
-        // With a delete horizon the base timestamp is that, and none of a record's.
+        // If the batch has a delete horizon, the base timestamp holds that instead of a record's timestamp.
         if header.delete_horizon().is_none() && header.base_timestamp > Timestamp::NONE {
             let first = header.base_timestamp;
             self.min_timestamp = Some(self.min_timestamp.map_or(first, |min| min.min(first)));
@@ -95,8 +95,8 @@ impl PartitionStat {
         codec.payload_bytes += size.saturating_sub(HEADER as u64);
     }
 
-    /// Offsets that an entry names.
-    fn cover(&mut self, first: Offset, last: Offset) {
+    /// Extends the offset range to include the offsets of an index entry.
+    fn include_offsets(&mut self, first: Offset, last: Offset) {
         self.first_offset = Some(self.first_offset.map_or(first, |known| known.min(first)));
         self.next_offset = self.next_offset.max(last.next());
     }
@@ -107,8 +107,8 @@ impl PartitionStat {
         progress: Progress<'_>,
     ) -> Result<(), OfflineError> {
         let files = PartitionFiles::list(fs, &self.path)?;
-        for (path, subject) in files.small.iter().cloned() {
-            match decode_small(fs, &path, subject)? {
+        for (path, path_kind) in files.metadata_files.iter().cloned() {
+            match decode_metadata_file(fs, &path, path_kind)? {
                 Ok(items) => {
                     let id = |item| if let Item::TopicId(id) = item { Some(id) } else { None };
                     self.topic_id = self.topic_id.or_else(|| items.into_iter().find_map(id));
@@ -119,8 +119,8 @@ impl PartitionStat {
         for (base, kinds) in &files.segments {
             for (kind, bytes) in kinds {
                 if *kind == FileKind::Log {
-                    let done = self.walk(fs, &files.path(*base, *kind), progress);
-                    self.findings.extend(among_others(done)?);
+                    let result = self.scan_segment(fs, &files.path(*base, *kind), progress);
+                    self.findings.extend(io_error_to_finding(result)?);
                 } else {
                     self.index_bytes += bytes;
                 }
@@ -129,38 +129,38 @@ impl PartitionStat {
         Ok(())
     }
 
-    fn walk(
+    fn scan_segment(
         &mut self,
         fs: &dyn FileSystem,
         path: &Path,
         progress: Progress<'_>,
     ) -> Result<(), OfflineError> {
         self.segments += 1;
-        for walked in SegmentWalk::open(fs, path)? {
-            match walked {
-                Walked::Batch(batch) => {
-                    advance(progress, batch.stored)?;
+        for scanned in SegmentScanner::open(fs, path)? {
+            match scanned {
+                ScanItem::Batch(batch) => {
+                    report_progress(progress, batch.stored_bytes)?;
                     let bytes = batch.read().map_err(OfflineError::io(path))?;
                     if !SegmentBatch::crc_matches(&bytes) {
                         let (position, offset) = (batch.position, batch.header.base_offset);
                         let kind = FindingKind::Crc { position, offset };
                         self.findings.push(Finding { path: path.to_owned(), kind });
                     }
-                    self.log_bytes += batch.stored;
-                    self.add(&batch.header);
+                    self.log_bytes += batch.stored_bytes;
+                    self.add_batch(&batch.header);
                 }
-                Walked::Finding(finding) => self.findings.push(finding),
+                ScanItem::Finding(finding) => self.findings.push(finding),
             }
         }
         Ok(())
     }
 }
 
-/// Sums up every partition at a path, each handed over when it is done.
+/// Computes the statistics of every partition at `path`, and calls `each` as each partition completes.
 ///
 /// # Errors
-/// The disk's, `Unknown` for what is nothing of a log, `NoRecords` for what says nothing of any,
-/// `Stopped`.
+/// Returns an I/O error, `PendingGuard` if the path is not part of a log, `NoRecords` if the file describes
+/// no records, or `RestoreError`.
 pub fn stat(
     fs: &dyn FileSystem,
     path: &Path,
@@ -168,51 +168,52 @@ pub fn stat(
     progress: Progress<'_>,
 ) -> Result<(), OfflineError> {
     match classify(fs, path)? {
-        Subject::SegmentFile(SegmentFileName { kind: FileKind::Log, .. }) | Subject::CutOff(_) => {
-            let mut stat = PartitionStat::of(path);
-            stat.walk(fs, path, progress)?;
+        PathKind::SegmentFile(SegmentFileName { kind: FileKind::Log, .. })
+        | PathKind::CutOff(_) => {
+            let mut stat = PartitionStat::new(path);
+            stat.scan_segment(fs, path, progress)?;
             each(stat);
         }
-        Subject::Partition => {
-            let mut stat = PartitionStat::of(path);
+        PathKind::Partition => {
+            let mut stat = PartitionStat::new(path);
             stat.partition(fs, progress)?;
             each(stat);
         }
-        Subject::DataDirectory => {
-            for dir in partitions_of(fs, path)? {
-                let mut stat = PartitionStat::of(&dir);
-                let done = stat.partition(fs, progress);
-                stat.findings.extend(among_others(done)?);
+        PathKind::DataDirectory => {
+            for dir in partition_dirs(fs, path)? {
+                let mut stat = PartitionStat::new(&dir);
+                let result = stat.partition(fs, progress);
+                stat.findings.extend(io_error_to_finding(result)?);
                 each(stat);
             }
         }
-        Subject::SegmentFile(name) => each(beside(fs, path, name.kind, progress)?),
+        PathKind::SegmentFile(name) => each(stat_index_or_snapshot(fs, path, name.kind, progress)?),
         _ => return Err(OfflineError::NoRecords { path: path.to_owned() }),
     }
     Ok(())
 }
 
-/// An index or a snapshot: the offsets its entries name, its producers.
-fn beside(
+/// Computes the statistics of an index or producer snapshot: the offsets and producers in its entries.
+fn stat_index_or_snapshot(
     fs: &dyn FileSystem,
     path: &Path,
     kind: FileKind,
     progress: Progress<'_>,
 ) -> Result<PartitionStat, OfflineError> {
-    let mut stat = PartitionStat::of(path);
+    let mut stat = PartitionStat::new(path);
     if kind != FileKind::ProducerSnapshot {
         stat.index_bytes = super::total_bytes(fs, path)?;
     }
     let mut sink = |item: Item| {
         match item {
-            Item::OffsetEntry { offset, .. } => stat.cover(offset, offset),
+            Item::OffsetEntry { offset, .. } => stat.include_offsets(offset, offset),
             Item::TimeEntry { timestamp, offset } => {
-                stat.cover(offset, offset);
+                stat.include_offsets(offset, offset);
                 stat.min_timestamp.get_or_insert(timestamp);
                 stat.max_timestamp = stat.max_timestamp.max(Some(timestamp));
             }
             Item::AbortedTransaction(aborted) => {
-                stat.cover(aborted.first_offset, aborted.last_offset);
+                stat.include_offsets(aborted.first_offset, aborted.last_offset);
                 stat.producers.insert(aborted.producer_id);
             }
             Item::Producer { id, .. } => {

@@ -1,4 +1,4 @@
-//! A real Kafka's files, read, summed up, checked; and what damage does to that.
+//! Tests reading, statistics and verification on files written by Apache Kafka, both intact and corrupted.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -6,8 +6,8 @@ use std::sync::Arc;
 use ottla_protocol::model::{ProducerId, Timestamp, TopicPartition};
 
 use super::dump::{CrcState, Depth, Item, dump};
-use super::internal::{InternalDecoder, Value};
-use super::records::{Control, FoundRecord, Query, RecordItem, records};
+use super::internal_topics::{InternalDecoder, Value};
+use super::records::{Control, OwnedRecord, Query, RecordItem, scan_records};
 use super::stat::{PartitionStat, stat};
 use super::verify::verify;
 use super::*;
@@ -15,28 +15,28 @@ use ottla_storage::file_name::{FileKind, SegmentFileName};
 use ottla_storage::fs::sim::SimRandom;
 use ottla_storage::fs::{FileSystem, MemoryFileSystem, OpenMode, OsFileSystem};
 
-mod folders;
+mod directories;
 
-fn silent() -> impl FnMut(u64) -> ControlFlow<()> {
+fn no_progress() -> impl FnMut(u64) -> ControlFlow<()> {
     |_| ControlFlow::Continue(())
 }
 
-/// Files that a real Kafka wrote.
-fn oracle_records() -> PathBuf {
+/// The directory with files that Apache Kafka wrote.
+fn fixtures_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../storage/tests/records")
 }
 
-fn kafkas(name: &str) -> PathBuf {
-    oracle_records().join(name)
+fn kafka_fixture(name: &str) -> PathBuf {
+    fixtures_dir().join(name)
 }
 
-fn all_records(path: &Path, query: &Query) -> Vec<FoundRecord> {
+fn all_records(path: &Path, query: &Query) -> Vec<OwnedRecord> {
     let (found, findings) = records_and_findings(path, query);
     assert!(findings.is_empty(), "{findings:?}");
     found
 }
 
-fn records_and_findings(path: &Path, query: &Query) -> (Vec<FoundRecord>, Vec<Finding>) {
+fn records_and_findings(path: &Path, query: &Query) -> (Vec<OwnedRecord>, Vec<Finding>) {
     let (mut found, mut findings) = (Vec::new(), Vec::new());
     let mut sink = |item| {
         match item {
@@ -46,7 +46,7 @@ fn records_and_findings(path: &Path, query: &Query) -> (Vec<FoundRecord>, Vec<Fi
         }
         ControlFlow::Continue(())
     };
-    records(&OsFileSystem::new(), path, query, &mut sink, &mut silent()).unwrap();
+    scan_records(&OsFileSystem::new(), path, query, &mut sink, &mut no_progress()).unwrap();
     (found, findings)
 }
 
@@ -56,15 +56,15 @@ fn all_items(fs: &dyn FileSystem, path: &Path) -> Vec<Item> {
         items.push(item);
         ControlFlow::Continue(())
     };
-    dump(fs, path, Depth::Records, &mut sink, &mut silent()).unwrap();
+    dump(fs, path, Depth::Records, &mut sink, &mut no_progress()).unwrap();
     items
 }
 
 #[test]
-fn kafkas_own_logs_are_without_damage() {
+fn logs_written_by_kafka_pass_verification() {
     let fs = OsFileSystem::new();
-    for entry in fs.list(&oracle_records()).unwrap() {
-        let path = kafkas(&entry.name);
+    for entry in fs.list(&fixtures_dir()).unwrap() {
+        let path = kafka_fixture(&entry.name);
         if !path.is_dir() {
             continue;
         }
@@ -90,32 +90,32 @@ fn kafkas_own_logs_are_without_damage() {
 }
 
 #[test]
-fn paths_are_told_apart() {
+fn paths_are_classified() {
     let fs = OsFileSystem::new();
-    let is = |name: &str| classify(&fs, &kafkas(name));
-    assert_eq!(is("transactions-0").unwrap(), Subject::Partition);
-    assert_eq!(is("data-directory").unwrap(), Subject::DataDirectory);
-    assert_eq!(is("").unwrap(), Subject::DataDirectory, "it holds partitions");
+    let is = |name: &str| classify(&fs, &kafka_fixture(name));
+    assert_eq!(is("transactions-0").unwrap(), PathKind::Partition);
+    assert_eq!(is("data-directory").unwrap(), PathKind::DataDirectory);
+    assert_eq!(is("").unwrap(), PathKind::DataDirectory, "it holds partitions");
     let log = SegmentFileName::live(Offset(0), FileKind::Log);
     let path = format!("transactions-0/{}", log.text());
-    assert_eq!(is(&path).unwrap(), Subject::SegmentFile(log));
-    assert_eq!(is("transactions-0/leader-epoch-checkpoint").unwrap(), Subject::LeaderEpochs);
+    assert_eq!(is(&path).unwrap(), PathKind::SegmentFile(log));
+    assert_eq!(is("transactions-0/leader-epoch-checkpoint").unwrap(), PathKind::LeaderEpochs);
     assert!(matches!(is("README.md"), Err(OfflineError::Unknown { .. })));
     assert!(matches!(is("absent"), Err(OfflineError::Io { .. })));
-    let partition = partition_of(&kafkas(&path)).unwrap();
+    let partition = partition_of(&kafka_fixture(&path)).unwrap();
     assert_eq!(partition, TopicPartition::new("transactions", 0));
 }
 
 #[test]
-fn sums_are_those_of_kafkas_dump() {
+fn statistics_match_kafkas_dump() {
     let fs = OsFileSystem::new();
     let mut stats: Vec<PartitionStat> = Vec::new();
     for name in ["indexed-0", "codec-zstd-0", "transactions-0"] {
-        stat(&fs, &kafkas(name), &mut |stat| stats.push(stat), &mut silent()).unwrap();
+        stat(&fs, &kafka_fixture(name), &mut |stat| stats.push(stat), &mut no_progress()).unwrap();
     }
     let [indexed, zstd, transactions] = &stats[..] else { panic!("three partitions") };
     for (stat, name) in stats.iter().zip(["indexed-0", "codec-zstd-0", "transactions-0"]) {
-        let text = std::fs::read_to_string(kafkas(name).join("dump.txt")).unwrap();
+        let text = std::fs::read_to_string(kafka_fixture(name).join("dump.txt")).unwrap();
         let batches = text.lines().filter(|line| line.starts_with("baseOffset: ")).count();
         assert_eq!(stat.batches, batches as u64, "{name}");
         assert!(stat.topic_id.is_some() && stat.findings.is_empty());
@@ -128,8 +128,8 @@ fn sums_are_those_of_kafkas_dump() {
 }
 
 #[test]
-fn queries_narrow_down() {
-    let path = kafkas("indexed-0");
+fn queries_filter_records() {
+    let path = kafka_fixture("indexed-0");
     let all = all_records(&path, &Query::default());
     assert_eq!(all.len(), 120);
     let offsets = |query: &Query| -> Vec<i64> {
@@ -153,7 +153,7 @@ fn queries_narrow_down() {
 
 #[test]
 fn transactions_show_their_markers_and_aborted_ranges() {
-    let path = kafkas("transactions-0");
+    let path = kafka_fixture("transactions-0");
     let records = all_records(&path, &Query::default());
     let commits = records.iter().filter(|r| matches!(r.control, Some(Control::Commit { .. })));
     let aborts = records.iter().filter(|r| matches!(r.control, Some(Control::Abort { .. })));
@@ -170,21 +170,21 @@ fn transactions_show_their_markers_and_aborted_ranges() {
 }
 
 #[test]
-fn internal_topics_are_decoded_whole() {
+fn internal_topics_are_fully_decoded() {
     let decoder = InternalDecoder::new();
     let mut names = std::collections::BTreeSet::new();
-    for (folder, topic) in [
+    for (dir, topic) in [
         ("__consumer_offsets-4", "__consumer_offsets"),
         ("__consumer_offsets-7", "__consumer_offsets"),
         ("__transaction_state-7", "__transaction_state"),
         ("__share_group_state-6", "__share_group_state"),
     ] {
-        for record in all_records(&kafkas(folder), &Query::default()) {
+        for record in all_records(&kafka_fixture(dir), &Query::default()) {
             if record.control.is_some() {
                 continue;
             }
             let decoded = decoder.decode(topic, record.key.as_deref(), record.value.as_deref());
-            let decoded = decoded.unwrap_or_else(|| panic!("{folder} {record:?}"));
+            let decoded = decoded.unwrap_or_else(|| panic!("{dir} {record:?}"));
             assert_eq!(decoded.value.is_some(), record.value.is_some());
             if decoded.name == "OffsetCommit"
                 && let Some(value) = &decoded.value
@@ -203,17 +203,17 @@ fn internal_topics_are_decoded_whole() {
     assert_eq!(decoder.decode("__consumer_offsets", Some(b"\0\x01\x7f"), None), None);
 }
 
-/// One partition of Kafka's in memory, to be damaged.
-fn copy(name: &str) -> (Arc<MemoryFileSystem>, PathBuf) {
+/// Copies one of Kafka's partitions into memory, where a test can corrupt it.
+fn copy_to_memory(name: &str) -> (Arc<MemoryFileSystem>, PathBuf) {
     let fs = Arc::new(MemoryFileSystem::new());
     let to = Path::new("/").join(name);
     fs.create_dir_all(&to).unwrap();
     let os = OsFileSystem::new();
-    for entry in os.list(&kafkas(name)).unwrap() {
+    for entry in os.list(&kafka_fixture(name)).unwrap() {
         if entry.name == "dump.txt" {
             continue;
         }
-        let bytes = std::fs::read(kafkas(name).join(&entry.name)).unwrap();
+        let bytes = std::fs::read(kafka_fixture(name).join(&entry.name)).unwrap();
         write(&*fs, &to.join(&entry.name), &bytes);
     }
     (fs, to)
@@ -231,41 +231,40 @@ fn read(fs: &dyn FileSystem, path: &Path) -> Vec<u8> {
 
 #[test]
 fn every_flipped_byte_of_a_log_is_found() {
-    let (fs, dir) = copy("transactions-0");
+    let (fs, dir) = copy_to_memory("transactions-0");
     let log = dir.join(SegmentFileName::live(Offset(0), FileKind::Log).text());
     let good = read(&*fs, &log);
     for at in 0..good.len() {
         let mut bad = good.clone();
         bad[at] ^= 0x10;
         write(&*fs, &log, &bad);
-        let report = verify(&*fs, &dir, &mut silent()).unwrap();
-        // The leader epoch is under no checksum, and 16 is a fine epoch to go up to in the last
-        // batch.
-        let epoch_of_last = bad.len() - at > 61 && report.worst().is_none();
-        let worst = report.worst();
+        let report = verify(&*fs, &dir, &mut no_progress()).unwrap();
+        // The CRC does not cover the leader epoch, and an increase to 16 in the last batch is valid.
+        let epoch_of_last = bad.len() - at > 61 && report.max_severity().is_none();
+        let worst = report.max_severity();
         assert!(worst >= Some(Severity::Repairable) || epoch_of_last, "byte {at}: {worst:?}");
     }
 }
 
 #[test]
-fn damage_in_the_middle_and_a_torn_end_are_two_things() {
-    let (fs, dir) = copy("codec-none-0");
+fn corruption_in_the_middle_is_distinguished_from_a_torn_tail() {
+    let (fs, dir) = copy_to_memory("codec-none-0");
     let log = dir.join(SegmentFileName::live(Offset(0), FileKind::Log).text());
     let good = read(&*fs, &log);
     write(&*fs, &log, &good[..good.len() - 1]);
-    let report = verify(&*fs, &dir, &mut silent()).unwrap();
-    assert_eq!(report.worst(), Some(Severity::Repairable));
+    let report = verify(&*fs, &dir, &mut no_progress()).unwrap();
+    assert_eq!(report.max_severity(), Some(Severity::Repairable));
     assert!(report.findings.iter().any(|f| matches!(f.kind, FindingKind::TornTail { .. })));
 
-    let (fs, dir) = copy("indexed-0");
+    let (fs, dir) = copy_to_memory("indexed-0");
     let log = dir.join(SegmentFileName::live(Offset(0), FileKind::Log).text());
     let mut bad = read(&*fs, &log);
-    let first = SegmentWalk::open(&*fs, &log).unwrap().next().unwrap();
-    let Walked::Batch(first) = first else { panic!("a batch") };
+    let first = SegmentScanner::open(&*fs, &log).unwrap().next().unwrap();
+    let ScanItem::Batch(first) = first else { panic!("a batch") };
     let second = first.position as usize + first.header.size();
     bad[second + 8..second + 12].fill(255);
     write(&*fs, &log, &bad);
-    let report = verify(&*fs, &dir, &mut silent()).unwrap();
+    let report = verify(&*fs, &dir, &mut no_progress()).unwrap();
     let frame = report.findings.iter().find_map(|finding| match finding.kind {
         FindingKind::Frame { position, resumes, from, to, .. } => {
             Some((position, resumes, from, to))
@@ -279,7 +278,7 @@ fn damage_in_the_middle_and_a_torn_end_are_two_things() {
 
 #[test]
 fn damaged_indexes_are_found() {
-    let (fs, dir) = copy("indexed-0");
+    let (fs, dir) = copy_to_memory("indexed-0");
     for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
         let path = dir.join(SegmentFileName::live(Offset(0), kind).text());
         let good = read(&*fs, &path);
@@ -289,57 +288,59 @@ fn damaged_indexes_are_found() {
             let mut bad = good.clone();
             bad[at] ^= 1;
             write(&*fs, &path, &bad);
-            found += usize::from(verify(&*fs, &dir, &mut silent()).unwrap().worst().is_some());
+            found += usize::from(
+                verify(&*fs, &dir, &mut no_progress()).unwrap().max_severity().is_some(),
+            );
         }
-        // An offset that is off by little may still lead where it should.
+        // An entry with a slightly wrong offset may still point to the right batch.
         assert!(found * 3 > good.len() * 2, "{kind:?}: {found} of {}", good.len());
         write(&*fs, &path, &good);
         fs.remove_file(&path).unwrap();
-        let report = verify(&*fs, &dir, &mut silent()).unwrap();
+        let report = verify(&*fs, &dir, &mut no_progress()).unwrap();
         assert!(report.findings.iter().any(|f| matches!(f.kind, FindingKind::Missing)));
         write(&*fs, &path, &good);
     }
 }
 
-/// One that names too late an end hides aborted transactions from readers.
+/// An entry whose end offset is too high hides aborted transactions from consumers.
 #[test]
-fn a_wrong_entry_of_a_transaction_is_found() {
-    let (fs, dir) = copy("transactions-0");
+fn a_wrong_transaction_index_entry_is_found() {
+    let (fs, dir) = copy_to_memory("transactions-0");
     let path = dir.join(SegmentFileName::live(Offset(3), FileKind::TransactionIndex).text());
     let good = read(&*fs, &path);
-    // Behind the version: producer, first and last offset, last stable offset.
+    // The fields after the version: producer id, first offset, last offset and last stable offset.
     for at in 2..34 {
         let mut bad = good.clone();
         bad[at] ^= 0x10;
         write(&*fs, &path, &bad);
-        let report = verify(&*fs, &dir, &mut silent()).unwrap();
+        let report = verify(&*fs, &dir, &mut no_progress()).unwrap();
         let wrong = |f: &Finding| matches!(f.kind, FindingKind::TransactionEntry { entry: 0, .. });
         assert!(report.findings.iter().any(wrong), "byte {at}");
-        assert_eq!(report.worst(), Some(Severity::Rot));
+        assert_eq!(report.max_severity(), Some(Severity::BitRot));
     }
 }
 
 #[test]
-fn an_aborted_transaction_that_no_entry_names_is_found() {
-    let (fs, dir) = copy("transactions-0");
+fn an_aborted_transaction_without_an_index_entry_is_found() {
+    let (fs, dir) = copy_to_memory("transactions-0");
     let name = |kind| dir.join(SegmentFileName::live(Offset(3), kind).text());
     let path = name(FileKind::TransactionIndex);
     let good = read(&*fs, &path);
-    let unnamed = || {
-        let report = verify(&*fs, &dir, &mut silent()).unwrap();
-        let is_one = |f: &&Finding| matches!(f.kind, FindingKind::TransactionUnnamed { .. });
+    let unindexed = || {
+        let report = verify(&*fs, &dir, &mut no_progress()).unwrap();
+        let is_one = |f: &&Finding| matches!(f.kind, FindingKind::TransactionUnindexed { .. });
         let found = report.findings.iter().filter(is_one).map(|f| f.path.clone()).next();
-        assert_eq!(found.is_some(), report.worst() == Some(Severity::Rot), "{report:?}");
+        assert_eq!(found.is_some(), report.max_severity() == Some(Severity::BitRot), "{report:?}");
         found
     };
-    assert_eq!(unnamed(), None);
+    assert_eq!(unindexed(), None);
     for len in [good.len() - 34, good.len() - 1, 0] {
         write(&*fs, &path, &good[..len]);
-        assert_eq!(unnamed(), Some(path.clone()), "{len}");
+        assert_eq!(unindexed(), Some(path.clone()), "{len}");
     }
     fs.remove_file(&path).unwrap();
-    assert_eq!(unnamed(), Some(path));
-    // Kafka's cleaner takes the records first, then the entry, and the marker last.
+    assert_eq!(unindexed(), Some(path));
+    // Kafka's log cleaner removes the records first, then the index entry, and the marker last.
     let bytes = read(&*fs, &name(FileKind::Log));
     let batches = ottla_protocol::records::BatchIter::new(&bytes).map(Result::unwrap);
     let markers = batches.filter(|batch| batch.header().attributes.is_control());
@@ -348,14 +349,14 @@ fn an_aborted_transaction_that_no_entry_names_is_found() {
     for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
         write(&*fs, &name(kind), &[]);
     }
-    assert_eq!(unnamed(), None);
+    assert_eq!(unindexed(), None);
 }
 
-/// A running Kafka makes its active indexes at full size.
+/// A running Kafka preallocates its active indexes at full size.
 #[test]
-fn preallocated_indexes_are_no_damage() {
+fn preallocated_indexes_are_valid() {
     for written in [true, false] {
-        let (fs, dir) = copy("indexed-0");
+        let (fs, dir) = copy_to_memory("indexed-0");
         let names: Vec<String> = fs.list(&dir).unwrap().into_iter().map(|e| e.name).collect();
         for name in names.iter().filter(|name| name.ends_with("index")) {
             let file = fs.open(&dir.join(name), OpenMode::ReadWrite).unwrap();
@@ -370,7 +371,7 @@ fn preallocated_indexes_are_no_damage() {
 }
 
 #[test]
-fn nothing_on_a_disk_makes_it_panic() {
+fn random_file_contents_cause_no_panic() {
     let mut random = SimRandom::new(5);
     let mut names: Vec<String> =
         FileKind::ALL.map(|kind| SegmentFileName::live(Offset(7), kind).text()).to_vec();
@@ -383,41 +384,41 @@ fn nothing_on_a_disk_makes_it_panic() {
         for name in &names {
             let len = random.below(400) as usize;
             let mut bytes: Vec<u8> = (0..len).map(|_| random.next() as u8).collect();
-            // Some that get past the first checks.
+            // Give some files a header that passes the first checks.
             if len > 16 && seed % 2 == 0 {
                 bytes[0..12].copy_from_slice(&[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 60]);
                 bytes[16] = 2;
             }
             write(&fs, &dir.join(name), &bytes);
         }
-        let report = verify(&fs, dir, &mut silent()).unwrap();
+        let report = verify(&fs, dir, &mut no_progress()).unwrap();
         assert!(!report.findings.is_empty());
         all_items(&fs, dir);
-        stat(&fs, dir, &mut |_| {}, &mut silent()).unwrap();
+        stat(&fs, dir, &mut |_| {}, &mut no_progress()).unwrap();
     }
 }
 
 #[test]
-fn a_walk_can_be_stopped() {
+fn a_scan_can_be_stopped() {
     let mut calls = 0;
     let mut progress = |_| {
         calls += 1;
         if calls == 3 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
-    let result = verify(&OsFileSystem::new(), &kafkas("indexed-0"), &mut progress);
+    let result = verify(&OsFileSystem::new(), &kafka_fixture("indexed-0"), &mut progress);
     assert!(matches!(result, Err(OfflineError::Stopped)));
     assert_eq!(calls, 3);
 }
 
 #[test]
-fn a_wrong_epoch_is_one_finding_and_not_one_for_each_batch_behind_it() {
-    let (fs, dir) = copy("indexed-0");
+fn a_wrong_leader_epoch_is_reported_once() {
+    let (fs, dir) = copy_to_memory("indexed-0");
     let log = dir.join(SegmentFileName::live(Offset(0), FileKind::Log).text());
     let mut bad = read(&*fs, &log);
-    // The lowest byte of the first batch's leader epoch, which is under no checksum.
+    // The lowest byte of the first batch's leader epoch, which the CRC does not cover.
     bad[15] ^= 4;
     write(&*fs, &log, &bad);
-    let report = verify(&*fs, &dir, &mut silent()).unwrap();
+    let report = verify(&*fs, &dir, &mut no_progress()).unwrap();
     let wrong = |f: &&Finding| matches!(f.kind, FindingKind::EpochOrder { .. });
     assert_eq!(report.findings.iter().filter(wrong).count(), 1);
 }

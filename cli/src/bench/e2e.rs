@@ -1,8 +1,7 @@
-//! `ottla bench e2e`: records written at a rate, and the time until a reader has them.
+//! `ottla bench e2e`: measures the end-to-end latency of records produced at a fixed rate.
 //!
-//! Owns: one writer and one reader per broker, and the moment that travels in each record. Never:
-//! batches: each record is a request of its own, so that what is measured is latency and not
-//! waiting for company.
+//! Each broker gets one writer and one reader, and each record carries its scheduled time. Every record is
+//! sent in its own request, so the latency includes no batching delay.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,74 +16,78 @@ use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{BatchBuilder, BatchIter, Codec, Compression, NewRecord};
 use tokio::task::JoinSet;
 
+use super::connection::{BlockingConnection, Frame};
 use super::fetch::Reader;
-use super::link::{Frame, Link};
-use super::noise::Noise;
-use super::pace::{GRACE, Pace, Window};
-use super::produce::{accepted, request};
-use super::tally::Tally;
-use super::{Common, Site};
+use super::payload::PayloadGenerator;
+use super::produce::{check_response, produce_request};
+use super::rate_limit::{GRACE_PERIOD, RateLimit, Window};
+use super::stats::Stats;
+use super::{BenchArgs, BenchTarget};
 use crate::context::Context;
 use crate::failure::Failure;
 
-/// Nanoseconds since the load began, at the start of each value.
-pub(super) const STAMP_BYTES: usize = 8;
-/// The most requests under way: enough for any stall that is worth measuring.
-const IN_FLIGHT: usize = 10_000;
-const WAIT_MS: i32 = 100;
-/// A record is read from a batch that was written here: it is not larger than what was asked for.
-const EXPANDED_MAX: usize = 1 << 30;
+/// Size of the timestamp at the start of each value: nanoseconds since the load began.
+pub(super) const TIMESTAMP_BYTES: usize = 8;
+/// Limit on in-flight requests, high enough for any stall that is worth measuring.
+const MAX_IN_FLIGHT: usize = 10_000;
+const FETCH_MAX_WAIT_MS: i32 = 100;
+/// A generous limit: the benchmark wrote the batches itself, so they are no larger than the requested size.
+const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
 #[derive(Args, Debug)]
 pub(crate) struct E2eArgs {
     #[command(flatten)]
-    pub(super) common: Common,
+    pub(super) common: BenchArgs,
     /// Records per second
     #[arg(long, default_value_t = 500.0)]
     rate: f64,
 }
 
-/// What writer and reader of one broker share.
+/// State shared by the writer and the reader of one broker.
 #[derive(Debug, Default)]
 struct Progress {
     acknowledged: AtomicU64,
-    written: AtomicBool,
+    writer_done: AtomicBool,
 }
 
-pub(super) async fn run(site: &Site, args: &E2eArgs, common: &Common) -> Result<Tally, Failure> {
+pub(super) async fn run(
+    target: &BenchTarget,
+    args: &E2eArgs,
+    common: &BenchArgs,
+) -> Result<Stats, Failure> {
     if args.rate.is_nan() || args.rate <= 0.0 {
         return Err(Failure::usage("--rate must be above 0"));
     }
-    let ends = site.offsets(LATEST).await?;
+    let ends = target.offsets(LATEST).await?;
     let mut pairs = Vec::new();
-    for (leader, partitions) in site.by_leader()? {
+    for (leader, partitions) in target.partitions_by_leader()? {
         let positions: BTreeMap<i32, i64> =
             partitions.iter().filter_map(|p| Some((*p, *ends.get(p)?))).collect();
-        let share = partitions.len() as f64 / site.topic.partitions.len() as f64;
-        let write = Link::open::<ProduceRequest>(&site.client, leader).await?;
-        let read = Link::open::<FetchRequest>(&site.client, leader).await?;
-        pairs.push((write, read, positions, Pace::new(Some(args.rate), share, 1)));
+        let share = partitions.len() as f64 / target.topic.partitions.len() as f64;
+        let write = BlockingConnection::open::<ProduceRequest>(&target.client, leader).await?;
+        let read = BlockingConnection::open::<FetchRequest>(&target.client, leader).await?;
+        pairs.push((write, read, positions, RateLimit::new(Some(args.rate), share, 1)));
     }
-    let window = Window::now(common);
-    let mut running = JoinSet::new();
-    for (write_link, read_link, positions, pace) in pairs {
+    let window = Window::start(common);
+    let mut workers = JoinSet::new();
+    for (write_conn, read_conn, positions, rate_limit) in pairs {
         let progress = Arc::new(Progress::default());
         let writer = Writer {
-            link: write_link,
-            topic: site.name().to_owned(),
+            connection: write_conn,
+            topic: target.name().to_owned(),
             partitions: positions.keys().copied().collect(),
-            value: Noise(1).bytes(common.size),
+            value: PayloadGenerator(1).bytes(common.size),
             progress: Arc::clone(&progress),
         };
-        let reader = Reader::new(site.name(), positions);
-        running.spawn_blocking(move || writer.run(pace, window));
-        running.spawn_blocking(move || read(&read_link, reader, window, &progress));
+        let reader = Reader::new(target.name(), positions);
+        workers.spawn_blocking(move || writer.run(rate_limit, window));
+        workers.spawn_blocking(move || run_reader(&read_conn, reader, window, &progress));
     }
-    super::collect(running).await
+    super::join_workers(workers).await
 }
 
 struct Writer {
-    link: Link,
+    connection: BlockingConnection,
     topic: String,
     partitions: Vec<i32>,
     value: Vec<u8>,
@@ -92,30 +95,41 @@ struct Writer {
 }
 
 impl Writer {
-    /// Counts nothing: what arrives is what counts.
-    fn run(self, pace: Pace, window: Window) -> Result<Tally, Failure> {
+    /// Produces the records. Returns empty statistics, because the reader does the counting.
+    fn run(self, rate_limit: RateLimit, window: Window) -> Result<Stats, Failure> {
         let mut value = self.value.clone();
         let next = |number: u64, due: Instant| -> Result<Frame, Failure> {
             let stamp = due.saturating_duration_since(window.begin).as_nanos();
             let stamp = u64::try_from(stamp).unwrap_or(u64::MAX).to_be_bytes();
-            value[..STAMP_BYTES].copy_from_slice(&stamp);
+            value[..TIMESTAMP_BYTES].copy_from_slice(&stamp);
             let index = usize::try_from(number % self.partitions.len() as u64).unwrap_or(0);
-            let batch = batch(&value)?;
-            self.link.frame(&request(&self.topic, self.partitions[index], -1, &batch))
+            let batch = build_batch(&value)?;
+            self.connection.encode(&produce_request(
+                &self.topic,
+                self.partitions[index],
+                -1,
+                &batch,
+            ))
         };
-        let answered = |response: ProduceResponse, _due: Instant| {
-            accepted(&response)?;
+        let on_response = |response: ProduceResponse, _due: Instant| {
+            check_response(&response)?;
             self.progress.acknowledged.fetch_add(1, Ordering::Relaxed);
             Ok(())
         };
-        let done = self.link.pipeline::<ProduceRequest>(pace, window, IN_FLIGHT, next, answered);
-        // Released after the last count, so that the reader sees all of it.
-        self.progress.written.store(true, Ordering::Release);
-        done.map(|()| Tally::default())
+        let done = self.connection.pipeline::<ProduceRequest>(
+            rate_limit,
+            window,
+            MAX_IN_FLIGHT,
+            next,
+            on_response,
+        );
+        // A release store after the last increment, so that the reader sees the final count.
+        self.progress.writer_done.store(true, Ordering::Release);
+        done.map(|()| Stats::default())
     }
 }
 
-fn batch(value: &[u8]) -> Result<Bytes, Failure> {
+fn build_batch(value: &[u8]) -> Result<Bytes, Failure> {
     let mut builder = BatchBuilder::new(Compression::new(Codec::None, None));
     let record =
         NewRecord { value: Some(value), ..NewRecord::at(Timestamp(Context::clock().now_ms)) };
@@ -123,45 +137,45 @@ fn batch(value: &[u8]) -> Result<Bytes, Failure> {
     built.map_err(|error| Failure::usage(format!("--size {}: {error}", value.len())))
 }
 
-fn read(
-    link: &Link,
+fn run_reader(
+    connection: &BlockingConnection,
     mut reader: Reader,
     window: Window,
     progress: &Progress,
-) -> Result<Tally, Failure> {
-    let (mut tally, mut arrived) = (Tally::default(), 0);
+) -> Result<Stats, Failure> {
+    let (mut stats, mut arrived) = (Stats::default(), 0);
     loop {
-        let written = progress.written.load(Ordering::Acquire);
+        let writer_done = progress.writer_done.load(Ordering::Acquire);
         let missing = progress.acknowledged.load(Ordering::Relaxed).saturating_sub(arrived);
-        if written && (missing == 0 || Instant::now() > window.until + GRACE * 2) {
-            tally.lost = missing;
-            return Ok(tally);
+        if writer_done && (missing == 0 || Instant::now() > window.until + GRACE_PERIOD * 2) {
+            stats.lost = missing;
+            return Ok(stats);
         }
-        link.send(&link.frame(&reader.request(WAIT_MS))?)?;
-        let response = link.receive::<FetchRequest>()?;
+        connection.send(&connection.encode(&reader.request(FETCH_MAX_WAIT_MS))?)?;
+        let response = connection.receive::<FetchRequest>()?;
         let now = Instant::now();
-        let requests = tally.requests + u64::from(window.counts(now));
-        reader.take(response, |_, batches| {
+        let requests = stats.requests + u64::from(window.contains(now));
+        reader.handle_response(response, |_, batches| {
             for batch in BatchIter::new(batches).map_while(Result::ok) {
-                let Ok(records) = batch.records(EXPANDED_MAX) else { continue };
+                let Ok(records) = batch.records(MAX_DECOMPRESSED_BYTES) else { continue };
                 for record in records.iter().map_while(Result::ok) {
                     arrived += 1;
-                    let Some(due) = due(record.value, window.begin) else { continue };
-                    // What was due in the window counts, however late it is.
-                    if window.counts(due) {
-                        tally.records += 1;
-                        tally.bytes += batch.bytes().len() as u64;
-                        tally.latency(now.saturating_duration_since(due));
+                    let Some(due) = scheduled_time(record.value, window.begin) else { continue };
+                    // A record that was scheduled inside the window counts, however late it arrives.
+                    if window.contains(due) {
+                        stats.records += 1;
+                        stats.bytes += batch.bytes().len() as u64;
+                        stats.record_latency(now.saturating_duration_since(due));
                     }
                 }
             }
         })?;
-        tally.requests = requests;
+        stats.requests = requests;
     }
 }
 
-fn due(value: Option<&[u8]>, begin: Instant) -> Option<Instant> {
-    let stamp = value?.first_chunk::<STAMP_BYTES>()?;
+fn scheduled_time(value: Option<&[u8]>, begin: Instant) -> Option<Instant> {
+    let stamp = value?.first_chunk::<TIMESTAMP_BYTES>()?;
     begin.checked_add(Duration::from_nanos(u64::from_be_bytes(*stamp)))
 }
 
@@ -170,10 +184,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_says_when_it_was_due() {
+    fn a_record_carries_its_scheduled_time() {
         let begin = Instant::now();
-        let found = due(Some(&[0, 0, 0, 0, 0, 0, 1, 0, 9, 9]), begin);
+        let found = scheduled_time(Some(&[0, 0, 0, 0, 0, 0, 1, 0, 9, 9]), begin);
         assert_eq!(found, Some(begin + Duration::from_nanos(256)));
-        assert_eq!(due(Some(&[1]), begin), None, "another writer's record");
+        assert_eq!(scheduled_time(Some(&[1]), begin), None, "another writer's record");
     }
 }

@@ -1,7 +1,7 @@
-//! `ottla bench consume`: a topic read from its start to its end, and again.
+//! `ottla bench consume`: fetches a topic from start to end, repeatedly.
 //!
-//! Owns: positions and the counting of records by batch headers. Never: decompresses or looks into
-//! a record: a consumer's own work is not the broker's.
+//! Records are counted from the batch headers. They are not decompressed or decoded, because that would
+//! measure the consumer and not the broker.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -15,10 +15,10 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::BatchIter;
 use tokio::task::JoinSet;
 
-use super::link::Link;
-use super::pace::Window;
-use super::tally::Tally;
-use super::{Common, Site};
+use super::connection::BlockingConnection;
+use super::rate_limit::Window;
+use super::stats::Stats;
+use super::{BenchArgs, BenchTarget};
 use crate::failure::Failure;
 
 /// Kafka's defaults of `fetch.max.bytes`, `max.partition.fetch.bytes` and `fetch.max.wait.ms`.
@@ -29,8 +29,8 @@ const WAIT_MS: i32 = 500;
 #[derive(Args, Debug)]
 pub(crate) struct ConsumeArgs {
     #[command(flatten)]
-    pub(super) common: Common,
-    /// Records to fill the bench's own topic with
+    pub(super) common: BenchArgs,
+    /// Number of records to write to the temporary topic first
     #[arg(long, default_value_t = 500_000)]
     pub(super) records: u64,
     /// Connections per broker, each of which reads everything
@@ -38,76 +38,79 @@ pub(crate) struct ConsumeArgs {
     clients: usize,
 }
 
-/// Where one connection reads.
+/// The fetch positions of one connection.
 #[derive(Clone, Debug)]
 pub(super) struct Reader {
     topic: String,
-    /// By partition: the offset to read next.
+    /// The next offset to fetch, by partition.
     pub(super) positions: BTreeMap<i32, i64>,
 }
 
 pub(super) async fn run(
-    site: &Site,
+    target: &BenchTarget,
     args: &ConsumeArgs,
-    common: &Common,
-) -> Result<Tally, Failure> {
+    common: &BenchArgs,
+) -> Result<Stats, Failure> {
     if args.clients == 0 {
         return Err(Failure::usage("--clients must be above 0"));
     }
-    let (starts, ends) = (site.offsets(EARLIEST).await?, site.offsets(LATEST).await?);
+    let (starts, ends) = (target.offsets(EARLIEST).await?, target.offsets(LATEST).await?);
     if starts == ends {
-        return Err(Failure::item(site.name(), "EMPTY", "there is nothing in it to read")
+        return Err(Failure::item(target.name(), "EMPTY", "there is nothing in it to read")
             .fix("fill it with `ottla bench produce --topic`, or leave --topic out"));
     }
-    let mut links = Vec::new();
-    for (leader, partitions) in site.by_leader()? {
-        let mine = |all: &BTreeMap<i32, i64>| -> BTreeMap<i32, i64> {
+    let mut connections = Vec::new();
+    for (leader, partitions) in target.partitions_by_leader()? {
+        let for_leader = |all: &BTreeMap<i32, i64>| -> BTreeMap<i32, i64> {
             partitions.iter().filter_map(|p| Some((*p, *all.get(p)?))).collect()
         };
         for _ in 0..args.clients {
-            let link = Link::open::<FetchRequest>(&site.client, leader).await?;
-            links.push((link, mine(&starts), mine(&ends)));
+            let connection =
+                BlockingConnection::open::<FetchRequest>(&target.client, leader).await?;
+            connections.push((connection, for_leader(&starts), for_leader(&ends)));
         }
     }
-    let window = Window::now(common);
-    let mut running = JoinSet::new();
-    for (link, starts, ends) in links {
-        let topic = site.name().to_owned();
-        running.spawn_blocking(move || read(&link, topic, &starts, &ends, window));
+    let window = Window::start(common);
+    let mut workers = JoinSet::new();
+    for (connection, starts, ends) in connections {
+        let topic = target.name().to_owned();
+        workers.spawn_blocking(move || run_reader(&connection, topic, &starts, &ends, window));
     }
-    super::collect(running).await
+    super::join_workers(workers).await
 }
 
-fn read(
-    link: &Link,
+fn run_reader(
+    connection: &BlockingConnection,
     topic: String,
     starts: &BTreeMap<i32, i64>,
     ends: &BTreeMap<i32, i64>,
     window: Window,
-) -> Result<Tally, Failure> {
-    let (mut tally, mut reader) = (Tally::default(), Reader { topic, positions: starts.clone() });
+) -> Result<Stats, Failure> {
+    let (mut stats, mut reader) = (Stats::default(), Reader { topic, positions: starts.clone() });
     while !window.is_over() {
-        let began = Instant::now();
-        link.send(&link.frame(&reader.request(WAIT_MS))?)?;
-        let response = link.receive::<FetchRequest>()?;
-        let mut found = Tally::default();
-        found.requests = 1;
-        reader.take(response, |_, batches| {
+        let started = Instant::now();
+        connection.send(&connection.encode(&reader.request(WAIT_MS))?)?;
+        let response = connection.receive::<FetchRequest>()?;
+        let mut sample = Stats::default();
+        sample.requests = 1;
+        reader.handle_response(response, |_, batches| {
             for batch in BatchIter::new(batches).map_while(Result::ok) {
-                found.records += u64::from(batch.header().records_count.unsigned_abs());
-                found.bytes += batch.bytes().len() as u64;
+                sample.records += u64::from(batch.header().records_count.unsigned_abs());
+                sample.bytes += batch.bytes().len() as u64;
             }
         })?;
-        found.latency(began.elapsed());
-        if window.counts(Instant::now()) {
-            tally.merge(found);
+        sample.record_latency(started.elapsed());
+        if window.contains(Instant::now()) {
+            stats.merge(sample);
         }
-        reader.positions.retain(|partition, at| ends.get(partition).is_some_and(|end| *at < *end));
+        reader
+            .positions
+            .retain(|partition, position| ends.get(partition).is_some_and(|end| *position < *end));
         if reader.positions.is_empty() {
             reader.positions.clone_from(starts);
         }
     }
-    Ok(tally)
+    Ok(stats)
 }
 
 impl Reader {
@@ -132,40 +135,43 @@ impl Reader {
             .with_topics(vec![topic])
     }
 
-    /// Gives the batches of each partition to `visit` and moves on behind them.
-    pub(super) fn take(
+    /// Passes each partition's batches to `visit`, and advances the position past them.
+    pub(super) fn handle_response(
         &mut self,
         response: FetchResponse,
         mut visit: impl FnMut(i32, &[u8]),
     ) -> Result<(), Failure> {
-        let refused = |code: i16, what: &str| match ErrorCode::from_code(code) {
+        let check = |code: i16, what: &str| match ErrorCode::from_code(code) {
             ErrorCode::None => Ok(()),
-            code => Err(Failure::refused(what, code, None)),
+            code => Err(Failure::rejected(what, code, None)),
         };
-        refused(response.error_code, "fetch")?;
+        check(response.error_code, "fetch")?;
         for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-            refused(data.error_code, &format!("{}-{}", self.topic, data.partition_index))?;
+            check(data.error_code, &format!("{}-{}", self.topic, data.partition_index))?;
             let batches = data.records.unwrap_or_default();
             visit(data.partition_index, &batches);
             let last = BatchIter::new(&batches).map_while(Result::ok).last();
-            if let (Some(batch), Some(at)) = (last, self.positions.get_mut(&data.partition_index)) {
-                *at = batch.header().next_offset().0;
+            if let (Some(batch), Some(position)) =
+                (last, self.positions.get_mut(&data.partition_index))
+            {
+                *position = batch.header().next_offset().0;
             }
         }
         Ok(())
     }
 }
 
-impl Site {
-    /// The offset of each partition at `time`, one of Kafka's special numbers.
+impl BenchTarget {
+    /// The offset of each partition at `time`, which is one of the special timestamps of ListOffsets.
     pub(super) async fn offsets(&self, time: i64) -> Result<BTreeMap<i32, i64>, Failure> {
-        let of = |index: i32| ((self.name().to_owned(), index), time);
-        let asked = self.topic.partitions.iter().map(|partition| of(partition.index)).collect();
-        let answers =
-            offsets::list_explained(&self.client, &asked, Isolation::ReadUncommitted).await?;
-        answers
+        let query = |index: i32| ((self.name().to_owned(), index), time);
+        let queries =
+            self.topic.partitions.iter().map(|partition| query(partition.index)).collect();
+        let results =
+            offsets::list_explained(&self.client, &queries, Isolation::ReadUncommitted).await?;
+        results
             .into_iter()
-            .map(|((topic, index), answer)| match answer {
+            .map(|((topic, index), result)| match result {
                 Ok(found) => Ok((index, found.offset)),
                 Err(error) => Err(Failure::partition(&(topic, index), error)),
             })

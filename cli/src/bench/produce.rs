@@ -1,8 +1,7 @@
-//! `ottla bench produce`: batches to every partition, and the time until they are acknowledged.
+//! `ottla bench produce`: sends batches to every partition and measures the acknowledgement latency.
 //!
-//! Owns: the batches and who sends them where. Never: retries: a refused batch ends the bench. The
-//! same batch is sent again and again, so that what is measured is the broker and not the making of
-//! batches.
+//! There are no retries: a rejected batch ends the benchmark. The same batch is sent repeatedly, so that the
+//! benchmark measures the broker and not batch encoding.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -17,55 +16,55 @@ use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
 use tokio::task::JoinSet;
 
-use super::link::{Frame, Link};
-use super::noise::Noise;
-use super::pace::{Pace, Window};
-use super::tally::Tally;
-use super::{Common, Site};
+use super::connection::{BlockingConnection, Frame};
+use super::payload::PayloadGenerator;
+use super::rate_limit::{RateLimit, Window};
+use super::stats::Stats;
+use super::{BenchArgs, BenchTarget};
 use crate::context::Context;
 use crate::failure::Failure;
 
 /// How long a broker may wait for its replicas.
 const TIMEOUT_MS: i32 = 30_000;
-/// What the bench's own topic is filled with at once.
+/// The batch size for filling the temporary topic.
 const FILL_BATCH_BYTES: usize = 256 << 10;
 
 #[derive(Args, Debug)]
 pub(crate) struct ProduceArgs {
     #[command(flatten)]
-    pub(super) common: Common,
-    /// Bytes of a batch before its header: how many records travel together; 0: one
+    pub(super) common: BenchArgs,
+    /// Batch size in bytes; 0 sends one record per batch
     #[arg(long, default_value_t = 16_384)]
     batch: usize,
     /// Connections per broker
     #[arg(long, default_value_t = 1)]
     clients: usize,
-    /// Requests that a connection has under way
+    /// In-flight requests per connection
     #[arg(long, default_value_t = 5)]
     in_flight: usize,
-    /// Records per second over all connections; the default is as many as are acknowledged
+    /// Records per second over all connections; unlimited by default
     #[arg(long)]
     rate: Option<f64>,
-    /// Who has the batch when it is acknowledged: all or 1
+    /// Required acknowledgements: all or 1
     #[arg(long, default_value = "all", value_parser = ["all", "1"])]
     acks: String,
-    /// Values are lines of a log in JSON, not noise, and batches are compressed: gzip, snappy, lz4 or zstd
+    /// Compress batches with gzip, snappy, lz4 or zstd, and send JSON log lines instead of random bytes
     #[arg(long, short = 'z', value_name = "CODEC[:LEVEL]")]
     compression: Option<String>,
 }
 
 impl ProduceArgs {
-    pub(super) const fn is_paced(&self) -> bool {
+    pub(super) const fn is_rate_limited(&self) -> bool {
         self.rate.is_some()
     }
 }
 
-/// What one connection sends: the frames of its partitions in turn.
+/// One connection, which sends the frames of its partitions round-robin.
 struct Sender {
-    link: Link,
+    connection: BlockingConnection,
     frames: Vec<Frame>,
     batch: Batch,
-    pace: Pace,
+    rate_limit: RateLimit,
 }
 
 /// A batch to be sent many times.
@@ -75,49 +74,69 @@ pub(super) struct Batch {
     records: usize,
 }
 
-pub(super) async fn run(site: &Site, args: &ProduceArgs, window: Window) -> Result<Tally, Failure> {
+pub(super) async fn run(
+    target: &BenchTarget,
+    args: &ProduceArgs,
+    window: Window,
+) -> Result<Stats, Failure> {
     if args.clients == 0 || args.in_flight == 0 {
         return Err(Failure::usage("--clients and --in-flight must be above 0"));
     }
-    let compression = args.compression.as_deref().map(crate::produce::compression).transpose()?;
+    let compression =
+        args.compression.as_deref().map(crate::produce::parse_compression).transpose()?;
     let batch = Batch::new(args.common.size, args.batch, compression)?;
     let acks = if args.acks == "all" { -1 } else { 1 };
     let mut senders = Vec::new();
-    for (leader, partitions) in site.by_leader()? {
+    for (leader, partitions) in target.partitions_by_leader()? {
         for _ in 0..args.clients {
-            let link = Link::open::<ProduceRequest>(&site.client, leader).await?;
+            let connection =
+                BlockingConnection::open::<ProduceRequest>(&target.client, leader).await?;
             let frames: Result<Vec<Frame>, Failure> = partitions
                 .iter()
-                .map(|partition| link.frame(&request(site.name(), *partition, acks, &batch.bytes)))
+                .map(|partition| {
+                    connection.encode(&produce_request(
+                        target.name(),
+                        *partition,
+                        acks,
+                        &batch.bytes,
+                    ))
+                })
                 .collect();
-            let led = partitions.len() as f64 / site.topic.partitions.len() as f64;
-            let pace = Pace::new(args.rate, led / args.clients as f64, batch.records);
-            senders.push(Sender { link, frames: frames?, batch: batch.clone(), pace });
+            let led = partitions.len() as f64 / target.topic.partitions.len() as f64;
+            let rate_limit = RateLimit::new(args.rate, led / args.clients as f64, batch.records);
+            senders.push(Sender { connection, frames: frames?, batch: batch.clone(), rate_limit });
         }
     }
-    let mut running = JoinSet::new();
+    let mut workers = JoinSet::new();
     for sender in senders {
         let in_flight = args.in_flight;
-        running.spawn_blocking(move || sender.run(window, in_flight));
+        workers.spawn_blocking(move || sender.run(window, in_flight));
     }
-    super::collect(running).await
+    super::join_workers(workers).await
 }
 
 /// Writes `records` records in large batches, unmeasured.
-pub(super) async fn fill(site: &Site, size: usize, records: u64) -> Result<(), Failure> {
+pub(super) async fn fill_topic(
+    target: &BenchTarget,
+    size: usize,
+    records: u64,
+) -> Result<(), Failure> {
     let batch = Batch::new(size, FILL_BATCH_BYTES, None)?;
     let batches = records.div_ceil(batch.records as u64);
-    let (leaders, partitions) = (site.by_leader()?, site.topic.partitions.len() as u64);
+    let (leaders, partitions) =
+        (target.partitions_by_leader()?, target.topic.partitions.len() as u64);
     for (leader, led) in leaders {
-        let link = Link::open::<ProduceRequest>(&site.client, leader).await?;
-        let frames: Result<Vec<Frame>, Failure> =
-            led.iter().map(|p| link.frame(&request(site.name(), *p, -1, &batch.bytes))).collect();
+        let connection = BlockingConnection::open::<ProduceRequest>(&target.client, leader).await?;
+        let frames: Result<Vec<Frame>, Failure> = led
+            .iter()
+            .map(|p| connection.encode(&produce_request(target.name(), *p, -1, &batch.bytes)))
+            .collect();
         let frames = frames?;
         let filled = tokio::task::spawn_blocking(move || -> Result<(), Failure> {
             for frame in &frames {
                 for _ in 0..batches.div_ceil(partitions) {
-                    link.send(frame)?;
-                    accepted(&link.receive::<ProduceRequest>()?)?;
+                    connection.send(frame)?;
+                    check_response(&connection.receive::<ProduceRequest>()?)?;
                 }
             }
             Ok(())
@@ -128,54 +147,74 @@ pub(super) async fn fill(site: &Site, size: usize, records: u64) -> Result<(), F
 }
 
 impl Sender {
-    fn run(self, window: Window, in_flight: usize) -> Result<Tally, Failure> {
-        let mut tally = Tally::default();
+    fn run(self, window: Window, in_flight: usize) -> Result<Stats, Failure> {
+        let mut stats = Stats::default();
         let (frames, batch) = (&self.frames, &self.batch);
         let next = |number: u64, _due: Instant| -> Result<Frame, Failure> {
             let index = usize::try_from(number % frames.len() as u64).unwrap_or(0);
             Ok(frames[index].clone())
         };
-        let answered = |response: ProduceResponse, due: Instant| {
-            accepted(&response)?;
+        let on_response = |response: ProduceResponse, due: Instant| {
+            check_response(&response)?;
             let now = Instant::now();
-            if window.counts(self.pace.moment(due, now)) {
-                tally.records += batch.records as u64;
-                tally.bytes += batch.bytes.len() as u64;
-                tally.requests += 1;
-                tally.latency(now.saturating_duration_since(due));
+            if window.contains(self.rate_limit.sample_time(due, now)) {
+                stats.records += batch.records as u64;
+                stats.bytes += batch.bytes.len() as u64;
+                stats.requests += 1;
+                stats.record_latency(now.saturating_duration_since(due));
             }
             Ok(())
         };
-        self.link.pipeline::<ProduceRequest>(self.pace, window, in_flight, next, answered)?;
-        Ok(tally)
+        self.connection.pipeline::<ProduceRequest>(
+            self.rate_limit,
+            window,
+            in_flight,
+            next,
+            on_response,
+        )?;
+        Ok(stats)
     }
 }
 
 impl Batch {
-    /// As many records with values of `size` bytes as fit in `room`, and one at least; before they are
-    /// compressed, as producers count.
-    fn new(size: usize, room: usize, compression: Option<Compression>) -> Result<Self, Failure> {
+    /// Builds a batch with as many values of `size` bytes as fit in `max_bytes`, and at least one. As in
+    /// producers, the limit applies before compression.
+    fn new(
+        size: usize,
+        max_bytes: usize,
+        compression: Option<Compression>,
+    ) -> Result<Self, Failure> {
         let mut builder = BatchBuilder::new(compression.unwrap_or(Compression::NONE));
-        let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
+        let mut generator = PayloadGenerator(0x9e37_79b9_7f4a_7c15);
         let timestamp = Timestamp(Context::clock().now_ms);
         loop {
-            let value = if compression.is_some() { noise.line(size) } else { noise.bytes(size) };
+            let value = if compression.is_some() {
+                generator.json_line(size)
+            } else {
+                generator.bytes(size)
+            };
             let record = NewRecord { value: Some(&value), ..NewRecord::at(timestamp) };
             let pushed = builder.push(record);
             pushed.map_err(|error| Failure::usage(format!("--size {size}: {error}")))?;
-            if builder.size() + size > room {
+            if builder.size() + size > max_bytes {
                 break;
             }
         }
         let records = usize::try_from(builder.records_count()).unwrap_or(1);
         let built = builder.build();
-        let bytes = built.map_err(|error| Failure::usage(format!("--batch {room}: {error}")))?;
+        let bytes =
+            built.map_err(|error| Failure::usage(format!("--batch {max_bytes}: {error}")))?;
         Ok(Self { bytes, records })
     }
 }
 
 /// A request with one batch.
-pub(super) fn request(topic: &str, partition: i32, acks: i16, batch: &Bytes) -> ProduceRequest {
+pub(super) fn produce_request(
+    topic: &str,
+    partition: i32,
+    acks: i16,
+    batch: &Bytes,
+) -> ProduceRequest {
     let data =
         PartitionProduceData::default().with_index(partition).with_records(Some(batch.clone()));
     let topic = TopicProduceData::default()
@@ -187,32 +226,32 @@ pub(super) fn request(topic: &str, partition: i32, acks: i16, batch: &Bytes) -> 
         .with_topic_data(vec![topic])
 }
 
-/// Fails when a partition refused its batch.
-pub(super) fn accepted(response: &ProduceResponse) -> Result<(), Failure> {
+/// Fails if a partition rejected its batch.
+pub(super) fn check_response(response: &ProduceResponse) -> Result<(), Failure> {
     for topic in &response.responses {
         for partition in &topic.partition_responses {
             let code = ErrorCode::from_code(partition.error_code);
             if !code.is_none() {
-                let what = format!("{}-{}", topic.name.0, partition.index);
-                return Err(Failure::refused(what, code, partition.error_message.as_deref()));
+                let name = format!("{}-{}", topic.name.0, partition.index);
+                return Err(Failure::rejected(name, code, partition.error_message.as_deref()));
             }
         }
     }
     Ok(())
 }
 
-impl Site {
+impl BenchTarget {
     pub(super) fn name(&self) -> &str {
         &self.topic.name
     }
 
-    /// The partitions of the topic by the broker that leads them.
-    pub(super) fn by_leader(&self) -> Result<BTreeMap<i32, Vec<i32>>, Failure> {
+    /// The topic's partitions, grouped by leader.
+    pub(super) fn partitions_by_leader(&self) -> Result<BTreeMap<i32, Vec<i32>>, Failure> {
         let mut found: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
         for partition in &self.topic.partitions {
             if partition.leader < 0 {
-                let what = format!("{}-{}", self.name(), partition.index);
-                return Err(Failure::refused(what, ErrorCode::LeaderNotAvailable, None));
+                let name = format!("{}-{}", self.name(), partition.index);
+                return Err(Failure::rejected(name, ErrorCode::LeaderNotAvailable, None));
             }
             found.entry(partition.leader).or_default().push(partition.index);
         }
@@ -234,7 +273,8 @@ mod tests {
 
     #[test]
     fn a_compressed_batch_has_as_many_records_in_fewer_bytes() {
-        let batch = Batch::new(1000, 16_384, crate::produce::compression("lz4").ok()).unwrap();
+        let batch =
+            Batch::new(1000, 16_384, crate::produce::parse_compression("lz4").ok()).unwrap();
         assert_eq!(batch.records, 16);
         assert!((4_000..11_000).contains(&batch.bytes.len()), "{} bytes", batch.bytes.len());
     }

@@ -1,8 +1,8 @@
-//! `ottla bench transactions`: records to some partitions and a commit, again and again.
+//! `ottla bench transactions`: repeatedly produces to some partitions and commits.
 //!
-//! Owns: the producers, each with a thread and a connection of its own. Never: aborts: what is measured
-//! is the way that a pipeline takes all day. What counts is a commit, from its call to the answer that
-//! everything is decided; records that are still on their way are sent by it.
+//! Each producer has its own thread and connection. No transaction is aborted, because the benchmark measures
+//! a pipeline's normal path. Latency runs from the commit call to the response that confirms the outcome, and
+//! includes flushing pending records.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,26 +14,26 @@ use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::NewRecord;
 use tokio::task::JoinSet;
 
-use super::noise::Noise;
-use super::pace::Window;
-use super::tally::Tally;
-use super::{Common, Site};
+use super::payload::PayloadGenerator;
+use super::rate_limit::Window;
+use super::stats::Stats;
+use super::{BenchArgs, BenchTarget};
 use crate::context::Context;
 use crate::failure::Failure;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
 pub(crate) struct TransactionsArgs {
     #[command(flatten)]
-    pub(super) common: Common,
-    /// Records of a transaction
+    pub(super) common: BenchArgs,
+    /// Records per transaction
     #[arg(long, default_value_t = 10)]
     records: u32,
-    /// Partitions of a transaction, which its records go to in turn
+    /// Partitions per transaction; records go to them round-robin
     #[arg(long, default_value_t = 1)]
     spread: u32,
-    /// Producers, each with a transactional id of its own
+    /// Number of producers, each with its own transactional id
     #[arg(long, default_value_t = 1)]
     clients: u32,
 }
@@ -49,23 +49,23 @@ struct Writer {
 }
 
 pub(super) async fn run(
-    site: &Site,
+    target: &BenchTarget,
     args: &TransactionsArgs,
-    common: &Common,
-) -> Result<Tally, Failure> {
-    let partitions = i32::try_from(site.topic.partitions.len()).unwrap_or(i32::MAX);
+    common: &BenchArgs,
+) -> Result<Stats, Failure> {
+    let partitions = i32::try_from(target.topic.partitions.len()).unwrap_or(i32::MAX);
     if args.clients == 0 || args.records == 0 || args.spread == 0 {
         return Err(Failure::usage("--clients, --records and --spread must be above 0"));
     }
     if i64::from(args.spread) > i64::from(partitions) {
-        let what = format!("--spread {}: the topic has {partitions} partitions", args.spread);
-        return Err(Failure::usage(what).fix("give it more with --partitions"));
+        let message = format!("--spread {}: the topic has {partitions} partitions", args.spread);
+        return Err(Failure::usage(message).fix("give it more with --partitions"));
     }
-    let mut running = JoinSet::new();
+    let mut workers = JoinSet::new();
     for number in 0..args.clients {
         let writer = Writer {
-            options: site.client.options().clone(),
-            topic: site.name().to_owned(),
+            options: target.client.options().clone(),
+            topic: target.name().to_owned(),
             partitions,
             size: common.size,
             records: args.records,
@@ -73,7 +73,7 @@ pub(super) async fn run(
             number,
         };
         let common = common.clone();
-        running.spawn_blocking(move || {
+        workers.spawn_blocking(move || {
             // Connections belong to the runtime that opened them.
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime =
@@ -81,42 +81,42 @@ pub(super) async fn run(
             runtime.block_on(writer.run(&common))
         });
     }
-    super::collect(running).await
+    super::join_workers(workers).await
 }
 
 impl Writer {
-    async fn run(self, common: &Common) -> Result<Tally, Failure> {
+    async fn run(self, common: &BenchArgs) -> Result<Stats, Failure> {
         let client = Client::connect(self.options.clone()).await?;
         let id = format!("{}-{}", self.topic, self.number);
-        let transaction = Some(TransactionSettings { id, timeout: TIMEOUT });
+        let transaction = Some(TransactionSettings { id, timeout: TRANSACTION_TIMEOUT });
         let settings = ProducerSettings { transaction, ..ProducerSettings::default() };
         let mut producer = Producer::open(Arc::clone(&client), settings).await?;
         producer.add_topic(&self.topic, self.partitions);
-        let value = Noise(1 + u64::from(self.number)).bytes(self.size);
-        let mut tally = Tally::default();
+        let value = PayloadGenerator(1 + u64::from(self.number)).bytes(self.size);
+        let mut stats = Stats::default();
         let mut first = i32::try_from(self.number).unwrap_or(0);
-        let window = Window::now(common);
+        let window = Window::start(common);
         while !window.is_over() {
             for record in 0..self.records {
-                let turn = i32::try_from(record % self.spread).unwrap_or(0);
-                let partition = first.wrapping_add(turn).rem_euclid(self.partitions);
+                let slot = i32::try_from(record % self.spread).unwrap_or(0);
+                let partition = first.wrapping_add(slot).rem_euclid(self.partitions);
                 let now = Timestamp(Context::clock().now_ms);
                 let record = NewRecord { value: Some(&value), ..NewRecord::at(now) };
                 producer.push(&self.topic, Target::Partition(partition), record).await?;
             }
             first = first.wrapping_add(1);
-            let began = Instant::now();
+            let started = Instant::now();
             producer.commit().await?;
             let ended = Instant::now();
-            if window.counts(ended) {
-                tally.requests += 1;
-                tally.records += u64::from(self.records);
-                tally.bytes += u64::from(self.records) * value.len() as u64;
-                tally.latency(ended.duration_since(began));
+            if window.contains(ended) {
+                stats.requests += 1;
+                stats.records += u64::from(self.records);
+                stats.bytes += u64::from(self.records) * value.len() as u64;
+                stats.record_latency(ended.duration_since(started));
             }
         }
         let (_, ended) = producer.finish().await;
         ended?;
-        Ok(tally)
+        Ok(stats)
     }
 }

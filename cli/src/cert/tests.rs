@@ -1,4 +1,4 @@
-//! What becomes of the files as time goes by, and who may read them.
+//! Tests of certificate renewal over time, and of file permissions.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -17,7 +17,7 @@ fn args(dir: &Path, hosts: &[&str], client: &str) -> DevArgs {
     }
 }
 
-/// File names with what became of them.
+/// Runs the command and returns each file's name and state.
 fn states(args: &DevArgs, now: i64) -> Vec<(String, String)> {
     let report = dev(args, &["machine".to_owned()], now).unwrap();
     let of = |item: &serde_json::Value, field: &str| item[field].as_str().unwrap().to_owned();
@@ -31,16 +31,16 @@ fn changed(args: &DevArgs, now: i64) -> Vec<String> {
 }
 
 #[test]
-fn what_has_ended_is_renewed_and_the_rest_kept() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("certs");
+fn expired_certificates_are_renewed_and_the_rest_kept() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("certs");
     let plain = args(&dir, &[], "client");
     assert!(states(&plain, NOW).iter().all(|(_, state)| state == "new"));
     assert_eq!(changed(&plain, NOW + YEAR), [""; 0]);
     let more = args(&dir, &["kafka.example"], "client");
     assert_eq!(changed(&more, NOW + YEAR), ["broker.pem renewed"]);
     assert_eq!(changed(&plain, NOW + YEAR), [""; 0], "the host stays");
-    // What a user has changed is the user's.
+    // A config file that the user edited is not overwritten.
     std::fs::write(dir.join("broker.properties"), "listeners=SSL://:1\n").unwrap();
     assert_eq!(changed(&plain, NOW + 3 * YEAR), ["client.pem renewed"]);
     assert_eq!(changed(&plain, NOW + 4 * YEAR), ["broker.pem renewed"]);
@@ -61,11 +61,11 @@ fn what_has_ended_is_renewed_and_the_rest_kept() {
 }
 
 #[test]
-fn another_authority_signs_everything_anew() {
-    let folder = tempfile::tempdir().unwrap();
-    let plain = args(folder.path(), &[], "client");
+fn a_new_ca_reissues_all_certificates() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let plain = args(temp_dir.path(), &[], "client");
     states(&plain, NOW);
-    std::fs::remove_file(folder.path().join("ca-key.pem")).unwrap();
+    std::fs::remove_file(temp_dir.path().join("ca-key.pem")).unwrap();
     assert_eq!(
         changed(&plain, NOW),
         ["ca-key.pem new", "ca.pem renewed", "broker.pem renewed", "client.pem renewed"]
@@ -73,17 +73,17 @@ fn another_authority_signs_everything_anew() {
 }
 
 #[test]
-fn keys_are_their_owners() {
-    let folder = tempfile::tempdir().unwrap();
+fn keys_are_readable_only_by_their_owner() {
+    let temp_dir = tempfile::tempdir().unwrap();
     let dry = DevArgs {
         dry_run: DryRun { dry_run: true },
-        ..args(&folder.path().join("x"), &[], "client")
+        ..args(&temp_dir.path().join("x"), &[], "client")
     };
     states(&dry, NOW);
     assert!(!dry.dir.exists(), "nothing is written");
-    states(&args(folder.path(), &[], "client"), NOW);
+    states(&args(temp_dir.path(), &[], "client"), NOW);
     let mut secrets = 0;
-    for entry in std::fs::read_dir(folder.path()).unwrap() {
+    for entry in std::fs::read_dir(temp_dir.path()).unwrap() {
         let entry = entry.unwrap();
         let mode = entry.metadata().unwrap().permissions().mode() & 0o777;
         let text = std::fs::read_to_string(entry.path()).unwrap();
@@ -95,11 +95,14 @@ fn keys_are_their_owners() {
 }
 
 #[test]
-fn names_that_no_file_or_certificate_bears_are_refused() {
-    assert!(user("ann-1.x").is_ok() && host("Kafka.Example").as_deref() == Ok("kafka.example"));
+fn invalid_user_and_host_names_are_rejected() {
+    assert!(
+        parse_user("ann-1.x").is_ok()
+            && parse_host("Kafka.Example").as_deref() == Ok("kafka.example")
+    );
     for wrong in ["", "a/b", "..", "broker", "ca", "ann bob"] {
-        assert!(user(wrong).is_err(), "{wrong}");
+        assert!(parse_user(wrong).is_err(), "{wrong}");
     }
-    assert!(host("host:9092").is_err() && host("http://x").is_err());
-    assert_eq!(host("0:0:0:0:0:0:0:1").as_deref(), Ok("::1"));
+    assert!(parse_host("host:9092").is_err() && parse_host("http://x").is_err());
+    assert_eq!(parse_host("0:0:0:0:0:0:0:1").as_deref(), Ok("::1"));
 }

@@ -1,18 +1,17 @@
-//! `ottla cluster quorum`: who keeps the cluster's metadata, and changing that.
+//! `ottla cluster quorum`: shows the status of the metadata quorum, and adds or removes voters.
 //!
-//! Owns: the table and its verdict, `quorum add` and `quorum remove` with their guards. Never: changes
-//! anything without consent where a majority could be lost.
+//! Changes have safety checks, and one that could lose the majority requires confirmation.
 
 use clap::{Args, Subcommand};
 use kafka_protocol::messages::describe_quorum_response::ReplicaState;
 use ottla_client::Client;
 use ottla_client::error::ClientError;
-use ottla_client::quorum::{self, Quorum, Standing};
+use ottla_client::quorum::{self, Quorum, ReplicaStatus};
 use ottla_client::replicas::{self, Voter};
 use ottla_protocol::model::{Uuid, kafka_uuid_text};
 use serde_json::json;
 
-use crate::context::{Consent, Context, Danger};
+use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
@@ -25,9 +24,9 @@ pub(crate) struct QuorumArgs {
 
 #[derive(Subcommand, Debug)]
 enum QuorumChange {
-    /// Let a node that follows the metadata vote on it
+    /// Promote an observer to a metadata voter
     Add(AddArgs),
-    /// Take the vote of a node, or of a disk that is lost
+    /// Remove a metadata voter, such as one whose disk is lost
     Remove(RemoveArgs),
 }
 
@@ -35,7 +34,7 @@ enum QuorumChange {
 struct AddArgs {
     /// The node id
     node: i32,
-    /// Where controllers reach it, as NAME://HOST:PORT; without it as the node itself has registered
+    /// The node's controller listener, NAME://HOST:PORT; by default the one that it registered
     #[arg(long)]
     listener: Option<String>,
 }
@@ -45,7 +44,7 @@ struct RemoveArgs {
     /// The node id
     node: i32,
     #[command(flatten)]
-    danger: Danger,
+    danger: ConfirmArgs,
 }
 
 pub(super) const COLUMNS: &[Column] = &[
@@ -70,8 +69,8 @@ impl QuorumArgs {
     pub(super) async fn run(&self, context: &Context) -> Result<Report, Failure> {
         let client = context.client().await?;
         let quorum = quorum::describe(&client).await?;
-        match (&self.change, quorum.lost()) {
-            (None, lost) => Ok(show(&quorum, lost, self.name())),
+        match (&self.change, quorum.no_majority_error()) {
+            (None, lost) => Ok(status_report(&quorum, lost, self.name())),
             (Some(_), Some(lost)) => Err(lost.into()),
             (Some(QuorumChange::Add(args)), _) => add(&client, &quorum, args).await,
             (Some(QuorumChange::Remove(args)), _) => remove(context, &client, &quorum, args).await,
@@ -79,16 +78,16 @@ impl QuorumArgs {
     }
 }
 
-/// What the STATE column says.
-const fn word(standing: Standing) -> &'static str {
-    match standing {
-        Standing::InStep => "ok",
-        Standing::Behind => "behind",
-        Standing::Silent => "silent",
+/// The text of the STATE column.
+const fn status_label(status: ReplicaStatus) -> &'static str {
+    match status {
+        ReplicaStatus::InSync => "ok",
+        ReplicaStatus::Lagging => "behind",
+        ReplicaStatus::Unresponsive => "silent",
     }
 }
 
-fn show(quorum: &Quorum, lost: Option<ClientError>, command: &'static str) -> Report {
+fn status_report(quorum: &Quorum, lost: Option<ClientError>, command: &'static str) -> Report {
     let partition = &quorum.partition;
     let leader = partition.leader_id.0;
     let states = || {
@@ -96,11 +95,11 @@ fn show(quorum: &Quorum, lost: Option<ClientError>, command: &'static str) -> Re
         voters.chain(partition.observers.iter().map(|state| (state, false)))
     };
     let newest = states().map(|(state, _)| state.log_end_offset).max().unwrap_or_default();
-    let row = |(state, votes): (&ReplicaState, bool)| {
+    let row = |(state, is_voter): (&ReplicaState, bool)| {
         let (at, end) = (state.last_caught_up_timestamp, state.log_end_offset);
         json!({
             "node": state.replica_id.0,
-            "role": match (state.replica_id.0 == leader, votes) {
+            "role": match (state.replica_id.0 == leader, is_voter) {
                 (true, true) => "leader",
                 (false, true) => "voter",
                 (_, false) => "observer",
@@ -109,12 +108,12 @@ fn show(quorum: &Quorum, lost: Option<ClientError>, command: &'static str) -> Re
             "lag": (end >= 0).then(|| newest.saturating_sub(end)),
             "caught_up_ms": (at >= 0).then(|| quorum.now.saturating_sub(at)),
             "directory": kafka_uuid_text(state.replica_directory_id),
-            "state": word(quorum.standing(state)),
+            "state": status_label(quorum.status(state)),
         })
     };
     let rows: Vec<_> = states().map(row).collect();
     let voters: Vec<&ReplicaState> = partition.current_voters.iter().collect();
-    let healthy = quorum.led() && quorum.decides(&voters);
+    let healthy = quorum.has_leader() && quorum.has_majority(&voters);
     let mut report = Report::table(command, COLUMNS, rows.clone());
     report.items = vec![json!({
         "leader": leader,
@@ -124,13 +123,13 @@ fn show(quorum: &Quorum, lost: Option<ClientError>, command: &'static str) -> Re
         "replicas": rows,
     })];
     report.condition_failed = !healthy;
-    // The question was answered, and the answer is bad.
+    // The cluster did respond, so this is a failed check and not an unreachable cluster.
     let failure = |lost| Failure { exit: Exit::ConditionNotMet, ..Failure::from(lost) };
     report.with_errors(lost.map(failure).into_iter().collect())
 }
 
-/// One row: a node whose vote changes.
-fn change(command: &'static str, role: &str, state: &ReplicaState) -> Report {
+/// A report with one row, for the node whose role changes.
+fn change_report(command: &'static str, role: &str, state: &ReplicaState) -> Report {
     let directory = kafka_uuid_text(state.replica_directory_id);
     let (node, end) = (state.replica_id.0, state.log_end_offset);
     let row = json!({"node": node, "role": role, "log_end": end, "directory": directory});
@@ -158,19 +157,20 @@ async fn add(client: &Client, quorum: &Quorum, args: &AddArgs) -> Result<Report,
         };
         return Err(failure);
     };
-    let listener = args.listener.as_deref().map(listener).transpose()?;
+    let listener = args.listener.as_deref().map(parse_listener).transpose()?;
     let cluster = client.metadata(Some(&[])).await?.cluster_id;
-    let (code, words) = replicas::add_voter(client, voter(state), cluster, listener).await?;
+    let (code, error_message) =
+        replicas::add_voter(client, voter(state), cluster, listener).await?;
     let target = format!("node {}", args.node);
     if !code.is_none() {
-        return Err(Failure::refused(target, code, words.as_deref()));
+        return Err(Failure::rejected(target, code, error_message.as_deref()));
     }
     let note = "it votes; name it in controller.quorum.bootstrap.servers of every node, too";
-    Ok(change("cluster quorum add", "voter", state).note(note))
+    Ok(change_report("cluster quorum add", "voter", state).note(note))
 }
 
-/// `NAME://HOST:PORT`, taken apart.
-fn listener(text: &str) -> Result<(String, String, u16), Failure> {
+/// Parses `NAME://HOST:PORT`.
+fn parse_listener(text: &str) -> Result<(String, String, u16), Failure> {
     let parts = text.split_once("://").and_then(|(name, at)| {
         let (host, port) = at.rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -190,27 +190,27 @@ async fn remove(
         return Err(Failure::item(target, "VOTER_NOT_FOUND", "it does not vote"));
     };
     let voters = quorum.partition.current_voters.iter();
-    let left: Vec<&ReplicaState> = voters.filter(|of| of.replica_id.0 != args.node).collect();
-    let plan = || change("cluster quorum remove", "observer", state);
-    if !quorum.decides(&left) {
+    let remaining: Vec<&ReplicaState> = voters.filter(|of| of.replica_id.0 != args.node).collect();
+    let plan = || change_report("cluster quorum remove", "observer", state);
+    if !quorum.has_majority(&remaining) {
         let message = format!(
             "of the {} voters that would be left no majority is in step: nothing could be decided",
-            left.len()
+            remaining.len()
         );
         let failure = Failure::item(target, "NO_MAJORITY", message);
         let failure = failure.fix("add a voter, or bring the others back, first");
         return Ok(plan().with_errors(vec![failure]));
     }
-    let question = format!("Take the vote of node {}, which leaves {}", args.node, left.len());
-    match context.consent(plan(), args.danger, &question) {
-        Consent::Withheld(answer) => return Ok(*answer),
-        Consent::Given => {}
+    let prompt = format!("Take the vote of node {}, which leaves {}", args.node, remaining.len());
+    match context.confirm(plan(), args.danger, &prompt) {
+        Confirmation::Stop(report) => return Ok(*report),
+        Confirmation::Proceed => {}
     }
-    let (code, words) = replicas::remove_voter(client, voter(state)).await?;
+    let (code, error_message) = replicas::remove_voter(client, voter(state)).await?;
     if code.is_none() {
         return Ok(plan().note(format!("node {} does not vote any more", args.node)));
     }
-    Ok(plan().with_errors(vec![Failure::refused(target, code, words.as_deref())]))
+    Ok(plan().with_errors(vec![Failure::rejected(target, code, error_message.as_deref())]))
 }
 
 #[cfg(test)]
@@ -218,9 +218,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_is_taken_apart() {
+    fn a_listener_is_parsed() {
         let expected = ("C".to_owned(), "::1".to_owned(), 9093);
-        assert_eq!(listener("C://[::1]:9093").unwrap(), expected);
-        assert!(listener("h:9093").is_err() && listener("C://h:x").is_err());
+        assert_eq!(parse_listener("C://[::1]:9093").unwrap(), expected);
+        assert!(parse_listener("h:9093").is_err() && parse_listener("C://h:x").is_err());
     }
 }

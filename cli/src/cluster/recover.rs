@@ -1,7 +1,8 @@
-//! `ottla cluster recover`: continue from one node after the metadata's majority is lost for good.
+//! `ottla cluster recover`: continues from one node after the metadata quorum has permanently lost its
+//! majority.
 //!
-//! Owns: the guards, the confirmation, and the report of what may be lost. Never: decides what becomes of a
-//! partition (`ottla_broker::recovery` does).
+//! This file has the safety checks, the confirmation, and the report of possible data loss.
+//! `ottla_broker::recovery` decides the outcome for each partition.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,11 +18,11 @@ use ottla_storage::fs::OsFileSystem;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use crate::context::{Consent, Context, Danger};
+use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::server::{environment, sources};
+use crate::server::{config, environment};
 
 pub(super) const NAME: &str = "cluster recover";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,11 +46,11 @@ pub(crate) struct RecoverArgs {
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     lost: Vec<i32>,
     #[command(flatten)]
-    danger: Danger,
+    danger: ConfirmArgs,
 }
 
 pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report, Failure> {
-    let loaded = match sources::of_file(args.file.as_deref(), environment(), &args.settings) {
+    let loaded = match config::load_file(args.file.as_deref(), environment(), &args.settings) {
         Ok(loaded) => loaded,
         Err(errors) => return Ok(Report::table(NAME, COLUMNS, Vec::new()).with_errors(errors)),
     };
@@ -79,11 +80,11 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
              their logs of everything that continues here"
     ))
     };
-    if let Some(failure) = majority_runs(&config, &survivor).await {
+    if let Some(failure) = check_majority_is_down(&config, &survivor).await {
         return Ok(plan().with_errors(vec![failure]));
     }
-    let question = format!("Give up nodes {names} and continue from node {node}");
-    if let Consent::Withheld(report) = context.consent(plan(), args.danger, &question) {
+    let prompt = format!("Give up nodes {names} and continue from node {node}");
+    if let Confirmation::Stop(report) = context.confirm(plan(), args.danger, &prompt) {
         return Ok(*report);
     }
     survivor.recover(&lost).map_err(failed)?;
@@ -93,8 +94,9 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
         .note("committed offsets and transactions may have gone back: check `ottla group lag` and `ottla txn hanging`"))
 }
 
-/// A recovery would make a working majority discard what it has acknowledged since this node stopped.
-async fn majority_runs(config: &BrokerConfig, survivor: &Survivor) -> Option<Failure> {
+/// A failure if a majority of the controllers may still be running. A recovery would make that majority
+/// discard the writes that it has acknowledged since this node stopped.
+async fn check_majority_is_down(config: &BrokerConfig, survivor: &Survivor) -> Option<Failure> {
     let probes = config.node.quorum.addresses().into_iter().map(async |address| {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await;
         matches!(connected, Ok(Ok(_))).then_some(address)
@@ -110,7 +112,7 @@ async fn majority_runs(config: &BrokerConfig, survivor: &Survivor) -> Option<Fai
     })
 }
 
-/// The metadata, and every partition that has lost its majority.
+/// One row for the metadata log, and one for each partition that has lost its majority.
 fn rows(survivor: &Survivor, lost: &[NodeId]) -> Vec<Value> {
     let row = |topic: &str, partition: i32, outcome: &str, lost: &str| json!({ "topic": topic, "partition": partition, "outcome": outcome, "lost": lost });
     let (image, here) = (&survivor.image, format!("continues from node {}", survivor.node));

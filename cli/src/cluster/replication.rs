@@ -1,7 +1,7 @@
-//! Topics whose replication factor does not survive the loss of a broker.
+//! Warnings of `cluster health` for topics whose replication factor does not survive the loss of a broker.
 //!
-//! Owns: these warnings of `cluster health`, each with the command that fixes it. Pure. Never: makes a
-//! cluster unhealthy: it works as it was configured.
+//! Each warning includes the command that fixes it. The functions are pure. These warnings never make a
+//! cluster unhealthy, because it works as configured.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use ottla_client::metadata::{BrokerView, ClusterView, TopicView};
 
 /// The smallest Raft group that has a majority without one of its members.
-const SAFE: usize = 3;
+const MIN_SAFE_REPLICAS: usize = 3;
 
 /// Partitions of one topic that have the same, too small, replication factor.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(super) struct Risk<'a> {
     pub(super) topic: &'a TopicView,
     factor: usize,
     pub(super) partitions: Vec<i32>,
-    /// The brokers to put them on; fewer than three where no more are running.
+    /// The suggested brokers; fewer than three if fewer are running.
     targets: Vec<i32>,
 }
 
@@ -27,8 +27,9 @@ pub(super) fn risks(view: &ClusterView) -> Vec<Risk<'_>> {
     brokers.extend(partitions.flat_map(|partition| &partition.replicas));
     let mut risks = Vec::new();
     for topic in view.topics.iter().filter(|_| brokers.len() > 1) {
-        for factor in 1..SAFE {
-            let partitions = topic.partitions.iter().filter(|of| of.replicas.len() == factor);
+        for factor in 1..MIN_SAFE_REPLICAS {
+            let partitions =
+                topic.partitions.iter().filter(|candidate| candidate.replicas.len() == factor);
             let partitions: Vec<i32> = partitions.map(|partition| partition.index).collect();
             if !partitions.is_empty() {
                 risks.push(Risk { topic, factor, partitions, targets: targets(view, topic) });
@@ -38,16 +39,17 @@ pub(super) fn risks(view: &ClusterView) -> Vec<Risk<'_>> {
     risks
 }
 
-/// Three brokers: in different racks where possible, and those that have most of the topic already.
+/// Picks three brokers, preferring different racks, then brokers that already hold most of the topic.
 fn targets(view: &ClusterView, topic: &TopicView) -> Vec<i32> {
-    let held = |id: i32| topic.partitions.iter().filter(|of| of.replicas.contains(&id)).count();
+    let replica_count =
+        |id: i32| topic.partitions.iter().filter(|of| of.replicas.contains(&id)).count();
     let mut chosen: Vec<&BrokerView> = Vec::new();
-    for _ in 0..SAFE {
+    for _ in 0..MIN_SAFE_REPLICAS {
         let others = view.brokers.iter().filter(|of| chosen.iter().all(|taken| taken.id != of.id));
         let best = others.min_by_key(|broker| {
             let shares_rack =
                 broker.rack.is_some() && chosen.iter().any(|of| of.rack == broker.rack);
-            (shares_rack, Reverse(held(broker.id)), broker.id)
+            (shares_rack, Reverse(replica_count(broker.id)), broker.id)
         });
         chosen.extend(best);
     }
@@ -61,14 +63,14 @@ impl Risk<'_> {
             1 => "a partition is offline while its broker is down",
             _ => "on Ottla, losing either broker stops writes",
         };
-        let (condition, targets) = if self.targets.len() == SAFE {
+        let (condition, targets) = if self.targets.len() == MIN_SAFE_REPLICAS {
             ("", self.targets.iter().map(i32::to_string).collect::<Vec<_>>().join(","))
         } else {
             ("with three brokers running, ", "A,B,C".to_owned())
         };
         format!(
             "replication factor {}: {effect}; {condition}`ottla partition move {selector} --to {targets} \
-             --wait` raises it to {SAFE}",
+             --wait` raises it to {MIN_SAFE_REPLICAS}",
             self.factor
         )
     }

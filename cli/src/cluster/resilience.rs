@@ -1,7 +1,6 @@
-//! Findings of `cluster health` about the next failure: too few voters, a majority in one rack, a disk that
-//! fills.
+//! Fault tolerance checks of `cluster health`: too few voters, a majority in one rack, and low disk space.
 //!
-//! Owns: these findings, each with its fix. Never: reports a broker that cannot be reached.
+//! Each finding includes its fix. The caller reports unreachable brokers.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +9,11 @@ use ottla_client::metadata::ClusterView;
 use ottla_client::{Client, admin};
 use ottla_storage::log_dir::SpaceLevel;
 
-use super::{Finding, ranges};
+use super::{Finding, format_ranges};
 use crate::units;
 
-/// The fewest voters, or racks, of which one may fail.
-const SAFE: usize = 3;
+/// The minimum number of voters or racks that tolerates one failure.
+const MIN_FAULT_TOLERANT: usize = 3;
 
 fn warning(subject: impl Into<String>, finding: String) -> Finding {
     Finding { severity: "warning", subject: subject.into(), finding }
@@ -26,24 +25,29 @@ fn racks(view: &ClusterView) -> BTreeSet<&str> {
 
 /// The rack without which these nodes have no majority. Smaller groups have a warning of their own.
 fn critical_rack<'a>(view: &'a ClusterView, nodes: &[i32]) -> Option<&'a str> {
-    let racks = Some(racks(view)).filter(|racks| racks.len() > 1 && nodes.len() >= SAFE)?;
+    let racks =
+        Some(racks(view)).filter(|racks| racks.len() > 1 && nodes.len() >= MIN_FAULT_TOLERANT)?;
     racks.into_iter().find(|rack| {
-        let there = view.brokers.iter().filter(|broker| broker.rack.as_deref() == Some(rack));
-        there.filter(|broker| nodes.contains(&broker.id)).count() * 2 >= nodes.len()
+        let in_rack = view.brokers.iter().filter(|broker| broker.rack.as_deref() == Some(rack));
+        in_rack.filter(|broker| nodes.contains(&broker.id)).count() * 2 >= nodes.len()
     })
 }
 
 fn rack_fix(view: &ClusterView, command: &str) -> String {
-    let first = if racks(view).len() < SAFE { "add a broker in a third rack, then " } else { "" };
+    let first = if racks(view).len() < MIN_FAULT_TOLERANT {
+        "add a broker in a third rack, then "
+    } else {
+        ""
+    };
     format!("{first}spread them with {command}")
 }
 
-pub(super) fn of_voters(view: &ClusterView, voters: &[i32]) -> Option<Finding> {
-    if voters.len() < SAFE && view.brokers.len() > 1 {
+pub(super) fn check_voters(view: &ClusterView, voters: &[i32]) -> Option<Finding> {
+    if voters.len() < MIN_FAULT_TOLERANT && view.brokers.len() > 1 {
         let nodes: Vec<String> = voters.iter().map(|id| format!("node {id}")).collect();
         let text = format!(
             "the metadata has only {}: without {} the cluster has no controller; `ottla cluster quorum add ID` \
-             adds one, and {SAFE} survive a failure",
+             adds one, and {MIN_FAULT_TOLERANT} survive a failure",
             units::count(voters.len(), "voter"),
             nodes.join(" or ")
         );
@@ -57,15 +61,15 @@ pub(super) fn of_voters(view: &ClusterView, voters: &[i32]) -> Option<Finding> {
     ))
 }
 
-pub(super) fn of_racks(view: &ClusterView) -> Vec<Finding> {
+pub(super) fn check_racks(view: &ClusterView) -> Vec<Finding> {
     let (mut found, fix) = (Vec::new(), rack_fix(view, "`ottla partition move`"));
     for topic in &view.topics {
         for rack in racks(view) {
-            let there = topic
+            let at_risk = topic
                 .partitions
                 .iter()
                 .filter(|of| critical_rack(view, &of.replicas) == Some(rack));
-            let list = ranges(&there.map(|of| of.index).collect::<Vec<_>>());
+            let list = format_ranges(&at_risk.map(|of| of.index).collect::<Vec<_>>());
             if !list.is_empty() {
                 let text = format!(
                     "the replicas of partitions {list} have no majority without rack {rack}; {fix}"
@@ -77,7 +81,7 @@ pub(super) fn of_racks(view: &ClusterView) -> Vec<Finding> {
     found
 }
 
-pub(super) async fn of_free_space(client: &Client, view: &ClusterView) -> Vec<Finding> {
+pub(super) async fn check_free_space(client: &Client, view: &ClusterView) -> Vec<Finding> {
     let mut found = Vec::new();
     for broker in &view.brokers {
         let Ok(response) = admin::log_dirs(client, broker.id).await else { continue };
@@ -124,14 +128,14 @@ mod tests {
             topics: vec![TopicView { partitions, ..TopicView::default() }],
             ..ClusterView::default()
         };
-        let found = of_racks(&view);
+        let found = check_racks(&view);
         assert!(
             matches!(&found[..], [one] if one.finding.contains("partitions 1 have no majority without rack a")),
             "{found:?}"
         );
-        assert!(of_voters(&view, &[1, 2, 4]).unwrap().finding.contains("rack a"));
-        assert_eq!(of_voters(&view, &[1, 3, 4]), None);
+        assert!(check_voters(&view, &[1, 2, 4]).unwrap().finding.contains("rack a"));
+        assert_eq!(check_voters(&view, &[1, 3, 4]), None);
         view.brokers = (1..).zip(["a"; 4]).map(broker).collect();
-        assert_eq!(of_racks(&view), [], "there is no other rack");
+        assert_eq!(check_racks(&view), [], "there is no other rack");
     }
 }

@@ -1,44 +1,46 @@
-//! `ottla cluster restore`: an empty cluster gets what a lost one had, from the object store.
+//! `ottla cluster restore`: restores a lost cluster from the object store into an empty cluster.
 //!
-//! Owns: the question, again and again until it is answered, the consent and the report. Never: opens the
-//! store: the brokers do, with their own key. Invariant: nothing comes back before somebody has seen what.
+//! The command polls the controller, asks for confirmation and prints the report. Only the brokers access the
+//! store, with their own credentials.
+//! Invariant: nothing is restored before the user has confirmed the plan.
 
 use std::io::Write as _;
 use std::time::Duration;
 
 use clap::Args;
 use ottla_broker::backup::{
-    Answer, OFFSET_GAP_MAX, ProducerReport, Progress, Question, Report as Restored, TopicReport,
+    OFFSET_GAP_MAX, ProducerReport, RestoreProgress, RestoreReport as Restored, RestoreRequest,
+    RestoreResponse, TopicReport,
 };
 use ottla_client::Client;
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::{Value, json};
 
-use crate::context::{Consent, Context, Danger};
+use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::{self, Column, Format, Kind, Report};
+use crate::output::{self, CellKind, Column, Format, Report};
 use crate::{position, units};
 
 const NAME: &str = "cluster restore";
-const ASK_EVERY: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
     Column::number("PARTITIONS", "partitions"),
     Column::number("REPLICAS", "replicas"),
     Column::number("OFFSETS", "records"),
-    Column::of("SIZE", "bytes", Kind::Bytes),
-    Column::of("NEWEST", "newest", Kind::Time),
+    Column::new("SIZE", "bytes", CellKind::Bytes),
+    Column::new("NEWEST", "newest", CellKind::Time),
     Column::number("GONE", "gone"),
 ];
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
-    /// The object store, as ottla.remote.store of the brokers has it [default: theirs]
+    /// The object store URL, as in ottla.remote.store [default: the brokers' store]
     #[arg(value_name = "STORE")]
     store: Option<String>,
-    /// Which cluster, where several left something there: its id, or its name in the store
+    /// The cluster to restore if the store has several: its id, or its name in the store
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
     /// Use the newest backup of topics, users and ACLs from this time or before, such as -2h
@@ -49,51 +51,63 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(..=OFFSET_GAP_MAX))]
     offset_gap: Option<u64>,
     #[command(flatten)]
-    danger: Danger,
+    danger: ConfirmArgs,
 }
 
 fn parse_as_of(text: &str) -> Result<i64, String> {
-    position::parse_moment(text, &position::Clock::system())
+    position::parse_timestamp(text, &position::Clock::system())
 }
 
 pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let (store, cluster) = (args.store.clone(), args.cluster.clone());
-    let mut question =
-        Question { store, cluster, as_of: args.as_of, dry_run: true, ..Question::new() };
-    question.offset_gap = args.offset_gap;
-    let plan = ask(context, &client, &question).await?;
+    let mut query = RestoreRequest {
+        store,
+        cluster,
+        as_of: args.as_of,
+        dry_run: true,
+        ..RestoreRequest::new()
+    };
+    query.offset_gap = args.offset_gap;
+    let plan = poll_until_done(context, &client, &query).await?;
     // Brokers of an earlier release ignore the time.
     if args.as_of.is_some_and(|as_of| plan.taken.is_none_or(|taken| taken > as_of)) {
         let text = "these brokers cannot restore an older backup";
         let failure = Failure::new("UNSUPPORTED_VERSION", text, Exit::ItemFailed);
         return Err(failure.fix("run this release of ottla on all of them"));
     }
-    // The same cluster, should another one leave something there meanwhile.
-    question.cluster = plan.backup.clone().or_else(|| plan.cluster.clone());
-    let whose =
+    // Pin the cluster of the plan, in case another cluster writes to the store in the meantime.
+    query.cluster = plan.backup.clone().or_else(|| plan.cluster.clone());
+    let source =
         plan.cluster.as_ref().map_or_else(|| "a Kafka".to_owned(), |id| format!("cluster {id}"));
-    let deed = format!("Restore {whose}");
-    if let Consent::Withheld(report) = context.consent(report(&plan), args.danger, &deed) {
+    let prompt = format!("Restore {source}");
+    if let Confirmation::Stop(report) = context.confirm(report(&plan), args.danger, &prompt) {
         return Ok(*report);
     }
-    question = Question { dry_run: false, id: Question::new().id, ..question };
-    Ok(report(&ask(context, &client, &question).await?))
+    query = RestoreRequest { dry_run: false, id: RestoreRequest::new().id, ..query };
+    Ok(report(&poll_until_done(context, &client, &query).await?))
 }
 
-/// Asks until there is an answer. Looking through a large store takes minutes.
-async fn ask(context: &Context, client: &Client, question: &Question) -> Result<Restored, Failure> {
-    let mut shown =
-        Shown { quiet: matches!(context.format, Format::Json | Format::Yaml), step: String::new() };
+/// Polls the controller until the operation has finished. Scanning a large store takes minutes.
+async fn poll_until_done(
+    context: &Context,
+    client: &Client,
+    query: &RestoreRequest,
+) -> Result<Restored, Failure> {
+    let mut printer = ProgressPrinter {
+        quiet: matches!(context.format, Format::Json | Format::Yaml),
+        last_step: String::new(),
+    };
     loop {
-        let response = client.controller(|version| question.request(version), |_| false).await?;
-        match Answer::of(&response) {
-            Some(Answer::Done(report)) => return Ok(*report),
-            Some(Answer::Refused { cause, cure }) => {
+        let response =
+            client.send_to_controller(|version| query.to_request(version), |_| false).await?;
+        match RestoreResponse::from_response(&response) {
+            Some(RestoreResponse::Done(report)) => return Ok(*report),
+            Some(RestoreResponse::Refused { cause, cure }) => {
                 return Err(Failure::new("NOT_RESTORED", cause, Exit::ItemFailed).fix(cure));
             }
-            Some(Answer::NoStore) => {
-                let store = question.store.as_deref().unwrap_or("s3://BUCKET/PREFIX?region=REGION");
+            Some(RestoreResponse::NoStore) => {
+                let store = query.store.as_deref().unwrap_or("s3://BUCKET/PREFIX?region=REGION");
                 let text = "these brokers have no object store";
                 let failure = Failure::new("NOT_RESTORED", text, Exit::ItemFailed);
                 return Err(failure.fix(format!(
@@ -101,10 +115,10 @@ async fn ask(context: &Context, client: &Client, question: &Question) -> Result<
                      say this again"
                 )));
             }
-            Some(Answer::Running(progress)) => shown.show(&progress),
+            Some(RestoreResponse::Running(progress)) => printer.print(&progress),
             None if response.error_code != 0 => {
                 let code = ErrorCode::from_code(response.error_code);
-                return Err(Failure::refused("", code, response.error_message.as_deref()));
+                return Err(Failure::rejected("", code, response.error_message.as_deref()));
             }
             None => {
                 let text = "these brokers cannot restore a cluster";
@@ -113,25 +127,25 @@ async fn ask(context: &Context, client: &Client, question: &Question) -> Result<
             }
         }
         // Paces a poll of the controller.
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Tells of each step once.
-struct Shown {
+/// Prints each step of the restore once.
+struct ProgressPrinter {
     quiet: bool,
-    step: String,
+    last_step: String,
 }
 
-impl Shown {
-    fn show(&mut self, progress: &Progress) {
-        if self.quiet || self.step == progress.step {
+impl ProgressPrinter {
+    fn print(&mut self, progress: &RestoreProgress) {
+        if self.quiet || self.last_step == progress.step {
             return;
         }
-        self.step.clone_from(&progress.step);
-        let all = if progress.all > 0 { format!(" ({})", progress.all) } else { String::new() };
-        // Without a stderr there is nobody to tell.
-        writeln!(std::io::stderr(), "{}{all}", output::lines(&progress.step)).ok();
+        self.last_step.clone_from(&progress.step);
+        let total = if progress.all > 0 { format!(" ({})", progress.all) } else { String::new() };
+        // A failed write to stderr cannot be reported.
+        writeln!(std::io::stderr(), "{}{total}", output::escape_multiline(&progress.step)).ok();
     }
 }
 
@@ -139,9 +153,10 @@ fn report(restored: &Restored) -> Report {
     let mut report = Report::table(NAME, COLUMNS, restored.topics.iter().map(row).collect());
     report.items = vec![json!(restored)];
     report.notes = notes(restored);
-    let refused = restored.refused.iter();
-    report
-        .with_errors(refused.map(|(what, why)| Failure::item(what, "NOT_RESTORED", why)).collect())
+    let rejected = restored.refused.iter();
+    report.with_errors(
+        rejected.map(|(target, reason)| Failure::item(target, "NOT_RESTORED", reason)).collect(),
+    )
 }
 
 fn row(topic: &TopicReport) -> Value {
@@ -153,7 +168,7 @@ fn notes(restored: &Restored) -> Vec<String> {
     if let Some(at) = restored.taken {
         notes.push(format!("topics, users and rights as of {}", units::time(at)));
     }
-    let count = |count, what| units::count(count, what);
+    let count = |count, noun| units::count(count, noun);
     notes.push(format!(
         "{}, {}, {}, {}, {}",
         count(restored.groups, "group"),
@@ -162,10 +177,10 @@ fn notes(restored: &Restored) -> Vec<String> {
         count(restored.quotas, "quota"),
         count(restored.settings, "setting"),
     ));
-    let gone: i64 = restored.topics.iter().map(|topic| topic.gone).sum();
-    if gone > 0 {
+    let lost: i64 = restored.topics.iter().map(|topic| topic.gone).sum();
+    if lost > 0 {
         notes.push(format!(
-            "gone: {gone} offsets at least, which no broker had copied to the store when it was heard of last"
+            "gone: {lost} offsets at least, which no broker had copied to the store when it was heard of last"
         ));
     }
     let empty: Vec<&str> =
@@ -190,13 +205,13 @@ fn notes(restored: &Restored) -> Vec<String> {
 
 fn aborted_note(producer: &ProducerReport) -> String {
     let ProducerReport { producer_id, transactions, other_partitions } = producer;
-    let places = transactions.iter();
-    let places: Vec<String> = places
+    let partitions = transactions.iter();
+    let partitions: Vec<String> = partitions
         .map(|of| format!("{}-{} from offset {}", of.topic, of.partition, of.first_offset))
         .collect();
     let mut note = format!(
         "aborted, because the transaction's end was not uploaded: producer {producer_id} in {}",
-        places.join(", ")
+        partitions.join(", ")
     );
     if !other_partitions.is_empty() {
         note.push_str("; it may be committed in ");
@@ -224,10 +239,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_is_said() {
-        let topic = |name: &str, gone, tiered| TopicReport {
+    fn lost_offsets_are_reported() {
+        let topic = |name: &str, lost, tiered| TopicReport {
             topic: name.to_owned(),
-            gone,
+            gone: lost,
             tiered,
             ..TopicReport::default()
         };

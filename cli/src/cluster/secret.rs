@@ -1,6 +1,7 @@
-//! `ottla cluster secret`: what the brokers of a cluster know, and nobody else.
+//! `ottla cluster secret`: creates the file with the shared secret that brokers use to authenticate each
+//! other.
 //!
-//! Owns: making its file. Never: shows a secret, or writes over one that brokers may be using.
+//! It never prints a secret, and never overwrites one, because brokers may be using it.
 
 use std::path::PathBuf;
 
@@ -9,9 +10,9 @@ use ottla_security::cluster_secret;
 use serde_json::json;
 
 use crate::failure::Failure;
-use crate::file::{self, Readers};
+use crate::file::{self, FileAccess};
 use crate::output::{Column, Report};
-use crate::user::random;
+use crate::user::random_bytes;
 
 pub(super) const COLUMNS: &[Column] =
     &[Column::text("FILE", "file"), Column::text("STATE", "state")];
@@ -21,32 +22,33 @@ const HEADER: &str =
 
 #[derive(Args, Debug)]
 pub(crate) struct SecretArgs {
-    /// The file, of which every broker gets a copy
+    /// The secret file; every broker needs a copy
     file: PathBuf,
-    /// Put a new secret behind those that the file has
+    /// Append a new secret to an existing file
     #[arg(long)]
     add: bool,
 }
 
 pub(super) fn run(args: &SecretArgs) -> Result<Report, Failure> {
     let path = &args.file;
-    let of_file = |message: String| Failure::usage(message).about(path.display().to_string());
-    let before = file::read(path)?;
-    if let (Some(before), true) = (&before, args.add) {
-        cluster_secret::jaas_line(before).map_err(|error| of_file(error.to_string()))?;
+    let file_error =
+        |message: String| Failure::usage(message).with_target(path.display().to_string());
+    let existing = file::read(path)?;
+    if let (Some(existing), true) = (&existing, args.add) {
+        cluster_secret::jaas_line(existing).map_err(|error| file_error(error.to_string()))?;
     }
-    let (state, mut text) = match (before, args.add) {
+    let (state, mut text) = match (existing, args.add) {
         (None, _) => ("new", HEADER.to_owned()),
         (Some(text), true) => ("added", text.trim_end().to_owned() + "\n"),
         (Some(_), false) => {
-            return Err(of_file("the file is there already".to_owned())
+            return Err(file_error("the file is there already".to_owned())
                 .fix("brokers may be using it; --add puts a new secret behind those that it has"));
         }
     };
-    text.push_str(&cluster_secret::line(random()?, &random()?));
-    file::write(path, &text, Readers::Owner)?;
-    let shown = std::path::absolute(path).unwrap_or_else(|_| path.clone());
-    let (name, setting) = (path.display().to_string(), shown.display());
+    text.push_str(&cluster_secret::format_line(random_bytes()?, &random_bytes()?));
+    file::write(path, &text, FileAccess::Owner)?;
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+    let (name, setting) = (path.display().to_string(), absolute.display());
     let report =
         Report::table("cluster secret", COLUMNS, vec![json!({"file": name, "state": state})]);
     Ok(report.note(format!(
@@ -62,18 +64,18 @@ mod tests {
 
     #[test]
     fn a_secret_is_made_once_and_more_are_added() {
-        let folder = tempfile::tempdir().unwrap();
-        let args = |add| SecretArgs { file: folder.path().join("secret"), add };
-        let read = || std::fs::read_to_string(folder.path().join("secret")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let args = |add| SecretArgs { file: directory.path().join("secret"), add };
+        let read = || std::fs::read_to_string(directory.path().join("secret")).unwrap();
         assert!(run(&args(false)).unwrap().notes[0].contains("ottla.cluster.secret.file=/"));
         let first = read();
         assert!(run(&args(false)).is_err(), "brokers may be using it");
         assert_eq!(read(), first);
         run(&args(true)).unwrap();
         assert!(read().starts_with(&first) && read().lines().count() == 3);
-        let mode = std::fs::metadata(folder.path().join("secret")).unwrap().permissions().mode();
+        let mode = std::fs::metadata(directory.path().join("secret")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        std::fs::write(folder.path().join("secret"), "geheim").unwrap();
+        std::fs::write(directory.path().join("secret"), "geheim").unwrap();
         assert!(run(&args(true)).is_err(), "it was no file of secrets");
     }
 }

@@ -1,7 +1,5 @@
-//! `ottla config explain KEY`.
-//!
-//! Owns: the page: meaning, value, why (the chain of synonyms with the winner), how it changes.
-//! Never: changes anything.
+//! `ottla config explain KEY`: shows a config's documentation, value, synonyms in order of precedence, and
+//! whether it can change at run time. Read-only.
 
 use clap::Args;
 use ottla_client::configs::{self, ConfigEntry, Resource};
@@ -27,13 +25,13 @@ const WIDTH: usize = 80;
 #[derive(Args, Debug)]
 pub(crate) struct ExplainArgs {
     key: String,
-    /// As it is for this topic
+    /// Show the value for this topic
     #[arg(long, conflicts_with_all = ["broker", "group"])]
     topic: Option<String>,
-    /// As it is at this broker; any broker when nothing is named
+    /// Show the value on this broker; any broker by default
     #[arg(long, conflicts_with = "group")]
     broker: Option<i32>,
-    /// As it is for this group
+    /// Show the value for this group
     #[arg(long)]
     group: Option<String>,
 }
@@ -58,15 +56,15 @@ pub(super) async fn run(context: &Context, args: &ExplainArgs) -> Result<Report,
             None => failure,
         });
     };
-    let mut report = Report::table("config explain", COLUMNS, vec![rows::one(entry)]);
-    report.text = Some(page(entry, &resource));
+    let mut report = Report::table("config explain", COLUMNS, vec![rows::from_item(entry)]);
+    report.text = Some(render_page(entry, &resource));
     if let Some(item) = report.items.first_mut().and_then(Value::as_object_mut) {
         item.insert("resource".to_owned(), Value::String(resource.title()));
     }
     Ok(report)
 }
 
-/// Where the setting is, if it is another resource's; else the name that was probably meant.
+/// A hint for an unknown key: the resource type that has the key, or else the most similar key.
 fn hint(key: &str, resource: &Resource, entries: &[ConfigEntry]) -> Option<String> {
     let is_topic = matches!(resource, Resource::Topic(_));
     if !is_topic && catalog::lookup(Scope::Topic, key).is_some() {
@@ -76,11 +74,11 @@ fn hint(key: &str, resource: &Resource, entries: &[ConfigEntry]) -> Option<Strin
         return Some("it is a setting of groups: add --group GROUP".to_owned());
     }
     let names = entries.iter().map(|entry| entry.name.as_str());
-    let of_topics = catalog::keys(Scope::Topic).map(|key| key.name).filter(|_| !is_topic);
-    suggest::sentence(key, of_topics.chain(names))
+    let topic_keys = catalog::keys(Scope::Topic).map(|key| key.name).filter(|_| !is_topic);
+    suggest::did_you_mean(key, topic_keys.chain(names))
 }
 
-fn page(entry: &ConfigEntry, resource: &Resource) -> String {
+fn render_page(entry: &ConfigEntry, resource: &Resource) -> String {
     let shown = |value: &Option<String>| match value {
         Some(value) if value.is_empty() => "\"\"".to_owned(),
         Some(value) => value.clone(),
@@ -98,7 +96,7 @@ fn page(entry: &ConfigEntry, resource: &Resource) -> String {
     );
     if let Some(text) = &entry.documentation {
         out.push('\n');
-        for line in wrap(&without_markup(text), WIDTH - 2) {
+        for line in wrap(&strip_html(text), WIDTH - 2) {
             out.push_str(&format!("  {line}\n"));
         }
     }
@@ -129,8 +127,8 @@ fn source_text(source: &str) -> &str {
     }
 }
 
-/// Kafka's documentation carries HTML.
-fn without_markup(text: &str) -> String {
+/// Removes the HTML markup that Kafka's config documentation contains.
+fn strip_html(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(start) = rest.find('<') {
@@ -180,7 +178,7 @@ mod tests {
     use ottla_client::configs::Synonym;
 
     #[test]
-    fn the_page_shows_the_chain() {
+    fn the_page_shows_the_synonym_chain() {
         let synonym = |name: &str, value: &str, source| Synonym {
             name: name.to_owned(),
             value: Some(value.to_owned()),
@@ -199,7 +197,7 @@ mod tests {
             ],
             documentation: Some("How <code>long</code>; 1 &lt; 2.<p>More.".to_owned()),
         };
-        let page = page(&entry, &Resource::Topic("t".to_owned()));
+        let page = render_page(&entry, &Resource::Topic("t".to_owned()));
         assert!(page.contains("How long; 1 < 2.\n  More."), "{page}");
         assert!(page.contains("  * retention.ms = 5 (this topic)"), "{page}");
         assert!(page.contains("    log.retention.hours = 168 (the default)"), "{page}");
@@ -208,6 +206,6 @@ mod tests {
     #[test]
     fn lines_are_wrapped_between_words() {
         assert_eq!(wrap("aa bb cc\nd", 5), ["aa bb", "cc", "d"]);
-        assert_eq!(without_markup("a < b <b>c</b>"), "a < b c");
+        assert_eq!(strip_html("a < b <b>c</b>"), "a < b c");
     }
 }

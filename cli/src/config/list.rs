@@ -1,6 +1,4 @@
-//! `ottla config get` and `ottla config list`.
-//!
-//! Owns: the table of settings. Never: changes them.
+//! `ottla config get` and `ottla config list`: show configs as a table. Read-only.
 
 use clap::Args;
 use ottla_client::configs::{self, ConfigEntry};
@@ -33,13 +31,13 @@ pub(crate) struct GetArgs {
     keys: Vec<String>,
 }
 
-/// Without a target: every key that this release knows, with its default, without asking a broker.
+/// Without a target, lists every key of this release with its default, and does not contact a broker.
 #[derive(Args, Debug)]
 #[command(mut_group("Target", |group| group.required(false)))]
 pub(crate) struct ListArgs {
     #[command(flatten)]
     target: Option<Target>,
-    /// Only what differs from the default
+    /// Only settings that differ from the default
     #[arg(long)]
     non_default: bool,
 }
@@ -47,17 +45,17 @@ pub(crate) struct ListArgs {
 pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
     let Some(target) = &args.target else {
         let known: Vec<ConfigEntry> =
-            catalog::areas().flat_map(|(_, keys)| keys).map(known).collect();
-        return Ok(Report::table("config list", COLUMNS, rows::all(&known)));
+            catalog::areas().flat_map(|(_, keys)| keys).map(catalog_entry).collect();
+        return Ok(Report::table("config list", COLUMNS, rows::from_items(&known)));
     };
     let client = context.client().await?;
     let mut entries = configs::describe(&client, &target.resource()?).await?;
     entries.retain(|entry| !args.non_default || entry.source != "DEFAULT_CONFIG");
-    Ok(Report::table("config list", COLUMNS, rows::all(&without_docs(entries))))
+    Ok(Report::table("config list", COLUMNS, rows::from_items(&without_docs(entries))))
 }
 
-/// A key as its declaration has it.
-fn known(key: &ConfigKey) -> ConfigEntry {
+/// The entry for a key, built from its declaration in the catalog.
+fn catalog_entry(key: &ConfigKey) -> ConfigEntry {
     let source = match key.scope {
         Scope::Broker => "BROKER_DEFAULT",
         Scope::Topic => "TOPIC_DEFAULT",
@@ -79,12 +77,12 @@ fn known(key: &ConfigKey) -> ConfigEntry {
 pub(super) async fn run_get(context: &Context, args: &GetArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let entries = configs::describe(&client, &args.target.resource()?).await?;
-    let (found, failures) = pick(entries, &args.keys);
-    let report = Report::table("config get", COLUMNS, rows::all(&without_docs(found)));
+    let (found, failures) = filter_by_keys(entries, &args.keys);
+    let report = Report::table("config get", COLUMNS, rows::from_items(&without_docs(found)));
     Ok(report.with_errors(failures))
 }
 
-fn pick(entries: Vec<ConfigEntry>, keys: &[String]) -> (Vec<ConfigEntry>, Vec<Failure>) {
+fn filter_by_keys(entries: Vec<ConfigEntry>, keys: &[String]) -> (Vec<ConfigEntry>, Vec<Failure>) {
     let globs: Vec<(&String, Glob)> = keys.iter().map(|key| (key, Glob::new(key))).collect();
     let missing = |(key, glob): &(&String, Glob)| {
         let found = entries.iter().any(|entry| glob.matches(entry.name.as_bytes()));
@@ -93,7 +91,7 @@ fn pick(entries: Vec<ConfigEntry>, keys: &[String]) -> (Vec<ConfigEntry>, Vec<Fa
         }
         let failure = Failure::item(key.as_str(), "UNKNOWN_CONFIG", "there is no such setting");
         let names = entries.iter().map(|entry| entry.name.as_str());
-        Some(match suggest::sentence(key, names) {
+        Some(match suggest::did_you_mean(key, names) {
             Some(hint) => failure.fix(hint),
             None => failure,
         })
@@ -104,7 +102,7 @@ fn pick(entries: Vec<ConfigEntry>, keys: &[String]) -> (Vec<ConfigEntry>, Vec<Fa
     (entries.into_iter().filter(wanted).collect(), failures)
 }
 
-/// The documentation is `explain`'s; in a list it drowns the values.
+/// Drops the documentation, which would drown the values in a list. `config explain` shows it.
 fn without_docs(mut entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
     for entry in &mut entries {
         entry.documentation = None;

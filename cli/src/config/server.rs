@@ -1,6 +1,6 @@
-//! `ottla config show` and `ottla config check`: a server's configuration before it runs.
+//! `ottla config show` and `ottla config check`: print or validate a server's configuration.
 //!
-//! Owns: the listing with origins and the verdict on a file. Never: starts anything, connects.
+//! Neither command starts a broker or connects to one.
 
 use std::path::PathBuf;
 
@@ -10,11 +10,11 @@ use ottla_config::key::Scope;
 use ottla_config::secret::{is_sensitive, redacted};
 use serde::Serialize;
 
-use super::SECRET;
+use super::REDACTED;
 use crate::exit::Exit;
 use crate::output::{Column, Report};
 use crate::rows;
-use crate::server::sources::{of_file, origin_text};
+use crate::server::config::{load_file, origin_text};
 use crate::server::{check, environment};
 
 pub(super) const COLUMNS: &[Column] = &[
@@ -23,20 +23,20 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::text("ORIGIN", "origin"),
 ];
 
-pub(super) const NOTES: &[Column] = &[Column::text("NOTE", "note")];
+pub(super) const NOTE_COLUMNS: &[Column] = &[Column::text("NOTE", "note")];
 
 #[derive(Args, Debug)]
 pub(crate) struct ShowArgs {
     /// The file that `serve -c` would read
     #[arg(long = "config", short = 'c', value_name = "FILE")]
     file: Option<PathBuf>,
-    /// A key as `serve --set` would take it
+    /// Override a key, as with `serve --set`
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
-    /// Say where each value came from; it always does
+    /// Show where each value came from (always on)
     #[arg(long)]
     origin: bool,
-    /// Also the keys that nobody set, with their defaults
+    /// Also show unset keys, with their defaults
     #[arg(long)]
     all: bool,
 }
@@ -45,7 +45,7 @@ pub(crate) struct ShowArgs {
 pub(crate) struct CheckArgs {
     /// A server configuration: TOML, or Kafka's server.properties
     file: PathBuf,
-    /// A key as `serve --set` would take it
+    /// Override a key, as with `serve --set`
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
@@ -57,9 +57,9 @@ struct Item {
     origin: String,
 }
 
-/// What the server would run with.
+/// Reports the effective configuration, with the origin of each value.
 pub(super) fn show(args: &ShowArgs) -> Report {
-    let loaded = match of_file(args.file.as_deref(), environment(), &args.settings) {
+    let loaded = match load_file(args.file.as_deref(), environment(), &args.settings) {
         Ok(loaded) => loaded,
         Err(failures) => {
             return Report::table("config show", COLUMNS, Vec::new()).with_errors(failures);
@@ -70,7 +70,7 @@ pub(super) fn show(args: &ShowArgs) -> Report {
         .iter()
         .map(|(name, value)| Item {
             name: name.clone(),
-            value: Some(hidden(name, loaded.unresolved.get(name).unwrap_or(value))),
+            value: Some(display_value(name, loaded.unresolved.get(name).unwrap_or(value))),
             origin: loaded.origins.get(name).map(origin_text).unwrap_or_default(),
         })
         .collect();
@@ -85,23 +85,23 @@ pub(super) fn show(args: &ShowArgs) -> Report {
         items.extend(unset);
         items.sort_by(|left, right| left.name.cmp(&right.name));
     }
-    let mut report = Report::table("config show", COLUMNS, rows::all(&items));
+    let mut report = Report::table("config show", COLUMNS, rows::from_items(&items));
     report.notes.extend(loaded.warnings().iter().map(|text| format!("warning: {text}")));
     report.notes.extend(loaded.notes);
     report
 }
 
-/// Whether the server would take the file; exit code 3 when it would not.
+/// Checks whether the server would accept the file; exit code 3 if not.
 pub(super) fn check(args: &CheckArgs) -> Report {
-    let check::Checked { keys, mut notes, warnings, mut errors } =
+    let check::CheckResult { keys, mut notes, warnings, mut errors } =
         check::run(&args.file, &args.settings);
     notes.extend(warnings.iter().map(|text| format!("warning: {text}")));
     let items = notes.iter().map(|note| serde_json::json!({ "note": note })).collect();
     if errors.is_empty() {
-        let but = if warnings.is_empty() { "" } else { ", with the warnings above" };
-        notes.push(format!("{}: {keys} keys, valid{but}", args.file.display()));
+        let suffix = if warnings.is_empty() { "" } else { ", with the warnings above" };
+        notes.push(format!("{}: {keys} keys, valid{suffix}", args.file.display()));
     }
-    // A file that cannot be read is a usage error, not a verdict.
+    // A missing file is a usage error, not a failed check.
     if args.file.exists() {
         errors.iter_mut().for_each(|failure| failure.exit = Exit::ConditionNotMet);
     }
@@ -109,10 +109,10 @@ pub(super) fn check(args: &CheckArgs) -> Report {
         text: Some(String::new()),
         notes,
         errors,
-        ..Report::table("config check", NOTES, items)
+        ..Report::table("config check", NOTE_COLUMNS, items)
     }
 }
 
-fn hidden(name: &str, value: &str) -> String {
-    if is_sensitive(name) { SECRET.to_owned() } else { redacted(name, value) }
+fn display_value(name: &str, value: &str) -> String {
+    if is_sensitive(name) { REDACTED.to_owned() } else { redacted(name, value) }
 }

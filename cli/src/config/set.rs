@@ -1,11 +1,9 @@
-//! `ottla config set` and `ottla config unset`.
-//!
-//! Owns: the arguments. Never: knows more than [`super::change`], which does the work.
+//! `ottla config set` and `ottla config unset`: parse the arguments and call [`super::apply_changes`].
 
 use clap::Args;
 use ottla_client::configs::Change;
 
-use super::{Target, change, parse_changes};
+use super::{Target, apply_changes, parse_changes};
 use crate::context::{Context, DryRun};
 use crate::failure::Failure;
 use crate::output::Report;
@@ -14,7 +12,7 @@ use crate::output::Report;
 pub(crate) struct SetArgs {
     #[command(flatten)]
     target: Target,
-    /// KEY=VALUE; KEY+=VALUE and KEY-=VALUE add to and take from lists
+    /// KEY=VALUE; KEY+=VALUE and KEY-=VALUE add to and remove from lists
     #[arg(required = true, value_name = "KEY=VALUE")]
     settings: Vec<String>,
     #[command(flatten)]
@@ -50,5 +48,5 @@ async fn alter(
 ) -> Result<Report, Failure> {
     let resource = target.resource()?;
     let client = context.client().await?;
-    change(&client, command, &[resource], changes, dry_run).await
+    apply_changes(&client, command, &[resource], changes, dry_run).await
 }

@@ -1,8 +1,9 @@
-//! Where consumed records go: stdout, in the chosen form, by a thread of its own.
+//! Formats consumed records and writes them to stdout on a dedicated thread.
 //!
-//! Owns: filters, the limit, `--last`, a reader that went away, and how far each partition is written.
-//! Never: fetches. Invariants: what is not accepted by the filter is neither written nor counted; a
-//! place is only noted once everything before it was taken by stdout, however slow its reader is.
+//! The sink applies filters, the record limit and `--last`, handles a closed pipe, and tracks the written
+//! position of each partition. It does not fetch.
+//! Invariants: a record that the filter rejects is neither written nor counted; a position advances only
+//! after stdout has accepted everything before it, however slow the reader is.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ottla_client::fetcher::{Event, Fetcher, Place, Span};
+use ottla_client::fetcher::{Event, FetchPosition, FetchRange, Fetcher};
 use ottla_client::offsets::Partition;
 use ottla_client::records::{Chunk, RecordView, Step};
 use tokio::sync::{mpsc, oneshot};
@@ -22,7 +23,7 @@ use crate::context::{Context, warn};
 use crate::escape;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::{Column, Format, Kind};
+use crate::output::{CellKind, Column, Format};
 use crate::progress::Progress;
 use crate::record::filter::RecordFilter;
 use crate::record::format::RecordFormat;
@@ -32,20 +33,20 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
     Column::number("PARTITION", "partition"),
     Column::number("OFFSET", "offset"),
-    Column::of("TIMESTAMP", "timestamp", Kind::Time),
+    Column::new("TIMESTAMP", "timestamp", CellKind::Time),
     Column::text("KEY", "key"),
     Column::text("VALUE", "value"),
 ];
 
-/// What goes to stdout at once. A pipe takes this much whole or not at all (`PIPE_BUF`), so that a
-/// member of a group knows what its reader has got.
-const ATOMIC_BYTES: usize = 4096;
-/// The same where nobody asks.
-const PIECE_BYTES: usize = 256 << 10;
-/// How long an interrupted command waits for a reader that takes nothing.
-pub(super) const LAST_WORD: Duration = Duration::from_secs(1);
+/// The write size for a group member. A pipe accepts this much atomically (`PIPE_BUF`), so the member knows
+/// exactly which records its reader has received.
+const ATOMIC_WRITE_BYTES: usize = 4096;
+/// The write size without a group.
+const DEFAULT_WRITE_BYTES: usize = 256 << 10;
+/// How long an interrupted command waits for a blocked stdout.
+pub(super) const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What comes after a chunk.
+/// Whether consumption continues after a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Flow {
     More,
@@ -54,87 +55,87 @@ pub(super) enum Flow {
 }
 
 #[derive(Debug)]
-enum Form {
+enum OutputFormat {
     Text(RecordFormat),
     JsonLines { is_terminal: bool },
     Tsv { is_terminal: bool },
 }
 
-/// Records that wait until all partitions are read (`--last`).
+/// Records buffered until all partitions are read (`--last`).
 #[derive(Debug)]
-struct Held {
-    /// How many of them are wanted.
-    most: usize,
-    /// By time, partition and offset.
+struct LastRecords {
+    /// The number of records to print.
+    limit: usize,
+    /// Timestamp, partition, offset and formatted record, which is also the sort order.
     records: Vec<(i64, i32, i64, Vec<u8>)>,
     counts: BTreeMap<Partition, u64>,
 }
 
-/// The places up to which everything was written, by partition.
+/// The position up to which all records were written, by partition.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Written(Arc<Mutex<BTreeMap<Partition, Place>>>);
+pub(super) struct WrittenPositions(Arc<Mutex<BTreeMap<Partition, FetchPosition>>>);
 
-impl Written {
-    pub(super) fn places(&self) -> BTreeMap<Partition, Place> {
+impl WrittenPositions {
+    pub(super) fn positions(&self) -> BTreeMap<Partition, FetchPosition> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Begins anew, with the places from which is read.
-    pub(super) fn begin(&self, places: BTreeMap<Partition, Place>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = places;
+    /// Replaces all positions with the given start positions.
+    pub(super) fn reset(&self, positions: BTreeMap<Partition, FetchPosition>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = positions;
     }
 
-    fn note(&self, partition: &Partition, place: Place) {
-        let mut places = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match places.get_mut(partition) {
-            Some(known) => *known = place,
+    fn update(&self, partition: &Partition, position: FetchPosition) {
+        let mut positions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match positions.get_mut(partition) {
+            Some(current) => *current = position,
             None => {
-                places.insert(partition.clone(), place);
+                positions.insert(partition.clone(), position);
             }
         }
     }
 }
 
-enum Order {
+enum WriterCommand {
     Write(Chunk),
-    /// To be answered once everything before it is done, with how many records of each partition are held.
-    Tell(oneshot::Sender<BTreeMap<Partition, u64>>),
+    /// The writer replies after all earlier commands, with the number of buffered records per partition.
+    Barrier(oneshot::Sender<BTreeMap<Partition, u64>>),
 }
 
-/// The writing thread, as the asynchronous side sees it.
+/// The async handle of the writer thread.
 #[derive(Debug)]
 pub(super) struct Sink {
-    orders: mpsc::Sender<Order>,
-    ended: oneshot::Receiver<Result<Flow, Failure>>,
-    /// What `ended` said.
-    over: bool,
-    written: Written,
+    commands: mpsc::Sender<WriterCommand>,
+    result: oneshot::Receiver<Result<Flow, Failure>>,
+    /// Whether the writer's result has been received.
+    is_finished: bool,
+    written: WrittenPositions,
     halted: Arc<AtomicBool>,
 }
 
 impl Sink {
     pub(super) fn start(mut writer: Writer) -> Self {
-        let (orders, mut taken) = mpsc::channel(1);
-        let (end, ended) = oneshot::channel();
+        let (commands, mut receiver) = mpsc::channel(1);
+        let (end, result) = oneshot::channel();
         let (written, halted) = (writer.written.clone(), Arc::clone(&writer.halted));
         std::thread::spawn(move || {
-            let flow = writer.run(&mut taken);
-            // Nobody asks after an interruption.
+            let flow = writer.run(&mut receiver);
+            // After an interruption, the receiver may have been dropped.
             end.send(flow).ok();
         });
-        Self { orders, ended, over: false, written, halted }
+        Self { commands, result, is_finished: false, written, halted }
     }
 
-    pub(super) fn written(&self) -> Written {
+    pub(super) fn written(&self) -> WrittenPositions {
         self.written.clone()
     }
 
-    /// Writes what the fetcher brings, to its end or the writer's. Whoever drops the future halts the
-    /// sink before asking for places.
-    pub(super) async fn take_all(&mut self, fetcher: &mut Fetcher) -> Result<Flow, Failure> {
+    /// Writes the fetcher's records until the fetcher or the writer finishes. A caller that cancels this
+    /// future must halt the sink before it reads the positions.
+    pub(super) async fn write_all(&mut self, fetcher: &mut Fetcher) -> Result<Flow, Failure> {
         loop {
             let event = tokio::select! {
-                end = &mut self.ended => return self.end(end),
+                end = &mut self.result => return self.on_writer_exit(end),
                 event = fetcher.next() => event,
             };
             match event {
@@ -144,12 +145,12 @@ impl Sink {
                 }
                 Some(Ok(Event::Warning(text))) => warn(&text),
                 Some(Ok(Event::Records(chunk))) => tokio::select! {
-                    end = &mut self.ended => return self.end(end),
-                    // A writer that is gone has ended.
-                    _ = self.orders.send(Order::Write(chunk)) => {}
+                    end = &mut self.result => return self.on_writer_exit(end),
+                    // The send fails only if the writer has exited.
+                    _ = self.commands.send(WriterCommand::Write(chunk)) => {}
                 },
                 Some(Err(error)) => {
-                    // What came before it is not lost with it.
+                    // Write the records that were fetched before the error.
                     self.drain().await;
                     return Err(error.into());
                 }
@@ -157,48 +158,48 @@ impl Sink {
         }
     }
 
-    fn end(
+    fn on_writer_exit(
         &mut self,
         end: Result<Result<Flow, Failure>, oneshot::error::RecvError>,
     ) -> Result<Flow, Failure> {
-        self.over = true;
+        self.is_finished = true;
         end.unwrap_or_else(|_| Err(Failure::item("", "INTERNAL", "the writer panicked")))
     }
 
-    /// Waits until all that was handed over is written.
+    /// Waits until all queued chunks are written.
     async fn drain(&self) {
-        self.held().await;
+        self.buffered_counts().await;
     }
 
-    /// How many records of each partition are held back.
-    pub(super) async fn held(&self) -> BTreeMap<Partition, u64> {
-        let (done, told) = oneshot::channel();
-        // A writer that is gone has ended.
-        if self.orders.send(Order::Tell(done)).await.is_err() {
+    /// The number of records buffered for `--last`, by partition.
+    pub(super) async fn buffered_counts(&self) -> BTreeMap<Partition, u64> {
+        let (done, reply) = oneshot::channel();
+        // The send fails only if the writer has exited.
+        if self.commands.send(WriterCommand::Barrier(done)).await.is_err() {
             return BTreeMap::new();
         }
-        told.await.unwrap_or_default()
+        reply.await.unwrap_or_default()
     }
 
-    /// Lets go of all that is not written yet, between two records.
+    /// Discards all unwritten records, stopping at a record boundary.
     pub(super) async fn halt(&self) {
         self.halted.store(true, Ordering::Release);
         self.drain().await;
         self.halted.store(false, Ordering::Release);
     }
 
-    /// Writes what was held back, and ends the thread.
+    /// Writes the records buffered for `--last`, and ends the thread.
     pub(super) async fn finish(self, flow: Flow) -> Result<(), Failure> {
-        let Self { orders, ended, over, halted, .. } = self;
-        if over {
+        let Self { commands, result, is_finished, halted, .. } = self;
+        if is_finished {
             return Ok(());
         }
-        drop(orders);
+        drop(commands);
         let end = if flow == Flow::Interrupted {
             halted.store(true, Ordering::Release);
-            tokio::time::timeout(LAST_WORD, ended).await.ok()
+            tokio::time::timeout(INTERRUPT_TIMEOUT, result).await.ok()
         } else {
-            Some(ended.await)
+            Some(result.await)
         };
         match end {
             Some(Ok(end)) => end.map(|_| ()),
@@ -207,22 +208,22 @@ impl Sink {
     }
 }
 
-/// Turns chunks into bytes on stdout.
+/// Formats chunks and writes them to stdout.
 #[derive(Debug)]
 pub(super) struct Writer {
     out: File,
-    form: Form,
+    output_format: OutputFormat,
     filter: RecordFilter,
-    left: Option<u64>,
-    held: Option<Held>,
+    remaining: Option<u64>,
+    last_records: Option<LastRecords>,
     progress: Option<Progress>,
-    written: Written,
+    written: WrittenPositions,
     halted: Arc<AtomicBool>,
-    piece_bytes: usize,
-    /// Whole records that are not written yet, and how many of them count.
+    max_write_bytes: usize,
+    /// Complete formatted records that are not written yet, and their number.
     pending: Vec<u8>,
     pending_records: u64,
-    /// The record that is being turned into bytes.
+    /// Scratch buffer for the record that is being formatted.
     record: Vec<u8>,
 }
 
@@ -231,46 +232,47 @@ impl Writer {
         let is_terminal = io::stdout().is_terminal();
         let text = |format: &str| {
             let format = RecordFormat::parse(format).map_err(Failure::usage)?;
-            Ok::<_, Failure>(Form::Text(format.for_output(is_terminal)))
+            Ok::<_, Failure>(OutputFormat::Text(format.for_output(is_terminal)))
         };
-        let form = match (&args.record_format, context.format) {
+        let output_format = match (&args.record_format, context.format) {
             (Some(format), _) => text(format)?,
             (None, Format::Table | Format::Wide) => text("%v\\n")?,
-            (None, Format::Json) => Form::JsonLines { is_terminal },
-            (None, Format::Tsv) => Form::Tsv { is_terminal },
+            (None, Format::Json) => OutputFormat::JsonLines { is_terminal },
+            (None, Format::Tsv) => OutputFormat::Tsv { is_terminal },
             (None, Format::Yaml) => {
                 return Err(Failure::usage("consume writes text, json or tsv, not yaml"));
             }
         };
-        // Without the buffer of the standard library: what it holds would count as written.
-        let out = io::stdout().as_fd().try_clone_to_owned().map_err(|error| unwritable(&error))?;
+        // Bypass the standard library's stdout buffer, whose contents would wrongly count as written.
+        let out =
+            io::stdout().as_fd().try_clone_to_owned().map_err(|error| stdout_failure(&error))?;
         Ok(Self {
             out: out.into(),
-            form,
+            output_format,
             filter: args.filter()?,
-            left: args.num,
-            held: args.last.map(|last| Held {
-                most: usize::try_from(last).unwrap_or(usize::MAX),
+            remaining: args.num,
+            last_records: args.last.map(|last| LastRecords {
+                limit: usize::try_from(last).unwrap_or(usize::MAX),
                 records: Vec::new(),
                 counts: BTreeMap::new(),
             }),
             progress: None,
-            written: Written::default(),
+            written: WrittenPositions::default(),
             halted: Arc::default(),
-            piece_bytes: PIECE_BYTES,
+            max_write_bytes: DEFAULT_WRITE_BYTES,
             pending: Vec::new(),
             pending_records: 0,
             record: Vec::new(),
         })
     }
 
-    /// For a member of a group, which commits what was taken.
-    pub(super) fn in_atomic_pieces(self) -> Self {
-        Self { piece_bytes: ATOMIC_BYTES, ..self }
+    /// Makes each write atomic, for a group member, which commits the records that stdout has accepted.
+    pub(super) fn with_atomic_writes(self) -> Self {
+        Self { max_write_bytes: ATOMIC_WRITE_BYTES, ..self }
     }
 
-    /// Prepares a progress line: only when stdout is not what the user looks at.
-    pub(super) fn expect(&mut self, spans: &BTreeMap<Partition, Span>) {
+    /// Enables the progress line, unless stdout is a terminal.
+    pub(super) fn enable_progress(&mut self, spans: &BTreeMap<Partition, FetchRange>) {
         if io::stdout().is_terminal() {
             return;
         }
@@ -281,92 +283,95 @@ impl Writer {
         }
     }
 
-    fn run(&mut self, orders: &mut mpsc::Receiver<Order>) -> Result<Flow, Failure> {
-        let mut flow = if self.left == Some(0) { Flow::Done } else { Flow::More };
+    fn run(&mut self, commands: &mut mpsc::Receiver<WriterCommand>) -> Result<Flow, Failure> {
+        let mut flow = if self.remaining == Some(0) { Flow::Done } else { Flow::More };
         while flow == Flow::More {
-            match orders.blocking_recv() {
-                Some(Order::Write(chunk)) => flow = self.write(&chunk)?,
-                Some(Order::Tell(done)) => {
-                    // Who asked may have been interrupted.
-                    let held = self.held.as_ref().map(|held| held.counts.clone());
-                    done.send(held.unwrap_or_default()).ok();
+            match commands.blocking_recv() {
+                Some(WriterCommand::Write(chunk)) => flow = self.write(&chunk)?,
+                Some(WriterCommand::Barrier(done)) => {
+                    // The requester may have been interrupted.
+                    let buffered =
+                        self.last_records.as_ref().map(|buffered| buffered.counts.clone());
+                    done.send(buffered.unwrap_or_default()).ok();
                 }
                 None => break,
             }
         }
-        self.finish().map_or_else(|error| gone(&error), |()| Ok(Flow::Done))
+        self.finish().map_or_else(|error| handle_write_error(&error), |()| Ok(Flow::Done))
     }
 
     fn is_halted(&self) -> bool {
         self.halted.load(Ordering::Acquire)
     }
 
-    /// Writes the records of a chunk, piece by piece.
+    /// Writes the records of a chunk, in writes of limited size.
     fn write(&mut self, chunk: &Chunk) -> Result<Flow, Failure> {
         let partition = (chunk.topic.to_string(), chunk.partition);
         let mut failed = None;
         let mut records = 0;
-        let mut place = Place::at(chunk.from);
+        let mut position = FetchPosition::at(chunk.from);
         let step = chunk.visit(|record| {
             if self.is_halted() {
                 return Step::Stop;
             }
             records += 1;
             if self.filter.accepts(record)
-                && let Err(error) = self.put(record, &partition, place)
+                && let Err(error) = self.append(record, &partition, position)
             {
                 failed = Some(error);
                 return Step::Stop;
             }
-            place = Place { offset: record.offset + 1, epoch: record.epoch };
-            if self.left == Some(0) { Step::Stop } else { Step::Next }
+            position = FetchPosition { offset: record.offset + 1, epoch: record.epoch };
+            if self.remaining == Some(0) { Step::Stop } else { Step::Next }
         });
-        let step = step.map_err(|damaged| {
+        let step = step.map_err(|corrupt| {
             Failure::item(
-                format!("{}-{}", damaged.topic, damaged.partition),
+                format!("{}-{}", corrupt.topic, corrupt.partition),
                 "CORRUPT_MESSAGE",
-                format!("the batch at offset {} is damaged: {}", damaged.offset, damaged.cause),
+                format!("the batch at offset {} is damaged: {}", corrupt.offset, corrupt.cause),
             )
         });
         if self.is_halted() {
-            // It comes again, here or at another member.
+            // This member or another one will fetch the discarded records again.
             self.pending.clear();
-            self.left = self.left.map(|left| left + self.pending_records);
+            self.remaining = self.remaining.map(|remaining| remaining + self.pending_records);
             self.pending_records = 0;
             return Ok(Flow::More);
         }
         if matches!(step, Ok(Step::Next)) {
-            let next = chunk.next();
-            place = Place { offset: chunk.until.unwrap_or(i64::MAX).min(next.offset), ..next };
+            let next = chunk.next_position();
+            position =
+                FetchPosition { offset: chunk.until.unwrap_or(i64::MAX).min(next.offset), ..next };
         }
         if let Some(progress) = &mut self.progress {
             progress.add(records, chunk.records.len() as u64);
         }
-        if let Some(error) = failed.or_else(|| self.flush(&partition, place).err()) {
-            return gone(&error);
+        if let Some(error) = failed.or_else(|| self.flush(&partition, position).err()) {
+            return handle_write_error(&error);
         }
         Ok(if step? == Step::Stop { Flow::Done } else { Flow::More })
     }
 
-    /// Adds a record to what is pending; `before` is where it stands.
-    fn put(
+    /// Appends a record to the pending output. `before` is the position before the record.
+    fn append(
         &mut self,
         record: &RecordView<'_>,
         partition: &Partition,
-        before: Place,
+        before: FetchPosition,
     ) -> io::Result<()> {
-        if let Some(left) = &mut self.left {
-            *left -= 1;
+        if let Some(remaining) = &mut self.remaining {
+            *remaining -= 1;
         }
         self.record.clear();
-        render(&self.form, record, &mut self.record)?;
-        if let Some(held) = &mut self.held {
-            let place = (record.timestamp, record.partition, record.offset);
-            held.records.push((place.0, place.1, place.2, self.record.clone()));
-            *held.counts.entry(partition.clone()).or_default() += 1;
+        render(&self.output_format, record, &mut self.record)?;
+        if let Some(buffered) = &mut self.last_records {
+            let position = (record.timestamp, record.partition, record.offset);
+            buffered.records.push((position.0, position.1, position.2, self.record.clone()));
+            *buffered.counts.entry(partition.clone()).or_default() += 1;
             return Ok(());
         }
-        if self.pending.len() + self.record.len() > self.piece_bytes && !self.pending.is_empty() {
+        if self.pending.len() + self.record.len() > self.max_write_bytes && !self.pending.is_empty()
+        {
             self.flush(partition, before)?;
         }
         self.pending.extend_from_slice(&self.record);
@@ -374,60 +379,66 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes what is pending; then everything up to `place` is.
-    fn flush(&mut self, partition: &Partition, place: Place) -> io::Result<()> {
+    /// Writes the pending output, then marks everything up to `position` as written.
+    fn flush(&mut self, partition: &Partition, position: FetchPosition) -> io::Result<()> {
         self.out.write_all(&self.pending)?;
         self.pending.clear();
         self.pending_records = 0;
-        self.written.note(partition, place);
+        self.written.update(partition, position);
         Ok(())
     }
 
-    /// Writes what was held back.
+    /// Writes the records buffered for `--last`.
     fn finish(&mut self) -> io::Result<()> {
         self.progress = None;
-        let Some(Held { most, mut records, .. }) = self.held.take() else { return Ok(()) };
+        let Some(LastRecords { limit, mut records, .. }) = self.last_records.take() else {
+            return Ok(());
+        };
         records.sort();
-        let skipped = records.len().saturating_sub(most);
+        let skipped = records.len().saturating_sub(limit);
         let bytes: Vec<&[u8]> = records[skipped..].iter().map(|(.., bytes)| &bytes[..]).collect();
         self.out.write_all(&bytes.concat())
     }
 }
 
-/// A closed pipe is how `head` says that it has enough.
-fn gone(error: &io::Error) -> Result<Flow, Failure> {
+/// Treats a closed pipe as a normal end, because `head` closes it when it has read enough.
+fn handle_write_error(error: &io::Error) -> Result<Flow, Failure> {
     if error.kind() == io::ErrorKind::BrokenPipe {
         return Ok(Flow::Done);
     }
-    Err(unwritable(error))
+    Err(stdout_failure(error))
 }
 
-fn unwritable(error: &io::Error) -> Failure {
+fn stdout_failure(error: &io::Error) -> Failure {
     Failure::new("OUTPUT", format!("stdout cannot be written: {error}"), Exit::ItemFailed)
 }
 
-fn render(form: &Form, record: &RecordView<'_>, out: &mut impl Write) -> io::Result<()> {
-    match form {
-        Form::Text(format) => format.write(record, out),
-        Form::JsonLines { is_terminal: false } => writeln!(out, "{}", json::line(record)),
-        Form::JsonLines { is_terminal: true } => {
+fn render(
+    output_format: &OutputFormat,
+    record: &RecordView<'_>,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    match output_format {
+        OutputFormat::Text(format) => format.write(record, out),
+        OutputFormat::JsonLines { is_terminal: false } => writeln!(out, "{}", json::line(record)),
+        OutputFormat::JsonLines { is_terminal: true } => {
             writeln!(out, "{}", escape::json(&json::line(record)))
         }
-        Form::Tsv { is_terminal } => {
+        OutputFormat::Tsv { is_terminal } => {
             write!(
                 out,
                 "{}\t{}\t{}\t{}\t",
                 record.topic, record.partition, record.offset, record.timestamp
             )?;
-            cell(record.key, *is_terminal, out)?;
+            write_tsv_cell(record.key, *is_terminal, out)?;
             out.write_all(b"\t")?;
-            cell(record.value, *is_terminal, out)?;
+            write_tsv_cell(record.value, *is_terminal, out)?;
             out.write_all(b"\n")
         }
     }
 }
 
-fn cell(value: Option<&[u8]>, is_terminal: bool, out: &mut impl Write) -> io::Result<()> {
+fn write_tsv_cell(value: Option<&[u8]>, is_terminal: bool, out: &mut impl Write) -> io::Result<()> {
     match value.filter(|value| !value.is_empty()) {
         Some(value) => escape::tsv_cell(value, is_terminal, out),
         None => out.write_all(b"-"),

@@ -1,27 +1,28 @@
-//! The offsets at which `consume` starts and stops in each partition.
+//! Resolves the offsets at which `consume` starts and stops in each partition.
 //!
-//! Owns: the ListOffsets requests behind `--offset`, and the partitions that cannot answer them. Never: reads
-//! records. Invariant: an unavailable partition does not hold up the others, and is never skipped silently.
+//! It sends the ListOffsets requests for `--offset` and tracks the partitions for which they fail. It reads
+//! no records.
+//! Invariant: an unavailable partition does not block the others, and is never skipped silently.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_client::Client;
-use ottla_client::fetcher::Span;
+use ottla_client::backoff::Deadline;
+use ottla_client::fetcher::FetchRange;
 use ottla_client::leaders::PartitionError;
 use ottla_client::offsets::{self, EARLIEST, LATEST, Partition};
-use ottla_client::wait::Deadline;
 
-use super::Plan;
+use super::ConsumePlan;
 use crate::context::warn;
 use crate::failure::Failure;
 use crate::position::{Bounds, Position};
 
 /// Partitions that cannot be read now, with the reason.
 #[derive(Debug, Default)]
-pub(super) struct Unavailable(BTreeMap<Partition, PartitionError>);
+pub(super) struct UnavailablePartitions(BTreeMap<Partition, PartitionError>);
 
-impl Unavailable {
+impl UnavailablePartitions {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -40,14 +41,14 @@ impl Unavailable {
         }
     }
 
-    /// Waits until some of the partitions are back, removes them and returns their spans. Fails after
-    /// `delivery.timeout.ms`, and never ends when there is none to wait for.
-    pub(super) async fn returned(
+    /// Waits until some of the partitions are available again, removes them and returns their spans. Fails
+    /// after `delivery.timeout.ms`. Never completes if the set is empty.
+    pub(super) async fn wait_for_any(
         &mut self,
         client: &Arc<Client>,
-        plan: &Plan,
-    ) -> Result<BTreeMap<Partition, Span>, Failure> {
-        let mut deadline = Deadline::after(client.options().endurance);
+        plan: &ConsumePlan,
+    ) -> Result<BTreeMap<Partition, FetchRange>, Failure> {
+        let mut deadline = Deadline::after(client.options().delivery_timeout);
         loop {
             let Some(failure) = self.failures().next() else { return std::future::pending().await };
             if !deadline.pause().await {
@@ -63,24 +64,24 @@ impl Unavailable {
     }
 }
 
-/// Turns the plan's positions into offsets, by asking the leaders for bounds and times.
+/// Resolves the plan's positions to offsets, by querying the leaders for bounds and timestamps.
 pub(super) async fn resolve(
     client: &Arc<Client>,
-    plan: &Plan,
+    plan: &ConsumePlan,
     partitions: &[Partition],
-) -> Result<(BTreeMap<Partition, Span>, Unavailable), Failure> {
-    let mut unavailable = Unavailable::default();
+) -> Result<(BTreeMap<Partition, FetchRange>, UnavailablePartitions), Failure> {
+    let mut unavailable = UnavailablePartitions::default();
     let from = plan.default_start();
     let times = [Some(EARLIEST), Some(LATEST), from.time(), plan.span.to.and_then(Position::time)];
     let mut found: [BTreeMap<Partition, i64>; 4] = Default::default();
     for (time, found) in times.into_iter().zip(&mut found) {
         let Some(time) = time else { continue };
         let available = partitions.iter().filter(|partition| !unavailable.contains(partition));
-        let questions = available.map(|partition| (partition.clone(), time)).collect();
-        for (partition, answer) in
-            offsets::list_explained(client, &questions, plan.fetch.isolation).await?
+        let queries = available.map(|partition| (partition.clone(), time)).collect();
+        for (partition, result) in
+            offsets::list_explained(client, &queries, plan.fetch.isolation).await?
         {
-            match answer {
+            match result {
                 Ok(at) => found.extend((at.offset >= 0).then_some((partition, at.offset))),
                 Err(error) if error.is_temporary() => {
                     unavailable.0.insert(partition, error);

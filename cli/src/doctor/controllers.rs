@@ -1,8 +1,8 @@
-//! Whether strangers can join the cluster: by a controller's listener that asks for nothing.
+//! Checks for controller listeners without authentication, through which any client could join as a broker.
 //!
-//! Owns: the look at each controller, in a cluster whose clients are asked who they are or what they may do.
-//! Never: speaks as a broker, or with the client's password. Invariant: one that cannot be reached from here
-//! is not spoken of.
+//! The check runs only in clusters that authenticate or authorize clients. It never acts as a broker or sends
+//! the client's password.
+//! Invariant: a controller that is unreachable from this machine is not reported.
 
 use std::time::Duration;
 
@@ -10,25 +10,25 @@ use kafka_protocol::messages::DescribeAclsRequest;
 use ottla_client::connection::Connection;
 use ottla_client::error::ClientError;
 use ottla_client::{Client, ClientOptions, quorum};
-use ottla_gate::Knock;
+use ottla_gate::ClientSecurity;
 use ottla_protocol::error_code::ErrorCode;
 
-use super::{Outcome, Step, Timer};
+use super::{Outcome, Step, StepTimer};
 
-/// Controllers are often behind a firewall, which is as it should be.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Short, because controllers are often behind a firewall, as they should be.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Looks at the controllers where clients need a password or rights.
-pub(super) async fn look(client: &Client, knock: Option<&Knock>) -> Vec<Step> {
-    let has_login = knock.is_some_and(|knock| knock.login.is_some());
+/// Probes the controllers if the cluster uses SASL or an authorizer.
+pub(super) async fn check(client: &Client, security: Option<&ClientSecurity>) -> Vec<Step> {
+    let has_login = security.is_some_and(|security| security.login.is_some());
     if !has_login && !has_authorizer(client).await {
         return Vec::new();
     }
     let controllers = quorum::controllers(client).await.unwrap_or_default();
-    let looks = controllers.iter().map(|(node, address)| one(*node, address));
-    let looks = futures_util::future::join_all(looks).await;
-    let mut steps: Vec<Step> = looks.into_iter().flatten().collect();
-    // What to do is said once.
+    let probes = controllers.iter().map(|(node, address)| probe(*node, address));
+    let probes = futures_util::future::join_all(probes).await;
+    let mut steps: Vec<Step> = probes.into_iter().flatten().collect();
+    // Show the fix only once.
     if let Some(open) = steps.iter_mut().find(|step| step.result == Outcome::Warning) {
         open.fix = Some(
             "once every broker runs this release, set ottla.cluster.secret.required=true on each and restart \
@@ -39,30 +39,32 @@ pub(super) async fn look(client: &Client, knock: Option<&Knock>) -> Vec<Step> {
     steps
 }
 
-async fn one(node: i32, address: &str) -> Option<Step> {
-    let timer = Timer::start("controller", format!("{node} {address}"));
+async fn probe(node: i32, address: &str) -> Option<Step> {
+    let timer = StepTimer::start("controller", format!("{node} {address}"));
     let mut options = ClientOptions::to([address]);
-    (options.dial_patience, options.request_patience) = (PATIENCE, PATIENCE);
+    (options.connect_timeout, options.request_timeout) = (PROBE_TIMEOUT, PROBE_TIMEOUT);
     match Connection::open(address, &options).await {
         Ok(_) => {
             let detail = "whoever reaches it can join as a broker, and do everything";
-            Some(timer.end(Outcome::Warning, detail))
+            Some(timer.finish(Outcome::Warning, detail))
         }
         Err(ClientError::Closed { .. }) => {
-            Some(timer.end(Outcome::Ok, "closed to whoever proves nothing"))
+            Some(timer.finish(Outcome::Ok, "closed to whoever proves nothing"))
         }
         Err(_) => None,
     }
 }
 
 async fn has_authorizer(client: &Client) -> bool {
-    // An ACL that nobody has: only the code matters.
+    // The filter matches no ACL; only the error code matters.
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(2)
         .with_resource_name_filter(Some("ottla doctor".into()))
         .with_pattern_type_filter(3)
         .with_operation(1)
         .with_permission_type(1);
-    let answer = client.any(|_| request.clone()).await;
-    answer.is_ok_and(|of| ErrorCode::from_code(of.error_code) != ErrorCode::SecurityDisabled)
+    let result = client.send_any(|_| request.clone()).await;
+    result.is_ok_and(|response| {
+        ErrorCode::from_code(response.error_code) != ErrorCode::SecurityDisabled
+    })
 }

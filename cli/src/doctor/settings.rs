@@ -1,7 +1,7 @@
-//! Settings of brokers and topics that affect security or data but have no effect in Ottla.
+//! Warns of broker and topic configs that affect security or data but have no effect in Ottla.
 //!
-//! Owns: fetching the settings; `ottla_config::ignored` classifies them. Never: reports on Apache Kafka,
-//! where they do have an effect, or on resources that the client may not describe.
+//! This module fetches the configs, and `ottla_config::ignored` classifies them. It skips Apache Kafka, where
+//! they do have an effect, and resources that the client may not describe.
 
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -15,43 +15,43 @@ use ottla_config::ignored;
 use ottla_config::key::Scope;
 use ottla_config::layers::Values;
 
-use super::{Outcome, Step, Timer};
+use super::{Outcome, Step, StepTimer};
 
 /// Keeps each DescribeConfigs request small.
 const TOPICS_PER_REQUEST: usize = 1_000;
 
-pub(super) async fn look(client: &Client, view: &ClusterView) -> Vec<Step> {
-    let of_brokers = view.brokers.iter().map(|broker| of_broker(client, broker.id));
-    let of_brokers: Vec<Vec<Step>> =
-        futures_util::future::join_all(of_brokers).await.into_iter().flatten().collect();
-    if of_brokers.is_empty() {
+pub(super) async fn check(client: &Client, view: &ClusterView) -> Vec<Step> {
+    let broker_steps = view.brokers.iter().map(|broker| check_broker(client, broker.id));
+    let broker_steps: Vec<Vec<Step>> =
+        futures_util::future::join_all(broker_steps).await.into_iter().flatten().collect();
+    if broker_steps.is_empty() {
         return Vec::new();
     }
-    let mut steps = of_brokers.concat();
+    let mut steps = broker_steps.concat();
     let topics: Vec<String> = view.topics.iter().map(|topic| topic.name.clone()).collect();
     for names in topics.chunks(TOPICS_PER_REQUEST) {
-        steps.extend(of_topics(client, names).await);
+        steps.extend(check_topics(client, names).await);
     }
     steps
 }
 
-/// `None` if the broker does not answer in time or is not Ottla.
-async fn of_broker(client: &Client, id: i32) -> Option<Vec<Step>> {
+/// `None` if the broker does not respond in time or is not Ottla.
+async fn check_broker(client: &Client, id: i32) -> Option<Vec<Step>> {
     let resource = Resource::Broker(Some(id));
     let describing = configs::describe(client, &resource);
     let entries =
-        tokio::time::timeout(client.options().dial_patience, describing).await.ok()?.ok()?;
+        tokio::time::timeout(client.options().connect_timeout, describing).await.ok()?.ok()?;
     entries.iter().find(|entry| entry.name.starts_with(OTTLA_PREFIX))?;
     let dynamic = entries.iter().filter(|entry| entry.source.starts_with("DYNAMIC_"));
     let dynamic: Vec<String> = dynamic.map(|entry| entry.name.clone()).collect();
     let set = entries.into_iter().filter(|entry| entry.source != ConfigSource::Default.name());
     let values: Values = set.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect();
     let mut warnings = ignored::warnings(&values);
-    warnings.extend(dynamic.iter().filter_map(|name| ignored::of_dynamic(name, &values)));
-    Some(warnings.iter().map(|warning| step(&resource, warning)).collect())
+    warnings.extend(dynamic.iter().filter_map(|name| ignored::warning_for_dynamic(name, &values)));
+    Some(warnings.iter().map(|warning| warning_step(&resource, warning)).collect())
 }
 
-async fn of_topics(client: &Client, names: &[String]) -> Vec<Step> {
+async fn check_topics(client: &Client, names: &[String]) -> Vec<Step> {
     let keys: Vec<StrBytes> =
         ignored::topic_keys().map(|key| StrBytes::from_static_str(key.name)).collect();
     let resource = |name: &String| {
@@ -62,19 +62,23 @@ async fn of_topics(client: &Client, names: &[String]) -> Vec<Step> {
     };
     let request =
         DescribeConfigsRequest::default().with_resources(names.iter().map(resource).collect());
-    let Ok(response) = client.any(|_| request.clone()).await else { return Vec::new() };
+    let Ok(response) = client.send_any(|_| request.clone()).await else { return Vec::new() };
     let mut steps = Vec::new();
     for result in &response.results {
         let topic = Resource::Topic(result.resource_name.to_string());
-        let own = result.configs.iter().filter(|it| it.config_source == ConfigSource::Topic.code());
-        let warnings = own.filter_map(|config| {
-            ignored::of_key(catalog::lookup(Scope::Topic, &config.name)?, config.value.as_deref()?)
+        let overrides =
+            result.configs.iter().filter(|it| it.config_source == ConfigSource::Topic.code());
+        let warnings = overrides.filter_map(|config| {
+            ignored::warning_for_key(
+                catalog::lookup(Scope::Topic, &config.name)?,
+                config.value.as_deref()?,
+            )
         });
-        steps.extend(warnings.map(|warning| step(&topic, &warning)));
+        steps.extend(warnings.map(|warning| warning_step(&topic, &warning)));
     }
     steps
 }
 
-fn step(resource: &Resource, warning: &ignored::Warning) -> Step {
-    Timer::start("settings", resource.title()).end(Outcome::Warning, warning.to_string())
+fn warning_step(resource: &Resource, warning: &ignored::Warning) -> Step {
+    StepTimer::start("settings", resource.title()).finish(Outcome::Warning, warning.to_string())
 }

@@ -1,21 +1,20 @@
-//! `ottla group delete` and `ottla group delete-offsets`.
-//!
-//! Owns: both plans and their execution. Never: deletes without consent.
+//! `ottla group delete` and `ottla group delete-offsets`: plan the deletion and execute it after
+//! confirmation.
 
 use clap::Args;
 use ottla_client::Client;
-use ottla_client::groups::{self, Codes};
+use ottla_client::groups::{self, PartitionCodes};
 use ottla_client::offsets::Partition;
-use ottla_client::shares::{self, SHARE};
+use ottla_client::share_groups::{self, SHARE};
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
-use super::{GroupOffsets, with_offsets};
-use crate::context::{Consent, Context, Danger};
+use super::{GroupOffsets, fetch_offsets};
+use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::rows;
-use crate::select::{TopicPartitions, item_failure};
+use crate::select::{PartitionSelector, item_failure};
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("GROUP", "group"),
@@ -38,17 +37,17 @@ pub(crate) struct DeleteArgs {
     #[arg(required = true)]
     groups: Vec<String>,
     #[command(flatten)]
-    danger: Danger,
+    danger: ConfirmArgs,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct DeleteOffsetsArgs {
     group: String,
-    /// What to forget, as TOPIC or TOPIC:PARTITIONS
+    /// The offsets to delete, as TOPIC or TOPIC:PARTITIONS
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<String>,
     #[command(flatten)]
-    danger: Danger,
+    danger: ConfirmArgs,
 }
 
 #[derive(Serialize, Clone, Debug)]
@@ -73,7 +72,7 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
     let client = context.client().await?;
     let (mut items, mut failures) = (Vec::new(), Vec::new());
     for group in &args.groups {
-        match with_offsets(&client, group).await {
+        match fetch_offsets(&client, group).await {
             Ok(offsets) => items.push(Item {
                 group: group.clone(),
                 before: offsets.view.state,
@@ -84,22 +83,22 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
             Err(failure) => failures.push(failure),
         }
     }
-    let report = |items: &[Item]| Report::table("group delete", COLUMNS, rows::all(items));
+    let report = |items: &[Item]| Report::table("group delete", COLUMNS, rows::from_items(items));
     if items.is_empty() {
         return Ok(report(&items).with_errors(failures));
     }
     let count = items.len();
-    let question = format!("Delete {count} {}", if count == 1 { "group" } else { "groups" });
-    match context.consent(report(&items), args.danger, &question) {
-        Consent::Withheld(answer) => return Ok(answer.with_errors(failures)),
-        Consent::Given => {}
+    let prompt = format!("Delete {count} {}", if count == 1 { "group" } else { "groups" });
+    match context.confirm(report(&items), args.danger, &prompt) {
+        Confirmation::Stop(preview) => return Ok(preview.with_errors(failures)),
+        Confirmation::Proceed => {}
     }
     let mut done = Vec::new();
     for item in items {
         match groups::delete(&client, &item.group).await {
             Ok(code) if code.is_none() => done.push(Item { state: "deleted", ..item }),
             Ok(code) => {
-                let failure = Failure::refused(&item.group, code, None);
+                let failure = Failure::rejected(&item.group, code, None);
                 failures.push(if item.members > 0 {
                     failure.fix("stop its members first; `ottla group describe` names them")
                 } else {
@@ -116,33 +115,33 @@ pub(super) async fn run_offsets(
     context: &Context,
     args: &DeleteOffsetsArgs,
 ) -> Result<Report, Failure> {
-    let wanted = TopicPartitions::parse_all(&args.topics)?;
+    let wanted = PartitionSelector::parse_all(&args.topics)?;
     let client = context.client().await?;
-    let offsets = with_offsets(&client, &args.group).await?;
+    let offsets = fetch_offsets(&client, &args.group).await?;
     let (items, mut failures) = plan(&args.group, &wanted, &offsets);
     let report = |items: &[OffsetItem]| {
-        Report::table("group delete-offsets", OFFSET_COLUMNS, rows::all(items))
+        Report::table("group delete-offsets", OFFSET_COLUMNS, rows::from_items(items))
     };
     if items.is_empty() {
         return Ok(report(&items).with_errors(failures));
     }
-    let question = format!("Delete {} offsets of group {}", items.len(), args.group);
-    match context.consent(report(&items), args.danger, &question) {
-        Consent::Withheld(answer) => return Ok(answer.with_errors(failures)),
-        Consent::Given => {}
+    let prompt = format!("Delete {} offsets of group {}", items.len(), args.group);
+    match context.confirm(report(&items), args.danger, &prompt) {
+        Confirmation::Stop(preview) => return Ok(preview.with_errors(failures)),
+        Confirmation::Proceed => {}
     }
     let partitions: Vec<Partition> =
         items.iter().map(|item| (item.topic.clone(), item.partition)).collect();
-    let answers = if offsets.view.kind == SHARE {
-        forget(&client, &args.group, &partitions, &offsets).await?
+    let codes = if offsets.view.kind == SHARE {
+        delete_share_offsets(&client, &args.group, &partitions, &offsets).await?
     } else {
         groups::delete_offsets(&client, &args.group, &partitions).await?
     };
     let mut done = Vec::new();
     for item in items {
         let partition = (item.topic.clone(), item.partition);
-        // What the answer leaves out was not done.
-        match answers.get(&partition).copied().unwrap_or(ErrorCode::UnknownServerError) {
+        // A partition that is missing from the response counts as failed.
+        match codes.get(&partition).copied().unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => done.push(OffsetItem { state: "deleted", ..item }),
             code => failures.push(Failure::partition(&partition, code)),
         }
@@ -150,38 +149,38 @@ pub(super) async fn run_offsets(
     Ok(report(&done).with_errors(failures))
 }
 
-/// Share groups forget whole topics.
-async fn forget(
+/// Deletes a share group's offsets, which is possible only for whole topics.
+async fn delete_share_offsets(
     client: &Client,
     group: &str,
     partitions: &[Partition],
     offsets: &GroupOffsets,
-) -> Result<Codes, Failure> {
+) -> Result<PartitionCodes, Failure> {
     let mut topics: Vec<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
     topics.dedup();
-    let left =
+    let omitted =
         offsets.committed.keys().find(|of| topics.contains(&of.0) && !partitions.contains(of));
-    if let Some((topic, _)) = left {
+    if let Some((topic, _)) = omitted {
         return Err(Failure::usage(format!(
             "{group} is a share group, which forgets whole topics: write {topic} without partitions"
         )));
     }
-    let answers = shares::forget(client, group, &topics).await?;
-    let of = |partition: &Partition| Some((partition.clone(), *answers.get(&partition.0)?));
+    let codes = share_groups::delete_offsets(client, group, &topics).await?;
+    let of = |partition: &Partition| Some((partition.clone(), *codes.get(&partition.0)?));
     Ok(partitions.iter().filter_map(of).collect())
 }
 
 fn plan(
     group: &str,
-    wanted: &[TopicPartitions],
+    wanted: &[PartitionSelector],
     offsets: &GroupOffsets,
 ) -> (Vec<OffsetItem>, Vec<Failure>) {
     let (mut items, mut failures) = (Vec::new(), Vec::new());
-    for asked in wanted {
+    for selector in wanted {
         let before = items.len();
         let matching = offsets.committed.iter().filter(|((topic, index), _)| {
-            *topic == asked.topic
-                && (asked.partitions.is_empty() || asked.partitions.contains(index))
+            *topic == selector.topic
+                && (selector.partitions.is_empty() || selector.partitions.contains(index))
         });
         items.extend(matching.map(|((topic, index), committed)| OffsetItem {
             group: group.to_owned(),
@@ -192,7 +191,7 @@ fn plan(
         }));
         if items.len() == before {
             let message = format!("group {group} has committed nothing there");
-            failures.push(Failure::item(&asked.topic, "NO_OFFSET", message));
+            failures.push(Failure::item(&selector.topic, "NO_OFFSET", message));
         }
     }
     (items, failures)

@@ -1,18 +1,16 @@
-//! `ottla group describe`.
-//!
-//! Owns: summary, partitions with lag, and members of groups. Never: changes anything.
+//! `ottla group describe`: shows each group's summary, partitions with their lag, and members. Read-only.
 
 use clap::Args;
 use ottla_client::groups::{GroupMemberView, GroupView, TaskView};
 use serde::Serialize;
 
-use super::{GroupOffsets, with_offsets};
+use super::{GroupOffsets, fetch_offsets};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::rows;
 
-pub(super) const SUMMARY: &[Column] = &[
+pub(super) const SUMMARY_COLUMNS: &[Column] = &[
     Column::text("GROUP", "group"),
     Column::text("STATE", "state"),
     Column::text("TYPE", "type"),
@@ -22,7 +20,7 @@ pub(super) const SUMMARY: &[Column] = &[
     Column::number("LAG", "lag"),
 ];
 
-const PARTITIONS: &[Column] = &[
+const PARTITION_COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
     Column::number("PARTITION", "partition"),
     Column::number("COMMITTED", "committed"),
@@ -34,7 +32,7 @@ const PARTITIONS: &[Column] = &[
     Column::text("METADATA", "metadata").wide(),
 ];
 
-const MEMBERS: &[Column] = &[
+const MEMBER_COLUMNS: &[Column] = &[
     Column::text("MEMBER", "member"),
     Column::text("CLIENT", "client_id"),
     Column::text("HOST", "host"),
@@ -42,8 +40,8 @@ const MEMBERS: &[Column] = &[
     Column::number("PARTITIONS", "partitions"),
 ];
 
-/// Of share groups.
-const WORK: &[Column] = &[
+/// The columns for the in-flight records of a share group.
+const SHARE_COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
     Column::number("PARTITION", "partition"),
     Column::number("LOCKED", "locked"),
@@ -53,7 +51,7 @@ const WORK: &[Column] = &[
     Column::number("PENDING-DEAD-LETTERS", "pending_dead_letters"),
 ];
 
-const TASKS: &[Column] = &[
+const TASK_COLUMNS: &[Column] = &[
     Column::text("TASK", "task"),
     Column::text("ROLE", "role"),
     Column::text("MEMBER", "member"),
@@ -79,25 +77,25 @@ struct Item {
     lag: Option<i64>,
     partitions: Vec<PartitionItem>,
     members: Vec<MemberItem>,
-    /// Of a share group: what its members have, by partition.
+    /// The in-flight records of a share group, by partition.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    work: Vec<WorkItem>,
-    /// Of a streams group.
+    work: Vec<ShareItem>,
+    /// The tasks of a streams group.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tasks: Vec<TaskItem>,
 }
 
 #[derive(Serialize, Debug)]
-struct WorkItem {
+struct ShareItem {
     topic: String,
     partition: i32,
-    /// Records that a member has.
+    /// Records that a member has acquired.
     locked: i64,
-    /// Records that wait for another try.
+    /// Records that wait for redelivery.
     waiting: i64,
-    /// The most deliveries of one of them.
+    /// The highest delivery count of these records.
     deliveries: i64,
-    /// Written since the partition's leader leads.
+    /// Dead letters written since the partition's current leader was elected.
     dead_letters: i64,
     /// Records that wait to be written to the dead letter topic.
     pending_dead_letters: Option<i64>,
@@ -142,33 +140,34 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
     let (mut items, mut failures) = (Vec::new(), Vec::new());
     let mut notes = Vec::new();
     for group in &args.groups {
-        match with_offsets(&client, group).await {
+        match fetch_offsets(&client, group).await {
             Ok(offsets) => {
-                notes.extend(offsets.gaps().iter().map(Failure::warning));
+                notes.extend(offsets.lag_failures().iter().map(Failure::warning));
                 items.push(item(&offsets));
             }
             Err(failure) => failures.push(failure),
         }
     }
-    let mut report = Report::table("group describe", SUMMARY, rows::all(&items));
+    let mut report = Report::table("group describe", SUMMARY_COLUMNS, rows::from_items(&items));
     report.notes = notes;
     for item in &items {
         let title = |part: &str| format!("{part} of {}", item.group);
         report = report
-            .with_view(title("Partitions"), PARTITIONS, rows::all(&item.partitions))
-            .with_view(title("Members"), MEMBERS, rows::all(&item.members));
+            .with_view(title("Partitions"), PARTITION_COLUMNS, rows::from_items(&item.partitions))
+            .with_view(title("Members"), MEMBER_COLUMNS, rows::from_items(&item.members));
         if !item.work.is_empty() {
-            report = report.with_view(title("Records"), WORK, rows::all(&item.work));
+            report =
+                report.with_view(title("Records"), SHARE_COLUMNS, rows::from_items(&item.work));
         }
         if !item.tasks.is_empty() {
-            report = report.with_view(title("Tasks"), TASKS, rows::all(&item.tasks));
+            report = report.with_view(title("Tasks"), TASK_COLUMNS, rows::from_items(&item.tasks));
         }
     }
     Ok(report.with_errors(failures))
 }
 
 fn tasks(view: &GroupView) -> Vec<TaskItem> {
-    let of_member = |member: &GroupMemberView| -> Vec<TaskItem> {
+    let member_tasks = |member: &GroupMemberView| -> Vec<TaskItem> {
         let item = |task: &TaskView| TaskItem {
             task: task.id.clone(),
             role: task.role,
@@ -178,7 +177,7 @@ fn tasks(view: &GroupView) -> Vec<TaskItem> {
         };
         member.tasks.iter().map(item).collect()
     };
-    let mut tasks: Vec<TaskItem> = view.members.iter().flat_map(of_member).collect();
+    let mut tasks: Vec<TaskItem> = view.members.iter().flat_map(member_tasks).collect();
     tasks.sort_by(|a, b| (&a.task, a.role).cmp(&(&b.task, b.role)));
     tasks
 }
@@ -205,14 +204,14 @@ fn item(offsets: &GroupOffsets) -> Item {
             }
         })
         .collect();
-    let work = offsets.work.iter().map(|((topic, partition), of)| WorkItem {
+    let work = offsets.share_stats.iter().map(|((topic, partition), stats)| ShareItem {
         topic: topic.clone(),
         partition: *partition,
-        locked: of.locked,
-        waiting: of.waiting,
-        deliveries: of.deliveries,
-        dead_letters: of.dead_letters,
-        pending_dead_letters: of.pending_dead_letters,
+        locked: stats.locked,
+        waiting: stats.waiting,
+        deliveries: stats.max_deliveries,
+        dead_letters: stats.dead_letters,
+        pending_dead_letters: stats.pending_dead_letters,
     });
     Item {
         group: view.id.clone(),

@@ -1,7 +1,7 @@
-//! `ottla group lag`: how far behind, in records and in time.
+//! `ottla group lag`: shows consumer lag in records and in time. Read-only.
 //!
-//! Owns: sums by group, topic, partition or member, and the verdict of `--max`. Never: changes
-//! anything. Invariant: lag in time is the age of the first record that was not yet committed.
+//! Lag is summed by group, topic, partition or member, and compared with `--max`.
+//! Invariant: the time lag is the age of the first record that the group has not committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,49 +9,49 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use ottla_client::Client;
-use ottla_client::fetcher::{Event, FetchSettings, Fetcher, OutOfRange, Span};
+use ottla_client::fetcher::{Event, FetchRange, FetchSettings, Fetcher, OutOfRange};
 use ottla_client::groups;
 use ottla_client::offsets::{Isolation, Partition};
 use ottla_client::records::Step;
 use serde::Serialize;
 
-use super::{GroupOffsets, with_offsets};
+use super::{GroupOffsets, fetch_offsets};
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::{Column, Kind, Report};
+use crate::output::{CellKind, Column, Report};
 use crate::{coordinators, rows, units};
 
-const TOTALS: &[Column] = &[
+const DETAIL_COLUMNS: &[Column] = &[
     Column::text("GROUP", "group"),
     Column::text("TOPIC", "topic"),
     Column::number("PARTITION", "partition"),
     Column::text("MEMBER", "member"),
     Column::number("LAG", "lag"),
     Column::number("MAX-LAG", "max_lag"),
-    Column::of("BEHIND", "behind_ms", Kind::Millis),
+    Column::new("BEHIND", "behind_ms", CellKind::Millis),
 ];
 
-const BY_GROUP: &[Column] = &[
+const GROUP_COLUMNS: &[Column] = &[
     Column::text("GROUP", "group"),
     Column::number("LAG", "lag"),
     Column::number("MAX-LAG", "max_lag"),
-    Column::of("BEHIND", "behind_ms", Kind::Millis),
+    Column::new("BEHIND", "behind_ms", CellKind::Millis),
 ];
 
 #[derive(Args, Debug)]
 pub(crate) struct LagArgs {
-    /// Groups; all when there is none
+    /// Group names; all groups by default
     groups: Vec<String>,
     #[arg(long, value_enum, default_value_t)]
-    by: By,
-    /// Exit with 3 when a line has more lag than this: a number of records, or a span such as 30s
+    by: GroupBy,
+    /// Exit with code 3 if any row's lag exceeds this record count, or a duration such as 30s
     #[arg(long, value_name = "COUNT or SPAN")]
     max: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
-enum By {
+enum GroupBy {
     #[default]
     Group,
     Topic,
@@ -65,34 +65,34 @@ struct Item {
     topic: Option<String>,
     partition: Option<i32>,
     member: Option<String>,
-    /// Sum of the partitions; `None` where one of them is unavailable, as are the next two.
+    /// The sum over the partitions. This field and the next two are `None` if a partition is unavailable.
     lag: Option<i64>,
-    /// The partition furthest behind.
+    /// The highest lag of one partition.
     max_lag: Option<i64>,
     /// Age of the oldest record that is not committed.
     behind_ms: Option<i64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Limit {
+enum LagLimit {
     Records(i64),
-    Span(Duration),
+    Time(Duration),
 }
 
-/// The columns of the table, which grow with the detail.
+/// The table's columns, which depend on `--by`.
 pub(super) const fn columns(args: &LagArgs) -> &'static [Column] {
     match args.by {
-        By::Group => BY_GROUP,
-        By::Topic | By::Partition | By::Member => TOTALS,
+        GroupBy::Group => GROUP_COLUMNS,
+        GroupBy::Topic | GroupBy::Partition | GroupBy::Member => DETAIL_COLUMNS,
     }
 }
 
 pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Failure> {
-    let limit = args.max.as_deref().map(limit).transpose()?;
+    let limit = args.max.as_deref().map(parse_limit).transpose()?;
     let client = context.client().await?;
-    let mut gaps = Vec::new();
+    let mut unknown = Vec::new();
     let names = if args.groups.is_empty() {
-        gaps.extend(coordinators::GROUPS.gap(&client).await?);
+        unknown.extend(coordinators::GROUPS.incomplete_list_failure(&client).await?);
         let known = groups::list(&client).await?.into_iter();
         let consumers = known.filter(|g| {
             matches!(g.kind.as_str(), "" | "classic" | "consumer" | "share" | "streams")
@@ -101,46 +101,47 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
     } else {
         args.groups.clone()
     };
-    let (mut items, mut failures, mut silent) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut items, mut failures, mut uncommitted) = (Vec::new(), Vec::new(), Vec::new());
     for name in &names {
-        match with_offsets(&client, name).await {
-            Ok(offsets) if offsets.committed.is_empty() => silent.push(name),
+        match fetch_offsets(&client, name).await {
+            Ok(offsets) if offsets.committed.is_empty() => uncommitted.push(name),
             Ok(offsets) => {
-                let ages = ages(&client, &offsets).await?;
-                items.extend(sums(&offsets, &ages, args.by));
-                gaps.extend(offsets.gaps());
+                let ages = fetch_time_lags(&client, &offsets).await?;
+                items.extend(aggregate(&offsets, &ages, args.by));
+                unknown.extend(offsets.lag_failures());
             }
             Err(failure) => failures.push(failure),
         }
     }
-    let mut report = Report::table("group lag", columns(args), rows::all(&items));
-    // Who committed nothing may have read nothing: that is not known to be within the limit.
-    report.condition_failed = limit
-        .is_some_and(|limit| !silent.is_empty() || items.iter().any(|item| exceeds(item, limit)));
+    let mut report = Report::table("group lag", columns(args), rows::from_items(&items));
+    // A group without commits may have consumed nothing, so its lag does not count as within the limit.
+    report.condition_failed = limit.is_some_and(|limit| {
+        !uncommitted.is_empty() || items.iter().any(|item| exceeds(item, limit))
+    });
     let note = |name| format!("{name}: nothing is committed yet, so its lag is not known");
-    report.notes.extend(silent.into_iter().map(note));
+    report.notes.extend(uncommitted.into_iter().map(note));
     // An unknown lag is not within a limit either.
     let exit = if limit.is_some() { Exit::ConditionNotMet } else { Exit::ItemFailed };
-    failures.extend(gaps.into_iter().map(|gap| Failure { exit, ..gap }));
-    if args.by != By::Partition && items.iter().any(|item| item.lag.is_none()) {
+    failures.extend(unknown.into_iter().map(|cause| Failure { exit, ..cause }));
+    if args.by != GroupBy::Partition && items.iter().any(|item| item.lag.is_none()) {
         report.notes.push("--by partition shows the lag of the other partitions".to_owned());
     }
     Ok(report.with_errors(failures))
 }
 
-fn limit(text: &str) -> Result<Limit, Failure> {
+fn parse_limit(text: &str) -> Result<LagLimit, Failure> {
     if let Ok(records) = text.parse() {
-        return Ok(Limit::Records(records));
+        return Ok(LagLimit::Records(records));
     }
     units::parse_duration(text)
-        .map(Limit::Span)
+        .map(LagLimit::Time)
         .ok_or_else(|| Failure::usage(format!("--max {text}: write records (100) or a span (30s)")))
 }
 
-fn exceeds(item: &Item, limit: Limit) -> bool {
+fn exceeds(item: &Item, limit: LagLimit) -> bool {
     match limit {
-        Limit::Records(records) => item.lag.is_some_and(|lag| lag > records),
-        Limit::Span(span) => {
+        LagLimit::Records(records) => item.lag.is_some_and(|lag| lag > records),
+        LagLimit::Time(span) => {
             let behind = item.behind_ms.map_or(0, i64::unsigned_abs);
             u128::from(behind) > span.as_millis()
         }
@@ -148,16 +149,16 @@ fn exceeds(item: &Item, limit: Limit) -> bool {
 }
 
 /// The age of the first uncommitted record of each partition that is behind.
-async fn ages(
+async fn fetch_time_lags(
     client: &Arc<Client>,
     offsets: &GroupOffsets,
 ) -> Result<BTreeMap<Partition, i64>, Failure> {
     let behind = |partition: &Partition| offsets.lag(partition).is_some_and(|lag| lag > 0);
     let spans = offsets.partitions().into_iter().filter(behind).filter_map(|partition| {
         let from = offsets.committed.get(&partition)?.offset;
-        Some((partition, Span { from, until: Some(from.saturating_add(1)) }))
+        Some((partition, FetchRange { from, until: Some(from.saturating_add(1)) }))
     });
-    let spans: BTreeMap<Partition, Span> = spans.collect();
+    let spans: BTreeMap<Partition, FetchRange> = spans.collect();
     let settings = FetchSettings {
         isolation: Isolation::ReadUncommitted,
         max_bytes: 1 << 20,
@@ -180,18 +181,18 @@ async fn ages(
             }
             Step::Stop
         });
-        // A damaged batch has no age; consumers will say that it is damaged.
+        // A corrupt batch gives no age. Consumers will report the corruption.
         visited.ok();
     }
     Ok(ages)
 }
 
-fn sums(offsets: &GroupOffsets, ages: &BTreeMap<Partition, i64>, by: By) -> Vec<Item> {
+fn aggregate(offsets: &GroupOffsets, ages: &BTreeMap<Partition, i64>, by: GroupBy) -> Vec<Item> {
     let group = &offsets.view.id;
     let mut items: Vec<Item> = Vec::new();
     for partition in offsets.partitions() {
         let lag = offsets.lag(&partition);
-        if lag.is_none() && offsets.gap(&partition).is_none() {
+        if lag.is_none() && offsets.lag_error(&partition).is_none() {
             continue;
         }
         let members = &offsets.view.members;
@@ -199,26 +200,26 @@ fn sums(offsets: &GroupOffsets, ages: &BTreeMap<Partition, i64>, by: By) -> Vec<
         let behind_ms = ages.get(&partition).copied().or_else(|| (lag == Some(0)).then_some(0));
         let item = Item {
             group: group.clone(),
-            topic: matches!(by, By::Topic | By::Partition).then(|| partition.0.clone()),
-            partition: (by == By::Partition).then_some(partition.1),
+            topic: matches!(by, GroupBy::Topic | GroupBy::Partition).then(|| partition.0.clone()),
+            partition: (by == GroupBy::Partition).then_some(partition.1),
             member: match by {
-                By::Member | By::Partition => owner.map(|member| member.member_id.clone()),
-                By::Group | By::Topic => None,
+                GroupBy::Member | GroupBy::Partition => {
+                    owner.map(|member| member.member_id.clone())
+                }
+                GroupBy::Group | GroupBy::Topic => None,
             },
             lag,
             max_lag: lag,
             behind_ms,
         };
-        let same = items.iter_mut().find(|known| {
-            known.topic == item.topic
-                && known.partition == item.partition
-                && known.member == item.member
+        let same = items.iter_mut().find(|row| {
+            row.topic == item.topic && row.partition == item.partition && row.member == item.member
         });
         match same {
-            Some(known) => {
-                known.lag = known.lag.zip(item.lag).map(|(sum, lag)| sum + lag);
-                known.max_lag = known.lag.and_then(|_| known.max_lag.max(item.max_lag));
-                known.behind_ms = known.lag.and_then(|_| known.behind_ms.max(item.behind_ms));
+            Some(row) => {
+                row.lag = row.lag.zip(item.lag).map(|(sum, lag)| sum + lag);
+                row.max_lag = row.lag.and_then(|_| row.max_lag.max(item.max_lag));
+                row.behind_ms = row.lag.and_then(|_| row.behind_ms.max(item.behind_ms));
             }
             None => items.push(item),
         }
@@ -247,31 +248,31 @@ mod tests {
             ]),
             ends: BTreeMap::from([(partition(0), 15), (partition(1), 12), (partition(2), 3)]),
             unavailable: BTreeMap::new(),
-            left: BTreeMap::new(),
-            work: BTreeMap::new(),
+            share_lag: BTreeMap::new(),
+            share_stats: BTreeMap::new(),
         }
     }
 
     #[test]
     fn sums_and_maxima() {
         let ages = BTreeMap::from([(("t".to_owned(), 0), 700), (("t".to_owned(), 1), 900)]);
-        let group = sums(&offsets(), &ages, By::Group);
+        let group = aggregate(&offsets(), &ages, GroupBy::Group);
         assert_eq!(
             (group[0].lag, group[0].max_lag, group[0].behind_ms),
             (Some(12), Some(10), Some(900))
         );
-        let partitions = sums(&offsets(), &ages, By::Partition);
+        let partitions = aggregate(&offsets(), &ages, GroupBy::Partition);
         assert_eq!(partitions.len(), 2, "what was never committed has no lag");
         assert_eq!(partitions[0].member.as_deref(), Some("m"));
-        assert_eq!(sums(&offsets(), &ages, By::Member).len(), 2);
+        assert_eq!(aggregate(&offsets(), &ages, GroupBy::Member).len(), 2);
     }
 
     #[test]
-    fn limits_are_records_or_spans() {
-        let item = &sums(&offsets(), &BTreeMap::new(), By::Group)[0];
-        assert!(exceeds(item, limit("11").expect("records")));
-        assert!(!exceeds(item, limit("12").expect("records")));
-        assert!(!exceeds(item, limit("1s").expect("a span")));
-        assert!(limit("soon").is_err());
+    fn limits_are_records_or_durations() {
+        let item = &aggregate(&offsets(), &BTreeMap::new(), GroupBy::Group)[0];
+        assert!(exceeds(item, parse_limit("11").expect("records")));
+        assert!(!exceeds(item, parse_limit("12").expect("records")));
+        assert!(!exceeds(item, parse_limit("1s").expect("a span")));
+        assert!(parse_limit("soon").is_err());
     }
 }

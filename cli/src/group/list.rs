@@ -1,12 +1,10 @@
-//! `ottla group list`.
-//!
-//! Owns: the list with states, members and total lag. Never: changes anything.
+//! `ottla group list`: lists groups with their state, member count and total lag. Read-only.
 
 use clap::{Args, ValueEnum};
 use ottla_client::groups;
 use serde::Serialize;
 
-use super::{GroupOffsets, with_offsets};
+use super::{GroupOffsets, fetch_offsets};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::glob::Glob;
@@ -25,7 +23,7 @@ pub(super) const COLUMNS: &[Column] = &[
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Names or patterns with * and ?; all when there is none
+    /// Names or patterns with * and ?; all groups by default
     names: Vec<String>,
     /// Only groups in these states, such as Stable or Empty
     #[arg(long, value_delimiter = ',')]
@@ -38,7 +36,7 @@ pub(crate) struct ListArgs {
 enum Sort {
     #[default]
     Name,
-    /// Furthest behind first
+    /// Highest lag first
     Lag,
 }
 
@@ -67,17 +65,17 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
         named && (states.is_empty() || states.iter().any(|s| s.eq_ignore_ascii_case(&group.state)))
     });
     let (mut items, mut failures) = (Vec::new(), Vec::new());
-    let unlisted = coordinators::GROUPS.gap(&client).await?;
+    let unlisted = coordinators::GROUPS.incomplete_list_failure(&client).await?;
     let mut notes: Vec<String> = unlisted.iter().map(Failure::warning).collect();
     for group in listed {
-        // Other kinds have neither members nor offsets in this sense.
-        let has_both =
+        // Other group types have no consumer members or offsets.
+        let has_offsets =
             matches!(group.kind.as_str(), "" | "classic" | "consumer" | "share" | "streams");
-        let details = if has_both {
-            match with_offsets(&client, &group.id).await {
+        let details = if has_offsets {
+            match fetch_offsets(&client, &group.id).await {
                 Ok(details) => Some(details),
                 Err(failure) => {
-                    failures.push(failure.about(&group.id));
+                    failures.push(failure.with_target(&group.id));
                     None
                 }
             }
@@ -85,15 +83,15 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
             None
         };
         let lag = details.as_ref().and_then(GroupOffsets::total_lag);
-        let gaps = details.as_ref().map(GroupOffsets::gaps).unwrap_or_default();
-        notes.extend(gaps.iter().map(Failure::warning));
+        let unknown = details.as_ref().map(GroupOffsets::lag_failures).unwrap_or_default();
+        notes.extend(unknown.iter().map(Failure::warning));
         items.push(Item {
             group: group.id,
             state: group.state,
             kind: group.kind,
             members: details.map(|details| details.view.members.len()),
             lag,
-            unavailable_partitions: gaps.into_iter().map(|gap| gap.target).collect(),
+            unavailable_partitions: unknown.into_iter().map(|cause| cause.target).collect(),
             protocol: group.protocol_type,
             coordinator: group.coordinator,
         });
@@ -101,6 +99,6 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
     if args.sort == Sort::Lag {
         items.sort_by_key(|item| std::cmp::Reverse(item.lag));
     }
-    let report = Report { notes, ..Report::table("group list", COLUMNS, rows::all(&items)) };
+    let report = Report { notes, ..Report::table("group list", COLUMNS, rows::from_items(&items)) };
     Ok(report.with_errors(failures))
 }

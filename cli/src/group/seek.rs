@@ -1,7 +1,8 @@
-//! `ottla group seek`: move committed offsets.
+//! `ottla group seek`: resets a group's committed offsets, and shows the old and new offsets and their
+//! distance.
 //!
-//! Owns: the plan (from, to and how far) and its execution. Never: moves a group with members: they
-//! are named instead. Invariant: what is committed lies within the log.
+//! A group with active members is rejected with a list of them.
+//! Invariant: every new offset lies within its partition's log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,18 +11,18 @@ use clap::Args;
 use ottla_client::Client;
 use ottla_client::groups::{self, Committed, Committer, GroupView};
 use ottla_client::offsets::Partition;
-use ottla_client::shares::{self, SHARE};
+use ottla_client::share_groups::{self, SHARE};
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
-use super::{existing, places};
-use crate::context::{Consent, Context, Danger};
+use super::{fetch_positions, find_group};
+use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::position::{Bounds, Position};
-use crate::select::TopicPartitions;
-use crate::{bounds, rows, select};
+use crate::select::PartitionSelector;
+use crate::{offset_bounds, rows, select};
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("GROUP", "group"),
@@ -35,18 +36,18 @@ pub(super) const COLUMNS: &[Column] = &[
 #[derive(Args, Debug)]
 pub(crate) struct SeekArgs {
     group: String,
-    /// Where to: start, end, N, +N (after the start), -N (before the end), or @TIME, which is read by
-    /// your time zone unless it has an offset
+    /// The new position: start, end, N, +N (after the start), -N (before the end), or @TIME (local time
+    /// unless it has a UTC offset)
     #[arg(long, value_name = "PLACE", allow_hyphen_values = true, required_unless_present = "by")]
     to: Option<String>,
-    /// How far from where it is: 100 or -100
+    /// Shift the current offsets by this many records, such as 100 or -100
     #[arg(long, value_name = "COUNT", allow_hyphen_values = true, conflicts_with = "to")]
     by: Option<i64>,
-    /// Only these topics, as TOPIC or TOPIC:PARTITIONS; what was committed otherwise
+    /// Only these topics, as TOPIC or TOPIC:PARTITIONS; by default all with committed offsets
     #[arg(long = "topic", value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<String>,
     #[command(flatten)]
-    danger: Danger,
+    danger: ConfirmArgs,
 }
 
 #[derive(Serialize, Clone, Debug, PartialEq, Eq)]
@@ -56,31 +57,31 @@ struct Item {
     partition: i32,
     before: Option<i64>,
     after: i64,
-    /// Records that will be read again (negative) or never (positive).
+    /// The number of records that will be read again (negative) or skipped (positive).
     moved: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Goal {
-    Place(Position),
+enum SeekTarget {
+    To(Position),
     By(i64),
 }
 
 pub(super) async fn run(context: &Context, args: &SeekArgs) -> Result<Report, Failure> {
     let clock = Context::clock();
     let goal = match (&args.to, args.by) {
-        (Some(text), _) => Goal::Place(Position::parse(text, &clock).map_err(Failure::usage)?),
-        (None, by) => Goal::By(by.unwrap_or_default()),
+        (Some(text), _) => SeekTarget::To(Position::parse(text, &clock).map_err(Failure::usage)?),
+        (None, by) => SeekTarget::By(by.unwrap_or_default()),
     };
     let client = context.client().await?;
     let mut is_share = false;
-    let committed = match existing(&client, &args.group).await {
+    let committed = match find_group(&client, &args.group).await {
         Ok(view) => {
-            refuse_members(&view)?;
+            require_empty(&view)?;
             is_share = view.kind == SHARE;
-            places(&client, &view).await?.committed
+            fetch_positions(&client, &view).await?.committed
         }
-        // With topics named, a group may be prepared before its first member comes.
+        // With `--topic`, offsets can be set before the group's first member joins.
         Err(failure) if failure.code == "GROUP_ID_NOT_FOUND" && !args.topics.is_empty() => {
             BTreeMap::new()
         }
@@ -89,26 +90,26 @@ pub(super) async fn run(context: &Context, args: &SeekArgs) -> Result<Report, Fa
     let partitions = partitions(&client, &args.topics, &committed).await?;
     let (items, mut failures) = plan(&client, args, goal, &partitions, &committed).await?;
     let report = |items: &[Item]| {
-        let report = Report::table("group seek", COLUMNS, rows::all(items));
+        let report = Report::table("group seek", COLUMNS, rows::from_items(items));
         match goal {
-            Goal::Place(place) => report.of_moment(place, &clock),
-            Goal::By(_) => report,
+            SeekTarget::To(position) => report.with_time_note(position, &clock),
+            SeekTarget::By(_) => report,
         }
     };
     if items.is_empty() {
-        let nothing = report(&items).with_errors(failures);
-        return Ok(nothing.note("the group has committed nothing; name topics with --topic"));
+        let empty = report(&items).with_errors(failures);
+        return Ok(empty.note("the group has committed nothing; name topics with --topic"));
     }
-    let question = format!("Move {} offsets of group {}", items.len(), args.group);
-    match context.consent(report(&items), args.danger, &question) {
-        Consent::Withheld(answer) => return Ok(answer.with_errors(failures)),
-        Consent::Given => {}
+    let prompt = format!("Move {} offsets of group {}", items.len(), args.group);
+    match context.confirm(report(&items), args.danger, &prompt) {
+        Confirmation::Stop(preview) => return Ok(preview.with_errors(failures)),
+        Confirmation::Proceed => {}
     }
     let wanted =
         items.iter().map(|item| ((item.topic.clone(), item.partition), Committed::at(item.after)));
-    let answers = if is_share {
+    let codes = if is_share {
         let wanted = wanted.map(|(partition, committed)| (partition, committed.offset));
-        shares::seek(&client, &args.group, &wanted.collect()).await?
+        share_groups::alter_offsets(&client, &args.group, &wanted.collect()).await?
     } else {
         let committer = Committer::administrator();
         groups::commit(&client, &args.group, &committer, &wanted.collect()).await?
@@ -116,8 +117,8 @@ pub(super) async fn run(context: &Context, args: &SeekArgs) -> Result<Report, Fa
     let mut done = Vec::new();
     for item in items {
         let partition = (item.topic.clone(), item.partition);
-        // What the answer leaves out was not done.
-        match answers.get(&partition).copied().unwrap_or(ErrorCode::UnknownServerError) {
+        // A partition that is missing from the response counts as failed.
+        match codes.get(&partition).copied().unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => done.push(item),
             code => failures.push(Failure::partition(&partition, code)),
         }
@@ -125,21 +126,26 @@ pub(super) async fn run(context: &Context, args: &SeekArgs) -> Result<Report, Fa
     Ok(report(&done).with_errors(failures))
 }
 
-fn refuse_members(view: &GroupView) -> Result<(), Failure> {
+fn require_empty(view: &GroupView) -> Result<(), Failure> {
     if view.members.is_empty() {
         return Ok(());
     }
-    let who: Vec<String> = view
+    let members: Vec<String> = view
         .members
         .iter()
         .map(|member| format!("{} ({}{})", member.client_id, member.member_id, member.host))
         .collect();
     Err(Failure::new(
         "NON_EMPTY_GROUP",
-        format!("the group is {} with {} members: {}", view.state, who.len(), who.join(", ")),
+        format!(
+            "the group is {} with {} members: {}",
+            view.state,
+            members.len(),
+            members.join(", ")
+        ),
         Exit::ItemFailed,
     )
-    .about(&view.id)
+    .with_target(&view.id)
     .fix("stop them first; offsets of a live group would be overwritten"))
 }
 
@@ -151,7 +157,7 @@ async fn partitions(
     if topics.is_empty() {
         return Ok(committed.keys().cloned().collect());
     }
-    let wanted = TopicPartitions::parse_all(topics)?;
+    let wanted = PartitionSelector::parse_all(topics)?;
     let names: Vec<String> = wanted.iter().map(|wanted| wanted.topic.clone()).collect();
     let selection = select::topics(client, &names).await?;
     if let Some(failure) = selection.failures.into_iter().next() {
@@ -163,18 +169,18 @@ async fn partitions(
 async fn plan(
     client: &Arc<Client>,
     args: &SeekArgs,
-    goal: Goal,
+    goal: SeekTarget,
     partitions: &[Partition],
     committed: &BTreeMap<Partition, Committed>,
 ) -> Result<(Vec<Item>, Vec<Failure>), Failure> {
-    let place = match goal {
-        Goal::Place(place) => Some(place),
-        Goal::By(_) => None,
+    let position = match goal {
+        SeekTarget::To(position) => Some(position),
+        SeekTarget::By(_) => None,
     };
-    let (found, failures) = bounds::of(client, partitions, place).await?;
+    let (found, failures) = offset_bounds::fetch(client, partitions, position).await?;
     let items = found.into_iter().map(|(partition, bounds)| {
         let before = committed.get(&partition).map(|committed| committed.offset);
-        let after = target(goal, bounds, before);
+        let after = target_offset(goal, bounds, before);
         let (topic, partition) = partition;
         let moved = before.map(|before| after - before);
         Item { group: args.group.clone(), topic, partition, before, after, moved }
@@ -182,10 +188,10 @@ async fn plan(
     Ok((items.collect(), failures))
 }
 
-fn target(goal: Goal, bounds: Bounds, before: Option<i64>) -> i64 {
+fn target_offset(goal: SeekTarget, bounds: Bounds, before: Option<i64>) -> i64 {
     match goal {
-        Goal::Place(place) => place.resolve(bounds),
-        Goal::By(count) => {
+        SeekTarget::To(position) => position.resolve(bounds),
+        SeekTarget::By(count) => {
             let from = before.unwrap_or(bounds.start);
             Position::Offset(from.saturating_add(count)).resolve(bounds)
         }
@@ -200,14 +206,14 @@ mod tests {
     #[test]
     fn targets_stay_within_the_log() {
         let bounds = Bounds { start: 10, end: 20, at_time: Some(12) };
-        assert_eq!(target(Goal::By(-3), bounds, Some(15)), 12);
-        assert_eq!(target(Goal::By(-30), bounds, Some(15)), 10);
-        assert_eq!(target(Goal::By(3), bounds, None), 13);
-        assert_eq!(target(Goal::Place(Position::Time(0)), bounds, Some(1)), 12);
+        assert_eq!(target_offset(SeekTarget::By(-3), bounds, Some(15)), 12);
+        assert_eq!(target_offset(SeekTarget::By(-30), bounds, Some(15)), 10);
+        assert_eq!(target_offset(SeekTarget::By(3), bounds, None), 13);
+        assert_eq!(target_offset(SeekTarget::To(Position::Time(0)), bounds, Some(1)), 12);
     }
 
     #[test]
-    fn live_groups_are_refused_with_their_members() {
+    fn an_active_group_is_rejected_and_its_members_listed() {
         let member = GroupMemberView {
             member_id: "m-1".to_owned(),
             client_id: "app".to_owned(),
@@ -220,8 +226,8 @@ mod tests {
             members: vec![member],
             ..GroupView::default()
         };
-        let failure = refuse_members(&view).expect_err("live");
+        let failure = require_empty(&view).expect_err("live");
         assert!(failure.message.contains("app (m-1/10.0.0.1)"), "{}", failure.message);
-        assert!(refuse_members(&GroupView::default()).is_ok());
+        assert!(require_empty(&GroupView::default()).is_ok());
     }
 }

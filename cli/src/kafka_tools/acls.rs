@@ -1,6 +1,6 @@
 //! `kafka-acls`: add, remove and list ACLs.
 //!
-//! Invariant: nothing is removed without `--force`; there is nobody to ask in a container.
+//! Invariant: nothing is removed without `--force`, because a container has no user to confirm it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,9 +8,11 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use ottla_client::{Client, text};
-use ottla_security::acl::{ANY, CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind};
+use ottla_security::acl::{
+    CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind, WILDCARD,
+};
 
-use super::error::{Outcome, ToolError, check};
+use super::error::{ToolError, ToolResult, check};
 use super::options::{Options, Spec};
 use super::output::{joined, out};
 
@@ -21,7 +23,7 @@ pub(super) const SPEC: Spec = Spec {
     ..Spec::NONE
 };
 const RESOURCE_OPTIONS: &str = "topic group transactional-id delegation-token user-principal cluster resource-pattern-type force";
-/// In a filter: any value, and every pattern that applies to a name.
+/// Filter codes: ANY matches any value, and MATCH matches every pattern that applies to a name.
 const FILTER_ANY: i8 = 1;
 const FILTER_MATCH: i8 = 2;
 
@@ -52,7 +54,7 @@ impl Resource {
     }
 }
 
-fn lines<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
+fn format_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
     let line = |Entry { principal, host, operation, permission }: &Entry| {
         format!(
             "\t(principal={principal}, host={host}, operation={operation}, permissionType={permission})\n"
@@ -61,19 +63,20 @@ fn lines<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
     joined(entries.into_iter().map(line), "")
 }
 
-pub(super) async fn run(options: &Options) -> Outcome {
+pub(super) async fn run(options: &Options) -> ToolResult {
     let action = options.one_of("add remove list")?;
     let resources = resources(options)?;
     if action == "list" {
-        options.only(action, &format!("{RESOURCE_OPTIONS} principal"))?;
-        return list(&*options.client().await?, &resources, &options.all("principal")).await;
+        options.allow_only(action, &format!("{RESOURCE_OPTIONS} principal"))?;
+        return list(&*options.client().await?, &resources, &options.values("principal")).await;
     }
     let allowed = match options.has("producer") || options.has("consumer") {
         true => "producer consumer idempotent",
         false => "operation deny-principal deny-host",
     };
-    options.only(action, &format!("{RESOURCE_OPTIONS} allow-principal allow-host {allowed}"))?;
-    let acls = wanted(options, resources)?;
+    options
+        .allow_only(action, &format!("{RESOURCE_OPTIONS} allow-principal allow-host {allowed}"))?;
+    let acls = requested_acls(options, resources)?;
     if action == "add" {
         return add(&*options.client().await?, &acls).await;
     }
@@ -83,19 +86,19 @@ pub(super) async fn run(options: &Options) -> Outcome {
     remove(&*options.client().await?, &acls).await
 }
 
-fn resources(options: &Options) -> Outcome<Vec<Resource>> {
-    let pattern = match &*options.one("resource-pattern-type")?.unwrap_or("literal").to_lowercase()
-    {
-        "literal" => PatternKind::Literal.id(),
-        "prefixed" => PatternKind::Prefixed.id(),
-        "any" if !options.has("add") => FILTER_ANY,
-        "match" if !options.has("add") => FILTER_MATCH,
-        other => {
-            return Err(ToolError::usage(format!(
-                "--resource-pattern-type {other} cannot be used here"
-            )));
-        }
-    };
+fn resources(options: &Options) -> ToolResult<Vec<Resource>> {
+    let pattern =
+        match &*options.value("resource-pattern-type")?.unwrap_or("literal").to_lowercase() {
+            "literal" => PatternKind::Literal.id(),
+            "prefixed" => PatternKind::Prefixed.id(),
+            "any" if !options.has("add") => FILTER_ANY,
+            "match" if !options.has("add") => FILTER_MATCH,
+            other => {
+                return Err(ToolError::usage(format!(
+                    "--resource-pattern-type {other} cannot be used here"
+                )));
+            }
+        };
     let mut all = Vec::new();
     for (option, kind) in [
         ("topic", ResourceKind::Topic),
@@ -104,7 +107,7 @@ fn resources(options: &Options) -> Outcome<Vec<Resource>> {
         ("delegation-token", ResourceKind::DelegationToken),
         ("user-principal", ResourceKind::User),
     ] {
-        all.extend(options.all(option).iter().map(|name| Resource {
+        all.extend(options.values(option).iter().map(|name| Resource {
             kind,
             name: name.trim().to_owned(),
             pattern,
@@ -120,7 +123,7 @@ fn resources(options: &Options) -> Outcome<Vec<Resource>> {
     Ok(all)
 }
 
-fn operations(options: &Options, kind: ResourceKind) -> Outcome<Vec<Operation>> {
+fn operations(options: &Options, kind: ResourceKind) -> ToolResult<Vec<Operation>> {
     use Operation::{All, Create, Describe, IdempotentWrite, Read, Write};
     let (is_producer, is_consumer) = (options.has("producer"), options.has("consumer"));
     if is_producer || is_consumer {
@@ -149,14 +152,14 @@ fn operations(options: &Options, kind: ResourceKind) -> Outcome<Vec<Operation>> 
         found.copied().ok_or_else(|| ToolError::usage(format!("there is no operation {name}")))
     };
     if options.has("operation") {
-        options.all("operation").iter().map(named).collect()
+        options.values("operation").iter().map(named).collect()
     } else {
         Ok(vec![All])
     }
 }
 
 /// The entries that the options name for each resource; none without a principal.
-fn wanted(options: &Options, resources: Vec<Resource>) -> Outcome<Acls> {
+fn requested_acls(options: &Options, resources: Vec<Resource>) -> ToolResult<Acls> {
     let lacks = |role, resource| options.has(role) && !options.has(resource);
     if resources.is_empty()
         || lacks("producer", "topic")
@@ -179,10 +182,10 @@ fn wanted(options: &Options, resources: Vec<Resource>) -> Outcome<Acls> {
         let operations = operations(options, resource.kind)?;
         let entries = acls.entry(resource).or_default();
         for (word, permission) in [("allow", Permission::Allow), ("deny", Permission::Deny)] {
-            let hosts = Some(options.all(&format!("{word}-host")))
+            let hosts = Some(options.values(&format!("{word}-host")))
                 .filter(|hosts| !hosts.is_empty())
-                .unwrap_or_else(|| vec![ANY]);
-            for principal in options.all(&format!("{word}-principal")) {
+                .unwrap_or_else(|| vec![WILDCARD]);
+            for principal in options.values(&format!("{word}-principal")) {
                 let pairs = hosts
                     .iter()
                     .flat_map(|host| operations.iter().map(move |operation| (host, *operation)));
@@ -198,8 +201,8 @@ fn wanted(options: &Options, resources: Vec<Resource>) -> Outcome<Acls> {
     Ok(acls)
 }
 
-/// The cluster's ACLs on what `filter` matches; all without one.
-async fn existing(client: &Client, filter: Option<&Resource>) -> Outcome<Acls> {
+/// The cluster's ACLs for the resources that match `filter`; all ACLs without a filter.
+async fn describe_acls(client: &Client, filter: Option<&Resource>) -> ToolResult<Acls> {
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(filter.map_or(FILTER_ANY, |resource| resource.kind.id()))
         .with_resource_name_filter(filter.map(|resource| text(&resource.name)))
@@ -208,7 +211,7 @@ async fn existing(client: &Client, filter: Option<&Resource>) -> Outcome<Acls> {
         .with_host_filter(None)
         .with_operation(FILTER_ANY)
         .with_permission_type(FILTER_ANY);
-    let response = client.any(|_| request.clone()).await?;
+    let response = client.send_any(|_| request.clone()).await?;
     check(response.error_code, response.error_message.as_deref())?;
     let mut acls = Acls::new();
     for found in response.resources {
@@ -234,15 +237,16 @@ async fn existing(client: &Client, filter: Option<&Resource>) -> Outcome<Acls> {
     Ok(acls)
 }
 
-async fn list(client: &Client, resources: &[Resource], principals: &[&str]) -> Outcome {
-    let mut acls = if resources.is_empty() { existing(client, None).await? } else { Acls::new() };
+async fn list(client: &Client, resources: &[Resource], principals: &[&str]) -> ToolResult {
+    let mut acls =
+        if resources.is_empty() { describe_acls(client, None).await? } else { Acls::new() };
     for resource in resources {
-        acls.extend(existing(client, Some(resource)).await?);
+        acls.extend(describe_acls(client, Some(resource)).await?);
     }
     let print = |principal: Option<&str>| {
         for (resource, entries) in &acls {
             let lines =
-                lines(entries.iter().filter(|entry| {
+                format_entries(entries.iter().filter(|entry| {
                     principal.is_none_or(|principal| principal == entry.principal)
                 }));
             if !lines.is_empty() {
@@ -260,9 +264,13 @@ async fn list(client: &Client, resources: &[Resource], principals: &[&str]) -> O
     Ok(())
 }
 
-async fn add(client: &Client, acls: &Acls) -> Outcome {
+async fn add(client: &Client, acls: &Acls) -> ToolResult {
     for (resource, entries) in acls {
-        out(format!("Adding ACLs for resource {}: \n {}", resource.text(), lines(entries)));
+        out(format!(
+            "Adding ACLs for resource {}: \n {}",
+            resource.text(),
+            format_entries(entries)
+        ));
         let creation = |entry: &Entry| {
             AclCreation::default()
                 .with_resource_type(resource.kind.id())
@@ -274,7 +282,7 @@ async fn add(client: &Client, acls: &Acls) -> Outcome {
                 .with_permission_type(entry.permission.id())
         };
         let response = client
-            .any(|_| {
+            .send_any(|_| {
                 CreateAclsRequest::default().with_creations(entries.iter().map(creation).collect())
             })
             .await?;
@@ -286,7 +294,7 @@ async fn add(client: &Client, acls: &Acls) -> Outcome {
     Ok(())
 }
 
-async fn remove(client: &Client, acls: &Acls) -> Outcome {
+async fn remove(client: &Client, acls: &Acls) -> ToolResult {
     let filter = |resource: &Resource, entry: Option<&Entry>| {
         DeleteAclsFilter::default()
             .with_resource_type_filter(resource.kind.id())
@@ -303,7 +311,7 @@ async fn remove(client: &Client, acls: &Acls) -> Outcome {
         filters.extend(entries.iter().map(|entry| filter(resource, Some(entry))));
     }
     let response =
-        client.any(|_| DeleteAclsRequest::default().with_filters(filters.clone())).await?;
+        client.send_any(|_| DeleteAclsRequest::default().with_filters(filters.clone())).await?;
     response
         .filter_results
         .iter()

@@ -1,4 +1,5 @@
-//! The tools of health checks: `kafka-broker-api-versions`, `kafka-cluster` and `kafka-metadata-quorum`.
+//! The tools that health checks use: `kafka-broker-api-versions`, `kafka-cluster` and
+//! `kafka-metadata-quorum`.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use ottla_client::connection::api_name;
 use ottla_client::text;
 use ottla_protocol::model::kafka_uuid_text;
 
-use super::error::{Outcome, ToolError, check};
+use super::error::{ToolError, ToolResult, check};
 use super::options::{Options, Spec};
 use super::output::{joined, out, table};
 
@@ -19,15 +20,16 @@ pub(super) const API_VERSIONS: Spec =
     Spec { aliases: &[("config", "command-config")], ..Spec::NONE };
 pub(super) const CLUSTER: Spec = Spec {
     aliases: &[("b", "bootstrap-server"), ("c", "command-config"), ("config", "command-config")],
-    has_words: true,
+    has_subcommands: true,
     ..Spec::NONE
 };
-pub(super) const QUORUM: Spec = Spec { flags: "status replication", has_words: true, ..Spec::NONE };
+pub(super) const QUORUM: Spec =
+    Spec { flags: "status replication", has_subcommands: true, ..Spec::NONE };
 
-/// Kafka's tool lists these also where a broker lacks them.
+/// Kafka's tool lists these APIs even if the broker does not support them.
 const TELEMETRY: [(i16, &str); 2] = [(71, "GetTelemetrySubscriptions"), (72, "PushTelemetry")];
 
-pub(super) async fn api_versions(options: &Options) -> Outcome {
+pub(super) async fn api_versions(options: &Options) -> ToolResult {
     let client = options.client().await?;
     for broker in client.metadata(Some(&[])).await?.brokers {
         let rack = broker.rack.as_deref().unwrap_or("null");
@@ -56,8 +58,8 @@ fn api_lines(response: &ApiVersionsResponse) -> String {
     joined(lines.values(), ",\n")
 }
 
-pub(super) async fn cluster_id(options: &Options) -> Outcome {
-    if options.words != ["cluster-id"] {
+pub(super) async fn cluster_id(options: &Options) -> ToolResult {
+    if options.positionals != ["cluster-id"] {
         return Err(ToolError::usage(
             "only cluster-id is supported; see `ottla cluster info` and `ottla broker remove`",
         ));
@@ -67,8 +69,8 @@ pub(super) async fn cluster_id(options: &Options) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn quorum(options: &Options) -> Outcome {
-    if options.words != ["describe"] {
+pub(super) async fn quorum(options: &Options) -> ToolResult {
+    if options.positionals != ["describe"] {
         return Err(ToolError::usage("only describe is supported; see `ottla cluster quorum`"));
     }
     let action = options.one_of("status replication")?;
@@ -76,8 +78,9 @@ pub(super) async fn quorum(options: &Options) -> Outcome {
     let topic = TopicData::default()
         .with_topic_name(TopicName(text("__cluster_metadata")))
         .with_partitions(vec![PartitionData::default()]);
-    let response =
-        client.any(|_| DescribeQuorumRequest::default().with_topics(vec![topic.clone()])).await?;
+    let response = client
+        .send_any(|_| DescribeQuorumRequest::default().with_topics(vec![topic.clone()]))
+        .await?;
     check(response.error_code, response.error_message.as_deref())?;
     let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
     let quorum = quorum.ok_or_else(|| ToolError::failed("the response describes no quorum"))?;

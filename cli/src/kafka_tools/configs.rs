@@ -5,11 +5,11 @@ mod clients;
 use std::collections::BTreeMap;
 
 use ottla_client::Client;
-use ottla_client::admin::Effect;
+use ottla_client::admin::ApplyMode;
 use ottla_client::configs::{self, Change, ConfigEntry, Resource};
 use ottla_client::groups;
 
-use super::error::{Outcome, ToolError, check};
+use super::error::{ToolError, ToolResult, check};
 use super::options::{Options, Spec, number};
 use super::output::{joined, out};
 
@@ -18,24 +18,27 @@ pub(super) const SPEC: Spec = Spec {
     flags: "describe alter all entity-default broker-defaults user-defaults client-defaults ip-defaults",
     ..Spec::NONE
 };
-/// Each has an option of its name, and is an entity type with an `s`.
-const KINDS: [&str; 7] = ["topic", "broker", "broker-logger", "group", "user", "client", "ip"];
+/// Each kind is also the name of an option, and with a trailing `s` a value of `--entity-type`.
+const ENTITY_KINDS: [&str; 7] =
+    ["topic", "broker", "broker-logger", "group", "user", "client", "ip"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Name<'a> {
+enum EntityName<'a> {
     One(&'a str),
     Default,
-    Every,
+    All,
 }
 
 /// A new value for each key; `None` deletes it.
 type Changes = BTreeMap<String, Option<String>>;
 
-pub(super) async fn run(options: &Options) -> Outcome {
+pub(super) async fn run(options: &Options) -> ToolResult {
     let is_alter = options.one_of("describe alter")? == "alter";
     let (kind, name) = entity(options)?;
     let changes = changes(options)?;
-    if is_alter == changes.is_empty() || (is_alter && (name == Name::Every || options.has("all"))) {
+    if is_alter == changes.is_empty()
+        || (is_alter && (name == EntityName::All || options.has("all")))
+    {
         return Err(ToolError::usage(
             "--add-config, --add-config-file and --delete-config go with --alter, which needs one of them and one entity",
         ));
@@ -51,37 +54,40 @@ pub(super) async fn run(options: &Options) -> Outcome {
             };
             let changes: Vec<_> = changes.into_iter().map(change).collect();
             let result =
-                configs::alter(&client, &resource(kind, name)?, &changes, Effect::Apply).await?;
-            check(result.code.code(), result.words.as_deref())?;
+                configs::alter(&client, &resource(kind, name)?, &changes, ApplyMode::Apply).await?;
+            check(result.code.code(), result.message.as_deref())?;
         }
     }
     match name {
-        Name::One(name) => out(format!("Completed updating config for {kind} {name}.")),
+        EntityName::One(name) => out(format!("Completed updating config for {kind} {name}.")),
         _ => out(format!("Completed updating default config for {kind}s in the cluster.")),
     }
     Ok(())
 }
 
-fn entity(options: &Options) -> Outcome<(&'static str, Name<'_>)> {
+fn entity(options: &Options) -> ToolResult<(&'static str, EntityName<'_>)> {
     let mut entities = Vec::new();
-    for kind in KINDS {
-        entities.extend(options.all(kind).into_iter().map(|name| (kind, Name::One(name))));
-        entities.extend(options.has(&format!("{kind}-defaults")).then_some((kind, Name::Default)));
+    for kind in ENTITY_KINDS {
+        entities.extend(options.values(kind).into_iter().map(|name| (kind, EntityName::One(name))));
+        entities.extend(
+            options.has(&format!("{kind}-defaults")).then_some((kind, EntityName::Default)),
+        );
     }
-    let mut names: Vec<Name<'_>> = options.all("entity-name").into_iter().map(Name::One).collect();
-    names.extend(options.has("entity-default").then_some(Name::Default));
-    for given in options.all("entity-type") {
-        let kind = KINDS.into_iter().find(|kind| given.strip_suffix('s') == Some(kind));
+    let mut names: Vec<EntityName<'_>> =
+        options.values("entity-name").into_iter().map(EntityName::One).collect();
+    names.extend(options.has("entity-default").then_some(EntityName::Default));
+    for given in options.values("entity-type") {
+        let kind = ENTITY_KINDS.into_iter().find(|kind| given.strip_suffix('s') == Some(kind));
         let kind = kind.ok_or_else(|| {
             ToolError::usage(format!(
                 "--entity-type {given} is not supported; these are: {}s",
-                KINDS.join("s, ")
+                ENTITY_KINDS.join("s, ")
             ))
         })?;
-        entities.push((kind, names.pop().unwrap_or(Name::Every)));
+        entities.push((kind, names.pop().unwrap_or(EntityName::All)));
     }
     match entities[..] {
-        [(_, Name::One(""))] => Err(ToolError::usage("an entity's name cannot be empty")),
+        [(_, EntityName::One(""))] => Err(ToolError::usage("an entity's name cannot be empty")),
         [entity] if names.is_empty() => Ok(entity),
         _ => Err(ToolError::usage(
             "name exactly one entity; `ottla quota` sets the quota of a user and a client together",
@@ -89,11 +95,11 @@ fn entity(options: &Options) -> Outcome<(&'static str, Name<'_>)> {
     }
 }
 
-fn changes(options: &Options) -> Outcome<Changes> {
+fn changes(options: &Options) -> ToolResult<Changes> {
     let from_file = options.properties("add-config-file", "")?;
     let mut changes: Changes =
         from_file.into_iter().map(|(key, value)| (key, Some(value))).collect();
-    for pair in options.all("add-config").into_iter().flat_map(split_outside_brackets) {
+    for pair in options.values("add-config").into_iter().flat_map(split_outside_brackets) {
         let (key, value) = pair
             .split_once('=')
             .ok_or_else(|| ToolError::usage("--add-config: write key=value,key=[value,value]"))?;
@@ -103,7 +109,7 @@ fn changes(options: &Options) -> Outcome<Changes> {
         changes.insert(key.trim().to_owned(), Some(value.to_owned()));
     }
     for key in
-        options.all("delete-config").into_iter().flat_map(|keys| keys.split(',')).map(str::trim)
+        options.values("delete-config").into_iter().flat_map(|keys| keys.split(',')).map(str::trim)
     {
         if changes.insert(key.to_owned(), None).flatten().is_some() {
             return Err(ToolError::usage(format!("{key} cannot be both added and deleted")));
@@ -121,18 +127,25 @@ fn split_outside_brackets(text: &str) -> Vec<&str> {
     text.split(is_separator).filter(|pair| !pair.is_empty()).collect()
 }
 
-fn resource(kind: &str, name: Name<'_>) -> Outcome<Resource> {
+fn resource(kind: &str, name: EntityName<'_>) -> ToolResult<Resource> {
     match (kind, name) {
-        ("topic", Name::One(name)) => Ok(Resource::Topic(name.to_owned())),
-        ("group", Name::One(name)) => Ok(Resource::Group(name.to_owned())),
-        ("broker", Name::One(id)) => Ok(Resource::Broker(Some(number("entity-name", id)?))),
-        ("broker-logger", Name::One(id)) => Ok(Resource::BrokerLogger(number("entity-name", id)?)),
+        ("topic", EntityName::One(name)) => Ok(Resource::Topic(name.to_owned())),
+        ("group", EntityName::One(name)) => Ok(Resource::Group(name.to_owned())),
+        ("broker", EntityName::One(id)) => Ok(Resource::Broker(Some(number("entity-name", id)?))),
+        ("broker-logger", EntityName::One(id)) => {
+            Ok(Resource::BrokerLogger(number("entity-name", id)?))
+        }
         ("broker", _) => Ok(Resource::Broker(None)),
         _ => Err(ToolError::usage(format!("{kind}s have no default entity"))),
     }
 }
 
-async fn describe(client: &Client, kind: &str, name: Name<'_>, shows_all: bool) -> Outcome {
+async fn describe(
+    client: &Client,
+    kind: &str,
+    name: EntityName<'_>,
+    shows_all: bool,
+) -> ToolResult {
     let existing: Vec<String> = match kind {
         "topic" => {
             client.metadata(None).await?.topics.into_iter().map(|topic| topic.name).collect()
@@ -146,30 +159,30 @@ async fn describe(client: &Client, kind: &str, name: Name<'_>, shows_all: bool) 
             .collect(),
         _ => groups::list(client).await?.into_iter().map(|group| group.id).collect(),
     };
-    let names: Vec<Name<'_>> = match name {
-        Name::Every => existing
+    let names: Vec<EntityName<'_>> = match name {
+        EntityName::All => existing
             .iter()
-            .map(|name| Name::One(name))
-            .chain((kind == "broker").then_some(Name::Default))
+            .map(|name| EntityName::One(name))
+            .chain((kind == "broker").then_some(EntityName::Default))
             .collect(),
         name => vec![name],
     };
     for name in names {
         let resource = resource(kind, name)?;
         let is_missing =
-            matches!(name, Name::One(name) if !existing.iter().any(|known| known == name));
+            matches!(name, EntityName::One(name) if !existing.iter().any(|known| known == name));
         // A group may have configs before it exists.
         let mut entries = if is_missing && kind != "group" {
             Vec::new()
         } else {
             configs::describe(client, &resource).await?
         };
-        let own = if name == Name::Default {
+        let source = if name == EntityName::Default {
             "DEFAULT_BROKER".to_owned()
         } else {
             kind.to_uppercase().replace('-', "_")
         };
-        let is_dynamic = |entry: &ConfigEntry| entry.source == format!("DYNAMIC_{own}_CONFIG");
+        let is_dynamic = |entry: &ConfigEntry| entry.source == format!("DYNAMIC_{source}_CONFIG");
         if is_missing && !entries.iter().any(is_dynamic) {
             out(format!(
                 "The {kind} '{}' doesn't exist and doesn't have dynamic config.",
@@ -179,18 +192,18 @@ async fn describe(client: &Client, kind: &str, name: Name<'_>, shows_all: bool) 
         }
         entries.retain(|entry| shows_all || is_dynamic(entry));
         match name {
-            Name::One(name) => out(format!(
+            EntityName::One(name) => out(format!(
                 "{} configs for {kind} {name} are:",
                 if shows_all { "All" } else { "Dynamic" }
             )),
             _ => out("Default configs for brokers in the cluster are:"),
         }
-        entries.iter().for_each(|entry| out(line(entry)));
+        entries.iter().for_each(|entry| out(format_entry(entry)));
     }
     Ok(())
 }
 
-fn line(entry: &ConfigEntry) -> String {
+fn format_entry(entry: &ConfigEntry) -> String {
     let synonyms = entry.synonyms.iter().map(|other| {
         format!("{}:{}={}", other.source, other.name, other.value.as_deref().unwrap_or("null"))
     });

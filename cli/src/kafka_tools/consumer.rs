@@ -1,8 +1,9 @@
-//! `kafka-console-consumer`: records to stdout, alone or as a member of a group.
+//! `kafka-console-consumer`: prints records to stdout, standalone or as a group member.
 //!
-//! Owns: which partitions are read from where, and the loop of join, fetch, commit and leave. Never: creates
-//! a topic; it waits for one, and reads partitions that appear later from their beginning. Invariant: an
-//! offline partition does not hold up the others.
+//! This file chooses the partitions and start offsets, and runs the loop of join, fetch, commit and leave. It
+//! waits for a missing topic instead of creating it, and reads partitions that appear later from their
+//! beginning.
+//! Invariant: an offline partition does not block the others.
 
 mod formatter;
 mod plan;
@@ -13,16 +14,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::Client;
-use ottla_client::fetcher::{Event, Fetcher, Place, Span};
-use ottla_client::member::{Member, MemberSettings, Standing};
+use ottla_client::fetcher::{Event, FetchPosition, FetchRange, Fetcher};
+use ottla_client::member::{Member, MemberSettings, MemberStatus};
 use ottla_client::offsets::{self, EARLIEST, Partition};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::error::{Outcome, ToolError};
+use super::error::{ToolError, ToolResult};
 use super::options::{Options, Spec, connect};
 use super::output::err;
 use crate::failure::Failure;
-use crate::interruption::interruption;
+use crate::signals::shutdown_signal;
 use formatter::Formatter;
 use plan::{Plan, Topics, plan};
 use printer::Printer;
@@ -44,18 +45,19 @@ pub(super) const SPEC: Spec = Spec {
 /// Scripts look for the name of the exception.
 const TIMED_OUT: &str =
     "org.apache.kafka.common.errors.TimeoutException: no record within --timeout-ms";
-/// Between two looks for new topics and partitions.
-const REFRESH: Duration = Duration::from_secs(1);
-/// For a reader of stdout, and then for the coordinator, after a signal.
+/// The interval between checks for new topics and partitions.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long to wait after a signal, first for the reader of stdout and then for the coordinator.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(4);
 
-pub(super) async fn run(options: &Options) -> Outcome {
-    let isolation = options.one("isolation-level")?.map(|level| format!("isolation.level={level}"));
+pub(super) async fn run(options: &Options) -> ToolResult {
+    let isolation =
+        options.value("isolation-level")?.map(|level| format!("isolation.level={level}"));
     let settings = options.settings(isolation.into_iter().collect())?;
     let plan = plan(options, &settings)?;
     let limit = options.number::<i64>("max-messages")?.and_then(|limit| u64::try_from(limit).ok());
     let printer = Printer::new(Formatter::new(options)?, limit.unwrap_or(u64::MAX));
-    let mut interrupted = Box::pin(interruption());
+    let mut interrupted = Box::pin(shutdown_signal());
     let client = tokio::select! {
         client = connect(&settings) => client?,
         () = &mut interrupted => return Err(ToolError::Interrupted),
@@ -77,14 +79,14 @@ pub(super) async fn run(options: &Options) -> Outcome {
     tokio::select! {
         () = consumer.leave() => {}
         () = sleep(CLOSE_TIMEOUT), if outcome.is_err() => {}
-        () = interruption() => {}
+        () = shutdown_signal() => {}
     }
     err(format!("Processed a total of {} messages", consumer.printer.count));
     outcome.and(flushed)
 }
 
-/// The partitions that the options choose, as the cluster is now.
-async fn partitions(client: &Client, plan: &Plan) -> Outcome<BTreeSet<Partition>> {
+/// The partitions that currently match the options.
+async fn matching_partitions(client: &Client, plan: &Plan) -> ToolResult<BTreeSet<Partition>> {
     let view = match &plan.topics {
         Topics::Named(name) => client.metadata(Some(&[name])).await?,
         Topics::Matching(_) => client.metadata(None).await?,
@@ -119,22 +121,22 @@ async fn next_change(
     plan: &Plan,
     member: Option<&Member>,
     known: &BTreeSet<Partition>,
-) -> Outcome {
+) -> ToolResult {
     let refreshing = async {
         loop {
-            sleep(REFRESH).await;
-            // If the cluster stays away, the fetches say so.
-            if partitions(client, plan).await.is_ok_and(|now| now != *known) {
+            sleep(REFRESH_INTERVAL).await;
+            // If the cluster stays unavailable, the fetches report it.
+            if matching_partitions(client, plan).await.is_ok_and(|now| now != *known) {
                 return;
             }
         }
     };
-    let beating = async {
+    let heartbeats = async {
         let Some(member) = member else { return std::future::pending().await };
         loop {
             sleep(plan.heartbeat).await;
             match member.heartbeat().await {
-                Ok(Standing::Stable) => {}
+                Ok(MemberStatus::Stable) => {}
                 Err(error) if !error.retriable() => return Err(ToolError::from(error)),
                 _ => return Ok(()),
             }
@@ -142,19 +144,19 @@ async fn next_change(
     };
     tokio::select! {
         () = refreshing => Ok(()),
-        ended = beating => ended,
+        result = heartbeats => result,
     }
 }
 
-/// Completes when one of these partitions answers ListOffsets again; never, if there are none.
+/// Completes when ListOffsets succeeds again for one of these partitions. Never completes if there are none.
 async fn next_available(client: &Arc<Client>, plan: &Plan, unavailable: &BTreeMap<Partition, i64>) {
     if unavailable.is_empty() {
         return std::future::pending().await;
     }
     loop {
-        sleep(REFRESH).await;
-        let answers = offsets::list(client, unavailable, plan.fetch.isolation).await;
-        if answers.is_ok_and(|answers| answers.values().any(Result::is_ok)) {
+        sleep(REFRESH_INTERVAL).await;
+        let results = offsets::list(client, unavailable, plan.fetch.isolation).await;
+        if results.is_ok_and(|results| results.values().any(Result::is_ok)) {
             return;
         }
     }
@@ -164,18 +166,18 @@ struct Consumer {
     client: Arc<Client>,
     plan: Plan,
     printer: Printer,
-    /// With the topics that it subscribes to.
+    /// The group member and its subscribed topics.
     member: Option<(Member, Vec<String>)>,
     /// The group's offsets as this member last read or wrote them.
     committed: BTreeMap<Partition, i64>,
-    /// The assigned partitions whose start offset is not known yet, with the time to ask them for.
+    /// The assigned partitions whose start offset is not known yet, each with its ListOffsets timestamp.
     unavailable: BTreeMap<Partition, i64>,
     last_record: Instant,
 }
 
 impl Consumer {
-    async fn consume(&mut self) -> Outcome {
-        let first = partitions(&self.client, &self.plan).await?;
+    async fn consume(&mut self) -> ToolResult {
+        let first = matching_partitions(&self.client, &self.plan).await?;
         if first.is_empty() {
             err("warning: no such topic or partition yet; waiting for it");
         }
@@ -192,7 +194,7 @@ impl Consumer {
                 .printer
                 .positions
                 .iter()
-                .map(|(partition, place)| (partition.clone(), place.epoch))
+                .map(|(partition, position)| (partition.clone(), position.epoch))
                 .collect();
             let fetcher =
                 Fetcher::resume(Arc::clone(&self.client), self.plan.fetch, spans, &epochs);
@@ -201,13 +203,13 @@ impl Consumer {
             }
             self.printer.flush().await?;
             self.commit_or_warn().await;
-            known = partitions(&self.client, &self.plan).await?;
+            known = matching_partitions(&self.client, &self.plan).await?;
         }
         Ok(())
     }
 
-    /// This consumer's share of `all`.
-    async fn assignment(&mut self, all: &BTreeSet<Partition>) -> Outcome<Vec<Partition>> {
+    /// The partitions of `all` that are assigned to this consumer.
+    async fn assignment(&mut self, all: &BTreeSet<Partition>) -> ToolResult<Vec<Partition>> {
         let Some(settings) = self.plan.member.clone() else {
             return Ok(all.iter().cloned().collect());
         };
@@ -229,29 +231,30 @@ impl Consumer {
                 joined => break joined?,
             }
         };
-        // An offset that has changed meanwhile is another member's, and wins over this one's position.
+        // A changed offset was committed by another member, and overrides this member's position.
         for (partition, offset) in member.committed().await? {
             if self.committed.insert(partition.clone(), offset.offset) != Some(offset.offset) {
-                self.printer
-                    .positions
-                    .insert(partition, Place { offset: offset.offset, epoch: offset.epoch });
+                self.printer.positions.insert(
+                    partition,
+                    FetchPosition { offset: offset.offset, epoch: offset.epoch },
+                );
             }
         }
         Ok(assigned)
     }
 
-    /// Where each partition is read from. `first` are those that existed at the start.
+    /// Resolves each partition's start offset. `first` has the partitions that existed at startup.
     async fn spans(
         &mut self,
         assigned: &[Partition],
         first: &BTreeSet<Partition>,
-    ) -> Outcome<BTreeMap<Partition, Span>> {
+    ) -> ToolResult<BTreeMap<Partition, FetchRange>> {
         let positions = &mut self.printer.positions;
         let owned: BTreeSet<&Partition> = assigned.iter().collect();
         positions.retain(|partition, _| owned.contains(partition));
         self.committed.retain(|partition, _| owned.contains(partition));
         self.unavailable.clear();
-        let mut asked: BTreeMap<Partition, i64> = BTreeMap::new();
+        let mut queries: BTreeMap<Partition, i64> = BTreeMap::new();
         for partition in assigned {
             match self.plan.start {
                 _ if positions.contains_key(partition) => {}
@@ -261,27 +264,29 @@ impl Consumer {
                         partition.0, partition.1
                     )));
                 }
-                Some(offset @ 0..) => drop(positions.insert(partition.clone(), Place::at(offset))),
-                Some(time) => drop(asked.insert(
+                Some(offset @ 0..) => {
+                    drop(positions.insert(partition.clone(), FetchPosition::at(offset)))
+                }
+                Some(time) => drop(queries.insert(
                     partition.clone(),
                     if first.contains(partition) { time } else { EARLIEST },
                 )),
             }
         }
-        if !asked.is_empty() {
-            let answers =
-                offsets::list_explained(&self.client, &asked, self.plan.fetch.isolation).await?;
-            for (partition, answer) in answers {
-                match answer {
+        if !queries.is_empty() {
+            let results =
+                offsets::list_explained(&self.client, &queries, self.plan.fetch.isolation).await?;
+            for (partition, result) in results {
+                match result {
                     Ok(found) => {
-                        positions.insert(partition, Place::at(found.offset));
+                        positions.insert(partition, FetchPosition::at(found.offset));
                     }
                     Err(error) if error.is_temporary() => {
                         let (topic, index) = &partition;
                         err(format!(
                             "warning: {topic}-{index}: {error}; it is read when it is back"
                         ));
-                        self.unavailable.extend(asked.remove_entry(&partition));
+                        self.unavailable.extend(queries.remove_entry(&partition));
                     }
                     Err(error) => return Err(Failure::partition(&partition, error).into()),
                 }
@@ -289,12 +294,18 @@ impl Consumer {
         }
         Ok(positions
             .iter()
-            .map(|(partition, place)| (partition.clone(), Span { from: place.offset, until: None }))
+            .map(|(partition, position)| {
+                (partition.clone(), FetchRange { from: position.offset, until: None })
+            })
             .collect())
     }
 
     /// Prints records. True if the assignment has to be renewed, false at the end.
-    async fn fetch(&mut self, mut fetcher: Fetcher, known: &BTreeSet<Partition>) -> Outcome<bool> {
+    async fn fetch(
+        &mut self,
+        mut fetcher: Fetcher,
+        known: &BTreeSet<Partition>,
+    ) -> ToolResult<bool> {
         let Self { client, plan, printer, member, committed, unavailable, last_record } = self;
         let member = member.as_ref().map(|(member, _)| member);
         let printing = async {
@@ -307,7 +318,7 @@ impl Consumer {
                 tokio::select! {
                     biased;
                     () = commit_is_due, if next_commit.is_some() => {
-                        // The next commit repeats a failed one.
+                        // The next commit retries a failed one.
                         commit(member, &printer.positions, committed).await.ok();
                         last_commit = Instant::now();
                     }
@@ -329,7 +340,7 @@ impl Consumer {
             Ok(false)
         };
         tokio::select! {
-            ended = printing => ended,
+            result = printing => result,
             changed = next_change(client, plan, member, known) => changed.map(|()| true),
             () = next_available(client, plan, unavailable) => Ok(true),
         }
@@ -351,7 +362,7 @@ impl Consumer {
     async fn leave(&mut self) {
         self.commit_or_warn().await;
         if let Some((member, _)) = self.member.take() {
-            // Otherwise the session ends by its timeout.
+            // If this fails, the session times out instead.
             member.leave().await.ok();
         }
     }
@@ -359,13 +370,14 @@ impl Consumer {
 
 async fn commit(
     member: Option<&Member>,
-    positions: &BTreeMap<Partition, Place>,
+    positions: &BTreeMap<Partition, FetchPosition>,
     committed: &mut BTreeMap<Partition, i64>,
-) -> Outcome {
+) -> ToolResult {
     let Some(member) = member else { return Ok(()) };
-    if member.commit(positions).await? != Standing::Stable {
+    if member.commit(positions).await? != MemberStatus::Stable {
         return Err(ToolError::failed("the group is rebalancing"));
     }
-    committed.extend(positions.iter().map(|(partition, place)| (partition.clone(), place.offset)));
+    committed
+        .extend(positions.iter().map(|(partition, position)| (partition.clone(), position.offset)));
     Ok(())
 }

@@ -1,13 +1,11 @@
-//! Why one of Kafka's tools fails.
-//!
-//! Owns: [`ToolError`] and its conversions. Never: prints.
+//! [`ToolError`], the error type of the Kafka-compatible tools, and its conversions. The caller prints it.
 
 use ottla_client::error::ClientError;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::failure::Failure;
 
-pub(super) type Outcome<T = ()> = Result<T, ToolError>;
+pub(super) type ToolResult<T = ()> = Result<T, ToolError>;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ToolError {
@@ -29,8 +27,8 @@ impl ToolError {
     }
 }
 
-/// An error code of a response as a failure, in the broker's words if it has any.
-pub(super) fn check(code: i16, message: Option<&str>) -> Outcome {
+/// Converts a response's error code to a result, with the broker's message if there is one.
+pub(super) fn check(code: i16, message: Option<&str>) -> ToolResult {
     match ErrorCode::from_code(code) {
         ErrorCode::None => Ok(()),
         code => Err(ToolError::failed(

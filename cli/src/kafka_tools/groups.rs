@@ -1,7 +1,7 @@
 //! `kafka-consumer-groups`: list, describe, delete, and reset or delete offsets.
 //!
-//! As in Kafka, a group that is missing or active is reported on stdout with exit code 0: scripts that
-//! clean up rely on it. A cluster that does not answer is exit code 1.
+//! As in Kafka, a missing or active group is reported on stdout with exit code 0, which cleanup scripts rely
+//! on. An unresponsive cluster gives exit code 1.
 
 mod describe;
 mod reset;
@@ -12,7 +12,7 @@ use ottla_client::groups::{self, GroupView, ListedGroup};
 use ottla_client::offsets::Partition;
 use ottla_protocol::error_code::ErrorCode;
 
-use super::error::{Outcome, ToolError, check};
+use super::error::{ToolError, ToolResult, check};
 use super::options::{Options, Spec, connect, number};
 use super::output::{joined, out, table};
 
@@ -26,7 +26,7 @@ pub(super) const SPEC: Spec = Spec {
 const STATES: &str =
     "Dead CompletingRebalance Empty Stable Assigning Reconciling PreparingRebalance";
 
-pub(super) async fn run(options: &Options) -> Outcome {
+pub(super) async fn run(options: &Options) -> ToolResult {
     let action = options.one_of("list describe delete reset-offsets delete-offsets")?;
     let allowed = match action {
         "list" => "state type group all-groups verbose",
@@ -38,7 +38,7 @@ pub(super) async fn run(options: &Options) -> Outcome {
             reset::SCENARIOS
         ),
     };
-    options.only(action, &format!("timeout {allowed}"))?;
+    options.allow_only(action, &format!("timeout {allowed}"))?;
     if action != "list" {
         options.one_of("group all-groups")?;
     }
@@ -48,7 +48,7 @@ pub(super) async fn run(options: &Options) -> Outcome {
     if action == "list" {
         return list(&client, options).await;
     }
-    let mut ids: Vec<String> = options.all("group").into_iter().map(str::to_owned).collect();
+    let mut ids: Vec<String> = options.values("group").into_iter().map(str::to_owned).collect();
     if options.has("all-groups") {
         ids = consumer_groups(&client).await?.into_iter().map(|group| group.id).collect();
     }
@@ -62,8 +62,8 @@ pub(super) async fn run(options: &Options) -> Outcome {
     }
 }
 
-/// Without share groups, streams groups, and those of Kafka Connect.
-async fn consumer_groups(client: &Client) -> Outcome<Vec<ListedGroup>> {
+/// Lists the consumer groups, excluding share groups, streams groups and Kafka Connect groups.
+async fn consumer_groups(client: &Client) -> ToolResult<Vec<ListedGroup>> {
     let mut all = groups::list(client).await?;
     all.retain(|group| {
         matches!(&*group.kind, "" | "classic" | "consumer")
@@ -73,17 +73,17 @@ async fn consumer_groups(client: &Client) -> Outcome<Vec<ListedGroup>> {
 }
 
 /// `None` if there is no consumer group of this name.
-async fn find(client: &Client, id: &str) -> Outcome<Option<GroupView>> {
+async fn find(client: &Client, id: &str) -> ToolResult<Option<GroupView>> {
     match groups::describe(client, id).await {
-        Err(ClientError::Refused { code: ErrorCode::GroupIdNotFound, .. }) => Ok(None),
+        Err(ClientError::Rejected { code: ErrorCode::GroupIdNotFound, .. }) => Ok(None),
         found => Ok(Some(found?).filter(|group| matches!(&*group.kind, "classic" | "consumer"))),
     }
 }
 
-async fn list(client: &Client, options: &Options) -> Outcome {
+async fn list(client: &Client, options: &Options) -> ToolResult {
     let filter = |option: &str, known: &str| {
         let wanted: Vec<String> = options
-            .all(option)
+            .values(option)
             .iter()
             .flat_map(|list| list.split(','))
             .map(|name| name.trim().to_lowercase())
@@ -123,7 +123,7 @@ async fn list(client: &Client, options: &Options) -> Outcome {
     Ok(())
 }
 
-async fn delete(client: &Client, ids: &[String]) -> Outcome {
+async fn delete(client: &Client, ids: &[String]) -> ToolResult {
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
     for id in ids {
         let cause = match groups::delete(client, id).await? {
@@ -153,10 +153,10 @@ async fn delete(client: &Client, ids: &[String]) -> Outcome {
     Ok(())
 }
 
-/// What `--topic orders` and `--topic orders:0,1` name.
-async fn named_partitions(client: &Client, options: &Options) -> Outcome<Vec<Partition>> {
+/// The partitions selected by `--topic orders` or `--topic orders:0,1`.
+async fn named_partitions(client: &Client, options: &Options) -> ToolResult<Vec<Partition>> {
     let mut all = Vec::new();
-    for argument in options.all("topic") {
+    for argument in options.values("topic") {
         let (name, chosen) =
             argument.split_once(':').map_or((argument, None), |(name, list)| (name, Some(list)));
         let view = client.metadata(Some(&[name])).await?;
@@ -166,7 +166,7 @@ async fn named_partitions(client: &Client, options: &Options) -> Outcome<Vec<Par
         check(topic.error.code(), Some(&format!("topic {name}: {}", topic.error.message())))?;
         let indexes: Vec<i32> = match chosen {
             Some(list) => {
-                list.split(',').map(|index| number("topic", index)).collect::<Outcome<_>>()?
+                list.split(',').map(|index| number("topic", index)).collect::<ToolResult<_>>()?
             }
             None => topic.partitions.iter().map(|partition| partition.index).collect(),
         };
@@ -175,7 +175,7 @@ async fn named_partitions(client: &Client, options: &Options) -> Outcome<Vec<Par
     Ok(all)
 }
 
-async fn delete_offsets(client: &Client, options: &Options) -> Outcome {
+async fn delete_offsets(client: &Client, options: &Options) -> ToolResult {
     let id = options.required("group")?;
     options.one_of("topic")?;
     let codes =

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST, MAX_TIMESTAMP};
 
-use super::error::{Outcome, ToolError};
+use super::error::{ToolError, ToolResult};
 use super::options::{Options, Spec, number};
 use super::output::{err, out};
 use super::topic_filter::TopicFilter;
@@ -20,8 +20,8 @@ pub(super) const SPEC: Spec = Spec {
 
 type Rule = (TopicFilter, RangeInclusive<i32>);
 
-pub(super) async fn run(options: &Options) -> Outcome {
-    let time = match options.one("time")?.unwrap_or("latest") {
+pub(super) async fn run(options: &Options) -> ToolResult {
+    let time = match options.value("time")?.unwrap_or("latest") {
         "latest" => LATEST,
         "earliest" => EARLIEST,
         "max-timestamp" => MAX_TIMESTAMP,
@@ -32,7 +32,7 @@ pub(super) async fn run(options: &Options) -> Outcome {
     };
     let rules = rules(options)?;
     let client = options.client().await?;
-    let mut asked = BTreeMap::new();
+    let mut queries = BTreeMap::new();
     for topic in client.metadata(None).await?.topics {
         let is_excluded = topic.internal && options.has("exclude-internal-topics");
         let is_chosen = |index: &i32| {
@@ -43,17 +43,17 @@ pub(super) async fn run(options: &Options) -> Outcome {
             .iter()
             .map(|partition| partition.index)
             .filter(|index| !is_excluded && is_chosen(index));
-        asked.extend(chosen.map(|index| ((topic.name.clone(), index), time)));
+        queries.extend(chosen.map(|index| ((topic.name.clone(), index), time)));
     }
-    if asked.is_empty() {
+    if queries.is_empty() {
         return Err(ToolError::failed(
             "Could not match any topic-partitions with the specified filters",
         ));
     }
-    for ((topic, index), answer) in
-        offsets::list_explained(&client, &asked, Isolation::ReadUncommitted).await?
+    for ((topic, index), result) in
+        offsets::list_explained(&client, &queries, Isolation::ReadUncommitted).await?
     {
-        match answer {
+        match result {
             Ok(found) if found.offset >= 0 => out(format!("{topic}:{index}:{}", found.offset)),
             Ok(_) => {}
             Err(error) => {
@@ -67,22 +67,22 @@ pub(super) async fn run(options: &Options) -> Outcome {
     Ok(())
 }
 
-fn rules(options: &Options) -> Outcome<Vec<Rule>> {
-    if let Some(list) = options.one("topic-partitions")? {
-        options.only("topic-partitions", "time exclude-internal-topics")?;
-        return list.split(',').map(rule).collect();
+fn rules(options: &Options) -> ToolResult<Vec<Rule>> {
+    if let Some(list) = options.value("topic-partitions")? {
+        options.allow_only("topic-partitions", "time exclude-internal-topics")?;
+        return list.split(',').map(parse_rule).collect();
     }
-    let topic = || TopicFilter::list(options.one("topic")?.unwrap_or(".*"));
+    let topic = || TopicFilter::list(options.value("topic")?.unwrap_or(".*"));
     let single =
         |index: &str| number("partitions", index).and_then(|index| Ok((topic()?, index..=index)));
-    match options.one("partitions")?.filter(|list| !list.is_empty()) {
+    match options.value("partitions")?.filter(|list| !list.is_empty()) {
         Some(list) => list.split(',').map(single).collect(),
         None => Ok(vec![(topic()?, 0..=i32::MAX)]),
     }
 }
 
-/// `TOPIC`, `TOPIC:1`, or `TOPIC:1-3` without partition 3; every part may be left out.
-fn rule(text: &str) -> Outcome<Rule> {
+/// Parses `TOPIC`, `TOPIC:1` or `TOPIC:1-3` (which excludes partition 3). Every part is optional.
+fn parse_rule(text: &str) -> ToolResult<Rule> {
     let (topic, range) = text.split_once(':').unwrap_or((text, ""));
     let bound = |text: &str, default| {
         if text.is_empty() { Ok(default) } else { number("topic-partitions", text) }

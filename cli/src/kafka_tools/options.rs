@@ -1,7 +1,7 @@
-//! The arguments of Kafka's tools, and the connection that they describe.
+//! Parses the arguments of the Kafka-compatible tools, and connects to the cluster that they specify.
 //!
-//! Owns: the syntax (`--name value`, `--name=value`, `-name`), and the options that all tools have.
-//! Invariant: an option that a tool's [`Spec`] does not name is an error.
+//! It defines the syntax (`--name value`, `--name=value`, `-name`) and the options that all tools share.
+//! Invariant: an option that is not in a tool's [`Spec`] is an error.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,9 +11,9 @@ use std::sync::Arc;
 use ottla_client::Client;
 use ottla_config::properties;
 
-use super::error::{Outcome, ToolError};
+use super::error::{ToolError, ToolResult};
 use super::output::{err, joined};
-use crate::settings::{Given, Settings};
+use crate::settings::{SettingSources, Settings};
 
 const COMMON_VALUES: &str = "bootstrap-server command-config";
 const COMMON_FLAGS: &str = "help version";
@@ -25,15 +25,15 @@ pub(super) struct Spec {
     pub(super) flags: &'static str,
     /// Options whose value may be left out.
     pub(super) optional: &'static str,
-    /// Other names of options, and what they stand for.
+    /// Pairs of an alias and the option's main name.
     pub(super) aliases: &'static [(&'static str, &'static str)],
     /// Whether the tool has subcommands.
-    pub(super) has_words: bool,
+    pub(super) has_subcommands: bool,
 }
 
 impl Spec {
     pub(super) const NONE: Self =
-        Self { values: "", flags: "", optional: "", aliases: &[], has_words: false };
+        Self { values: "", flags: "", optional: "", aliases: &[], has_subcommands: false };
 
     pub(super) fn help(&self) -> String {
         let lists = [
@@ -49,28 +49,29 @@ impl Spec {
     }
 }
 
-fn names(list: &str, name: &str) -> bool {
+fn list_contains(list: &str, name: &str) -> bool {
     list.split_whitespace().any(|known| known == name)
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Options {
     given: Vec<(String, Option<String>)>,
-    pub(super) words: Vec<String>,
+    pub(super) positionals: Vec<String>,
 }
 
 impl Options {
-    pub(super) fn parse(spec: &Spec, arguments: &[String]) -> Outcome<Self> {
+    pub(super) fn parse(spec: &Spec, arguments: &[String]) -> ToolResult<Self> {
         let mut options = Self::default();
         let mut arguments = arguments.iter().peekable();
         while let Some(argument) = arguments.next() {
             let Some(option) = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'))
             else {
-                if !spec.has_words {
-                    // As Kafka does. It may be a password, so it is not repeated.
+                if !spec.has_subcommands {
+                    // Kafka ignores it too. The argument may be a password, so the warning does not include
+                    // it.
                     err("warning: ignoring an argument that belongs to no option");
                 }
-                options.words.push(argument.clone());
+                options.positionals.push(argument.clone());
                 continue;
             };
             let (name, value) = option
@@ -81,12 +82,12 @@ impl Options {
                 .iter()
                 .find(|(alias, _)| *alias == name)
                 .map_or(name, |(_, name)| name);
-            let value = if names(spec.values, name) || names(COMMON_VALUES, name) {
+            let value = if list_contains(spec.values, name) || list_contains(COMMON_VALUES, name) {
                 let value = value.or_else(|| arguments.next().cloned());
                 Some(value.ok_or_else(|| ToolError::usage(format!("--{name} needs a value")))?)
-            } else if names(spec.optional, name) {
+            } else if list_contains(spec.optional, name) {
                 value.or_else(|| arguments.next_if(|next| !next.starts_with('-')).cloned())
-            } else if !names(spec.flags, name) && !names(COMMON_FLAGS, name) {
+            } else if !list_contains(spec.flags, name) && !list_contains(COMMON_FLAGS, name) {
                 return Err(ToolError::usage(format!(
                     "--{name} is not supported. {}",
                     spec.help()
@@ -106,7 +107,7 @@ impl Options {
     }
 
     /// The values of an option that may be repeated.
-    pub(super) fn all(&self, name: &str) -> Vec<&str> {
+    pub(super) fn values(&self, name: &str) -> Vec<&str> {
         self.given
             .iter()
             .filter(|(given, _)| given == name)
@@ -114,8 +115,8 @@ impl Options {
             .collect()
     }
 
-    pub(super) fn one(&self, name: &str) -> Outcome<Option<&str>> {
-        match self.all(name)[..] {
+    pub(super) fn value(&self, name: &str) -> ToolResult<Option<&str>> {
+        match self.values(name)[..] {
             [] => Ok(None),
             [value] => Ok(Some(value)),
             _ => Err(ToolError::failed(format!(
@@ -124,17 +125,17 @@ impl Options {
         }
     }
 
-    pub(super) fn required(&self, name: &str) -> Outcome<&str> {
-        self.one(name)?
+    pub(super) fn required(&self, name: &str) -> ToolResult<&str> {
+        self.value(name)?
             .ok_or_else(|| ToolError::usage(format!("Missing required argument \"[{name}]\"")))
     }
 
-    pub(super) fn number<T: FromStr>(&self, name: &str) -> Outcome<Option<T>> {
-        self.one(name)?.map(|text| number(name, text)).transpose()
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> ToolResult<Option<T>> {
+        self.value(name)?.map(|text| number(name, text)).transpose()
     }
 
     /// The one option of `list` that is given.
-    pub(super) fn one_of(&self, list: &'static str) -> Outcome<&'static str> {
+    pub(super) fn one_of(&self, list: &'static str) -> ToolResult<&'static str> {
         let given: Vec<_> = list.split_whitespace().filter(|name| self.has(name)).collect();
         match given[..] {
             [name] => Ok(name),
@@ -145,10 +146,11 @@ impl Options {
         }
     }
 
-    /// Refuses every option that `action` would ignore.
-    pub(super) fn only(&self, action: &str, allowed: &str) -> Outcome {
-        let is_used =
-            |name: &str| name == action || names(allowed, name) || names(COMMON_VALUES, name);
+    /// Rejects every option that `action` would ignore.
+    pub(super) fn allow_only(&self, action: &str, allowed: &str) -> ToolResult {
+        let is_used = |name: &str| {
+            name == action || list_contains(allowed, name) || list_contains(COMMON_VALUES, name)
+        };
         match self.given.iter().find(|(name, _)| !is_used(name)) {
             Some((name, _)) => {
                 Err(ToolError::usage(format!("--{name} cannot be used with --{action}")))
@@ -157,16 +159,20 @@ impl Options {
         }
     }
 
-    /// The properties of the file that `file` names, and over them the `KEY=VALUE` pairs of `option`.
-    pub(super) fn properties(&self, file: &str, option: &str) -> Outcome<BTreeMap<String, String>> {
+    /// The properties from the file in the option `file`, overridden by the `KEY=VALUE` pairs of `option`.
+    pub(super) fn properties(
+        &self,
+        file: &str,
+        option: &str,
+    ) -> ToolResult<BTreeMap<String, String>> {
         let mut all = BTreeMap::new();
-        if let Some(path) = self.one(file)? {
+        if let Some(path) = self.value(file)? {
             let unreadable = |cause: String| ToolError::usage(format!("--{file} {path}: {cause}"));
             let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
             let read = properties::parse(&bytes).map_err(|error| unreadable(error.to_string()))?;
             all.extend(read.into_iter().map(|property| (property.name, property.value)));
         }
-        for pair in self.all(option) {
+        for pair in self.values(option) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             all.insert(key.to_owned(), value.to_owned());
         }
@@ -174,16 +180,16 @@ impl Options {
     }
 
     /// The client's settings; `overrides` are `KEY=VALUE` and win over all others.
-    pub(super) fn settings(&self, overrides: Vec<String>) -> Outcome<Settings> {
-        let properties = self.all("command-property").into_iter().map(str::to_owned);
+    pub(super) fn settings(&self, overrides: Vec<String>) -> ToolResult<Settings> {
+        let properties = self.values("command-property").into_iter().map(str::to_owned);
         let options: Vec<String> = properties.chain(overrides).collect();
         let from_environment = std::env::var("OTTLA_COMMAND_CONFIG").ok();
-        let file = self.one("command-config")?.or(from_environment.as_deref());
-        let given = Given {
-            bootstrap: self.one("bootstrap-server")?,
+        let file = self.value("command-config")?.or(from_environment.as_deref());
+        let given = SettingSources {
+            bootstrap: self.value("bootstrap-server")?,
             options: &options,
             file: file.map(Path::new),
-            ..Given::default()
+            ..SettingSources::default()
         };
         let environment = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -193,21 +199,21 @@ impl Options {
         Ok(settings)
     }
 
-    pub(super) async fn client(&self) -> Outcome<Arc<Client>> {
+    pub(super) async fn client(&self) -> ToolResult<Arc<Client>> {
         connect(&self.settings(Vec::new())?).await
     }
 }
 
-pub(super) async fn connect(settings: &Settings) -> Outcome<Arc<Client>> {
+pub(super) async fn connect(settings: &Settings) -> ToolResult<Arc<Client>> {
     let options = settings.client_options()?;
     // Kafka's tools wait for a broker that is still starting, and init containers rely on it.
-    let deadline = tokio::time::Instant::now() + options.patience;
+    let deadline = tokio::time::Instant::now() + options.api_timeout;
     let mut has_warned = false;
     loop {
         match Client::connect(options.clone()).await {
             Err(error)
-                if error.is_of_connection()
-                    && error.cure().is_none()
+                if error.is_connection_error()
+                    && error.hint().is_none()
                     && tokio::time::Instant::now() < deadline =>
             {
                 if !std::mem::replace(&mut has_warned, true) {
@@ -220,13 +226,14 @@ pub(super) async fn connect(settings: &Settings) -> Outcome<Arc<Client>> {
     }
 }
 
-pub(super) fn number<T: FromStr>(option: &str, text: &str) -> Outcome<T> {
+pub(super) fn number<T: FromStr>(option: &str, text: &str) -> ToolResult<T> {
     text.trim()
         .parse()
         .map_err(|_| ToolError::usage(format!("--{option}: '{text}' is not a valid number")))
 }
 
-/// The properties of a console tool's reader or formatter. Each is taken once, so that the rest is unknown.
+/// The properties of a console tool's reader or formatter. Reading one removes it, so any left are
+/// unsupported.
 #[derive(Debug)]
 pub(super) struct Properties(pub(super) BTreeMap<String, String>);
 
@@ -243,7 +250,7 @@ impl Properties {
         self.text(key).map(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
-    pub(super) fn finish(self) -> Outcome {
+    pub(super) fn finish(self) -> ToolResult {
         self.0.keys().next().map_or(Ok(()), |key| {
             Err(ToolError::usage(format!("the property {key} is not supported")))
         })

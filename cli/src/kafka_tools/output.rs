@@ -1,14 +1,14 @@
-//! Lines on stdout and stderr, and Kafka's tables.
+//! Writes lines to stdout and stderr, and pads tables as Kafka's tools do.
 //!
-//! Owns: writing and padding. Invariant: output that was lost makes the exit code 1, unless the reader has
-//! closed the pipe, as `head` and `grep -q` do.
+//! Invariant: lost output gives exit code 1, unless the reader has closed the pipe, as `head` and `grep -q`
+//! do.
 
 use std::cell::Cell;
 use std::fmt::Display;
 use std::io::{ErrorKind, Write};
 
 thread_local! {
-    /// A tool runs on one thread.
+    /// Whether a write to stdout has failed. Thread-local is enough, because a tool runs on one thread.
     static FAILED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -30,16 +30,16 @@ pub(super) fn has_failed() -> bool {
     FAILED.get()
 }
 
-/// A header and the least width of its column; 0 for a last column that is not padded.
+/// A header and the minimum width of its column; 0 for a last column that is not padded.
 pub(super) type Column = (&'static str, usize);
 
 /// Columns are as wide as their longest cell.
 pub(super) fn table(columns: &[Column], rows: &[Vec<String>], separator: &str, end: &str) {
     let header: Vec<String> = columns.iter().map(|(name, _)| (*name).to_owned()).collect();
     let all = || std::iter::once(&header).chain(rows);
-    let width = |(index, (_, least)): (usize, &Column)| match least {
+    let width = |(index, (_, min_width)): (usize, &Column)| match min_width {
         0 => 0,
-        _ => all().map(|row| row[index].chars().count()).fold(*least, usize::max),
+        _ => all().map(|row| row[index].chars().count()).fold(*min_width, usize::max),
     };
     let widths: Vec<usize> = columns.iter().enumerate().map(width).collect();
     for row in all() {

@@ -12,11 +12,11 @@ use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::NewRecord;
 use tokio::sync::mpsc;
 
-use super::error::{Outcome, ToolError};
+use super::error::{ToolError, ToolResult};
 use super::options::{Options, Properties, Spec, connect};
-use crate::interruption::interruption;
-use crate::produce::compression;
+use crate::produce::parse_compression;
 use crate::settings::Settings;
+use crate::signals::shutdown_signal;
 
 pub(super) const SPEC: Spec = Spec {
     // The last four tune Java's client, and do not change what is written.
@@ -31,10 +31,10 @@ pub(super) const SPEC: Spec = Spec {
         ("producer-property", "command-property"),
         ("property", "reader-property"),
     ],
-    has_words: false,
+    has_subcommands: false,
 };
 
-/// Options that stand for a client setting.
+/// Options that map to a client setting.
 const SETTINGS: [(&str, &str); 7] = [
     ("batch-size", "batch.size"),
     ("max-partition-memory-bytes", "batch.size"),
@@ -44,65 +44,66 @@ const SETTINGS: [(&str, &str); 7] = [
     ("request-required-acks", "acks"),
     ("request-timeout-ms", "request.timeout.ms"),
 ];
-/// How long sending goes on after a signal: less than `docker stop` waits.
+/// How long sending continues after a signal; shorter than the timeout of `docker stop`.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 const QUEUED_LINES: usize = 1024;
 
-pub(super) async fn run(options: &Options) -> Outcome {
+pub(super) async fn run(options: &Options) -> ToolResult {
     let topic = options.required("topic")?;
     let format =
         LineFormat::new(Properties(options.properties("reader-config", "reader-property")?))?;
     let mut overrides = Vec::new();
     for (option, key) in SETTINGS {
-        overrides.extend(options.one(option)?.map(|value| format!("{key}={value}")));
+        overrides.extend(options.value(option)?.map(|value| format!("{key}={value}")));
     }
     if options.has("compression-codec") {
         overrides.push(format!(
             "compression.type={}",
-            options.one("compression-codec")?.unwrap_or("gzip")
+            options.value("compression-codec")?.unwrap_or("gzip")
         ));
     }
     let settings = options.settings(overrides)?;
-    let mut interrupted = Box::pin(interruption());
+    let mut interrupted = Box::pin(shutdown_signal());
     let mut producer = tokio::select! {
         producer = Box::pin(open(&settings, topic)) => producer?,
         () = &mut interrupted => return Err(ToolError::Interrupted),
     };
-    let copied = {
+    let sent = {
         let (stop, lines) = read_lines();
-        let mut copying = Box::pin(copy(&mut producer, topic, &format, lines, options.has("sync")));
+        let mut sending =
+            Box::pin(send_lines(&mut producer, topic, &format, lines, options.has("sync")));
         tokio::select! {
-            copied = &mut copying => copied,
+            sent = &mut sending => sent,
             () = &mut interrupted => {
-                // The copy is not cancelled while it sends: it ends behind the lines that were read.
-                let rest = async { tokio::join!(stop.send(None), copying) };
+                // Sending is not cancelled: it stops after the lines that were already read.
+                let rest = async { tokio::join!(stop.send(None), sending) };
                 let ended = tokio::time::timeout(FINISH_TIMEOUT, rest).await;
-                let (_, copied) = ended.map_err(|_| ToolError::Interrupted)?;
-                copied.and(Err(ToolError::Interrupted))
+                let (_, sent) = ended.map_err(|_| ToolError::Interrupted)?;
+                sent.and(Err(ToolError::Interrupted))
             }
         }
     };
-    if copied.is_err() && settings.get("transactional.id").is_some() {
-        producer.give_up().await;
-        return copied;
+    if sent.is_err() && settings.get("transactional.id").is_some() {
+        producer.cancel().await;
+        return sent;
     }
-    let was_interrupted = copied == Err(ToolError::Interrupted);
+    let was_interrupted = sent == Err(ToolError::Interrupted);
     let finishing = Box::pin(producer.finish());
     tokio::select! {
-        (_, finished) = finishing => copied.and_then(|()| finished.map_err(ToolError::failed)),
-        () = interruption() => Err(ToolError::Interrupted),
+        (_, finished) = finishing => sent.and_then(|()| finished.map_err(ToolError::failed)),
+        () = shutdown_signal() => Err(ToolError::Interrupted),
         () = tokio::time::sleep(FINISH_TIMEOUT), if was_interrupted => Err(ToolError::Interrupted),
     }
 }
 
-async fn open(settings: &Settings, topic: &str) -> Outcome<Producer> {
+async fn open(settings: &Settings, topic: &str) -> ToolResult<Producer> {
     let acks = match settings.get("acks").unwrap_or("all") {
         "0" => Acks::None,
         "1" => Acks::Leader,
         "all" | "-1" => Acks::All,
         other => return Err(ToolError::usage(format!("acks={other}: write 0, 1 or all"))),
     };
-    let idempotent = settings.switch("enable.idempotence")?.unwrap_or(acks == Acks::All);
+    let idempotent = settings.boolean("enable.idempotence")?.unwrap_or(acks == Acks::All);
     let timeout = settings.millis("transaction.timeout.ms", 60_000)?;
     let transaction = settings
         .get("transactional.id")
@@ -119,7 +120,7 @@ async fn open(settings: &Settings, topic: &str) -> Outcome<Producer> {
         acks,
         idempotent,
         transaction,
-        compression: compression(settings.get("compression.type").unwrap_or("none"))?,
+        compression: parse_compression(settings.get("compression.type").unwrap_or("none"))?,
         batch_bytes: bytes("batch.size", defaults.batch_bytes)?,
         buffer_bytes: bytes("buffer.memory", defaults.buffer_bytes)?,
         request_bytes: bytes("max.request.size", defaults.request_bytes)?,
@@ -147,13 +148,13 @@ fn read_lines() -> (mpsc::Sender<Line>, mpsc::Receiver<Line>) {
     (stop, lines)
 }
 
-async fn copy(
+async fn send_lines(
     producer: &mut Producer,
     topic: &str,
     format: &LineFormat,
     mut lines: mpsc::Receiver<Line>,
     is_sync: bool,
-) -> Outcome {
+) -> ToolResult {
     let mut number = 0_u64;
     while let Some(Some(line)) = lines.recv().await {
         let line =
@@ -175,11 +176,11 @@ async fn copy(
 /// The properties of Kafka's `LineMessageReader`.
 #[derive(Debug)]
 struct LineFormat {
-    /// What ends the key, and the headers; `None` where lines have none.
-    key_end: Option<String>,
-    headers_end: Option<String>,
-    between_headers: String,
-    header_key_end: String,
+    /// The separators after the key and after the headers; `None` if lines do not have that part.
+    key_separator: Option<String>,
+    headers_delimiter: Option<String>,
+    header_separator: String,
+    header_key_separator: String,
     null_marker: Option<String>,
     ignores_errors: bool,
 }
@@ -193,28 +194,29 @@ struct Fields<'a> {
 }
 
 impl LineFormat {
-    fn new(mut properties: Properties) -> Outcome<Self> {
+    fn new(mut properties: Properties) -> ToolResult<Self> {
         let (key_end, headers_end) = (
             properties.text_or("key.separator", "\t"),
             properties.text_or("headers.delimiter", "\t"),
         );
         let format = Self {
-            key_end: (properties.flag("parse.key") == Some(true)).then_some(key_end),
-            headers_end: (properties.flag("parse.headers") == Some(true)).then_some(headers_end),
-            between_headers: properties.text_or("headers.separator", ","),
-            header_key_end: properties.text_or("headers.key.separator", ":"),
+            key_separator: (properties.flag("parse.key") == Some(true)).then_some(key_end),
+            headers_delimiter: (properties.flag("parse.headers") == Some(true))
+                .then_some(headers_end),
+            header_separator: properties.text_or("headers.separator", ","),
+            header_key_separator: properties.text_or("headers.key.separator", ":"),
             null_marker: properties.text("null.marker"),
             ignores_errors: properties.flag("ignore.error") == Some(true),
         };
         properties.finish()?;
-        let mut ends = format.key_end.iter().chain(&format.headers_end);
+        let mut ends = format.key_separator.iter().chain(&format.headers_delimiter);
         if ends.any(String::is_empty)
-            || format.between_headers.is_empty()
-            || format.header_key_end.is_empty()
+            || format.header_separator.is_empty()
+            || format.header_key_separator.is_empty()
         {
             return Err(ToolError::usage("a separator cannot be empty"));
         }
-        if format.between_headers.contains(['\\', '[', '(', '*', '+']) {
+        if format.header_separator.contains(['\\', '[', '(', '*', '+']) {
             return Err(ToolError::usage(
                 "headers.separator is plain text here, not a regular expression",
             ));
@@ -223,9 +225,13 @@ impl LineFormat {
     }
 
     fn parse<'a>(&self, line: &'a [u8]) -> Result<Fields<'a>, &'static str> {
-        let (headers, rest) =
-            self.cut(line, self.headers_end.as_deref(), "No headers delimiter found")?;
-        let (key, value) = self.cut(rest, self.key_end.as_deref(), "No key separator found")?;
+        let (headers, rest) = self.split_field(
+            line,
+            self.headers_delimiter.as_deref(),
+            "No headers delimiter found",
+        )?;
+        let (key, value) =
+            self.split_field(rest, self.key_separator.as_deref(), "No key separator found")?;
         let headers = headers
             .and_then(|headers| self.nullable(headers))
             .map(|headers| self.headers(headers))
@@ -239,16 +245,16 @@ impl LineFormat {
 
     fn headers<'a>(&self, all: &'a [u8]) -> Result<Vec<Header<'a>>, &'static str> {
         let all = std::str::from_utf8(all).map_err(|_| "Headers that are not UTF-8 found")?;
-        let header = |pair: &'a str| match pair.split_once(&self.header_key_end) {
+        let header = |pair: &'a str| match pair.split_once(&self.header_key_separator) {
             Some((key, value)) => Ok((key, self.nullable(value.as_bytes()))),
             None if self.ignores_errors => Ok((pair, None)),
             None => Err("No header key separator found"),
         };
-        all.split(&self.between_headers).map(header).collect()
+        all.split(&self.header_separator).map(header).collect()
     }
 
-    /// What is before the first `end`, and what is after it.
-    fn cut<'a>(
+    /// Splits `text` at the first occurrence of `end`.
+    fn split_field<'a>(
         &self,
         text: &'a [u8],
         end: Option<&str>,

@@ -2,9 +2,9 @@
 //!
 //! Invariant: the expression has to match the whole name.
 
-use ottla_expressions::{Regex, Syntax, Texts, compile};
+use ottla_expressions::{Charset, Regex, Syntax, compile};
 
-use super::error::{Outcome, ToolError};
+use super::error::{ToolError, ToolResult};
 
 const COMPILED_BYTES_MAX: usize = 64 << 20;
 
@@ -13,13 +13,13 @@ pub(super) struct TopicFilter(Regex);
 
 impl TopicFilter {
     /// A plain Java expression.
-    pub(super) fn regex(text: &str) -> Outcome<Self> {
-        let compiled = compile(text, Syntax::Java, Texts::Ascii, COMPILED_BYTES_MAX);
+    pub(super) fn regex(text: &str) -> ToolResult<Self> {
+        let compiled = compile(text, Syntax::Java, Charset::Ascii, COMPILED_BYTES_MAX);
         compiled.map(Self).map_err(|_| ToolError::failed(format!("{text} is an invalid regex.")))
     }
 
     /// The admin tools also take a comma for `|`, and drop spaces and surrounding quotes.
-    pub(super) fn list(text: &str) -> Outcome<Self> {
+    pub(super) fn list(text: &str) -> ToolResult<Self> {
         Self::regex(text.trim().replace(',', "|").replace(' ', "").trim_matches(['"', '\'']))
     }
 

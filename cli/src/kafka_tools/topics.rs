@@ -8,15 +8,15 @@ use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse, TopicName};
-use ottla_client::admin::{self, Effect, NewTopic};
+use ottla_client::admin::{self, ApplyMode, NewTopic};
 use ottla_client::configs::{self, Resource};
 use ottla_client::metadata::{PartitionView, TopicView};
-use ottla_client::replicas::{self, Move};
+use ottla_client::replicas::{self, OngoingReassignment};
 use ottla_client::{Client, text};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::kafka_uuid_text;
 
-use super::error::{Outcome, ToolError, check};
+use super::error::{ToolError, ToolResult, check};
 use super::options::{Options, Spec, number};
 use super::output::{err, joined, out};
 use super::topic_filter::TopicFilter;
@@ -27,8 +27,8 @@ pub(super) const SPEC: Spec = Spec {
             under-replicated-partitions unavailable-partitions under-min-isr-partitions at-min-isr-partitions",
     ..Spec::NONE
 };
-/// Scripts pass one list of options to every action.
-const HARMLESS_WHEN_READING: &str =
+/// Options that `--list` and `--describe` accept, because scripts pass the same options to every action.
+const ALLOWED_WHEN_READING: &str =
     "exclude-internal if-exists if-not-exists partitions replication-factor";
 const PARTITION_FILTERS: [&str; 4] = [
     "under-replicated-partitions",
@@ -37,7 +37,7 @@ const PARTITION_FILTERS: [&str; 4] = [
     "at-min-isr-partitions",
 ];
 
-pub(super) async fn run(options: &Options) -> Outcome {
+pub(super) async fn run(options: &Options) -> ToolResult {
     let outcome = match options.one_of("list describe create alter delete")? {
         "list" => list(options).await,
         "describe" => describe(options).await,
@@ -55,9 +55,9 @@ pub(super) async fn run(options: &Options) -> Outcome {
 }
 
 /// The topics that `--topic` or `--topic-id` choose; all without them.
-async fn matching(client: &Client, options: &Options) -> Outcome<Vec<TopicView>> {
-    let id = options.one("topic-id")?;
-    let filter = options.one("topic")?.map(TopicFilter::list).transpose()?;
+async fn matching_topics(client: &Client, options: &Options) -> ToolResult<Vec<TopicView>> {
+    let id = options.value("topic-id")?;
+    let filter = options.value("topic")?.map(TopicFilter::list).transpose()?;
     let mut topics = client.metadata(None).await?.topics;
     topics.retain(|topic| match id {
         Some(id) => kafka_uuid_text(topic.id) == id,
@@ -67,13 +67,13 @@ async fn matching(client: &Client, options: &Options) -> Outcome<Vec<TopicView>>
     Ok(topics)
 }
 
-/// The same, where finding none is an error without `--if-exists`.
-async fn existing(client: &Client, options: &Options) -> Outcome<Vec<TopicView>> {
-    let topics = matching(client, options).await?;
+/// Like `matching_topics`, but finding no topic is an error without `--if-exists`.
+async fn require_topics(client: &Client, options: &Options) -> ToolResult<Vec<TopicView>> {
+    let topics = matching_topics(client, options).await?;
     if !topics.is_empty() || options.has("if-exists") {
         return Ok(topics);
     }
-    match (options.one("topic-id")?, options.one("topic")?) {
+    match (options.value("topic-id")?, options.value("topic")?) {
         (Some(id), _) => {
             Err(ToolError::failed(format!("TopicId '{id}' does not exist as expected")))
         }
@@ -84,19 +84,19 @@ async fn existing(client: &Client, options: &Options) -> Outcome<Vec<TopicView>>
     }
 }
 
-async fn list(options: &Options) -> Outcome {
-    options.only("list", &format!("topic {HARMLESS_WHEN_READING}"))?;
-    let topics = matching(&*options.client().await?, options).await?;
+async fn list(options: &Options) -> ToolResult {
+    options.allow_only("list", &format!("topic {ALLOWED_WHEN_READING}"))?;
+    let topics = matching_topics(&*options.client().await?, options).await?;
     out(joined(topics.iter().map(|topic| &topic.name), "\n"));
     Ok(())
 }
 
-async fn create(options: &Options) -> Outcome {
-    options.only("create", "topic partitions replication-factor replica-assignment config if-exists if-not-exists exclude-internal")?;
+async fn create(options: &Options) -> ToolResult {
+    options.allow_only("create", "topic partitions replication-factor replica-assignment config if-exists if-not-exists exclude-internal")?;
     let name = options.required("topic")?;
     let assignment = assignment(options)?;
     if assignment.is_some() {
-        options.only("replica-assignment", "create topic config if-not-exists")?;
+        options.allow_only("replica-assignment", "create topic config if-not-exists")?;
     }
     let config = |pair: &str| match pair.split_once('=') {
         Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
@@ -105,7 +105,7 @@ async fn create(options: &Options) -> Outcome {
         )),
     };
     let configs: BTreeMap<_, _> =
-        options.all("config").into_iter().map(config).collect::<Outcome<_>>()?;
+        options.values("config").into_iter().map(config).collect::<ToolResult<_>>()?;
     let (partitions, factor) =
         (options.number("partitions")?, options.number("replication-factor")?);
     if name.contains(['.', '_']) {
@@ -126,7 +126,7 @@ async fn create(options: &Options) -> Outcome {
         configs: configs.into_iter().collect(),
     };
     let client = options.client().await?;
-    for result in admin::create_topics(&client, &[topic], Effect::Apply).await?.topics {
+    for result in admin::create_topics(&client, &[topic], ApplyMode::Apply).await?.topics {
         if result.error_code == ErrorCode::TopicAlreadyExists.code() && options.has("if-not-exists")
         {
             return Ok(());
@@ -139,20 +139,24 @@ async fn create(options: &Options) -> Outcome {
 }
 
 /// `1:2,2:3` is two partitions of two replicas.
-fn assignment(options: &Options) -> Outcome<Option<Vec<Vec<i32>>>> {
+fn assignment(options: &Options) -> ToolResult<Option<Vec<Vec<i32>>>> {
     let replicas = |ids: &str| {
-        ids.split(':').map(|id| number("replica-assignment", id)).collect::<Outcome<Vec<i32>>>()
+        ids.split(':').map(|id| number("replica-assignment", id)).collect::<ToolResult<Vec<i32>>>()
     };
-    options.one("replica-assignment")?.map(|all| all.split(',').map(replicas).collect()).transpose()
+    options
+        .value("replica-assignment")?
+        .map(|all| all.split(',').map(replicas).collect())
+        .transpose()
 }
 
-async fn alter(options: &Options) -> Outcome {
+async fn alter(options: &Options) -> ToolResult {
     if options.has("config") {
         return Err(ToolError::usage(
             "--config cannot be used with --alter: kafka-configs changes a topic's configs",
         ));
     }
-    options.only("alter", "topic partitions replica-assignment if-exists exclude-internal")?;
+    options
+        .allow_only("alter", "topic partitions replica-assignment if-exists exclude-internal")?;
     options.required("topic")?;
     let count: i32 = number("partitions", options.required("partitions")?)?;
     let assignment = assignment(options)?;
@@ -171,28 +175,28 @@ async fn alter(options: &Options) -> Outcome {
             .with_count(count)
             .with_assignments(added)
     };
-    let topics: Vec<_> = existing(&client, options).await?.iter().map(grown).collect();
+    let topics: Vec<_> = require_topics(&client, options).await?.iter().map(grown).collect();
     if topics.is_empty() {
         return Ok(());
     }
-    let timeout = i32::try_from(client.options().request_patience.as_millis()).unwrap_or(i32::MAX);
+    let timeout = i32::try_from(client.options().request_timeout.as_millis()).unwrap_or(i32::MAX);
     let request = CreatePartitionsRequest::default().with_topics(topics).with_timeout_ms(timeout);
-    let elsewhere = |response: &CreatePartitionsResponse| {
+    let not_controller = |response: &CreatePartitionsResponse| {
         response.results.iter().any(|result| result.error_code == ErrorCode::NotController.code())
     };
-    let response = client.controller(|_| request.clone(), elsewhere).await?;
+    let response = client.send_to_controller(|_| request.clone(), not_controller).await?;
     response
         .results
         .iter()
         .try_for_each(|result| check(result.error_code, result.error_message.as_deref()))
 }
 
-async fn delete(options: &Options) -> Outcome {
-    options.only("delete", "topic if-exists if-not-exists exclude-internal")?;
+async fn delete(options: &Options) -> ToolResult {
+    options.allow_only("delete", "topic if-exists if-not-exists exclude-internal")?;
     let expression = options.required("topic")?;
     let client = options.client().await?;
     let mut names = Vec::new();
-    for topic in existing(&client, options).await? {
+    for topic in require_topics(&client, options).await? {
         if topic.internal && topic.name != expression {
             err(format!(
                 "warning: keeping the internal topic {}; give its exact name to delete it",
@@ -206,27 +210,27 @@ async fn delete(options: &Options) -> Outcome {
         return Ok(());
     }
     let mut results = admin::delete_topics(&client, &names).await?;
-    // Somebody else was faster.
+    // Another client deleted the topic first.
     results.retain(|result| {
         !(result.code == ErrorCode::UnknownTopicOrPartition && options.has("if-exists"))
     });
-    results.iter().try_for_each(|result| check(result.code.code(), result.words.as_deref()))
+    results.iter().try_for_each(|result| check(result.code.code(), result.message.as_deref()))
 }
 
-async fn describe(options: &Options) -> Outcome {
+async fn describe(options: &Options) -> ToolResult {
     let allowed =
-        format!("topic topic-id partition-size-limit-per-response {HARMLESS_WHEN_READING}");
+        format!("topic topic-id partition-size-limit-per-response {ALLOWED_WHEN_READING}");
     if options.has("topics-with-overrides") {
-        options.only("topics-with-overrides", &format!("describe {allowed}"))?;
+        options.allow_only("topics-with-overrides", &format!("describe {allowed}"))?;
     } else {
-        options.only("describe", &format!("{allowed} {}", PARTITION_FILTERS.join(" ")))?;
+        options.allow_only("describe", &format!("{allowed} {}", PARTITION_FILTERS.join(" ")))?;
     }
     let filters: Vec<&str> =
         PARTITION_FILTERS.into_iter().filter(|name| options.has(name)).collect();
     let client = options.client().await?;
-    let topics = existing(&client, options).await?;
+    let topics = require_topics(&client, options).await?;
     // Listing reassignments needs a permission on the cluster and a controller; describing topics does not.
-    let moves = replicas::moves(&client).await.unwrap_or_default();
+    let moves = replicas::list_reassignments(&client).await.unwrap_or_default();
     for topic in &topics {
         let configs = configs::describe(&client, &Resource::Topic(topic.name.clone())).await?;
         let moving = |index: i32| {
@@ -258,7 +262,7 @@ async fn describe(options: &Options) -> Outcome {
         for partition in &topic.partitions {
             let moving = moving(partition.index);
             if filters.is_empty()
-                || filters.iter().any(|filter| passes(filter, partition, moving, min_isr))
+                || filters.iter().any(|filter| matches_filter(filter, partition, moving, min_isr))
             {
                 out(partition_line(&topic.name, partition, moving));
             }
@@ -267,7 +271,7 @@ async fn describe(options: &Options) -> Outcome {
     Ok(())
 }
 
-fn replication_factor(partition: &PartitionView, moving: Option<&Move>) -> usize {
+fn replication_factor(partition: &PartitionView, moving: Option<&OngoingReassignment>) -> usize {
     partition
         .replicas
         .iter()
@@ -275,7 +279,12 @@ fn replication_factor(partition: &PartitionView, moving: Option<&Move>) -> usize
         .count()
 }
 
-fn passes(filter: &str, partition: &PartitionView, moving: Option<&Move>, min_isr: usize) -> bool {
+fn matches_filter(
+    filter: &str,
+    partition: &PartitionView,
+    moving: Option<&OngoingReassignment>,
+    min_isr: usize,
+) -> bool {
     let (isr, is_leaderless) = (partition.in_sync.len(), partition.leader < 0);
     match filter {
         "under-replicated-partitions" => isr < replication_factor(partition, moving),
@@ -285,7 +294,11 @@ fn passes(filter: &str, partition: &PartitionView, moving: Option<&Move>, min_is
     }
 }
 
-fn partition_line(topic: &str, partition: &PartitionView, moving: Option<&Move>) -> String {
+fn partition_line(
+    topic: &str,
+    partition: &PartitionView,
+    moving: Option<&OngoingReassignment>,
+) -> String {
     let leader =
         if partition.leader < 0 { "none".to_owned() } else { partition.leader.to_string() };
     let (replicas, isr) = (joined(&partition.replicas, ","), joined(&partition.in_sync, ","));
@@ -308,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_in_trouble_pass_their_filters() {
+    fn unhealthy_partitions_match_their_filters() {
         let partition = |leader, in_sync: &[i32]| PartitionView {
             leader,
             replicas: vec![1, 2, 3],
@@ -316,12 +329,12 @@ mod tests {
             ..PartitionView::default()
         };
         let passed = |partition: &PartitionView, moving| {
-            PARTITION_FILTERS.map(|filter| passes(filter, partition, moving, 2))
+            PARTITION_FILTERS.map(|filter| matches_filter(filter, partition, moving, 2))
         };
         assert_eq!(passed(&partition(1, &[1, 2, 3]), None), [false; 4]);
         assert_eq!(passed(&partition(1, &[1, 2]), None), [true, false, false, true]);
         assert_eq!(passed(&partition(-1, &[1]), None), [true, true, true, false]);
-        let moving = Move {
+        let moving = OngoingReassignment {
             partition: ("t".to_owned(), 0),
             replicas: vec![1, 2, 3],
             adding: vec![3],

@@ -1,11 +1,10 @@
-//! What a dump meets, as JSON and as a line for people.
+//! Formats the items of `ottla log dump` as JSON and as text lines. It reads no files.
 //!
-//! Owns: both forms of every item. Never: reads files. Invariant: an item's JSON names its kind in
-//! `item`.
+//! Invariant: the JSON of an item has its kind in the field `item`.
 
 use ottla_offline::dump::{CrcState, Item};
-use ottla_offline::internal::{InternalDecoder, Value as Field};
-use ottla_offline::records::{Control, FoundRecord};
+use ottla_offline::internal_topics::{InternalDecoder, Value as Field};
+use ottla_offline::records::{Control, OwnedRecord};
 use ottla_protocol::model::kafka_uuid_text;
 use ottla_protocol::records::BatchHeader;
 use ottla_storage::checkpoint::CheckpointKind;
@@ -13,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use crate::record::json::bytes;
 
-/// The JSON of an item; `topic` is the one whose folder is being read.
+/// The JSON of an item. `topic` is the topic whose directory is being read.
 pub(super) fn item_json(item: &Item, topic: Option<&str>, decoder: &InternalDecoder) -> Value {
     match item {
         Item::Partition { path, partition } => json!({
@@ -23,7 +22,7 @@ pub(super) fn item_json(item: &Item, topic: Option<&str>, decoder: &InternalDeco
             "partition": partition.as_ref().map(|partition| partition.partition.0),
         }),
         Item::File(path) => json!({ "item": "file", "path": path.display().to_string() }),
-        Item::Batch { position, header, crc } => batch(*position, header, *crc),
+        Item::Batch { position, header, crc } => batch_json(*position, header, *crc),
         Item::Record(record) => record_json(record, topic, decoder),
         Item::OffsetEntry { offset, position } => {
             json!({ "item": "offset-entry", "offset": offset.0, "position": position })
@@ -58,7 +57,7 @@ pub(super) fn item_json(item: &Item, topic: Option<&str>, decoder: &InternalDeco
         }),
         Item::Checkpoint { kind, partition, offset } => json!({
             "item": "checkpoint",
-            "kind": checkpoint(*kind),
+            "kind": checkpoint_name(*kind),
             "topic": partition.topic.to_string(),
             "partition": partition.partition.0,
             "offset": offset.0,
@@ -81,7 +80,7 @@ pub(super) fn item_json(item: &Item, topic: Option<&str>, decoder: &InternalDeco
     }
 }
 
-const fn checkpoint(kind: CheckpointKind) -> &'static str {
+const fn checkpoint_name(kind: CheckpointKind) -> &'static str {
     match kind {
         CheckpointKind::RecoveryPoint => "recovery-point",
         CheckpointKind::LogStart => "log-start",
@@ -90,7 +89,7 @@ const fn checkpoint(kind: CheckpointKind) -> &'static str {
     }
 }
 
-fn batch(position: u64, header: &BatchHeader, crc: CrcState) -> Value {
+fn batch_json(position: u64, header: &BatchHeader, crc: CrcState) -> Value {
     json!({
         "item": "batch",
         "position": position,
@@ -112,7 +111,7 @@ fn batch(position: u64, header: &BatchHeader, crc: CrcState) -> Value {
     })
 }
 
-fn record_json(record: &FoundRecord, topic: Option<&str>, decoder: &InternalDecoder) -> Value {
+fn record_json(record: &OwnedRecord, topic: Option<&str>, decoder: &InternalDecoder) -> Value {
     let mut fields = json!({
         "item": "record",
         "offset": record.offset.0,
@@ -133,16 +132,16 @@ fn record_json(record: &FoundRecord, topic: Option<&str>, decoder: &InternalDeco
     }
     if let Some(decoded) = topic.and_then(|topic| decoded_json(record, topic, decoder)) {
         map.insert("decoded".to_owned(), decoded);
-        // The bytes say nothing more than what was decoded.
+        // The raw bytes add nothing to the decoded form.
         map.remove("key");
         map.remove("value");
     }
     fields
 }
 
-/// What a record of an internal topic says; `None` of any other.
+/// Decodes a record of an internal topic; `None` for any other topic.
 pub(super) fn decoded_json(
-    record: &FoundRecord,
+    record: &OwnedRecord,
     topic: &str,
     decoder: &InternalDecoder,
 ) -> Option<Value> {
@@ -185,8 +184,8 @@ fn field_json(field: &Field) -> Value {
     }
 }
 
-/// The line for people: the item's kind and its fields, files and partitions as headings.
-pub(super) fn line(json: &Value) -> String {
+/// Formats an item as text: its kind and its fields. Files and partitions become headings.
+pub(super) fn text_line(json: &Value) -> String {
     let text = |name: &str| json.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     match json.get("item").and_then(Value::as_str) {
         Some("partition" | "file") => format!("{} {}", text("item"), text("path")),
@@ -198,7 +197,8 @@ pub(super) fn line(json: &Value) -> String {
                 .flatten()
                 .filter(|(name, value)| name.as_str() != "item" && !value.is_null())
                 .map(|(name, value)| match value {
-                    // Control characters would run wild on a terminal; JSON escapes them.
+                    // Control characters are unsafe on a terminal, so such strings are printed as escaped
+                    // JSON.
                     Value::String(text) if !text.contains(char::is_control) => {
                         format!("{name}={text}")
                     }
@@ -220,8 +220,8 @@ mod tests {
     fn lines_name_kind_and_fields() {
         let item = Item::OffsetEntry { offset: Offset(7), position: 99 };
         let json = item_json(&item, None, &InternalDecoder::new());
-        assert_eq!(line(&json), "  offset-entry offset=7 position=99");
+        assert_eq!(text_line(&json), "  offset-entry offset=7 position=99");
         let file = item_json(&Item::File("/a/b".into()), None, &InternalDecoder::new());
-        assert_eq!(line(&file), "file /a/b");
+        assert_eq!(text_line(&file), "file /a/b");
     }
 }

@@ -1,7 +1,7 @@
-//! `ottla log find` and `ottla log export`.
+//! `ottla log find` and `ottla log export`: build a query and stream the matching records to stdout.
 //!
-//! Owns: the query and the streams of records. Never: reads files itself. Invariant: what `export`
-//! writes, `produce --format json` reads.
+//! `ottla-offline` reads the files.
+//! Invariant: `produce --format json` can read the output of `export`.
 
 use std::io::{self, IsTerminal, Write};
 use std::ops::ControlFlow;
@@ -9,14 +9,14 @@ use std::ops::ControlFlow;
 use clap::Args;
 use ottla_client::offsets::Isolation;
 use ottla_client::records::RecordView;
-use ottla_offline::internal::InternalDecoder;
-use ottla_offline::records::{FoundRecord, Query, RecordItem, records};
-use ottla_offline::{Fate, Severity, Subject, classify};
+use ottla_offline::internal_topics::InternalDecoder;
+use ottla_offline::records::{OwnedRecord, Query, RecordItem, scan_records};
+use ottla_offline::{PathKind, Severity, TxnOutcome, classify};
 use ottla_protocol::model::{Offset, ProducerId, Timestamp, TopicPartition};
 use serde_json::Value;
 
 use super::items::decoded_json;
-use super::{Lines, PathArgs, failure, place, streamed, watch};
+use super::{LineOutput, PathArgs, location, progress_callback, read_failure, stream_report};
 use crate::context::{Context, warn};
 use crate::escape;
 use crate::exit::Exit;
@@ -32,7 +32,7 @@ use crate::record::json;
 pub(crate) struct FindArgs {
     #[command(flatten)]
     path: PathArgs,
-    /// Offsets or times: 5, 5..9, @TIME, @TIME..@TIME (read by your time zone unless they have an offset)
+    /// Offsets or times: 5, 5..9, @TIME, @TIME..@TIME (local time unless it has a UTC offset)
     #[arg(long, short, value_name = "SPAN")]
     offset: Option<String>,
     /// Records with exactly this key
@@ -41,10 +41,10 @@ pub(crate) struct FindArgs {
     /// Records of this producer id
     #[arg(long)]
     producer: Option<i64>,
-    /// How to write a record, as in `consume -f`
+    /// The output format of a record, as in `consume -f`
     #[arg(long = "record-format", short = 'f', allow_hyphen_values = true)]
     record_format: Option<String>,
-    /// Stop after this many
+    /// Stop after this many records
     #[arg(long, short, value_name = "COUNT")]
     num: Option<u64>,
 }
@@ -53,29 +53,29 @@ pub(crate) struct FindArgs {
 pub(crate) struct ExportArgs {
     #[command(flatten)]
     path: PathArgs,
-    /// Offsets or times: 5, 5..9, @TIME, @TIME..@TIME (read by your time zone unless they have an offset)
+    /// Offsets or times: 5, 5..9, @TIME, @TIME..@TIME (local time unless it has a UTC offset)
     #[arg(long, short, value_name = "SPAN")]
     offset: Option<String>,
-    /// Leave out what was aborted or has no end, or mark it in the field "transaction"
-    #[arg(long, value_parser = crate::args::isolation(), default_value = "read-committed")]
+    /// Omit the records of aborted and open transactions, or mark them in the field "transaction"
+    #[arg(long, value_parser = crate::args::isolation_parser(), default_value = "read-committed")]
     isolation: Isolation,
-    /// Only this topic of a data directory; internal ones have to be named
+    /// Only this topic of a data directory; internal topics are exported only when named
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
 }
 
-/// What of it is shown.
+/// Selects which of the matching records are printed.
 #[derive(Default)]
-struct Choice<'a> {
+struct RecordSelection<'a> {
     isolation: Isolation,
-    /// Of a data directory.
+    /// The topic filter, which applies only to a data directory.
     topic: Option<&'a str>,
     internal: bool,
 }
 
-impl Choice<'_> {
-    fn has(&self, place: Option<&TopicPartition>) -> bool {
-        let name = place.map_or("", |place| &place.topic);
+impl RecordSelection<'_> {
+    fn includes(&self, partition: Option<&TopicPartition>) -> bool {
+        let name = partition.map_or("", |partition| &partition.topic);
         match self.topic {
             Some(topic) => topic == name,
             None => self.internal || !name.starts_with("__"),
@@ -83,13 +83,13 @@ impl Choice<'_> {
     }
 }
 
-/// How records are written.
-enum Form {
+/// The output format of records.
+enum OutputFormat {
     Text(RecordFormat),
     Json { is_terminal: bool },
 }
 
-impl Form {
+impl OutputFormat {
     fn text(format: &str) -> Result<Self, Failure> {
         let format = RecordFormat::parse(format).map_err(Failure::usage)?;
         Ok(Self::Text(format.for_output(io::stdout().is_terminal())))
@@ -101,30 +101,30 @@ impl Form {
 }
 
 pub(super) fn find(context: &Context, args: &FindArgs) -> Result<Report, Failure> {
-    let mut query = query(args.offset.as_deref())?;
+    let mut query = parse_query(args.offset.as_deref())?;
     query.key = args.key.as_ref().map(|key| key.clone().into_bytes());
     query.producer = args.producer.map(ProducerId);
-    let form = match (&args.record_format, context.format) {
-        (Some(format), _) => Form::text(format)?,
-        (None, Format::Json) => Form::json(),
-        (None, Format::Yaml | Format::Tsv) => return Err(only_lines("find")),
-        (None, _) => Form::text("%t-%p %o %d{iso} %k %v\\n")?,
+    let output = match (&args.record_format, context.format) {
+        (Some(format), _) => OutputFormat::text(format)?,
+        (None, Format::Json) => OutputFormat::json(),
+        (None, Format::Yaml | Format::Tsv) => return Err(unsupported_format("find")),
+        (None, _) => OutputFormat::text("%t-%p %o %d{iso} %k %v\\n")?,
     };
-    let choice = Choice { internal: true, ..Choice::default() };
-    stream("log find", &args.path, &query, &form, (args.num, choice))
+    let selection = RecordSelection { internal: true, ..RecordSelection::default() };
+    stream("log find", &args.path, &query, &output, (args.num, selection))
 }
 
 pub(super) fn export(context: &Context, args: &ExportArgs) -> Result<Report, Failure> {
     if matches!(context.format, Format::Yaml | Format::Tsv) {
-        return Err(only_lines("export"));
+        return Err(unsupported_format("export"));
     }
     let (isolation, topic) = (args.isolation, args.topic.as_deref());
-    let choice = Choice { isolation, topic, internal: false };
-    let query = query(args.offset.as_deref())?;
-    stream("log export", &args.path, &query, &Form::json(), (None, choice))
+    let selection = RecordSelection { isolation, topic, internal: false };
+    let query = parse_query(args.offset.as_deref())?;
+    stream("log export", &args.path, &query, &OutputFormat::json(), (None, selection))
 }
 
-fn only_lines(verb: &str) -> Failure {
+fn unsupported_format(verb: &str) -> Failure {
     Failure::usage(format!("log {verb} writes a line per record, as text or json"))
 }
 
@@ -132,83 +132,84 @@ fn stream(
     command: &'static str,
     paths: &PathArgs,
     query: &Query,
-    form: &Form,
-    (limit, choice): (Option<u64>, Choice<'_>),
+    output: &OutputFormat,
+    (limit, selection): (Option<u64>, RecordSelection<'_>),
 ) -> Result<Report, Failure> {
     let decoder = InternalDecoder::new();
-    let mut lines = Lines::open();
+    let mut lines = LineOutput::open();
     let mut progress = Progress::new("read", None);
     let mut failures = Vec::new();
-    let mut left = limit.unwrap_or(u64::MAX);
-    let mut damaged = false;
-    let mut undecided = Undecided::default();
+    let mut remaining = limit.unwrap_or(u64::MAX);
+    let mut corrupt = false;
+    let mut uncommitted = UncommittedCounts::default();
     for path in paths.paths.iter().filter(|_| limit != Some(0)) {
-        let (fs, path) = match place::open(path) {
+        let (fs, path) = match location::open(path) {
             Ok(opened) => opened,
             Err(failure) => {
                 failures.push(failure);
                 continue;
             }
         };
-        let mut place: Option<TopicPartition> = None;
-        let of_many = matches!(classify(&*fs, &path), Ok(Subject::DataDirectory));
+        let mut current: Option<TopicPartition> = None;
+        let is_data_dir = matches!(classify(&*fs, &path), Ok(PathKind::DataDirectory));
         let mut sink = |item: RecordItem| -> ControlFlow<()> {
             match item {
-                RecordItem::Partition(partition) => place = partition,
+                RecordItem::Partition(partition) => current = partition,
                 RecordItem::Finding(finding) => {
-                    damaged |= finding.severity() >= Severity::Rot;
+                    corrupt |= finding.severity() >= Severity::BitRot;
                     warn(&finding.to_string());
                 }
-                // A marker of a transaction is nobody's record.
+                // Transaction markers are not user records.
                 RecordItem::Record(record, _) if record.control.is_some() => {}
-                RecordItem::Record(..) if of_many && !choice.has(place.as_ref()) => {}
-                RecordItem::Record(record, fate) => {
-                    let transaction = undecided.count(fate);
-                    if transaction.is_some() && choice.isolation == Isolation::ReadCommitted {
+                RecordItem::Record(..) if is_data_dir && !selection.includes(current.as_ref()) => {}
+                RecordItem::Record(record, outcome) => {
+                    let transaction = uncommitted.count(outcome);
+                    if transaction.is_some() && selection.isolation == Isolation::ReadCommitted {
                         return ControlFlow::Continue(());
                     }
-                    left -= 1;
-                    let view = view(&record, place.as_ref());
+                    remaining -= 1;
+                    let view = record_view(&record, current.as_ref());
                     let decoded = || decoded_json(&record, view.topic, &decoder);
-                    lines.write(|out| write(out, form, &view, decoded, transaction))?;
-                    // Not only when another one matches, which may be a terabyte away.
-                    if left == 0 {
+                    lines.write(|out| write_record(out, output, &view, decoded, transaction))?;
+                    // Stop now, and not at the next match, which may be a terabyte further on.
+                    if remaining == 0 {
                         return ControlFlow::Break(());
                     }
                 }
             }
             ControlFlow::Continue(())
         };
-        let walked = records(&*fs, &path, query, &mut sink, &mut watch(&mut progress));
-        if lines.broken.is_some() || left == 0 {
+        let result =
+            scan_records(&*fs, &path, query, &mut sink, &mut progress_callback(&mut progress));
+        if lines.error.is_some() || remaining == 0 {
             break;
         }
-        if let Err(error) = walked {
-            failures.push(failure(&error));
+        if let Err(error) = result {
+            failures.push(read_failure(&error));
         }
     }
     drop(progress);
     lines.finish()?;
-    undecided.tell(choice.isolation);
-    if command == "log find" && limit.unwrap_or(u64::MAX) == left && failures.is_empty() {
+    uncommitted.print_warning(selection.isolation);
+    if command == "log find" && limit.unwrap_or(u64::MAX) == remaining && failures.is_empty() {
         let message = "no record matches";
         failures.push(Failure::new("NOT_FOUND", message, Exit::ConditionNotMet));
     }
-    Ok(streamed(command, failures, damaged))
+    Ok(stream_report(command, failures, corrupt))
 }
 
-fn write(
+fn write_record(
     mut out: &mut dyn Write,
-    form: &Form,
+    output: &OutputFormat,
     view: &RecordView<'_>,
     decoded: impl Fn() -> Option<Value>,
     transaction: Option<&str>,
 ) -> io::Result<()> {
-    match form {
-        Form::Text(format) => format.write(view, &mut out),
-        Form::Json { is_terminal } => {
-            let more = [("decoded", decoded()), ("transaction", transaction.map(Value::from))];
-            let line = json::line_with(view, more);
+    match output {
+        OutputFormat::Text(format) => format.write(view, &mut out),
+        OutputFormat::Json { is_terminal } => {
+            let extra = [("decoded", decoded()), ("transaction", transaction.map(Value::from))];
+            let line = json::line_with(view, extra);
             if *is_terminal {
                 writeln!(out, "{}", escape::json(&line))
             } else {
@@ -218,42 +219,45 @@ fn write(
     }
 }
 
-/// Records that a reader of committed ones does not get.
+/// Counts of the records that a `read_committed` consumer does not receive.
 #[derive(Default)]
-struct Undecided {
+struct UncommittedCounts {
     aborted: u64,
     open: u64,
 }
 
-impl Undecided {
-    fn count(&mut self, fate: Fate) -> Option<&'static str> {
-        match fate {
-            Fate::Kept => return None,
-            Fate::Aborted => self.aborted += 1,
-            Fate::Open => self.open += 1,
+impl UncommittedCounts {
+    fn count(&mut self, outcome: TxnOutcome) -> Option<&'static str> {
+        match outcome {
+            TxnOutcome::Committed => return None,
+            TxnOutcome::Aborted => self.aborted += 1,
+            TxnOutcome::Open => self.open += 1,
         }
-        Some(if fate == Fate::Open { "open" } else { "aborted" })
+        Some(if outcome == TxnOutcome::Open { "open" } else { "aborted" })
     }
 
-    fn tell(&self, isolation: Isolation) {
+    fn print_warning(&self, isolation: Isolation) {
         let Self { aborted, open } = self;
         if aborted + open == 0 {
             return;
         }
-        let what = match isolation {
+        let effect = match isolation {
             Isolation::ReadCommitted => "left out (--isolation read-uncommitted writes them)",
             Isolation::ReadUncommitted => {
                 "among them, which a reader of committed ones does not get"
             }
         };
-        warn(&format!("{aborted} records of aborted and {open} of open transactions {what}"));
+        warn(&format!("{aborted} records of aborted and {open} of open transactions {effect}"));
     }
 }
 
-fn view<'a>(record: &'a FoundRecord, place: Option<&'a TopicPartition>) -> RecordView<'a> {
+fn record_view<'a>(
+    record: &'a OwnedRecord,
+    partition: Option<&'a TopicPartition>,
+) -> RecordView<'a> {
     RecordView {
-        topic: place.map_or("", |place| &place.topic),
-        partition: place.map_or(0, |place| place.partition.0),
+        topic: partition.map_or("", |partition| &partition.topic),
+        partition: partition.map_or(0, |partition| partition.partition.0),
         offset: record.offset.0,
         epoch: -1,
         timestamp: record.timestamp.0,
@@ -267,10 +271,10 @@ fn view<'a>(record: &'a FoundRecord, place: Option<&'a TopicPartition>) -> Recor
     }
 }
 
-fn query(span: Option<&str>) -> Result<Query, Failure> {
+fn parse_query(span: Option<&str>) -> Result<Query, Failure> {
     let mut query = Query::default();
     let Some(text) = span else { return Ok(query) };
-    let span = position::Span::parse(text, &Context::clock()).map_err(Failure::usage)?;
+    let span = position::PositionRange::parse(text, &Context::clock()).map_err(Failure::usage)?;
     let relative = || {
         Failure::usage(format!("{text}: without a broker only offsets and @TIME have a meaning"))
     };
@@ -281,7 +285,7 @@ fn query(span: Option<&str>) -> Result<Query, Failure> {
         Some(_) => return Err(relative()),
     }
     match span.to {
-        // A single offset is that one record.
+        // A single offset selects only that record.
         None if !text.contains("..") => query.to = query.from.map(Offset::next),
         None | Some(Position::End) => {}
         Some(Position::Offset(offset)) => query.to = Some(Offset(offset)),
@@ -297,13 +301,13 @@ mod tests {
 
     #[test]
     fn spans_become_queries() {
-        let one = query(Some("5")).expect("an offset");
+        let one = parse_query(Some("5")).expect("an offset");
         assert_eq!((one.from, one.to), (Some(Offset(5)), Some(Offset(6))));
-        let rest = query(Some("5..")).expect("a span");
+        let rest = parse_query(Some("5..")).expect("a span");
         assert_eq!((rest.from, rest.to), (Some(Offset(5)), None));
-        let times = query(Some("@1700000000..@1700000001")).expect("times");
+        let times = parse_query(Some("@1700000000..@1700000001")).expect("times");
         assert_eq!(times.from_time, Some(Timestamp(1_700_000_000_000)));
         assert_eq!(times.to_time, Some(Timestamp(1_700_000_001_000)));
-        assert!(query(Some("-5")).is_err());
+        assert!(parse_query(Some("-5")).is_err());
     }
 }

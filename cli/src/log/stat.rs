@@ -1,15 +1,15 @@
-//! `ottla log stat`.
+//! `ottla log stat`: prints one row of statistics per partition or segment.
 //!
-//! Owns: one row per partition or segment. Never: says what is damaged (`verify` does).
+//! It only counts findings; `ottla log verify` describes them.
 
 use ottla_offline::Severity;
 use ottla_offline::stat::{PartitionStat, stat};
 use ottla_protocol::model::kafka_uuid_text;
 use serde_json::{Value, json};
 
-use super::{PathArgs, failure, place, watch};
+use super::{PathArgs, location, progress_callback, read_failure};
 use crate::failure::Failure;
-use crate::output::{Column, Kind, Report};
+use crate::output::{CellKind, Column, Report};
 use crate::progress::Progress;
 
 pub(super) const COLUMNS: &[Column] = &[
@@ -20,12 +20,12 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::number("NEXT", "next_offset"),
     Column::number("RECORDS", "records"),
     Column::number("BATCHES", "batches"),
-    Column::of("SIZE", "log_bytes", Kind::Bytes),
+    Column::new("SIZE", "log_bytes", CellKind::Bytes),
     Column::text("CODECS", "codec_names"),
-    Column::of("OLDEST", "min_timestamp", Kind::Time),
-    Column::of("NEWEST", "max_timestamp", Kind::Time),
-    Column::of("INDEXES", "index_bytes", Kind::Bytes).wide(),
-    Column::of("LARGEST-BATCH", "largest_batch_bytes", Kind::Bytes).wide(),
+    Column::new("OLDEST", "min_timestamp", CellKind::Time),
+    Column::new("NEWEST", "max_timestamp", CellKind::Time),
+    Column::new("INDEXES", "index_bytes", CellKind::Bytes).wide(),
+    Column::new("LARGEST-BATCH", "largest_batch_bytes", CellKind::Bytes).wide(),
     Column::number("PRODUCERS", "producers").wide(),
     Column::number("CONTROL", "control_batches").wide(),
     Column::number("TRANSACTIONAL", "transactional_batches").wide(),
@@ -35,20 +35,21 @@ pub(super) const COLUMNS: &[Column] = &[
 
 pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
     let mut progress = Progress::new("read", None);
-    let (mut items, mut failures, mut damaged) = (Vec::new(), Vec::new(), false);
+    let (mut items, mut failures, mut corrupt) = (Vec::new(), Vec::new(), false);
     for path in &args.paths {
         let mut each = |found: PartitionStat| {
-            damaged |= found.findings.iter().any(|it| it.severity() >= Severity::Rot);
+            corrupt |= found.findings.iter().any(|it| it.severity() >= Severity::BitRot);
             items.push(item(&found));
         };
-        let done = place::open(path).and_then(|(fs, path)| {
-            stat(&*fs, &path, &mut each, &mut watch(&mut progress)).map_err(|of| failure(&of))
+        let done = location::open(path).and_then(|(fs, path)| {
+            stat(&*fs, &path, &mut each, &mut progress_callback(&mut progress))
+                .map_err(|error| read_failure(&error))
         });
         failures.extend(done.err());
     }
     let findings: u64 = items.iter().filter_map(|item| item["findings"].as_u64()).sum();
     let mut report = Report::table("log stat", COLUMNS, items).with_errors(failures);
-    report.condition_failed = damaged;
+    report.condition_failed = corrupt;
     Ok(if findings > 0 {
         report.note(format!("{findings} findings; `ottla log verify` says what they are"))
     } else {

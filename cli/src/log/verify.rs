@@ -1,12 +1,12 @@
-//! `ottla log verify`.
+//! `ottla log verify`: checks log files for corruption, lists the findings and sets the exit code.
 //!
-//! Owns: the table of findings and the exit code. Never: repairs.
+//! It repairs nothing.
 
 use ottla_offline::verify::{VerifyReport, verify};
 use ottla_offline::{Finding, FindingKind, Severity};
 use serde_json::{Value, json};
 
-use super::{PathArgs, failure, place, watch};
+use super::{PathArgs, location, progress_callback, read_failure};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::progress::Progress;
@@ -21,16 +21,17 @@ pub(super) const COLUMNS: &[Column] = &[
 pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
     let mut progress = Progress::new("verified", None);
     let (mut items, mut rows, mut failures) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut notes, mut damaged) = (Vec::new(), false);
+    let (mut notes, mut corrupt) = (Vec::new(), false);
     for path in &args.paths {
-        let verified = place::open(path).and_then(|(fs, path)| {
-            verify(&*fs, &path, &mut watch(&mut progress)).map_err(|error| failure(&error))
+        let verified = location::open(path).and_then(|(fs, path)| {
+            verify(&*fs, &path, &mut progress_callback(&mut progress))
+                .map_err(|error| read_failure(&error))
         });
         match verified {
             Ok(report) => {
                 let found = findings(&report);
                 notes.push(summary(&path.display().to_string(), &report));
-                damaged |= report.worst() >= Some(Severity::Rot);
+                corrupt |= report.max_severity() >= Some(Severity::BitRot);
                 items.push(json!({
                     "path": path.display().to_string(),
                     "partitions": report.partitions,
@@ -38,7 +39,7 @@ pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
                     "batches": report.batches,
                     "records": report.records,
                     "bytes": report.bytes,
-                    "worst": report.worst().map(severity),
+                    "worst": report.max_severity().map(severity_name),
                     "findings": found,
                 }));
                 rows.extend(found);
@@ -51,7 +52,7 @@ pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
     let mut report = Report::table("log verify", COLUMNS, rows);
     report.items = items;
     report.notes = notes;
-    report.condition_failed = damaged;
+    report.condition_failed = corrupt;
     if empty {
         report.text = Some(String::new());
     }
@@ -64,7 +65,7 @@ fn findings(report: &VerifyReport) -> Vec<Value> {
         .iter()
         .map(|finding| {
             json!({
-                "severity": severity(finding.severity()),
+                "severity": severity_name(finding.severity()),
                 "path": finding.path.display().to_string(),
                 "finding": finding.kind.to_string(),
             })
@@ -72,27 +73,27 @@ fn findings(report: &VerifyReport) -> Vec<Value> {
         .collect()
 }
 
-const fn severity(severity: Severity) -> &'static str {
+const fn severity_name(severity: Severity) -> &'static str {
     match severity {
         Severity::Notice => "notice",
         Severity::Repairable => "repairable",
-        Severity::Rot => "rot",
-        Severity::Damage => "damage",
+        Severity::BitRot => "rot",
+        Severity::DataLoss => "damage",
     }
 }
 
 fn summary(path: &str, report: &VerifyReport) -> String {
     let is_old = |finding: &Finding| matches!(finding.kind, FindingKind::OldFormat { .. });
-    let verdict = match report.worst() {
-        // What a broker would repair matters only where one opens it.
+    let verdict = match report.max_severity() {
+        // Repairable findings do not matter if a broker cannot open the log.
         Some(Severity::Notice | Severity::Repairable) if report.findings.iter().any(is_old) => {
             "whole, and no broker of Ottla opens it: `ottla log export` gives its records"
         }
         None => "good",
         Some(Severity::Notice) => "good, with notices",
         Some(Severity::Repairable) => "a broker repairs it when it starts",
-        Some(Severity::Rot) => "damaged beside its records; a broker repairs it when it starts",
-        Some(Severity::Damage) => "damaged",
+        Some(Severity::BitRot) => "damaged beside its records; a broker repairs it when it starts",
+        Some(Severity::DataLoss) => "damaged",
     };
     format!(
         "{path}: {verdict}; {} partitions, {} segments, {} batches, {} records, {}",
@@ -109,12 +110,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_repairs_what_no_broker_opens() {
+    fn an_old_format_is_not_reported_as_repairable() {
         let finding = |kind| Finding { path: "a-0".into(), kind };
         let missing = || finding(FindingKind::Missing);
-        let said = |findings| summary("a-0", &VerifyReport { findings, ..VerifyReport::default() });
-        assert!(said(vec![missing()]).contains("a broker repairs it"));
-        let old = said(vec![finding(FindingKind::OldFormat { magic: 1 }), missing()]);
+        let summarize =
+            |findings| summary("a-0", &VerifyReport { findings, ..VerifyReport::default() });
+        assert!(summarize(vec![missing()]).contains("a broker repairs it"));
+        let old = summarize(vec![finding(FindingKind::OldFormat { magic: 1 }), missing()]);
         assert!(old.contains("ottla log export") && !old.contains("repairs"), "{old}");
     }
 }

@@ -1,12 +1,12 @@
-//! Tables without boxes: aligned columns, two spaces apart.
+//! Renders borderless tables, with aligned columns two spaces apart.
 //!
-//! Owns: widths and alignment. Never: cuts a cell. Invariant: no line ends in blanks.
+//! Invariants: no cell is truncated, and no line has trailing spaces.
 
 use serde_json::Value;
 
-use super::{Column, Kind, field, human};
+use super::{CellKind, Column, field, human_cell};
 
-/// How tables look.
+/// Display options for tables.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TableStyle {
     /// Plain numbers instead of units.
@@ -19,7 +19,7 @@ pub(super) fn render(columns: &[&Column], rows: &[Value], style: TableStyle) -> 
     let cells: Vec<Vec<String>> = rows
         .iter()
         .map(|row| {
-            let cell = |column: &&Column| human(field(row, column.field), column.kind, style);
+            let cell = |column: &&Column| human_cell(field(row, column.field), column.kind, style);
             columns.iter().map(cell).collect()
         })
         .collect();
@@ -33,7 +33,7 @@ pub(super) fn render(columns: &[&Column], rows: &[Value], style: TableStyle) -> 
         .collect();
     let mut out = String::new();
     let headers: Vec<String> = columns.iter().map(|column| column.header.to_owned()).collect();
-    let head = line(&headers, columns, &widths);
+    let head = render_row(&headers, columns, &widths);
     if style.colour {
         out.push_str("\x1b[1m");
         out.push_str(&head);
@@ -43,20 +43,20 @@ pub(super) fn render(columns: &[&Column], rows: &[Value], style: TableStyle) -> 
     }
     out.push('\n');
     for row in &cells {
-        out.push_str(&line(row, columns, &widths));
+        out.push_str(&render_row(row, columns, &widths));
         out.push('\n');
     }
     out
 }
 
-fn line(cells: &[String], columns: &[&Column], widths: &[usize]) -> String {
+fn render_row(cells: &[String], columns: &[&Column], widths: &[usize]) -> String {
     let mut line = String::new();
     for (index, cell) in cells.iter().enumerate() {
         if index > 0 {
             line.push_str("  ");
         }
         let padding = " ".repeat(widths[index].saturating_sub(width(cell)));
-        if columns[index].kind == Kind::Text || columns[index].kind == Kind::Time {
+        if columns[index].kind == CellKind::Text || columns[index].kind == CellKind::Time {
             line.push_str(cell);
             line.push_str(&padding);
         } else {

@@ -1,15 +1,14 @@
-//! A JSON document as YAML.
+//! Renders a JSON document as YAML. It does not parse YAML.
 //!
-//! Owns: the writing. Never: reads YAML. Invariant: strings that YAML could take for something else
-//! are quoted as JSON, which YAML reads alike.
+//! Invariant: a string that YAML could misinterpret is quoted as in JSON, which YAML parses the same way.
 
 use serde_json::Value;
 
 pub(super) fn render(value: &Value) -> String {
     let mut out = String::new();
     match value {
-        Value::Object(fields) if !fields.is_empty() => object(value, 0, &mut out),
-        Value::Array(list) if !list.is_empty() => array(list, 0, &mut out),
+        Value::Object(fields) if !fields.is_empty() => write_object(value, 0, &mut out),
+        Value::Array(list) if !list.is_empty() => write_array(list, 0, &mut out),
         other => {
             out.push_str(&scalar(other));
             out.push('\n');
@@ -18,25 +17,25 @@ pub(super) fn render(value: &Value) -> String {
     out
 }
 
-fn object(value: &Value, depth: usize, out: &mut String) {
+fn write_object(value: &Value, depth: usize, out: &mut String) {
     let Some(fields) = value.as_object() else { return };
     for (index, (name, value)) in fields.iter().enumerate() {
-        // The first field stands behind the dash of a list.
+        // The first field of a list item follows the dash on the same line.
         if index > 0 || !out.ends_with("- ") {
             out.push_str(&"  ".repeat(depth));
         }
-        out.push_str(&text(name));
+        out.push_str(&quote_if_needed(name));
         out.push(':');
-        nested(value, depth, out);
+        write_value(value, depth, out);
     }
 }
 
-fn array(list: &[Value], depth: usize, out: &mut String) {
+fn write_array(list: &[Value], depth: usize, out: &mut String) {
     for value in list {
         out.push_str(&"  ".repeat(depth));
         out.push_str("- ");
         match value {
-            Value::Object(fields) if !fields.is_empty() => object(value, depth + 1, out),
+            Value::Object(fields) if !fields.is_empty() => write_object(value, depth + 1, out),
             other => {
                 out.push_str(&scalar(other));
                 out.push('\n');
@@ -45,15 +44,15 @@ fn array(list: &[Value], depth: usize, out: &mut String) {
     }
 }
 
-fn nested(value: &Value, depth: usize, out: &mut String) {
+fn write_value(value: &Value, depth: usize, out: &mut String) {
     match value {
         Value::Object(fields) if !fields.is_empty() => {
             out.push('\n');
-            object(value, depth + 1, out);
+            write_object(value, depth + 1, out);
         }
         Value::Array(list) if !list.is_empty() => {
             out.push('\n');
-            array(list, depth, out);
+            write_array(list, depth, out);
         }
         other => {
             out.push(' ');
@@ -65,13 +64,13 @@ fn nested(value: &Value, depth: usize, out: &mut String) {
 
 fn scalar(value: &Value) -> String {
     match value {
-        Value::String(string) => text(string),
+        Value::String(string) => quote_if_needed(string),
         // Empty lists and objects, numbers, booleans, null, and lists within lists.
         other => other.to_string(),
     }
 }
 
-fn text(string: &str) -> String {
+fn quote_if_needed(string: &str) -> String {
     let word = |c: char| c.is_ascii_alphanumeric() || "_-./ ".contains(c);
     let plain = string.starts_with(|c: char| c.is_ascii_alphabetic())
         && string.chars().all(word)

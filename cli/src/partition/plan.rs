@@ -1,51 +1,53 @@
-//! Which replicas go where, so that brokers hold and lead about the same.
+//! Plans reassignments that balance replicas and preferred leaders, for `partition rebalance` and `broker
+//! remove`.
 //!
-//! Owns: the plans of `partition rebalance` and `broker remove`. Never: asks a broker or carries out a plan.
-//! Invariant: a plan keeps every partition's number of replicas, and no broker holds one twice.
+//! This module neither contacts a broker nor executes a plan.
+//! Invariant: a plan keeps every partition's replication factor, and gives no broker two replicas of a
+//! partition.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use ottla_client::metadata::{BrokerView, ClusterView, TopicView};
 use ottla_client::offsets::Partition;
 
-/// One partition's way.
+/// The old and new replicas of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Step {
+pub(crate) struct Reassignment {
     pub(crate) partition: Partition,
     pub(crate) from: Vec<i32>,
     pub(crate) to: Vec<i32>,
 }
 
-/// Bytes of partitions, where they are known.
-pub(crate) type Sizes = BTreeMap<Partition, i64>;
+/// Partition sizes in bytes, where known.
+pub(crate) type PartitionSizes = BTreeMap<Partition, i64>;
 
-/// What a partition costs a broker however little is in it.
+/// The fixed cost of a partition on a broker, in bytes, even if it is empty.
 const PARTITION_COST: u64 = 1 << 20;
 
-fn cost(sizes: &Sizes, partition: &Partition) -> u64 {
+fn cost(sizes: &PartitionSizes, partition: &Partition) -> u64 {
     let bytes = sizes.get(partition).copied().unwrap_or_default();
     PARTITION_COST + u64::try_from(bytes).unwrap_or_default()
 }
 
-/// What brokers carry, of those that may hold replicas, and their racks.
-struct Load {
-    carried: BTreeMap<i32, u64>,
+/// The load of each broker that may hold replicas, and the brokers' racks.
+struct BrokerLoads {
+    by_broker: BTreeMap<i32, u64>,
     racks: BTreeMap<i32, String>,
 }
 
-impl Load {
-    fn of(view: &ClusterView, sizes: &Sizes, excluded: &[i32]) -> Self {
+impl BrokerLoads {
+    fn new(view: &ClusterView, sizes: &PartitionSizes, excluded: &[i32]) -> Self {
         let usable = view.brokers.iter().filter(|broker| !excluded.contains(&broker.id));
-        let mut carried: BTreeMap<i32, u64> = usable.map(|broker| (broker.id, 0)).collect();
+        let mut by_broker: BTreeMap<i32, u64> = usable.map(|broker| (broker.id, 0)).collect();
         for (partition, replicas) in partitions(&view.topics) {
             for replica in replicas {
-                if let Some(load) = carried.get_mut(&replica) {
+                if let Some(load) = by_broker.get_mut(&replica) {
                     *load += cost(sizes, &partition);
                 }
             }
         }
         let rack = |of: &BrokerView| Some((of.id, of.rack.clone()?));
-        Self { carried, racks: view.brokers.iter().filter_map(rack).collect() }
+        Self { by_broker, racks: view.brokers.iter().filter_map(rack).collect() }
     }
 
     /// Whether `id` shares its rack with one of `others`.
@@ -54,24 +56,24 @@ impl Load {
         rack.is_some() && others.iter().any(|of| *of != id && self.racks.get(of) == rack)
     }
 
-    /// The broker to take the place of `leaves` among `replicas`: in a rack without one of the others if
-    /// there is such a broker, and the one that carries least of those.
-    fn heir(&self, leaves: i32, replicas: &[i32]) -> Option<i32> {
-        let others: Vec<i32> = replicas.iter().copied().filter(|id| *id != leaves).collect();
-        let free = self.carried.iter().filter(|(id, _)| !replicas.contains(id));
+    /// Picks the broker that replaces `leaving` in `replicas`. It prefers a rack that has none of the other
+    /// replicas, and then the lowest load.
+    fn replacement(&self, leaving: i32, replicas: &[i32]) -> Option<i32> {
+        let others: Vec<i32> = replicas.iter().copied().filter(|id| *id != leaving).collect();
+        let free = self.by_broker.iter().filter(|(id, _)| !replicas.contains(id));
         free.min_by_key(|(id, load)| (self.shares_rack(**id, &others), **load, **id))
             .map(|(id, _)| *id)
     }
 
-    fn carries(&self, id: i32) -> u64 {
-        self.carried.get(&id).copied().unwrap_or_default()
+    fn load_of(&self, id: i32) -> u64 {
+        self.by_broker.get(&id).copied().unwrap_or_default()
     }
 
-    fn moved(&mut self, from: i32, to: i32, cost: u64) {
-        if let Some(load) = self.carried.get_mut(&from) {
+    fn record_move(&mut self, from: i32, to: i32, cost: u64) {
+        if let Some(load) = self.by_broker.get_mut(&from) {
             *load = load.saturating_sub(cost);
         }
-        *self.carried.entry(to).or_default() += cost;
+        *self.by_broker.entry(to).or_default() += cost;
     }
 }
 
@@ -84,185 +86,189 @@ fn partitions(topics: &[TopicView]) -> impl Iterator<Item = (Partition, Vec<i32>
     })
 }
 
-/// Takes every replica off `leaving`, and then evens out what brokers carry and what they are to lead, with
-/// at most `moves_max` partitions touched. No plan puts more replicas of a partition into one rack than there
-/// were.
+/// Moves every replica off `leaving`, then balances load and preferred leaders. At most `max_moves`
+/// partitions change. No plan puts more replicas of a partition into one rack than there were.
 pub(crate) fn rebalance(
     view: &ClusterView,
-    sizes: &Sizes,
+    sizes: &PartitionSizes,
     leaving: &[i32],
-    moves_max: usize,
-) -> Vec<Step> {
-    let mut load = Load::of(view, sizes, leaving);
-    let mut steps: BTreeMap<Partition, Step> = BTreeMap::new();
+    max_moves: usize,
+) -> Vec<Reassignment> {
+    let mut load = BrokerLoads::new(view, sizes, leaving);
+    let mut steps: BTreeMap<Partition, Reassignment> = BTreeMap::new();
     for (partition, replicas) in partitions(&view.topics) {
-        if steps.len() >= moves_max {
+        if steps.len() >= max_moves {
             break;
         }
         let mut to = replicas.clone();
-        for at in 0..to.len() {
-            if !leaving.contains(&to[at]) {
+        for index in 0..to.len() {
+            if !leaving.contains(&to[index]) {
                 continue;
             }
-            let Some(heir) = load.heir(to[at], &to) else { continue };
-            load.moved(to[at], heir, cost(sizes, &partition));
-            to[at] = heir;
+            let Some(target) = load.replacement(to[index], &to) else { continue };
+            load.record_move(to[index], target, cost(sizes, &partition));
+            to[index] = target;
         }
         if to != replicas {
-            steps.insert(partition.clone(), Step { partition, from: replicas, to });
+            steps.insert(partition.clone(), Reassignment { partition, from: replicas, to });
         }
     }
-    even_out(view, sizes, &mut load, (&mut steps, moves_max));
-    spread_first(view, &load, (&mut steps, moves_max));
+    balance_replicas(view, sizes, &mut load, (&mut steps, max_moves));
+    balance_leaders(view, &load, (&mut steps, max_moves));
     steps.into_values().filter(|step| step.from != step.to).collect()
 }
 
-/// Puts other replicas first until no broker is to lead two partitions more than another could lead instead.
-/// Nothing is copied for that.
-fn spread_first(
+/// Reorders replicas until no broker is the preferred leader of two more partitions than a broker that could
+/// take one over. This copies no data.
+fn balance_leaders(
     view: &ClusterView,
-    load: &Load,
-    (steps, moves_max): (&mut BTreeMap<Partition, Step>, usize),
+    load: &BrokerLoads,
+    (steps, max_moves): (&mut BTreeMap<Partition, Reassignment>, usize),
 ) {
-    let mut all: Vec<Step> = partitions(&view.topics)
+    let mut all: Vec<Reassignment> = partitions(&view.topics)
         .map(|(partition, from)| {
             let known = steps.get(&partition).cloned();
-            known.unwrap_or_else(|| Step { partition, to: from.clone(), from })
+            known.unwrap_or_else(|| Reassignment { partition, to: from.clone(), from })
         })
         .collect();
-    while let Some(way) = relief(&all, load) {
-        let new = way.iter().filter(|(at, _)| !steps.contains_key(&all[*at].partition)).count();
-        if steps.len() + new > moves_max {
+    while let Some(path) = find_leader_path(&all, load) {
+        let new =
+            path.iter().filter(|(index, _)| !steps.contains_key(&all[*index].partition)).count();
+        if steps.len() + new > max_moves {
             return;
         }
-        for (at, heir) in way {
-            let step = &mut all[at];
-            if let Some(place) = step.to.iter().position(|id| *id == heir) {
-                step.to.swap(0, place);
+        for (index, target) in path {
+            let step = &mut all[index];
+            if let Some(position) = step.to.iter().position(|id| *id == target) {
+                step.to.swap(0, position);
             }
             steps.insert(step.partition.clone(), step.clone());
         }
     }
 }
 
-/// The shortest way to take one partition from a broker that is to lead many and to give one to another that
-/// is to lead at least two less: partitions, each with the replica to put first instead. Where the two share
-/// no partition, those between them pass theirs on.
-fn relief(all: &[Step], load: &Load) -> Option<Vec<(usize, i32)>> {
-    let mut leads: BTreeMap<i32, usize> = load.carried.keys().map(|id| (*id, 0)).collect();
-    // From a broker to those that could lead one of its partitions, rather one that the plan touches already.
-    let mut heirs: BTreeMap<i32, BTreeMap<i32, usize>> = BTreeMap::new();
+/// Finds the shortest path that moves one preferred leadership to a broker with at least two fewer. Returns
+/// the partitions, each with its new preferred leader. If the two brokers share no partition, the path goes
+/// through intermediate brokers.
+fn find_leader_path(all: &[Reassignment], load: &BrokerLoads) -> Option<Vec<(usize, i32)>> {
+    let mut leader_counts: BTreeMap<i32, usize> =
+        load.by_broker.keys().map(|id| (*id, 0)).collect();
+    // Maps each broker to the brokers that could lead one of its partitions, preferring partitions that the
+    // plan already changes.
+    let mut candidates: BTreeMap<i32, BTreeMap<i32, usize>> = BTreeMap::new();
     let (touched, others): (Vec<_>, Vec<_>) =
         all.iter().enumerate().partition(|(_, step)| step.from != step.to);
-    for (at, step) in touched.into_iter().chain(others) {
+    for (index, step) in touched.into_iter().chain(others) {
         let Some((first, rest)) = step.to.split_first() else { continue };
-        leads.entry(*first).and_modify(|count| *count += 1);
-        for heir in rest.iter().filter(|id| load.carried.contains_key(id)) {
-            heirs.entry(*first).or_default().entry(*heir).or_insert(at);
+        leader_counts.entry(*first).and_modify(|count| *count += 1);
+        for target in rest.iter().filter(|id| load.by_broker.contains_key(id)) {
+            candidates.entry(*first).or_default().entry(*target).or_insert(index);
         }
     }
-    let ways = leads.iter().filter_map(|(from, most)| {
+    let paths = leader_counts.iter().filter_map(|(from, source_count)| {
         let mut reached: BTreeMap<i32, Vec<(usize, i32)>> = BTreeMap::from([(*from, Vec::new())]);
-        let mut next = VecDeque::from([*from]);
-        while let Some(broker) = next.pop_front() {
-            let way = reached.get(&broker).cloned().unwrap_or_default();
-            if leads.get(&broker).is_some_and(|count| count + 2 <= *most) {
-                return Some(way);
+        let mut queue = VecDeque::from([*from]);
+        while let Some(broker) = queue.pop_front() {
+            let path = reached.get(&broker).cloned().unwrap_or_default();
+            if leader_counts.get(&broker).is_some_and(|count| count + 2 <= *source_count) {
+                return Some(path);
             }
-            for (heir, at) in heirs.get(&broker).into_iter().flatten() {
-                if !reached.contains_key(heir) {
-                    reached.insert(*heir, [way.as_slice(), &[(*at, *heir)]].concat());
-                    next.push_back(*heir);
+            for (target, index) in candidates.get(&broker).into_iter().flatten() {
+                if !reached.contains_key(target) {
+                    reached.insert(*target, [path.as_slice(), &[(*index, *target)]].concat());
+                    queue.push_back(*target);
                 }
             }
         }
         None
     });
-    ways.min_by_key(Vec::len)
+    paths.min_by_key(Vec::len)
 }
 
-/// Moves replicas from brokers that carry more to those that carry less, the largest first, while that
-/// makes the heavier of the two lighter.
-fn even_out(
+/// Moves replicas, largest first, from more loaded to less loaded brokers, as long as a move lowers the
+/// higher of the two loads.
+fn balance_replicas(
     view: &ClusterView,
-    sizes: &Sizes,
-    load: &mut Load,
-    (steps, moves_max): (&mut BTreeMap<Partition, Step>, usize),
+    sizes: &PartitionSizes,
+    load: &mut BrokerLoads,
+    (steps, max_moves): (&mut BTreeMap<Partition, Reassignment>, usize),
 ) {
     let mut all: Vec<(Partition, Vec<i32>)> = partitions(&view.topics).collect();
     all.sort_by_key(|(partition, _)| std::cmp::Reverse(cost(sizes, partition)));
     for (partition, replicas) in all {
         let known = steps.get(&partition).map(|step| step.to.clone());
-        if known.is_none() && steps.len() >= moves_max {
+        if known.is_none() && steps.len() >= max_moves {
             continue;
         }
         let mut to = known.unwrap_or_else(|| replicas.clone());
-        let Some(heaviest) = to.iter().copied().max_by_key(|id| load.carries(*id)) else {
+        let Some(heaviest) = to.iter().copied().max_by_key(|id| load.load_of(*id)) else {
             continue;
         };
-        let Some(heir) = load.heir(heaviest, &to) else { continue };
+        let Some(target) = load.replacement(heaviest, &to) else { continue };
         let cost = cost(sizes, &partition);
-        let crowds = load.shares_rack(heir, &to) && !load.shares_rack(heaviest, &to);
-        let crowds = crowds && load.racks.get(&heir) != load.racks.get(&heaviest);
-        if crowds || load.carries(heir) + cost >= load.carries(heaviest) {
+        let adds_rack_conflict = load.shares_rack(target, &to) && !load.shares_rack(heaviest, &to);
+        let adds_rack_conflict =
+            adds_rack_conflict && load.racks.get(&target) != load.racks.get(&heaviest);
+        if adds_rack_conflict || load.load_of(target) + cost >= load.load_of(heaviest) {
             continue;
         }
-        load.moved(heaviest, heir, cost);
-        to.iter_mut().filter(|id| **id == heaviest).for_each(|id| *id = heir);
-        steps.insert(partition.clone(), Step { partition, from: replicas, to });
+        load.record_move(heaviest, target, cost);
+        to.iter_mut().filter(|id| **id == heaviest).for_each(|id| *id = target);
+        steps.insert(partition.clone(), Reassignment { partition, from: replicas, to });
     }
 }
 
-/// Bytes that a step copies to brokers that have none of it, where they are known.
-pub(crate) fn copied(step: &Step, sizes: &Sizes) -> Option<i64> {
+/// The bytes that a reassignment copies to new replicas, if the size is known.
+pub(crate) fn bytes_to_copy(step: &Reassignment, sizes: &PartitionSizes) -> Option<i64> {
     let new = step.to.iter().filter(|id| !step.from.contains(id)).count();
     let bytes = if new == 0 { Some(&0) } else { sizes.get(&step.partition) };
     bytes.map(|bytes| bytes.saturating_mul(i64::try_from(new).unwrap_or(i64::MAX)))
 }
 
-/// What a broker has of the cluster.
+/// A broker's part of the cluster's data and preferred leaderships.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Share {
+pub(crate) struct BrokerUsage {
     pub(crate) bytes: i64,
-    /// Partitions whose first replica it has.
-    pub(crate) first: usize,
+    /// The number of partitions whose preferred leader is this broker.
+    pub(crate) preferred_leaders: usize,
 }
 
-/// What each broker has before and after a plan.
-pub(crate) fn shares(
+/// Each broker's usage before and after a plan.
+pub(crate) fn broker_usage(
     view: &ClusterView,
-    sizes: &Sizes,
-    steps: &[Step],
-) -> BTreeMap<i32, (Share, Share)> {
-    let mut shares: BTreeMap<i32, (Share, Share)> =
+    sizes: &PartitionSizes,
+    steps: &[Reassignment],
+) -> BTreeMap<i32, (BrokerUsage, BrokerUsage)> {
+    let mut usages: BTreeMap<i32, (BrokerUsage, BrokerUsage)> =
         view.brokers.iter().map(|broker| (broker.id, Default::default())).collect();
-    let steps: BTreeMap<&Partition, &Step> =
+    let steps: BTreeMap<&Partition, &Reassignment> =
         steps.iter().map(|step| (&step.partition, step)).collect();
     for (partition, replicas) in partitions(&view.topics) {
         let bytes = sizes.get(&partition).copied().unwrap_or_default();
-        let add = |share: &mut Share, place: usize| {
-            share.bytes += bytes;
-            share.first += usize::from(place == 0);
+        let add = |usage: &mut BrokerUsage, position: usize| {
+            usage.bytes += bytes;
+            usage.preferred_leaders += usize::from(position == 0);
         };
-        for (place, id) in replicas.iter().enumerate() {
-            add(&mut shares.entry(*id).or_default().0, place);
+        for (position, id) in replicas.iter().enumerate() {
+            add(&mut usages.entry(*id).or_default().0, position);
         }
         let after = steps.get(&partition).map_or(&replicas, |step| &step.to);
-        for (place, id) in after.iter().enumerate() {
-            add(&mut shares.entry(*id).or_default().1, place);
+        for (position, id) in after.iter().enumerate() {
+            add(&mut usages.entry(*id).or_default().1, position);
         }
     }
-    shares
+    usages
 }
 
-/// Puts `broker` last among the replicas of what it should lead, so that another one is preferred.
-pub(crate) fn demote(view: &ClusterView, broker: i32) -> Vec<Step> {
+/// Moves `broker` to the end of each replica list that it heads, so that another replica is the preferred
+/// leader.
+pub(crate) fn demote(view: &ClusterView, broker: i32) -> Vec<Reassignment> {
     let first = |replicas: &Vec<i32>| replicas.first() == Some(&broker) && replicas.len() > 1;
     let led = partitions(&view.topics).filter(|(_, replicas)| first(replicas));
     led.map(|(partition, from)| {
         let mut to = from.clone();
         to.rotate_left(1);
-        Step { partition, from, to }
+        Reassignment { partition, from, to }
     })
     .collect()
 }
@@ -290,32 +296,32 @@ mod tests {
         }
     }
 
-    fn targets(steps: &[Step]) -> Vec<(i32, Vec<i32>)> {
+    fn targets(steps: &[Reassignment]) -> Vec<(i32, Vec<i32>)> {
         steps.iter().map(|step| (step.partition.1, step.to.clone())).collect()
     }
 
     #[test]
     fn a_new_broker_gets_its_share() {
         let view = view(&[1, 2, 3, 4], &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2], &[1, 3, 2]]);
-        let steps = rebalance(&view, &Sizes::new(), &[], usize::MAX);
+        let steps = rebalance(&view, &PartitionSizes::new(), &[], usize::MAX);
         assert_eq!(steps.len(), 3, "{steps:?}");
         assert!(steps.iter().all(|step| step.to.contains(&4)));
-        assert_eq!(rebalance(&view, &Sizes::new(), &[], 1).len(), 1);
+        assert_eq!(rebalance(&view, &PartitionSizes::new(), &[], 1).len(), 1);
     }
 
     #[test]
     fn bytes_count_more_than_replicas() {
         let mut view = view(&[1, 2], &[&[1], &[1], &[2], &[2]]);
-        let sizes: Sizes = [(0, 900 << 20), (1, 500 << 20), (2, 1 << 20), (3, 1 << 20)]
+        let sizes: PartitionSizes = [(0, 900 << 20), (1, 500 << 20), (2, 1 << 20), (3, 1 << 20)]
             .map(|(index, bytes)| (("t".to_owned(), index), bytes))
             .into();
         let steps = rebalance(&view, &sizes, &[], usize::MAX);
         assert_eq!(targets(&steps)[0], (0, vec![2]), "the largest, {steps:?}");
-        assert_eq!(copied(&steps[0], &sizes), Some(900 << 20));
-        assert_eq!(copied(&steps[0], &Sizes::new()), None);
-        let shares = shares(&view, &sizes, &steps);
-        assert_eq!(shares[&1].0, Share { bytes: 1400 << 20, first: 2 });
-        assert!(shares[&1].1.bytes.abs_diff(shares[&2].1.bytes) < 500 << 20, "{shares:?}");
+        assert_eq!(bytes_to_copy(&steps[0], &sizes), Some(900 << 20));
+        assert_eq!(bytes_to_copy(&steps[0], &PartitionSizes::new()), None);
+        let usages = broker_usage(&view, &sizes, &steps);
+        assert_eq!(usages[&1].0, BrokerUsage { bytes: 1400 << 20, preferred_leaders: 2 });
+        assert!(usages[&1].1.bytes.abs_diff(usages[&2].1.bytes) < 500 << 20, "{usages:?}");
         view.topics.clear();
         assert_eq!(rebalance(&view, &sizes, &[], usize::MAX), []);
     }
@@ -326,29 +332,33 @@ mod tests {
         for (broker, rack) in view.brokers.iter_mut().zip(["a", "a", "b", "b"]) {
             broker.rack = Some(rack.to_owned());
         }
-        let steps = rebalance(&view, &Sizes::new(), &[], usize::MAX);
+        let steps = rebalance(&view, &PartitionSizes::new(), &[], usize::MAX);
         assert!(!steps.is_empty());
         for step in &steps {
             let of_a = step.to.iter().filter(|id| **id <= 2).count();
             assert_eq!(of_a, 1, "{steps:?}");
         }
-        let steps = rebalance(&view, &Sizes::new(), &[3], usize::MAX);
+        let steps = rebalance(&view, &PartitionSizes::new(), &[3], usize::MAX);
         assert!(steps.iter().all(|step| step.to.contains(&4)), "the same rack: {steps:?}");
     }
 
     #[test]
-    fn what_is_even_stays() {
+    fn a_balanced_cluster_is_unchanged() {
         let view = view(&[1, 2, 3], &[&[1, 2], &[2, 3], &[3, 1]]);
-        assert_eq!(rebalance(&view, &Sizes::new(), &[], usize::MAX), []);
+        assert_eq!(rebalance(&view, &PartitionSizes::new(), &[], usize::MAX), []);
     }
 
     #[test]
-    fn a_broker_that_leaves_keeps_nothing() {
+    fn an_excluded_broker_keeps_no_replicas() {
         let view = view(&[1, 2, 3], &[&[1, 2], &[2, 3], &[3, 1]]);
-        let steps = rebalance(&view, &Sizes::new(), &[3], usize::MAX);
+        let steps = rebalance(&view, &PartitionSizes::new(), &[3], usize::MAX);
         assert_eq!(targets(&steps), [(1, vec![2, 1]), (2, vec![2, 1])]);
         let full = self::view(&[1, 2], &[&[1, 2]]);
-        assert_eq!(rebalance(&full, &Sizes::new(), &[2], usize::MAX), [], "nobody can take it");
+        assert_eq!(
+            rebalance(&full, &PartitionSizes::new(), &[2], usize::MAX),
+            [],
+            "nobody can take it"
+        );
     }
 
     #[test]
@@ -356,23 +366,23 @@ mod tests {
         let even = view(&[1, 2, 3], &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]);
         let drained = view(&[1, 2, 3], &[&[2, 3, 1], &[2, 3, 1], &[3, 1, 2]]);
         assert_eq!(targets(&demote(&even, 1)), [(0, vec![2, 3, 1])]);
-        let steps = rebalance(&drained, &Sizes::new(), &[], usize::MAX);
+        let steps = rebalance(&drained, &PartitionSizes::new(), &[], usize::MAX);
         assert_eq!(targets(&steps), [(0, vec![1, 3, 2])]);
-        assert_eq!(copied(&steps[0], &Sizes::new()), Some(0));
-        assert_eq!(rebalance(&drained, &Sizes::new(), &[], 0), []);
+        assert_eq!(bytes_to_copy(&steps[0], &PartitionSizes::new()), Some(0));
+        assert_eq!(rebalance(&drained, &PartitionSizes::new(), &[], 0), []);
     }
 
     #[test]
-    fn brokers_between_two_pass_partitions_on() {
+    fn leadership_moves_through_intermediate_brokers() {
         let relief = |replicas: &[&[i32]]| {
             let view = view(&[1, 2, 3], replicas);
-            let stay = |(partition, from): (Partition, Vec<i32>)| Step {
+            let stay = |(partition, from): (Partition, Vec<i32>)| Reassignment {
                 partition,
                 to: from.clone(),
                 from,
             };
-            let all: Vec<Step> = partitions(&view.topics).map(stay).collect();
-            super::relief(&all, &Load::of(&view, &Sizes::new(), &[]))
+            let all: Vec<Reassignment> = partitions(&view.topics).map(stay).collect();
+            super::find_leader_path(&all, &BrokerLoads::new(&view, &PartitionSizes::new(), &[]))
         };
         assert_eq!(relief(&[&[1, 2], &[1, 2], &[2, 3]]), Some(vec![(0, 2), (2, 3)]));
         assert_eq!(relief(&[&[1, 2], &[1, 2], &[2, 3], &[2, 3]]), Some(vec![(2, 3)]), "shorter");
@@ -381,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drained_broker_is_nobodys_first_choice() {
+    fn a_drained_broker_is_not_a_preferred_leader() {
         let view = view(&[1, 2], &[&[1, 2], &[2, 1], &[1]]);
         assert_eq!(targets(&demote(&view, 1)), [(0, vec![2, 1])]);
     }

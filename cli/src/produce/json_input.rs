@@ -1,7 +1,8 @@
-//! The lines of stdin as JSON records.
+//! Assembles the lines of stdin into JSON records.
 //!
-//! Owns: records that span several lines, as `rpk topic consume` and `jq` print them, and warning only once
-//! of each doubt. Never: knows the fields of a record. Invariant: an unfinished record is an error.
+//! It handles records that span several lines, as `rpk topic consume` and `jq` print them, and prints each
+//! warning only once. `record/parse.rs` parses the fields.
+//! Invariant: an unfinished record is an error.
 
 use crate::context::warn;
 use crate::failure::Failure;
@@ -14,19 +15,19 @@ const RECORD_BYTES_MAX: usize = 512 << 20;
 #[derive(Debug, Default)]
 pub(super) struct JsonInput {
     /// The first line's number and the text so far of a record whose first line is `{` alone.
-    open: Option<(u64, Vec<u8>)>,
+    partial: Option<(u64, Vec<u8>)>,
     warned: Vec<&'static str>,
 }
 
 impl JsonInput {
     /// Takes the next line; returns the record that it completes.
     pub(super) fn push(&mut self, line: &[u8], number: u64) -> Result<Option<JsonRecord>, Failure> {
-        // Files that were joined with `cat` have a mark each.
+        // Files that were joined with `cat` can each have a byte order mark.
         let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii_end();
-        let (number, parsed) = match self.open.take() {
+        let (number, parsed) = match self.partial.take() {
             None if line.is_empty() => return Ok(None),
             None if line == b"{" => {
-                self.open = Some((number, line.to_vec()));
+                self.partial = Some((number, line.to_vec()));
                 return Ok(None);
             }
             None => (number, parse(line)),
@@ -34,13 +35,13 @@ impl JsonInput {
                 text.push(b'\n');
                 text.extend_from_slice(line);
                 if !line.starts_with(b"}") && text.len() <= RECORD_BYTES_MAX {
-                    self.open = Some((first, text));
+                    self.partial = Some((first, text));
                     return Ok(None);
                 }
                 (first, parse(&text))
             }
         };
-        let record = parsed.map_err(|error| refused(number, &error))?;
+        let record = parsed.map_err(|error| invalid_line(number, &error))?;
         if let Some(warning) = record.warning.filter(|warning| !self.warned.contains(warning)) {
             self.warned.push(warning);
             warn(&format!("line {number} of stdin: {warning}"));
@@ -48,14 +49,14 @@ impl JsonInput {
         Ok(Some(record))
     }
 
-    /// At the end of stdin.
+    /// Called at EOF. Fails if a record is unfinished.
     pub(super) fn finish(self) -> Result<(), Failure> {
         let cause = "the record that starts here does not end with a line `}`";
-        self.open.map_or(Ok(()), |(number, _)| Err(refused(number, cause)))
+        self.partial.map_or(Ok(()), |(number, _)| Err(invalid_line(number, cause)))
     }
 }
 
-fn refused(number: u64, cause: &str) -> Failure {
+fn invalid_line(number: u64, cause: &str) -> Failure {
     Failure::usage(format!("line {number} of stdin: {cause}"))
         .fix("--input lines takes lines as they are")
 }

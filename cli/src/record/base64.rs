@@ -1,6 +1,6 @@
-//! Base64 and hexadecimal of bytes that are no text.
+//! Base64 and hexadecimal encoding and decoding of binary data. The encoding is never guessed.
 //!
-//! Owns: both alphabets, encoding and decoding. Never: guesses. Invariant: decode(encode(x)) = x.
+//! Invariant: decode(encode(x)) = x.
 
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 

@@ -1,7 +1,7 @@
-//! Which program wrote a JSON record, and what its output cannot hold.
+//! Detects which tool wrote a JSON record, and whether that tool lost data.
 //!
-//! Owns: telling `kcat -J`, `rpk topic consume` and the web console of release 0.1.0 from Ottla's own format,
-//! by the names and the order of the fields. Never: parses JSON.
+//! The names and order of the fields distinguish `kcat -J`, `rpk topic consume` and the web console of
+//! release 0.1.0 from Ottla's own format. This module does not parse JSON.
 
 /// The format of one JSON record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,13 +16,13 @@ pub(super) enum Dialect {
     Console,
 }
 
-/// What the console's "Save" kept of a record's headers: their number, and the bytes of a text or binary value.
+/// The limits of the console's "Save" on headers: their number, and the size of a text or binary value.
 const CONSOLE_HEADERS: usize = 50;
 const CONSOLE_TEXT: std::ops::RangeInclusive<usize> = 509..=512;
 const CONSOLE_BINARY: usize = 128;
 
 impl Dialect {
-    pub(super) fn of(fields: &[&str]) -> Self {
+    pub(super) fn detect(fields: &[&str]) -> Self {
         let has = |name: &str| fields.contains(&name);
         match fields {
             _ if has("payload") && has("offset") && !has("value") => Self::Kcat,
@@ -32,8 +32,8 @@ impl Dialect {
         }
     }
 
-    /// Why a record with a field that no producer can set is refused.
-    pub(super) fn unknown_field(self, name: &str) -> String {
+    /// The error message for a field that a producer cannot set.
+    pub(super) fn unknown_field_error(self, name: &str) -> String {
         match (self, name) {
             (Self::Kcat, "key_schema_id" | "value_schema_id" | "key_error" | "payload_error") => {
                 "kcat has decoded this record, so its bytes are lost: run `kcat -J` without -s"
@@ -52,8 +52,8 @@ pub(super) fn rpk_lost_bytes(line: &str) -> bool {
     line.contains("\\ufffd") && line.replace("\\\\", "").contains("\\ufffd")
 }
 
-/// Whether these header values reach one of the limits at which the console cut them without a mark.
-pub(super) fn console_may_have_cut(values: &[Option<&[u8]>]) -> bool {
+/// Whether these header values reach one of the limits at which the console silently truncated them.
+pub(super) fn console_may_have_truncated(values: &[Option<&[u8]>]) -> bool {
     let is_full = |value: &[u8]| {
         let is_text = std::str::from_utf8(value).is_ok_and(|text| !text.contains('\0'));
         if is_text { CONSOLE_TEXT.contains(&value.len()) } else { value.len() == CONSOLE_BINARY }

@@ -1,6 +1,7 @@
-//! Which records a consumer shows: globs over key, value and headers.
+//! Filters consumed records by globs on key, value and headers.
 //!
-//! Owns: the conjunction of filters. Never: changes positions. Invariant: a null never matches.
+//! A record must match all filters. Filtering does not affect the consumer's position.
+//! Invariant: a null never matches.
 
 use ottla_client::records::RecordView;
 
@@ -10,13 +11,13 @@ use crate::glob::Glob;
 pub(crate) struct RecordFilter {
     pub(crate) key: Option<Glob>,
     pub(crate) value: Option<Glob>,
-    /// Name and pattern; every one must be met by some header.
+    /// Pairs of header name and pattern. Each pair must match at least one header.
     pub(crate) headers: Vec<(String, Glob)>,
 }
 
 impl RecordFilter {
-    /// Reads `NAME=GLOB`.
-    pub(crate) fn header(text: &str) -> Result<(String, Glob), String> {
+    /// Parses `NAME=GLOB`.
+    pub(crate) fn parse_header(text: &str) -> Result<(String, Glob), String> {
         match text.split_once('=') {
             Some((name, glob)) if !name.is_empty() => Ok((name.to_owned(), Glob::new(glob))),
             _ => Err(format!("\"{text}\" is no header filter: write NAME=GLOB")),
@@ -24,12 +25,12 @@ impl RecordFilter {
     }
 
     pub(crate) fn accepts(&self, record: &RecordView<'_>) -> bool {
-        let meets = |glob: &Option<Glob>, value: Option<&[u8]>| match glob {
+        let is_match = |glob: &Option<Glob>, value: Option<&[u8]>| match glob {
             None => true,
             Some(glob) => value.is_some_and(|value| glob.matches(value)),
         };
-        meets(&self.key, record.key)
-            && meets(&self.value, record.value)
+        is_match(&self.key, record.key)
+            && is_match(&self.value, record.value)
             && self.headers.iter().all(|(name, glob)| {
                 record.headers.iter().any(|(key, value)| {
                     *key == name.as_bytes() && value.is_some_and(|value| glob.matches(value))
@@ -51,7 +52,7 @@ mod tests {
             ..RecordView::default()
         };
         let with_header = |text: &str| RecordFilter {
-            headers: vec![RecordFilter::header(text).expect("a filter")],
+            headers: vec![RecordFilter::parse_header(text).expect("a filter")],
             ..RecordFilter::default()
         };
         let key = RecordFilter { key: Some(Glob::new("user-*")), ..RecordFilter::default() };
@@ -61,6 +62,6 @@ mod tests {
         assert!(!with_header("kind=view").accepts(&record));
         let both = RecordFilter { value: Some(Glob::new("*")), ..key };
         assert!(!both.accepts(&record), "a null value has nothing to match");
-        assert!(RecordFilter::header("kind").is_err());
+        assert!(RecordFilter::parse_header("kind").is_err());
     }
 }

@@ -1,7 +1,7 @@
-//! The `-f` language: `%t %p %o %k %v %h %d`, sizes, modifiers and escapes.
+//! The record format strings of `-f`: `%t %p %o %k %v %h %d`, sizes, modifiers and escapes.
 //!
-//! Owns: parsing a format once and writing records by it. Never: allocates per record for plain
-//! pieces. Invariant: everything that is not a token is written as it stands.
+//! A format is parsed once. Writing plain tokens does not allocate per record.
+//! Invariant: text that is not a token is written literally.
 
 use std::io::{self, Write};
 
@@ -10,14 +10,14 @@ use ottla_client::records::RecordView;
 use super::{base64, json};
 use crate::{escape, units};
 
-/// The tokens, for help and error texts; `; ` parts what help has on lines of their own.
+/// The list of tokens for help and error texts. In the help, each `; ` becomes a line break.
 const TOKENS: &str = "%t topic, %p partition, %o offset, %d time, %k key, %v value, %h headers; \
     %K key size, %s value size, %H number of headers, %% a percent sign; \
     {hex}, {base64} or {json} after %k %v %h, {iso} after %d; \
     %h{FORMAT} writes each header, with its own %k and %v: %h{%k=%v }; \
     \\n \\t \\r \\0 \\\\ \\xNN";
 
-/// What stands below the help of a command with `-f`.
+/// The text after the help of a command that has `-f`.
 pub(crate) fn help() -> String {
     format!("Record formats:\n  {}", TOKENS.replace("; ", "\n  "))
 }
@@ -34,14 +34,14 @@ enum Encoding {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Piece {
+enum Token {
     Literal(Vec<u8>),
     Topic,
     Partition,
     Offset,
     Key(Encoding),
     Value(Encoding),
-    /// How the names and how the values are written.
+    /// The encodings of the header names and of the header values.
     Headers(Encoding, Encoding),
     EachHeader(RecordFormat),
     EpochMillis,
@@ -52,11 +52,11 @@ enum Piece {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct RecordFormat(Vec<Piece>);
+pub(crate) struct RecordFormat(Vec<Token>);
 
 impl RecordFormat {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let mut pieces = Vec::new();
+        let mut tokens = Vec::new();
         let mut literal = Vec::new();
         let mut rest = text;
         while let Some(next) = rest.chars().next() {
@@ -68,22 +68,22 @@ impl RecordFormat {
                 }
                 '%' => {
                     if !literal.is_empty() {
-                        pieces.push(Piece::Literal(std::mem::take(&mut literal)));
+                        tokens.push(Token::Literal(std::mem::take(&mut literal)));
                     }
-                    pieces.push(token(&mut rest)?);
+                    tokens.push(parse_token(&mut rest)?);
                 }
-                '\\' => escape(&mut rest, &mut literal)?,
+                '\\' => parse_escape(&mut rest, &mut literal)?,
                 _ => literal.extend_from_slice(next.encode_utf8(&mut [0; 4]).as_bytes()),
             }
         }
         if !literal.is_empty() {
-            pieces.push(Piece::Literal(literal));
+            tokens.push(Token::Literal(literal));
         }
-        Ok(Self(pieces))
+        Ok(Self(tokens))
     }
 
-    /// The same with the control characters of keys, values and headers escaped where the output is a
-    /// terminal. Those in the format itself stay.
+    /// For a terminal, makes the format escape control characters in keys, values and headers. Control
+    /// characters in the format string itself are kept.
     #[must_use]
     pub(crate) fn for_output(self, is_terminal: bool) -> Self {
         if !is_terminal {
@@ -94,45 +94,45 @@ impl RecordFormat {
             Encoding::Json => Encoding::TerminalJson,
             other => other,
         };
-        let pieces = self.0.into_iter().map(|piece| match piece {
-            Piece::Key(encoding) => Piece::Key(safe(encoding)),
-            Piece::Value(encoding) => Piece::Value(safe(encoding)),
-            Piece::Headers(names, values) => Piece::Headers(safe(names), safe(values)),
-            Piece::EachHeader(format) => Piece::EachHeader(format.for_output(true)),
+        let tokens = self.0.into_iter().map(|token| match token {
+            Token::Key(encoding) => Token::Key(safe(encoding)),
+            Token::Value(encoding) => Token::Value(safe(encoding)),
+            Token::Headers(names, values) => Token::Headers(safe(names), safe(values)),
+            Token::EachHeader(format) => Token::EachHeader(format.for_output(true)),
             other => other,
         });
-        Self(pieces.collect())
+        Self(tokens.collect())
     }
 
     pub(crate) fn write(&self, record: &RecordView<'_>, out: &mut impl Write) -> io::Result<()> {
-        for piece in &self.0 {
-            match piece {
-                Piece::Literal(bytes) => out.write_all(bytes)?,
-                Piece::Topic => out.write_all(record.topic.as_bytes())?,
-                Piece::Partition => write!(out, "{}", record.partition)?,
-                Piece::Offset => write!(out, "{}", record.offset)?,
-                Piece::Key(encoding) => bytes(record.key, *encoding, out)?,
-                Piece::Value(encoding) => bytes(record.value, *encoding, out)?,
-                Piece::Headers(names, values) => headers(record, *names, *values, out)?,
-                Piece::EachHeader(format) => {
+        for token in &self.0 {
+            match token {
+                Token::Literal(bytes) => out.write_all(bytes)?,
+                Token::Topic => out.write_all(record.topic.as_bytes())?,
+                Token::Partition => write!(out, "{}", record.partition)?,
+                Token::Offset => write!(out, "{}", record.offset)?,
+                Token::Key(encoding) => write_bytes(record.key, *encoding, out)?,
+                Token::Value(encoding) => write_bytes(record.value, *encoding, out)?,
+                Token::Headers(names, values) => write_headers(record, *names, *values, out)?,
+                Token::EachHeader(format) => {
                     for (name, value) in &record.headers {
                         let (key, headers) = (Some(*name), Vec::new());
                         let header = RecordView { key, value: *value, headers, ..*record };
                         format.write(&header, out)?;
                     }
                 }
-                Piece::EpochMillis => write!(out, "{}", record.timestamp)?,
-                Piece::IsoTime => out.write_all(units::time(record.timestamp).as_bytes())?,
-                Piece::ValueSize => size(record.value, out)?,
-                Piece::KeySize => size(record.key, out)?,
-                Piece::HeaderCount => write!(out, "{}", record.headers.len())?,
+                Token::EpochMillis => write!(out, "{}", record.timestamp)?,
+                Token::IsoTime => out.write_all(units::time(record.timestamp).as_bytes())?,
+                Token::ValueSize => write_size(record.value, out)?,
+                Token::KeySize => write_size(record.key, out)?,
+                Token::HeaderCount => write!(out, "{}", record.headers.len())?,
             }
         }
         Ok(())
     }
 }
 
-fn token(rest: &mut &str) -> Result<Piece, String> {
+fn parse_token(rest: &mut &str) -> Result<Token, String> {
     let letter = rest.chars().next();
     let unknown = || match letter {
         Some(letter) => format!("%{letter} is no token of -f: {TOKENS}"),
@@ -155,28 +155,28 @@ fn token(rest: &mut &str) -> Result<Piece, String> {
         Some(other) => Err(format!("{{{other}}} is no modifier of %{letter}: {TOKENS}")),
     };
     Ok(match letter {
-        't' => Piece::Topic,
-        'p' => Piece::Partition,
-        'o' => Piece::Offset,
-        'k' => Piece::Key(encoding()?),
-        'v' => Piece::Value(encoding()?),
+        't' => Token::Topic,
+        'p' => Token::Partition,
+        'o' => Token::Offset,
+        'k' => Token::Key(encoding()?),
+        'v' => Token::Value(encoding()?),
         'h' => match modifier {
-            Some(format) if format.contains('%') => Piece::EachHeader(RecordFormat::parse(format)?),
-            _ => Piece::Headers(Encoding::Plain, encoding()?),
+            Some(format) if format.contains('%') => Token::EachHeader(RecordFormat::parse(format)?),
+            _ => Token::Headers(Encoding::Plain, encoding()?),
         },
         'd' => match modifier {
-            None => Piece::EpochMillis,
-            Some("iso") => Piece::IsoTime,
+            None => Token::EpochMillis,
+            Some("iso") => Token::IsoTime,
             Some(other) => return Err(format!("{{{other}}} is no modifier of %d: {TOKENS}")),
         },
-        's' | 'V' => Piece::ValueSize,
-        'K' => Piece::KeySize,
-        'H' => Piece::HeaderCount,
+        's' | 'V' => Token::ValueSize,
+        'K' => Token::KeySize,
+        'H' => Token::HeaderCount,
         _ => return Err(unknown()),
     })
 }
 
-/// Splits where the brace closes that was opened before `text`; `%h{%k=%v{hex}}` has two.
+/// Splits `text` at the brace that closes the one before it. Braces can nest, as in `%h{%k=%v{hex}}`.
 fn split_at_brace(text: &str) -> Option<(&str, &str)> {
     let mut open = 1;
     let end = text.find(|letter| {
@@ -186,7 +186,7 @@ fn split_at_brace(text: &str) -> Option<(&str, &str)> {
     Some((&text[..end], &text[end + 1..]))
 }
 
-fn escape(rest: &mut &str, literal: &mut Vec<u8>) -> Result<(), String> {
+fn parse_escape(rest: &mut &str, literal: &mut Vec<u8>) -> Result<(), String> {
     let letter = rest.chars().next().unwrap_or('\\');
     *rest = rest.get(letter.len_utf8()..).unwrap_or_default();
     match letter {
@@ -207,7 +207,7 @@ fn escape(rest: &mut &str, literal: &mut Vec<u8>) -> Result<(), String> {
     Ok(())
 }
 
-fn bytes(value: Option<&[u8]>, encoding: Encoding, out: &mut impl Write) -> io::Result<()> {
+fn write_bytes(value: Option<&[u8]>, encoding: Encoding, out: &mut impl Write) -> io::Result<()> {
     match (encoding, value) {
         (Encoding::Json, value) => write!(out, "{}", json::bytes(value)),
         (Encoding::TerminalJson, value) => {
@@ -221,7 +221,7 @@ fn bytes(value: Option<&[u8]>, encoding: Encoding, out: &mut impl Write) -> io::
     }
 }
 
-fn headers(
+fn write_headers(
     record: &RecordView<'_>,
     names: Encoding,
     encoding: Encoding,
@@ -237,15 +237,15 @@ fn headers(
         if index > 0 {
             out.write_all(b",")?;
         }
-        bytes(Some(key), names, out)?;
+        write_bytes(Some(key), names, out)?;
         out.write_all(b"=")?;
-        bytes(*value, encoding, out)?;
+        write_bytes(*value, encoding, out)?;
     }
     Ok(())
 }
 
-/// -1 for null, as kcat has it.
-fn size(value: Option<&[u8]>, out: &mut impl Write) -> io::Result<()> {
+/// Writes the size, or -1 for null, as kcat does.
+fn write_size(value: Option<&[u8]>, out: &mut impl Write) -> io::Result<()> {
     match value {
         Some(value) => write!(out, "{}", value.len()),
         None => out.write_all(b"-1"),
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn errors_name_the_invalid_part() {
         for (wrong, part) in [
             ("%z", "%z"),
             ("%", "ends in %"),

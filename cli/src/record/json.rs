@@ -1,7 +1,8 @@
 //! Writes records as JSON Lines, for `consume --format json` and `log export`.
 //!
-//! Owns: the fields and their order. Never: loses a byte of a key or value: what is not UTF-8 becomes
-//! `{"base64": "..."}`. Invariant: [`super::parse`] reads the same partition, time, key, value and headers.
+//! This module defines the fields and their order. Keys and values are lossless: data that is not UTF-8
+//! becomes `{"base64": "..."}`.
+//! Invariant: [`super::parse`] reads back the same partition, timestamp, key, value and headers.
 
 use ottla_client::records::RecordView;
 use serde_json::{Value, json};
@@ -32,10 +33,10 @@ pub(crate) fn line(record: &RecordView<'_>) -> String {
     fields(record).to_string()
 }
 
-/// The same with more that is known of the record.
-pub(crate) fn line_with(record: &RecordView<'_>, more: [(&str, Option<Value>); 2]) -> String {
+/// Like `line`, with additional fields.
+pub(crate) fn line_with(record: &RecordView<'_>, extra: [(&str, Option<Value>); 2]) -> String {
     let mut fields = fields(record);
-    for (name, value) in more {
+    for (name, value) in extra {
         if let Some(value) = value {
             fields[name] = value;
         }

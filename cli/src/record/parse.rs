@@ -1,8 +1,8 @@
-//! Reads a JSON record for `produce --input json`.
+//! Parses a JSON record for `produce --input json`, in Ottla's format or another [dialect](super::dialect).
 //!
-//! Owns: the fields of Ottla's format and of the other [dialects](super::dialect). Never: reads stdin.
-//! Invariant: a record gets the bytes that its writer meant; where they are lost or ambiguous, there is an
-//! error or a warning.
+//! The caller reads stdin.
+//! Invariant: a record gets the bytes that its writer meant. If they are lost or ambiguous, there is an error
+//! or a warning.
 
 use std::fmt;
 
@@ -16,10 +16,10 @@ use super::dialect::{self, Dialect};
 const HEX_DOCUMENT: &str =
     "an object {\"hex\": …} is stored as JSON text; write binary data as {\"base64\": …}";
 const RPK_NO_VALUE: &str = "rpk writes no value for empty and null values alike; such records are stored as null (tombstones)";
-const CONSOLE_CUT: &str = "the web console that saved this file may have truncated headers; \
+const CONSOLE_TRUNCATED: &str = "the web console that saved this file may have truncated headers; \
                            `ottla consume --format json` exports them whole";
 
-/// A name with its value.
+/// A header's name and value.
 type Header = (String, Option<Vec<u8>>);
 
 /// A record to produce, read from a line.
@@ -31,13 +31,13 @@ pub(crate) struct JsonRecord {
     pub(crate) key: Option<Vec<u8>>,
     pub(crate) value: Option<Vec<u8>>,
     pub(crate) headers: Vec<Header>,
-    /// It has an offset, so a consumer wrote it.
+    /// Whether the record has an offset, which means that a consumer exported it.
     pub(crate) is_exported: bool,
     /// How the record may differ from what its writer meant.
     pub(crate) warning: Option<&'static str>,
 }
 
-/// The fields of an object in their order, each as it stands in the line, so that no number is rounded.
+/// The fields of an object in their order, each as raw JSON text, so that no number is rounded.
 struct Fields<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Fields<'de> {
@@ -63,13 +63,13 @@ impl<'de> Deserialize<'de> for Fields<'de> {
 }
 
 impl<'a> Fields<'a> {
-    /// Takes a field out; nothing where it is null. Of several the last one counts.
+    /// Removes a field and returns it; `None` if it is absent or null. Among duplicates, the last one wins.
     fn take(&mut self, name: &str) -> Option<&'a RawValue> {
         let mut found = None;
         self.0.retain(|(field, value)| {
-            let is_meant = field == name;
-            found = if is_meant { Some(*value) } else { found };
-            !is_meant
+            let is_match = field == name;
+            found = if is_match { Some(*value) } else { found };
+            !is_match
         });
         found.filter(|value| value.get() != "null")
     }
@@ -80,22 +80,23 @@ impl<'a> Fields<'a> {
 }
 
 pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, String> {
-    // kcat puts raw bytes into strings. Such a line is parsed with one character for each byte.
-    let widened: String;
-    let (text, is_widened) = match std::str::from_utf8(line) {
+    // kcat puts raw bytes into strings. Such a line is parsed as Latin-1, with one character per byte.
+    let latin1: String;
+    let (text, is_latin1) = match std::str::from_utf8(line) {
         Ok(text) => (text, false),
         Err(_) => {
-            widened = line.iter().copied().map(char::from).collect();
-            (widened.as_str(), true)
+            latin1 = line.iter().copied().map(char::from).collect();
+            (latin1.as_str(), true)
         }
     };
-    let fields: Fields<'_> = serde_json::from_str(text).map_err(|error| mistake(text, &error))?;
+    let fields: Fields<'_> =
+        serde_json::from_str(text).map_err(|error| explain_error(text, &error))?;
     let names = fields.names();
-    let dialect = Dialect::of(&names);
+    let dialect = Dialect::detect(&names);
     if names.contains(&"command") && names.contains(&"errors") {
         return Err("this is the error report of the command that wrote the input".to_owned());
     }
-    if is_widened && dialect != Dialect::Kcat {
+    if is_latin1 && dialect != Dialect::Kcat {
         return Err("not UTF-8: save it so, or write binary data as {\"base64\": …}".to_owned());
     }
     if dialect == Dialect::Rpk && dialect::rpk_lost_bytes(text) {
@@ -103,11 +104,11 @@ pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, String> {
                     `ottla consume --format json`"
             .to_owned());
     }
-    Reader { dialect, is_widened, warning: None }.record(fields)
+    Reader { dialect, is_latin1, warning: None }.record(fields)
 }
 
-/// Why a line is no record.
-fn mistake(line: &str, error: &serde_json::Error) -> String {
+/// Explains why a line is not a valid record.
+fn explain_error(line: &str, error: &serde_json::Error) -> String {
     match serde_json::from_str::<IgnoredAny>(line) {
         Ok(_) if line.trim_start().starts_with('{') => format!("not JSON: {error}"),
         Err(_) if line.contains('\0') => {
@@ -128,8 +129,8 @@ fn read<T: DeserializeOwned>(value: &RawValue) -> Option<T> {
 /// Reads the fields of one record.
 struct Reader {
     dialect: Dialect,
-    /// Each character of the line stands for one byte.
-    is_widened: bool,
+    /// Whether each character of the line represents one byte.
+    is_latin1: bool,
     warning: Option<&'static str>,
 }
 
@@ -148,8 +149,8 @@ impl Reader {
             record.partition = Some(read(partition).ok_or("\"partition\" must be a number")?);
         }
         if let Some(time) = fields.take(timestamp) {
-            let wrong = || format!("\"{timestamp}\" must be epoch milliseconds");
-            record.timestamp = Some(read(time).ok_or_else(wrong)?);
+            let invalid = || format!("\"{timestamp}\" must be epoch milliseconds");
+            record.timestamp = Some(read(time).ok_or_else(invalid)?);
         }
         record.key = self.bytes("key", fields.take("key"))?;
         record.value = self.bytes(value, fields.take(value))?;
@@ -159,17 +160,17 @@ impl Reader {
         if let Some(topic) = fields.take("topic") {
             record.topic = Some(read(topic).ok_or("\"topic\" must be a name")?);
         }
-        // What a consumer knows and a producer cannot choose.
+        // Ignore the fields that a consumer reports but a producer cannot set.
         for known in ignored {
             fields.take(known);
         }
         match fields.0.first() {
-            Some((other, _)) => Err(self.dialect.unknown_field(other)),
+            Some((other, _)) => Err(self.dialect.unknown_field_error(other)),
             None => Ok(JsonRecord { warning: self.warning, ..record }),
         }
     }
 
-    /// A list of objects with key and value, an object of values, or the list of a dialect.
+    /// Parses headers: a list of key-value objects, an object of values, or a dialect's own list.
     fn headers(&mut self, headers: &RawValue) -> Result<Vec<Header>, String> {
         let text = headers.get();
         if let Ok(list) = serde_json::from_str::<Vec<Fields<'_>>>(text) {
@@ -199,51 +200,52 @@ impl Reader {
         let each = pairs.into_iter().map(|(key, value)| self.header(read(key), Some(value)));
         let headers: Vec<Header> = each.collect::<Result<_, _>>()?;
         let values: Vec<_> = headers.iter().map(|(_, value)| value.as_deref()).collect();
-        if self.dialect == Dialect::Console && dialect::console_may_have_cut(&values) {
-            self.warning = Some(CONSOLE_CUT);
+        if self.dialect == Dialect::Console && dialect::console_may_have_truncated(&values) {
+            self.warning = Some(CONSOLE_TRUNCATED);
         }
         Ok(headers)
     }
 
     fn header(&mut self, key: Option<String>, value: Option<&RawValue>) -> Result<Header, String> {
-        let key = self.narrowed(key.ok_or("a header's key must be a string")?)?;
+        let key = self.original_bytes(key.ok_or("a header's key must be a string")?)?;
         let key = String::from_utf8(key).map_err(|_| "a header's key must be UTF-8")?;
         Ok((key, self.bytes("header value", value)?))
     }
 
-    fn bytes(&mut self, what: &str, value: Option<&RawValue>) -> Result<Option<Vec<u8>>, String> {
+    fn bytes(&mut self, field: &str, value: Option<&RawValue>) -> Result<Option<Vec<u8>>, String> {
         let Some(json) = value.map(RawValue::get).filter(|json| *json != "null") else {
             return Ok(None);
         };
         if json.starts_with('"') {
             let text = serde_json::from_str(json);
-            let text = text.map_err(|error| format!("\"{what}\" is not valid Unicode: {error}"))?;
-            return self.narrowed(text).map(Some);
+            let text =
+                text.map_err(|error| format!("\"{field}\" is not valid Unicode: {error}"))?;
+            return self.original_bytes(text).map(Some);
         }
         if let Ok(fields) = serde_json::from_str::<Fields<'_>>(json)
             && let [(name, text)] = &fields.0[..]
             && let Some(text) = read::<String>(text)
         {
-            let damaged = || format!("the {name} of \"{what}\" is damaged");
+            let invalid = || format!("the {name} of \"{field}\" is damaged");
             match (name.as_str(), self.dialect) {
-                ("base64", _) => return base64::decode(&text).map(Some).ok_or_else(damaged),
+                ("base64", _) => return base64::decode(&text).map(Some).ok_or_else(invalid),
                 ("hex", Dialect::Console) => {
-                    return base64::from_hex(&text).map(Some).ok_or_else(damaged);
+                    return base64::from_hex(&text).map(Some).ok_or_else(invalid);
                 }
-                // It may as well be somebody's document, such as a colour.
+                // It could also be a user's own JSON document, such as a colour.
                 ("hex", _) if base64::from_hex(&text).is_some() => {
                     self.warning = Some(HEX_DOCUMENT)
                 }
                 _ => {}
             }
         }
-        // A document or a number is written as it stands.
-        self.narrowed(json.to_owned()).map(Some)
+        // A JSON document or number is stored verbatim.
+        self.original_bytes(json.to_owned()).map(Some)
     }
 
-    /// The bytes that a piece of the line stands for.
-    fn narrowed(&self, text: String) -> Result<Vec<u8>, String> {
-        if !self.is_widened {
+    /// Converts text from the line back to the bytes that it represents.
+    fn original_bytes(&self, text: String) -> Result<Vec<u8>, String> {
+        if !self.is_latin1 {
             return Ok(text.into_bytes());
         }
         let bytes: Result<Vec<u8>, _> = text.chars().map(u8::try_from).collect();

@@ -1,7 +1,8 @@
-//! Where the server's logs go: stderr, as text on a terminal and as JSON elsewhere.
+//! Sets up the server's logging to stderr, as text on a terminal and as JSON otherwise.
 //!
-//! Owns: the one subscriber of the process and its levels. Never: a file (that is the service
-//! manager's). Invariant: stdout carries no log line.
+//! It installs the process's only subscriber and manages its levels. Log files are left to the service
+//! manager.
+//! Invariant: no log line goes to stdout.
 
 use std::io::IsTerminal;
 use std::sync::Arc;
@@ -20,10 +21,10 @@ use crate::failure::Failure;
 pub(super) fn start(levels: Option<&str>, default: &str) -> Result<Arc<dyn LogFilter>, Failure> {
     let mut text = levels.unwrap_or(default).to_owned();
     if !text.contains("openraft") {
-        // What concerns an operator is said by the broker in its own words.
+        // The broker logs the Raft events that matter to an operator itself.
         text.push_str(",openraft=error");
-        // It calls it an error when a group stops while a call waits, as at a shutdown without a majority.
-        // The caller gets that error, and a group that fails logs it by itself.
+        // openraft logs an error when a group stops during a call, as at a shutdown without a majority. The
+        // caller receives that error anyway, and a group that fails logs its own.
         text.push_str(",openraft::raft::raft_inner=off");
     }
     let filter: Targets = text.parse().map_err(|_| {
@@ -32,19 +33,19 @@ pub(super) fn start(levels: Option<&str>, default: &str) -> Result<Arc<dyn LogFi
     })?;
     let layer = layer(std::io::stderr().is_terminal(), std::io::stderr);
     let (reloadable, current) = reload::Layer::new(filter.clone());
-    // A subscriber that is there already was set by whoever embeds us; it stays.
+    // If an embedding program has already installed a subscriber, keep it.
     registry().with(layer.with_filter(reloadable)).try_init().ok();
-    Ok(Arc::new(Levels { at_startup: filter, current }))
+    Ok(Arc::new(ReloadableFilter { at_startup: filter, current }))
 }
 
 /// The filter of the process, which brokers change for `BROKER_LOGGER` requests.
 #[derive(Debug)]
-struct Levels {
+struct ReloadableFilter {
     at_startup: Targets,
     current: reload::Handle<Targets, Registry>,
 }
 
-impl LogFilter for Levels {
+impl LogFilter for ReloadableFilter {
     fn level(&self, target: &str) -> LevelFilter {
         let level = |filter: &Targets| {
             let matching = filter.iter().filter(|(prefix, _)| target.starts_with(prefix));
@@ -71,8 +72,8 @@ impl LogFilter for Levels {
     }
 }
 
-/// Plain text for a terminal: colours would take a feature of tracing-subscriber, which complains
-/// (a debug build panics) when they are asked for without it.
+/// The formatting layer. Terminal output has no colours: they need a feature of tracing-subscriber, which
+/// complains (and panics in a debug build) if they are requested without it.
 fn layer<W>(terminal: bool, writer: W) -> Box<dyn Layer<Registry> + Send + Sync>
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
@@ -103,7 +104,7 @@ mod tests {
     fn an_override_is_removed_back_to_the_level_at_startup() {
         let at_startup: Targets = "info,ottla_storage=error".parse().expect("valid");
         let (_filter, current) = reload::Layer::new(at_startup.clone());
-        let levels = Levels { at_startup, current };
+        let levels = ReloadableFilter { at_startup, current };
         let read =
             || ["", "audit", "ottla_storage::log"].map(|target| levels.level(target).to_string());
         for target in ["audit", "ottla_storage"] {

@@ -1,7 +1,8 @@
-//! What a server prints when it is ready.
+//! The message that a server prints when it is ready: a text banner, or a JSON line for test harnesses.
 //!
-//! Owns: the first screen, the JSON line for harnesses, warnings that matter in production, and the word to
-//! a service manager. Never: anything before the sockets accept. Invariant: the JSON is one line on stdout.
+//! It also logs warnings that matter in production, and notifies the service manager. Nothing is printed
+//! before the sockets accept connections.
+//! Invariant: the JSON is one line on stdout.
 
 use std::io::{IsTerminal, Write};
 use std::net::SocketAddr;
@@ -11,34 +12,34 @@ use std::time::Duration;
 
 use ottla_config::BrokerConfig;
 use ottla_config::listener::SecurityProtocol;
-use ottla_testkit::Started;
+use ottla_testkit::StartedBroker;
 use serde::Serialize;
 
-use super::sources::Configured;
-use super::{Mode, Print};
+use super::config::ServerConfig;
+use super::{Mode, ReadyFormat};
 use crate::units;
 
 #[derive(Serialize, Debug, Default)]
-pub(super) struct Ready {
+pub(super) struct ReadyMessage {
     bootstrap: String,
-    /// `None`: switched off.
+    /// `None` if the HTTP listener is disabled.
     http: Option<String>,
-    /// A link for people.
+    /// The URL of the web console.
     #[serde(skip_serializing_if = "Option::is_none")]
     console: Option<String>,
-    /// Where tests steer the brokers, with the key.
+    /// The URL of the test control API, including its key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) control: Option<String>,
     pid: u32,
     cluster_id: String,
     node_id: i32,
     listeners: Vec<Listener>,
-    /// Directories; `None`: in memory.
+    /// The data directories; `None` for in-memory storage.
     data: Option<String>,
     mode: &'static str,
     start_ms: f64,
     warnings: Vec<String>,
-    /// What commands need to reach it, for the first ones that are shown.
+    /// The connection flags for the example commands in the banner.
     #[serde(skip)]
     options: String,
 }
@@ -47,25 +48,25 @@ pub(super) struct Ready {
 struct Listener {
     name: String,
     address: String,
-    /// What clients are told instead, where the configuration says so.
+    /// The advertised address, if the configuration sets a different one.
     #[serde(skip_serializing_if = "Option::is_none")]
     advertised: Option<String>,
 }
 
-impl Ready {
-    /// Of one broker, or of several that are one cluster.
-    pub(super) fn of(
-        brokers: &[Started],
-        configured: &[Configured],
+impl ReadyMessage {
+    /// Builds the message for one broker, or for several that form a cluster.
+    pub(super) fn new(
+        brokers: &[StartedBroker],
+        configured: &[ServerConfig],
         mode: Mode,
-        took: Duration,
+        elapsed: Duration,
     ) -> Self {
         let listeners = brokers.iter().zip(configured).flat_map(|(broker, config)| {
             broker.listeners.iter().map(|(name, address)| Listener {
                 name: name.clone(),
                 address: address.clone(),
                 advertised: advertised(config.value("advertised.listeners"), name)
-                    .filter(|told| told != address),
+                    .filter(|public| public != address),
             })
         });
         let listeners = listeners.collect();
@@ -74,7 +75,7 @@ impl Ready {
         };
         let bootstrap =
             brokers.iter().map(|broker| &*broker.bootstrap).collect::<Vec<_>>().join(",");
-        let options = match &config.for_clients {
+        let options = match &config.client_config {
             Some(file) => format!(" --command-config {}", file.display()),
             None if bootstrap.ends_with(":9092") => String::new(),
             None => format!(" -b {bootstrap}"),
@@ -87,7 +88,7 @@ impl Ready {
         let is_secure =
             config.value("ottla.http.listener").is_some_and(|of| of.starts_with("https"));
         let scheme = if is_secure { "https" } else { "http" };
-        let data = |config: &Configured| {
+        let data = |config: &ServerConfig| {
             let directories = config.value("log.dirs").or_else(|| config.value("log.dir"));
             directories.unwrap_or_default().to_owned()
         };
@@ -106,7 +107,7 @@ impl Ready {
                 Mode::Dev { .. } => "dev",
                 Mode::Serve => "serve",
             },
-            start_ms: (took.as_secs_f64() * 10_000.0).round() / 10.0,
+            start_ms: (elapsed.as_secs_f64() * 10_000.0).round() / 10.0,
             warnings: match mode {
                 Mode::Serve => warnings(config, &bound),
                 Mode::Dev { .. } => Vec::new(),
@@ -115,13 +116,14 @@ impl Ready {
         }
     }
 
-    /// Writes to stdout; a reader that does not want it is none of the server's business.
-    pub(super) fn print(&self, print: Option<Print>) {
+    /// Writes the message to stdout. Write errors are ignored: a closed stdout must not affect the server.
+    pub(super) fn print(&self, print: Option<ReadyFormat>) {
         let terminal = std::io::stdout().is_terminal();
-        let text = match print.unwrap_or(if terminal { Print::Text } else { Print::Json }) {
-            Print::Json => serde_json::to_string(self).unwrap_or_default() + "\n",
-            Print::Text => self.text(),
-        };
+        let text =
+            match print.unwrap_or(if terminal { ReadyFormat::Text } else { ReadyFormat::Json }) {
+                ReadyFormat::Json => serde_json::to_string(self).unwrap_or_default() + "\n",
+                ReadyFormat::Text => self.text(),
+            };
         let mut out = std::io::stdout().lock();
         out.write_all(text.as_bytes()).and_then(|()| out.flush()).ok();
         drop(out);
@@ -132,16 +134,20 @@ impl Ready {
 
     fn text(&self) -> String {
         let data = self.data.as_deref().unwrap_or("in memory, gone at the end");
-        let took = if self.start_ms < 1000.0 {
+        let elapsed = if self.start_ms < 1000.0 {
             format!("{:.0} ms", self.start_ms.max(1.0))
         } else {
             units::duration(Duration::from_secs_f64(self.start_ms / 1000.0))
         };
-        let mut text = format!("ready in {took}\n");
+        let mut text = format!("ready in {elapsed}\n");
         for listener in &self.listeners {
-            let told = listener.advertised.as_ref();
-            let told = told.map_or_else(String::new, |told| format!(", clients are told {told}"));
-            text.push_str(&format!("  kafka    {} ({}){told}\n", listener.address, listener.name));
+            let suffix = listener.advertised.as_ref();
+            let suffix =
+                suffix.map_or_else(String::new, |suffix| format!(", clients are told {suffix}"));
+            text.push_str(&format!(
+                "  kafka    {} ({}){suffix}\n",
+                listener.address, listener.name
+            ));
         }
         if let Some(console) = &self.console {
             text.push_str(&format!("  console  {console}\n"));
@@ -164,11 +170,11 @@ impl Ready {
     }
 }
 
-/// Tells a service manager that waits for it (systemd with `Type=notify`) that clients are served.
-pub(super) fn tell_service_manager() {
+/// Notifies a waiting service manager (systemd with `Type=notify`) that the server is ready.
+pub(super) fn notify_service_manager() {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
-    let told = UnixDatagram::unbound().and_then(|from| from.send_to(b"READY=1", &socket));
-    if let Err(error) = told {
+    let sent = UnixDatagram::unbound().and_then(|from| from.send_to(b"READY=1", &socket));
+    if let Err(error) = sent {
         tracing::warn!(%error, "the service manager does not hear that this node is ready");
     }
 }
@@ -180,8 +186,8 @@ fn advertised(setting: Option<&str>, listener: &str) -> Option<String> {
     Some(address.to_owned())
 }
 
-/// What an operator should know about this configuration.
-fn warnings(config: &Configured, bound: &[(Arc<str>, SocketAddr)]) -> Vec<String> {
+/// Warnings about this configuration for the operator.
+fn warnings(config: &ServerConfig, bound: &[(Arc<str>, SocketAddr)]) -> Vec<String> {
     let mut warnings = Vec::new();
     if config.value("ottla.durability") == Some("page-cache") {
         warnings.push(
@@ -200,20 +206,20 @@ fn warnings(config: &Configured, bound: &[(Arc<str>, SocketAddr)]) -> Vec<String
     warnings
 }
 
-/// Listeners by which whoever comes may do everything, from other machines as well.
+/// The listeners that give unauthenticated clients on other machines full access.
 fn open_listeners(config: &BrokerConfig, bound: &[(Arc<str>, SocketAddr)]) -> Vec<String> {
-    let is_guarded = config
+    let requires_acls = config
         .security
         .authorizer
         .as_ref()
         .is_some_and(|of| !of.allow_without_acl && !of.super_users.contains("User:ANONYMOUS"));
     let is_plain = |name: &str| {
-        let mut clients = config.listeners.of_brokers();
+        let mut clients = config.listeners.broker_listeners();
         clients.any(|of| of.name == name && of.protocol == SecurityProtocol::Plaintext)
     };
     let open = bound
         .iter()
-        .filter(|(name, address)| !is_guarded && !address.ip().is_loopback() && is_plain(name));
+        .filter(|(name, address)| !requires_acls && !address.ip().is_loopback() && is_plain(name));
     open.map(|(name, _)| name.to_string()).collect()
 }
 
@@ -222,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_open_to_other_machines_is_warned_of() {
+    fn only_listeners_open_to_other_machines_cause_a_warning() {
         let open = |pairs: &[(&str, &str)], host: &str| {
             let values = pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
             let layers = ottla_config::ConfigLayers::from_static(values.collect());
@@ -247,13 +253,13 @@ mod tests {
     }
 
     #[test]
-    fn the_first_screen_says_what_clients_are_told() {
-        let told = advertised(Some("A://h:1, Plaintext://kafka.example:9092"), "PLAINTEXT");
-        assert_eq!(told.as_deref(), Some("kafka.example:9092"));
+    fn the_banner_shows_advertised_addresses() {
+        let public = advertised(Some("A://h:1, Plaintext://kafka.example:9092"), "PLAINTEXT");
+        assert_eq!(public.as_deref(), Some("kafka.example:9092"));
         assert_eq!(advertised(Some("auto"), "PLAINTEXT"), None);
         let address = "0.0.0.0:9092".to_owned();
-        let listener = Listener { name: "PLAINTEXT".to_owned(), address, advertised: told };
-        let ready = Ready { listeners: vec![listener], ..Ready::default() };
+        let listener = Listener { name: "PLAINTEXT".to_owned(), address, advertised: public };
+        let ready = ReadyMessage { listeners: vec![listener], ..ReadyMessage::default() };
         let line = "  kafka    0.0.0.0:9092 (PLAINTEXT), clients are told kafka.example:9092\n";
         assert!(ready.text().contains(line), "{}", ready.text());
     }

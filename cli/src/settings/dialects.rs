@@ -1,11 +1,12 @@
-//! Client settings as Java's clients and librdkafka document them.
+//! Compatibility with the client settings of Java's clients and librdkafka.
 //!
-//! Owns: which settings are ignored silently, and the values that the two libraries spell differently.
-//! Never: the settings that have an effect. Invariant: a setting that changes the records, their partitions
-//! or the security of a connection is not in [`TUNING`], so ignoring it gives a warning.
+//! It decides which settings are ignored silently, and normalizes values that the two libraries spell
+//! differently. The settings that have an effect are in the parent module.
+//! Invariant: a setting that changes the records, their partitions or the security of a connection is not in
+//! [`TUNING_KEYS`], so ignoring it gives a warning.
 
 /// Settings that only tune a library. A name that ends with a dot is a prefix.
-const TUNING: &[&str] = &[
+const TUNING_KEYS: &[&str] = &[
     "allow.auto.create.topics",
     "api.version.",
     "batch.num.messages",
@@ -68,13 +69,14 @@ const TUNING: &[&str] = &[
 pub(super) enum Ignored {
     Silently,
     /// With a warning that gives this reason.
-    Because(&'static str),
+    WithWarning(&'static str),
 }
 
 /// `None` for a name that neither library documents.
 pub(super) fn ignored(name: &str, value: &str) -> Option<Ignored> {
-    let unless =
-        |same: bool, reason| Some(if same { Ignored::Silently } else { Ignored::Because(reason) });
+    let unless = |same: bool, reason| {
+        Some(if same { Ignored::Silently } else { Ignored::WithWarning(reason) })
+    };
     let class = value.rsplit('.').next().unwrap_or_default();
     match name {
         "key.serializer" | "value.serializer" | "key.deserializer" | "value.deserializer" => {
@@ -91,7 +93,7 @@ pub(super) fn ignored(name: &str, value: &str) -> Option<Ignored> {
             "keys are hashed with murmur2, as Java's clients do",
         ),
         "enable.ssl.certificate.verification" => unless(
-            boolean(value) == Some(true),
+            parse_bool(value) == Some(true),
             "certificates are always verified; name the authority in ssl.ca.location",
         ),
         "ssl.protocol" => unless(matches!(value, "TLS" | "TLSv1.3"), "use ssl.enabled.protocols"),
@@ -102,13 +104,13 @@ pub(super) fn ignored(name: &str, value: &str) -> Option<Ignored> {
         _ => {
             let matches =
                 |known: &&str| name == *known || (known.ends_with('.') && name.starts_with(*known));
-            TUNING.iter().any(matches).then_some(Ignored::Silently)
+            TUNING_KEYS.iter().any(matches).then_some(Ignored::Silently)
         }
     }
 }
 
 /// Java ignores the case; librdkafka also takes `t`, `f`, `1` and `0`.
-pub(super) fn boolean(text: &str) -> Option<bool> {
+pub(super) fn parse_bool(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "t" | "1" => Some(true),
         "false" | "f" | "0" => Some(false),

@@ -1,18 +1,17 @@
-//! `ottla topic create`.
+//! `ottla topic create`: parses `NAME[:PARTITIONS[:REPLICAS]]` and configs, and creates the topics.
 //!
-//! Owns: `NAME[:PARTITIONS[:REPLICAS]]`, settings, and the check-only run on the broker. Never:
-//! waits longer than the broker does.
+//! A dry run lets the broker validate the request. The command waits no longer than the broker does.
 
 use clap::Args;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
-use ottla_client::admin::{self, Effect, NewTopic};
+use ottla_client::admin::{self, ApplyMode, NewTopic};
 use ottla_config::catalog;
 use ottla_config::key::Scope;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::kafka_uuid_text;
 use serde::Serialize;
 
-use crate::config::topic_setting;
+use crate::config::parse_topic_setting;
 use crate::context::{Context, DryRun};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
@@ -31,10 +30,10 @@ pub(crate) struct CreateArgs {
     /// NAME, NAME:PARTITIONS or NAME:PARTITIONS:REPLICAS
     #[arg(required = true, value_name = "NAME[:PARTITIONS[:REPLICAS]]")]
     topics: Vec<String>,
-    /// Partitions where the name has none; the broker's num.partitions otherwise
+    /// Number of partitions, unless given with the name; by default the broker's num.partitions
     #[arg(long, short)]
     partitions: Option<i32>,
-    /// Replicas where the name has none; the broker's default.replication.factor otherwise
+    /// Replication factor, unless given with the name; by default the broker's default.replication.factor
     #[arg(long, short, visible_alias = "replication-factor")]
     replicas: Option<i16>,
     /// A setting of the topics, KEY=VALUE; may be repeated
@@ -43,7 +42,7 @@ pub(crate) struct CreateArgs {
     /// Brokers of each partition: 1,2:2,3 puts partition 0 on 1 and 2, partition 1 on 2 and 3
     #[arg(long, value_name = "BROKERS", conflicts_with_all = ["partitions", "replicas"])]
     assignment: Option<String>,
-    /// A topic that exists is no failure
+    /// Do not fail if a topic already exists
     #[arg(long)]
     if_not_exists: bool,
     #[command(flatten)]
@@ -62,98 +61,105 @@ struct Item {
 pub(super) async fn run(context: &Context, args: &CreateArgs) -> Result<Report, Failure> {
     let wanted = plan(args)?;
     let client = context.client().await?;
-    let effect = if args.dry_run.dry_run { Effect::ValidateOnly } else { Effect::Apply };
+    let effect = if args.dry_run.dry_run { ApplyMode::ValidateOnly } else { ApplyMode::Apply };
     let response = admin::create_topics(&client, &wanted, effect).await?;
     let (mut items, mut failures) = (Vec::new(), Vec::new());
     for topic in &wanted {
-        let found = response.topics.iter().find(|answer| answer.name.0.as_str() == topic.name);
-        let Some(answer) = found else { continue };
-        let code = ErrorCode::from_code(answer.error_code);
+        let found = response.topics.iter().find(|result| result.name.0.as_str() == topic.name);
+        let Some(result) = found else { continue };
+        let code = ErrorCode::from_code(result.error_code);
         match code {
-            ErrorCode::None => items.push(item(answer, effect)),
+            ErrorCode::None => items.push(item(result, effect)),
             ErrorCode::TopicAlreadyExists if args.if_not_exists => {
-                items.push(Item { state: "exists", ..item(answer, effect) });
+                items.push(Item { state: "exists", ..item(result, effect) });
             }
-            _ => failures.push(failure(topic, code, answer.error_message.as_deref())),
+            _ => failures.push(create_failure(topic, code, result.error_message.as_deref())),
         }
     }
-    if effect == Effect::Apply && !items.is_empty() {
+    if effect == ApplyMode::Apply && !items.is_empty() {
         let names: Vec<&str> = items.iter().map(|item: &Item| item.name.as_str()).collect();
         client.await_topics(&names).await?;
     }
-    let mut report = Report::table("topic create", COLUMNS, rows::all(&items));
+    let mut report = Report::table("topic create", COLUMNS, rows::from_items(&items));
     report.dry_run = args.dry_run.dry_run;
     Ok(report.with_errors(failures))
 }
 
-fn failure(topic: &NewTopic, code: ErrorCode, words: Option<&str>) -> Failure {
-    let failure = Failure::refused(&topic.name, code, words);
+fn create_failure(topic: &NewTopic, code: ErrorCode, message: Option<&str>) -> Failure {
+    let failure = Failure::rejected(&topic.name, code, message);
     match code {
         ErrorCode::TopicAlreadyExists => failure.fix("--if-not-exists makes this no failure"),
-        ErrorCode::InvalidConfig => match topic.configs.iter().find_map(|(key, _)| hint(key)) {
-            Some(hint) => failure.fix(hint),
-            None => failure,
-        },
+        ErrorCode::InvalidConfig => {
+            match topic.configs.iter().find_map(|(key, _)| suggest_key(key)) {
+                Some(hint) => failure.fix(hint),
+                None => failure,
+            }
+        }
         _ => failure,
     }
 }
 
-/// The nearest name when `key` is none that we know; the cluster may know more.
-fn hint(key: &str) -> Option<String> {
+/// Suggests the most similar key if `key` is not in the catalog. The cluster may know more keys.
+fn suggest_key(key: &str) -> Option<String> {
     if catalog::lookup(Scope::Topic, key).is_some() {
         return None;
     }
     catalog::nearest_name(Scope::Topic, key).map(|name| format!("did you mean \"{name}\"?"))
 }
 
-fn item(answer: &CreatableTopicResult, effect: Effect) -> Item {
-    let known = !answer.topic_id.is_nil();
+fn item(result: &CreatableTopicResult, effect: ApplyMode) -> Item {
+    let known = !result.topic_id.is_nil();
     Item {
-        name: answer.name.0.to_string(),
-        id: known.then(|| kafka_uuid_text(answer.topic_id)),
-        partitions: (answer.num_partitions >= 0).then_some(answer.num_partitions),
-        replicas: (answer.replication_factor >= 0).then_some(answer.replication_factor),
+        name: result.name.0.to_string(),
+        id: known.then(|| kafka_uuid_text(result.topic_id)),
+        partitions: (result.num_partitions >= 0).then_some(result.num_partitions),
+        replicas: (result.replication_factor >= 0).then_some(result.replication_factor),
         state: match effect {
-            Effect::Apply => "created",
-            Effect::ValidateOnly => "would be created",
+            ApplyMode::Apply => "created",
+            ApplyMode::ValidateOnly => "would be created",
         },
     }
 }
 
 fn plan(args: &CreateArgs) -> Result<Vec<NewTopic>, Failure> {
-    let configs: Result<Vec<_>, _> = args.configs.iter().map(|text| topic_setting(text)).collect();
+    let configs: Result<Vec<_>, _> =
+        args.configs.iter().map(|text| parse_topic_setting(text)).collect();
     let configs = configs?;
-    let placed = args.assignment.as_deref().map(brokers).transpose()?.unwrap_or_default();
+    let assignment =
+        args.assignment.as_deref().map(parse_assignment).transpose()?.unwrap_or_default();
     args.topics
         .iter()
         .map(|text| {
             let mut parts = text.split(':');
             let name = parts.next().unwrap_or_default().to_owned();
-            let partitions = number(text, parts.next())?.or(args.partitions);
-            let replicas = number(text, parts.next())?.or(args.replicas);
+            let partitions = parse_number(text, parts.next())?.or(args.partitions);
+            let replicas = parse_number(text, parts.next())?.or(args.replicas);
             if parts.next().is_some() || name.is_empty() {
-                return Err(wrong(text));
+                return Err(invalid_topic(text));
             }
             Ok(NewTopic {
                 name,
                 partitions: partitions.unwrap_or(-1),
                 replication_factor: replicas.unwrap_or(-1),
-                assignment: placed.clone(),
+                assignment: assignment.clone(),
                 configs: configs.clone(),
             })
         })
         .collect()
 }
 
-fn number<T: std::str::FromStr>(whole: &str, part: Option<&str>) -> Result<Option<T>, Failure> {
-    part.map(|text| text.parse().map_err(|_| wrong(whole))).transpose()
+fn parse_number<T: std::str::FromStr>(
+    argument: &str,
+    part: Option<&str>,
+) -> Result<Option<T>, Failure> {
+    part.map(|text| text.parse().map_err(|_| invalid_topic(argument))).transpose()
 }
 
-fn wrong(text: &str) -> Failure {
+fn invalid_topic(text: &str) -> Failure {
     Failure::usage(format!("\"{text}\" is no topic to create: write NAME[:PARTITIONS[:REPLICAS]]"))
 }
 
-fn brokers(text: &str) -> Result<Vec<Vec<i32>>, Failure> {
+fn parse_assignment(text: &str) -> Result<Vec<Vec<i32>>, Failure> {
     let ids = |part: &str| -> Result<Vec<i32>, _> { part.split(',').map(str::parse).collect() };
     let all: Result<Vec<_>, std::num::ParseIntError> = text.split(':').map(ids).collect();
     all.map_err(|_| Failure::usage(format!("\"{text}\" is no assignment: write 1,2:2,3")))
@@ -176,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn names_carry_numbers() {
+    fn names_can_include_partitions_and_replicas() {
         let planned = plan(&args(&["a", "b:2", "c:3:1"])).expect("valid");
         let numbers: Vec<_> =
             planned.iter().map(|topic| (topic.partitions, topic.replication_factor)).collect();
@@ -185,6 +191,6 @@ mod tests {
         for wrong in ["", "a:x", "a:1:2:3", ":1"] {
             assert!(plan(&args(&[wrong])).is_err(), "{wrong}");
         }
-        assert_eq!(brokers("1,2:2,3").expect("valid"), [[1, 2], [2, 3]]);
+        assert_eq!(parse_assignment("1,2:2,3").expect("valid"), [[1, 2], [2, 3]]);
     }
 }

@@ -1,6 +1,4 @@
-//! `ottla topic delete`.
-//!
-//! Owns: the plan with what is lost, and the deletion. Never: deletes without consent.
+//! `ottla topic delete`: shows how much data would be lost, and deletes the topics after confirmation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,9 +9,9 @@ use ottla_client::{Client, admin};
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
-use crate::context::{Consent, Context, Danger};
+use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::failure::Failure;
-use crate::output::{Column, Kind, Report};
+use crate::output::{CellKind, Column, Report};
 use crate::rows;
 use crate::select::{self, Selection};
 
@@ -21,7 +19,7 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::text("NAME", "name"),
     Column::number("PARTITIONS", "partitions"),
     Column::number("RECORDS", "records"),
-    Column::of("SIZE", "size", Kind::Bytes),
+    Column::new("SIZE", "size", CellKind::Bytes),
     Column::text("STATE", "state"),
 ];
 
@@ -30,11 +28,11 @@ pub(crate) struct DeleteArgs {
     /// Names or patterns with * and ?
     #[arg(required = true)]
     names: Vec<String>,
-    /// A topic that does not exist is no failure
+    /// Do not fail if a topic does not exist
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
-    danger: Danger,
+    danger: ConfirmArgs,
 }
 
 #[derive(Serialize, Clone, Debug)]
@@ -53,30 +51,30 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
         selection.failures.clear();
     }
     let mut items = plan(&client, &selection).await?;
-    let report = |items: &[Item]| Report::table("topic delete", COLUMNS, rows::all(items));
+    let report = |items: &[Item]| Report::table("topic delete", COLUMNS, rows::from_items(items));
     if items.is_empty() {
         return Ok(report(&items).with_errors(selection.failures));
     }
     let count = items.len();
-    let question = format!("Delete {count} {}", if count == 1 { "topic" } else { "topics" });
-    match context.consent(report(&items), args.danger, &question) {
-        Consent::Withheld(answer) => return Ok(answer.with_errors(selection.failures)),
-        Consent::Given => {}
+    let prompt = format!("Delete {count} {}", if count == 1 { "topic" } else { "topics" });
+    match context.confirm(report(&items), args.danger, &prompt) {
+        Confirmation::Stop(preview) => return Ok(preview.with_errors(selection.failures)),
+        Confirmation::Proceed => {}
     }
     let names: Vec<String> = items.iter().map(|item| item.name.clone()).collect();
-    let verdicts = admin::delete_topics(&client, &names).await?;
+    let results = admin::delete_topics(&client, &names).await?;
     let mut failures = selection.failures;
-    for verdict in verdicts {
-        if verdict.code.is_none()
-            || (args.if_exists && verdict.code == ErrorCode::UnknownTopicOrPartition)
+    for result in results {
+        if result.code.is_none()
+            || (args.if_exists && result.code == ErrorCode::UnknownTopicOrPartition)
         {
-            for item in items.iter_mut().filter(|item| item.name == verdict.name) {
+            for item in items.iter_mut().filter(|item| item.name == result.name) {
                 item.state = "deleted";
             }
         } else {
-            items.retain(|item| item.name != verdict.name);
-            let words = verdict.words.as_deref();
-            failures.push(Failure::refused(verdict.name, verdict.code, words));
+            items.retain(|item| item.name != result.name);
+            let message = result.message.as_deref();
+            failures.push(Failure::rejected(result.name, result.code, message));
         }
     }
     Ok(report(&items).with_errors(failures))
@@ -87,9 +85,9 @@ async fn plan(client: &Arc<Client>, selection: &Selection) -> Result<Vec<Item>, 
         let topics = selection.topics.iter();
         topics
             .flat_map(|topic| {
-                // Nobody could say it of the others.
+                // Leaderless partitions cannot report their offsets.
                 let led = topic.partitions.iter().filter(|partition| partition.leader >= 0);
-                led.map(move |of| ((topic.name.clone(), of.index), time))
+                led.map(move |info| ((topic.name.clone(), info.index), time))
             })
             .collect()
     };
@@ -100,8 +98,8 @@ async fn plan(client: &Arc<Client>, selection: &Selection) -> Result<Vec<Item>, 
     let items = selection.topics.iter().map(|topic| {
         let key = |index: i32| (topic.name.clone(), index);
         let records = topic.partitions.iter().map(|partition| {
-            let at = |answers: &offsets::Answers| {
-                answers.get(&key(partition.index))?.as_ref().ok().map(|found| found.offset)
+            let at = |results: &offsets::OffsetResults| {
+                results.get(&key(partition.index))?.as_ref().ok().map(|found| found.offset)
             };
             Some(at(&ends)? - at(&starts)?)
         });

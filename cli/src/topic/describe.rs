@@ -1,34 +1,31 @@
-//! `ottla topic describe`.
-//!
-//! Owns: the summary, the partitions and the settings that differ from the default. Never: changes
-//! anything.
+//! `ottla topic describe`: shows each topic's summary, partitions and non-default configs. Read-only.
 
 use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
 use ottla_client::Client;
-use ottla_client::admin::{self, PartitionTier};
+use ottla_client::admin::{self, TieredPartitionStatus};
 use ottla_client::configs::{self, Resource};
 use ottla_client::metadata::TopicView;
-use ottla_client::offsets::{self, EARLIEST, ExplainedAnswers, Isolation, LATEST, Partition};
+use ottla_client::offsets::{self, EARLIEST, ExplainedOffsets, Isolation, LATEST, Partition};
 use ottla_protocol::model::kafka_uuid_text;
 use serde::Serialize;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Kind, Report};
+use crate::output::{CellKind, Column, Report};
 use crate::{rows, select};
 
-pub(super) const SUMMARY: &[Column] = &[
+pub(super) const SUMMARY_COLUMNS: &[Column] = &[
     Column::text("NAME", "name"),
     Column::number("PARTITIONS", "partition_count"),
     Column::number("REPLICAS", "replicas"),
     Column::number("RECORDS", "records"),
-    Column::of("SIZE", "size", Kind::Bytes),
+    Column::new("SIZE", "size", CellKind::Bytes),
     Column::text("ID", "id"),
 ];
 
-const PARTITIONS: &[Column] = &[
+const PARTITION_COLUMNS: &[Column] = &[
     Column::number("PARTITION", "partition"),
     Column::number("LEADER", "leader"),
     Column::number("EPOCH", "leader_epoch"),
@@ -37,21 +34,21 @@ const PARTITIONS: &[Column] = &[
     Column::text("OFFLINE", "offline").wide(),
     Column::number("START", "start"),
     Column::number("END", "end"),
-    Column::of("SIZE", "size", Kind::Bytes),
+    Column::new("SIZE", "size", CellKind::Bytes),
 ];
 
-/// Of topics that have one.
-const TIERS: &[Column] = &[
+/// The columns for topics with tiered storage.
+const TIER_COLUMNS: &[Column] = &[
     Column::number("PARTITION", "partition"),
     Column::number("COPIED TO", "tier.copied"),
     Column::number("SEGMENTS", "tier.segments"),
-    Column::of("SIZE", "tier.size", Kind::Bytes),
-    Column::of("LAG", "tier.lag", Kind::Bytes),
+    Column::new("SIZE", "tier.size", CellKind::Bytes),
+    Column::new("LAG", "tier.lag", CellKind::Bytes),
     Column::number("LOCAL START", "tier.local_start"),
-    Column::of("LOCAL SIZE", "size", Kind::Bytes),
+    Column::new("LOCAL SIZE", "size", CellKind::Bytes),
 ];
 
-const CONFIGS: &[Column] = &[
+const CONFIG_COLUMNS: &[Column] = &[
     Column::text("KEY", "name"),
     Column::text("VALUE", "value"),
     Column::text("SOURCE", "source"),
@@ -62,7 +59,7 @@ pub(crate) struct DescribeArgs {
     /// Names or patterns with * and ?
     #[arg(required = true)]
     names: Vec<String>,
-    /// Only these parts
+    /// Show only these sections
     #[arg(long, value_enum, value_delimiter = ',')]
     section: Vec<Section>,
 }
@@ -82,7 +79,7 @@ struct Item {
     internal: bool,
     partition_count: usize,
     replicas: usize,
-    /// End offsets less start offsets; compaction may have left fewer.
+    /// End offsets minus start offsets. Compaction may have left fewer records.
     records: Option<i64>,
     size: Option<i64>,
     partitions: Vec<PartitionItem>,
@@ -104,18 +101,18 @@ struct PartitionItem {
     /// Why the offsets are missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     unavailable: Option<String>,
-    /// What is in the object store, where the topic has a second tier.
+    /// The partition's data in the object store, if the topic uses tiered storage.
     #[serde(skip_serializing_if = "Option::is_none")]
     tier: Option<TierItem>,
 }
 
 #[derive(Serialize, Debug)]
 struct TierItem {
-    /// The first offset that is not there.
+    /// The first offset that is not uploaded.
     copied: i64,
     segments: i64,
     size: i64,
-    /// Bytes of closed segments that are yet to be copied.
+    /// The bytes of closed segments that are not uploaded yet.
     lag: i64,
     /// The first offset on the leader's disk.
     local_start: i64,
@@ -128,49 +125,50 @@ struct ConfigItem {
     source: &'static str,
 }
 
-/// What is known about partitions beyond the metadata.
-struct Facts {
-    starts: ExplainedAnswers,
-    ends: ExplainedAnswers,
+/// Offsets, sizes and tiered storage state, which the metadata does not include.
+struct PartitionDetails {
+    starts: ExplainedOffsets,
+    ends: ExplainedOffsets,
     sizes: Option<BTreeMap<Partition, i64>>,
-    tiers: BTreeMap<Partition, PartitionTier>,
+    tiers: BTreeMap<Partition, TieredPartitionStatus>,
 }
 
 pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let selection = select::topics(&client, &args.names).await?;
-    let ask = |time: i64| -> BTreeMap<Partition, i64> {
-        let of_topic = |topic: &TopicView| {
+    let queries = |time: i64| -> BTreeMap<Partition, i64> {
+        let topic_queries = |topic: &TopicView| {
             let name = topic.name.clone();
             let indexes: Vec<i32> = topic.partitions.iter().map(|p| p.index).collect();
             indexes.into_iter().map(move |index| ((name.clone(), index), time))
         };
-        selection.topics.iter().flat_map(of_topic).collect()
+        selection.topics.iter().flat_map(topic_queries).collect()
     };
     let sizes = admin::replica_sizes(&client, &selection.view).await;
-    let facts = Facts {
-        starts: offsets::list_explained(&client, &ask(EARLIEST), Isolation::ReadUncommitted)
+    let details = PartitionDetails {
+        starts: offsets::list_explained(&client, &queries(EARLIEST), Isolation::ReadUncommitted)
             .await?,
-        ends: offsets::list_explained(&client, &ask(LATEST), Isolation::ReadUncommitted).await?,
+        ends: offsets::list_explained(&client, &queries(LATEST), Isolation::ReadUncommitted)
+            .await?,
         tiers: sizes.tiers().clone(),
-        sizes: sizes.complete().ok().map(|sizes| sizes.of_partitions(&selection.view)),
+        sizes: sizes.require_complete().ok().map(|sizes| sizes.partition_sizes(&selection.view)),
     };
     let mut items = Vec::new();
     let mut failures = selection.failures;
     for topic in &selection.topics {
-        let configs = match set_configs(&client, &topic.name).await {
+        let configs = match non_default_configs(&client, &topic.name).await {
             Ok(configs) => configs,
             Err(failure) => {
-                failures.push(failure.about(&topic.name));
+                failures.push(failure.with_target(&topic.name));
                 Vec::new()
             }
         };
-        items.push(item(topic, &facts, configs));
+        items.push(item(topic, &details, configs));
     }
     Ok(report(&items, &args.section).with_errors(failures))
 }
 
-async fn set_configs(client: &Client, topic: &str) -> Result<Vec<ConfigItem>, Failure> {
+async fn non_default_configs(client: &Client, topic: &str) -> Result<Vec<ConfigItem>, Failure> {
     let entries = configs::describe(client, &Resource::Topic(topic.to_owned())).await?;
     let set = entries.into_iter().filter(|entry| entry.source != "DEFAULT_CONFIG");
     Ok(set
@@ -178,11 +176,11 @@ async fn set_configs(client: &Client, topic: &str) -> Result<Vec<ConfigItem>, Fa
         .collect())
 }
 
-fn item(topic: &TopicView, facts: &Facts, configs: Vec<ConfigItem>) -> Item {
-    let offset = |answers: &ExplainedAnswers, index: i32| {
-        answers
+fn item(topic: &TopicView, details: &PartitionDetails, configs: Vec<ConfigItem>) -> Item {
+    let offset = |results: &ExplainedOffsets, index: i32| {
+        results
             .get(&(topic.name.clone(), index))
-            .and_then(|answer| answer.as_ref().ok())
+            .and_then(|result| result.as_ref().ok())
             .map(|found| found.offset)
     };
     let partitions: Vec<PartitionItem> = topic
@@ -195,18 +193,18 @@ fn item(topic: &TopicView, facts: &Facts, configs: Vec<ConfigItem>) -> Item {
             replicas: partition.replicas.clone(),
             in_sync: partition.in_sync.clone(),
             offline: partition.offline.clone(),
-            start: offset(&facts.starts, partition.index),
-            end: offset(&facts.ends, partition.index),
-            size: facts
+            start: offset(&details.starts, partition.index),
+            end: offset(&details.ends, partition.index),
+            size: details
                 .sizes
                 .as_ref()
                 .and_then(|sizes| sizes.get(&(topic.name.clone(), partition.index)).copied()),
-            unavailable: facts
+            unavailable: details
                 .ends
                 .get(&(topic.name.clone(), partition.index))
                 .and_then(|end| end.as_ref().err().map(ToString::to_string)),
-            tier: facts.tiers.get(&(topic.name.clone(), partition.index)).map(|tier| TierItem {
-                copied: tier.copied,
+            tier: details.tiers.get(&(topic.name.clone(), partition.index)).map(|tier| TierItem {
+                copied: tier.uploaded,
                 segments: tier.segments,
                 size: tier.bytes,
                 lag: tier.lag_bytes,
@@ -230,25 +228,42 @@ fn item(topic: &TopicView, facts: &Facts, configs: Vec<ConfigItem>) -> Item {
 fn report(items: &[Item], sections: &[Section]) -> Report {
     let wants = |section| sections.is_empty() || sections.contains(&section);
     let mut report =
-        Report { command: "topic describe", items: rows::all(items), ..Report::default() };
+        Report { command: "topic describe", items: rows::from_items(items), ..Report::default() };
     if wants(Section::Summary) {
-        report = Report::table(report.command, SUMMARY, report.items);
+        report = Report::table(report.command, SUMMARY_COLUMNS, report.items);
     }
     for item in items {
-        report.notes.extend(item.partitions.iter().filter_map(|of| {
-            Some(format!("warning: {}-{}: {}", item.name, of.partition, of.unavailable.as_ref()?))
+        report.notes.extend(item.partitions.iter().filter_map(|entry| {
+            Some(format!(
+                "warning: {}-{}: {}",
+                item.name,
+                entry.partition,
+                entry.unavailable.as_ref()?
+            ))
         }));
-        // One topic needs no title to tell its tables apart.
+        // Each title names the topic, to tell the tables of several topics apart.
         let title = |part: &str| format!("{} of {}", part, item.name);
         if wants(Section::Partitions) {
-            report = report.with_view(title("Partitions"), PARTITIONS, rows::all(&item.partitions));
+            report = report.with_view(
+                title("Partitions"),
+                PARTITION_COLUMNS,
+                rows::from_items(&item.partitions),
+            );
         }
         if wants(Section::Tiers) && item.partitions.iter().any(|partition| partition.tier.is_some())
         {
-            report = report.with_view(title("Second tier"), TIERS, rows::all(&item.partitions));
+            report = report.with_view(
+                title("Second tier"),
+                TIER_COLUMNS,
+                rows::from_items(&item.partitions),
+            );
         }
         if wants(Section::Configs) {
-            report = report.with_view(title("Settings"), CONFIGS, rows::all(&item.configs));
+            report = report.with_view(
+                title("Settings"),
+                CONFIG_COLUMNS,
+                rows::from_items(&item.configs),
+            );
         }
     }
     report

@@ -1,10 +1,9 @@
-//! `ottla topic grow`.
+//! `ottla topic grow`: increases a topic's partition count.
 //!
-//! Owns: the new number of partitions. Never: moves records; keys go to other partitions
-//! afterwards, which is said.
+//! Existing records are not moved. The command warns that keys may map to other partitions afterwards.
 
 use clap::Args;
-use ottla_client::admin::{self, Effect};
+use ottla_client::admin::{self, ApplyMode};
 use serde::Serialize;
 
 use crate::context::{Context, DryRun};
@@ -21,7 +20,7 @@ pub(super) const COLUMNS: &[Column] = &[
 #[derive(Args, Debug)]
 pub(crate) struct GrowArgs {
     topic: String,
-    /// The number of partitions to have, or +N for N more
+    /// The new number of partitions, or +N to add N
     #[arg(allow_hyphen_values = true)]
     partitions: String,
     #[command(flatten)]
@@ -41,22 +40,23 @@ pub(super) async fn run(context: &Context, args: &GrowArgs) -> Result<Report, Fa
     let mut items = Vec::new();
     for topic in &selection.topics {
         let before = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        let after = target(&args.partitions, before)?;
+        let after = parse_count(&args.partitions, before)?;
         items.push(Item { name: topic.name.clone(), before, after });
     }
     let mut failures = selection.failures;
     if !items.is_empty() {
         let wanted: Vec<_> = items.iter().map(|item| (item.name.clone(), item.after)).collect();
-        let effect = if args.dry_run.dry_run { Effect::ValidateOnly } else { Effect::Apply };
-        for verdict in admin::create_partitions(&client, &wanted, effect).await? {
-            if !verdict.code.is_none() {
-                items.retain(|item| item.name != verdict.name);
-                let words = verdict.words.as_deref();
-                failures.push(Failure::refused(verdict.name, verdict.code, words));
+        let effect = if args.dry_run.dry_run { ApplyMode::ValidateOnly } else { ApplyMode::Apply };
+        for result in admin::create_partitions(&client, &wanted, effect).await? {
+            if !result.code.is_none() {
+                items.retain(|item| item.name != result.name);
+                let message = result.message.as_deref();
+                failures.push(Failure::rejected(result.name, result.code, message));
             }
         }
     }
-    let mut report = Report::table("topic grow", COLUMNS, rows::all(&items)).with_errors(failures);
+    let mut report =
+        Report::table("topic grow", COLUMNS, rows::from_items(&items)).with_errors(failures);
     report.dry_run = args.dry_run.dry_run;
     if !report.items.is_empty() {
         report = report.note("records stay where they are; new records of a key may go elsewhere");
@@ -64,13 +64,14 @@ pub(super) async fn run(context: &Context, args: &GrowArgs) -> Result<Report, Fa
     Ok(report)
 }
 
-fn target(text: &str, before: i32) -> Result<i32, Failure> {
-    let wrong = || Failure::usage(format!("\"{text}\" is no number of partitions: write N or +N"));
+fn parse_count(text: &str, before: i32) -> Result<i32, Failure> {
+    let invalid =
+        || Failure::usage(format!("\"{text}\" is no number of partitions: write N or +N"));
     if let Some(more) = text.strip_prefix('+') {
-        let more: i32 = more.parse().map_err(|_| wrong())?;
-        return before.checked_add(more).ok_or_else(wrong);
+        let more: i32 = more.parse().map_err(|_| invalid())?;
+        return before.checked_add(more).ok_or_else(invalid);
     }
-    text.parse().map_err(|_| wrong())
+    text.parse().map_err(|_| invalid())
 }
 
 #[cfg(test)]
@@ -78,10 +79,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_absolute_or_more() {
-        assert_eq!(target("6", 4).ok(), Some(6));
-        assert_eq!(target("+6", 4).ok(), Some(10));
-        assert!(target("many", 4).is_err());
-        assert!(target("+2147483647", 4).is_err());
+    fn counts_are_absolute_or_relative() {
+        assert_eq!(parse_count("6", 4).ok(), Some(6));
+        assert_eq!(parse_count("+6", 4).ok(), Some(10));
+        assert!(parse_count("many", 4).is_err());
+        assert!(parse_count("+2147483647", 4).is_err());
     }
 }

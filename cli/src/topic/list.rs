@@ -1,6 +1,4 @@
-//! `ottla topic list`.
-//!
-//! Owns: the list, its sorting and the health filter. Never: reads records.
+//! `ottla topic list`: lists topics, sorted and optionally filtered by health. It reads no records.
 
 use clap::{Args, ValueEnum};
 use ottla_client::admin;
@@ -10,14 +8,14 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Kind, Report};
+use crate::output::{CellKind, Column, Report};
 use crate::{rows, select};
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("NAME", "name"),
     Column::number("PARTITIONS", "partitions"),
     Column::number("REPLICAS", "replicas"),
-    Column::of("SIZE", "size", Kind::Bytes),
+    Column::new("SIZE", "size", CellKind::Bytes),
     Column::number("UNDER-REPLICATED", "under_replicated").wide(),
     Column::number("OFFLINE", "offline").wide(),
     Column::text("INTERNAL", "internal").wide(),
@@ -26,7 +24,7 @@ pub(super) const COLUMNS: &[Column] = &[
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Names or patterns with * and ?; all when there is none
+    /// Names or patterns with * and ?; all topics by default
     names: Vec<String>,
     /// Show internal topics, too
     #[arg(long)]
@@ -64,7 +62,7 @@ struct Item {
 pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let selection = select::topics(&client, &args.names).await?;
-    // Sizes are worth having, and no reason to fail.
+    // Sizes are optional, so a failure to fetch them does not fail the command.
     let sizes = admin::leader_sizes(&client, &selection.view).await.ok();
     let mut items: Vec<Item> = selection
         .topics
@@ -80,7 +78,7 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
         .filter(|item| !args.unhealthy || item.under_replicated + item.offline > 0)
         .collect();
     sort(&mut items, args.sort);
-    let mut report = Report::table("topic list", COLUMNS, rows::all(&items));
+    let mut report = Report::table("topic list", COLUMNS, rows::from_items(&items));
     report.condition_failed = args.unhealthy && !items.is_empty();
     Ok(report.with_errors(selection.failures))
 }

@@ -1,20 +1,21 @@
-//! `ottla topic offsets`.
+//! `ottla topic offsets`: shows each partition's start, end and last stable offset, and the offset at a given
+//! time.
 //!
-//! Owns: start, end, stable end and the offset at a time, per partition. Never: reads records.
+//! It reads no records.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
 use ottla_client::offsets::{
-    self, EARLIEST, ExplainedAnswers, Isolation, LATEST, MAX_TIMESTAMP, Partition,
+    self, EARLIEST, ExplainedOffsets, Isolation, LATEST, MAX_TIMESTAMP, Partition,
 };
 use serde::Serialize;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Kind, Report};
-use crate::position::parse_moment;
-use crate::select::TopicPartitions;
+use crate::output::{CellKind, Column, Report};
+use crate::position::parse_timestamp;
+use crate::select::PartitionSelector;
 use crate::{rows, select};
 
 pub(super) const COLUMNS: &[Column] = &[
@@ -24,9 +25,9 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::number("END", "end"),
     Column::number("STABLE", "stable").wide(),
     Column::number("RECORDS", "records"),
-    Column::of("NEWEST", "newest_time", Kind::Time).wide(),
+    Column::new("NEWEST", "newest_time", CellKind::Time).wide(),
     Column::number("AT", "at"),
-    Column::of("AT-TIME", "at_time", Kind::Time).wide(),
+    Column::new("AT-TIME", "at_time", CellKind::Time).wide(),
 ];
 
 #[derive(Args, Debug)]
@@ -34,7 +35,7 @@ pub(crate) struct OffsetsArgs {
     /// Topics, as NAME or NAME:PARTITIONS
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<String>,
-    /// Also the first offset at or after this time, read by your time zone unless it has an offset
+    /// Also show the first offset at or after this time (local time unless it has a UTC offset)
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<String>,
 }
@@ -45,7 +46,7 @@ struct Item {
     partition: i32,
     start: Option<i64>,
     end: Option<i64>,
-    /// Where readers of committed records stop.
+    /// The last stable offset, where `read_committed` consumers stop.
     stable: Option<i64>,
     records: Option<i64>,
     newest_time: Option<i64>,
@@ -57,10 +58,10 @@ pub(super) async fn run(context: &Context, args: &OffsetsArgs) -> Result<Report,
     let clock = Context::clock();
     let at = args.at.as_deref().map(|text| {
         let plain = text.strip_prefix('@').unwrap_or(text);
-        parse_moment(plain, &clock).map_err(|words| Failure::usage(format!("--at {words}")))
+        parse_timestamp(plain, &clock).map_err(|message| Failure::usage(format!("--at {message}")))
     });
     let at = at.transpose()?;
-    let wanted = TopicPartitions::parse_all(&args.topics)?;
+    let wanted = PartitionSelector::parse_all(&args.topics)?;
     let client = context.client().await?;
     let names: Vec<String> = wanted.iter().map(|wanted| wanted.topic.clone()).collect();
     let selection = select::topics(&client, &names).await?;
@@ -68,22 +69,22 @@ pub(super) async fn run(context: &Context, args: &OffsetsArgs) -> Result<Report,
     let mut partitions: Vec<Partition> = Vec::new();
     for topic in &selection.topics {
         match select::partitions_of(topic, &wanted) {
-            Ok(of_topic) => partitions.extend(of_topic),
+            Ok(selected) => partitions.extend(selected),
             Err(failure) => failures.push(failure),
         }
     }
-    let ask = async |time: i64, isolation: Isolation| {
-        let questions: BTreeMap<Partition, i64> =
+    let list_offsets = async |time: i64, isolation: Isolation| {
+        let queries: BTreeMap<Partition, i64> =
             partitions.iter().map(|partition| (partition.clone(), time)).collect();
-        offsets::list_explained(&client, &questions, isolation).await
+        offsets::list_explained(&client, &queries, isolation).await
     };
     let plain = Isolation::ReadUncommitted;
-    let starts = ask(EARLIEST, plain).await?;
-    let ends = ask(LATEST, plain).await?;
-    let stables = ask(LATEST, Isolation::ReadCommitted).await?;
-    let newest = ask(MAX_TIMESTAMP, plain).await?;
+    let starts = list_offsets(EARLIEST, plain).await?;
+    let ends = list_offsets(LATEST, plain).await?;
+    let stables = list_offsets(LATEST, Isolation::ReadCommitted).await?;
+    let newest = list_offsets(MAX_TIMESTAMP, plain).await?;
     let at_times = match at {
-        Some(time) => Some(ask(time, plain).await?),
+        Some(time) => Some(list_offsets(time, plain).await?),
         None => None,
     };
     let mut items = Vec::new();
@@ -92,8 +93,8 @@ pub(super) async fn run(context: &Context, args: &OffsetsArgs) -> Result<Report,
             failures.push(Failure::partition(partition, error.clone()));
             continue;
         }
-        let found = |answers: &ExplainedAnswers| {
-            answers.get(partition).and_then(|answer| answer.as_ref().ok().copied())
+        let found = |results: &ExplainedOffsets| {
+            results.get(partition).and_then(|result| result.as_ref().ok().copied())
         };
         let (start, end) = (found(&starts).map(|o| o.offset), found(&ends).map(|o| o.offset));
         let at = at_times.as_ref().and_then(&found);
@@ -102,12 +103,12 @@ pub(super) async fn run(context: &Context, args: &OffsetsArgs) -> Result<Report,
             partition: partition.1,
             start,
             end,
-            stable: found(&stables).map(|answer| answer.offset),
+            stable: found(&stables).map(|result| result.offset),
             records: end.zip(start).map(|(end, start)| end - start),
-            newest_time: found(&newest).map(|answer| answer.timestamp).filter(|time| *time >= 0),
-            at: at.map(|answer| answer.offset).filter(|offset| *offset >= 0),
-            at_time: at.map(|answer| answer.timestamp).filter(|time| *time >= 0),
+            newest_time: found(&newest).map(|result| result.timestamp).filter(|time| *time >= 0),
+            at: at.map(|result| result.offset).filter(|offset| *offset >= 0),
+            at_time: at.map(|result| result.timestamp).filter(|time| *time >= 0),
         });
     }
-    Ok(Report::table("topic offsets", COLUMNS, rows::all(&items)).with_errors(failures))
+    Ok(Report::table("topic offsets", COLUMNS, rows::from_items(&items)).with_errors(failures))
 }

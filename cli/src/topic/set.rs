@@ -1,12 +1,10 @@
-//! `ottla topic set` and `ottla topic unset`.
-//!
-//! Owns: the arguments. Never: knows more than [`crate::config::change`], which does the work.
+//! `ottla topic set` and `ottla topic unset`: parse the arguments and call [`crate::config::apply_changes`].
 
 use clap::Args;
 use ottla_client::configs::{Change, Resource};
 use ottla_config::key::Scope;
 
-use crate::config::{change, parse_changes};
+use crate::config::{apply_changes, parse_changes};
 use crate::context::{Context, DryRun};
 use crate::failure::Failure;
 use crate::output::Report;
@@ -16,7 +14,7 @@ use crate::select;
 pub(crate) struct SetArgs {
     /// Topic, or a pattern with * and ?
     topic: String,
-    /// KEY=VALUE; KEY+=VALUE and KEY-=VALUE add to and take from lists
+    /// KEY=VALUE; KEY+=VALUE and KEY-=VALUE add to and remove from lists
     #[arg(required = true, value_name = "KEY=VALUE")]
     settings: Vec<String>,
     #[command(flatten)]
@@ -53,6 +51,6 @@ async fn alter(
     let selection = select::topics(&client, &[topic.to_owned()]).await?;
     let resources: Vec<Resource> =
         selection.topics.into_iter().map(|topic| Resource::Topic(topic.name)).collect();
-    let report = change(&client, command, &resources, changes, dry_run).await?;
+    let report = apply_changes(&client, command, &resources, changes, dry_run).await?;
     Ok(report.with_errors(selection.failures))
 }

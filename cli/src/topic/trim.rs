@@ -1,6 +1,4 @@
-//! `ottla topic trim`.
-//!
-//! Owns: the plan (which records go) and the deletion of records. Never: deletes without consent.
+//! `ottla topic trim`: shows which records lie before a position, and deletes them after confirmation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,12 +9,12 @@ use ottla_client::offsets::Partition;
 use ottla_client::{Client, admin};
 use serde::Serialize;
 
-use crate::context::{Consent, Context, Danger};
+use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::position::{Bounds, Position};
-use crate::select::TopicPartitions;
-use crate::{bounds, rows, select};
+use crate::select::PartitionSelector;
+use crate::{offset_bounds, rows, select};
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
@@ -32,12 +30,11 @@ pub(crate) struct TrimArgs {
     /// TOPIC or TOPIC:PARTITIONS
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     topic: String,
-    /// The first record to keep: an offset, +N, -N, end, or @TIME, which is read by your time zone
-    /// unless it has an offset
+    /// The first record to keep: an offset, +N, -N, end, or @TIME (local time unless it has a UTC offset)
     #[arg(long, value_name = "PLACE", allow_hyphen_values = true)]
     before: String,
     #[command(flatten)]
-    danger: Danger,
+    danger: ConfirmArgs,
 }
 
 #[derive(Serialize, Clone, Debug)]
@@ -52,36 +49,37 @@ struct Item {
 
 pub(super) async fn run(context: &Context, args: &TrimArgs) -> Result<Report, Failure> {
     let clock = Context::clock();
-    let place = Position::parse(&args.before, &clock).map_err(Failure::usage)?;
-    let wanted = TopicPartitions::parse(&args.topic)?;
+    let position = Position::parse(&args.before, &clock).map_err(Failure::usage)?;
+    let wanted = PartitionSelector::parse(&args.topic)?;
     let client = context.client().await?;
     let selection = select::topics(&client, std::slice::from_ref(&wanted.topic)).await?;
     let partitions = select::partitions(&selection.topics, std::slice::from_ref(&wanted))?;
-    let (partitions, compacted) = deletable(&client, partitions).await;
-    let (items, mut failures) = plan(&client, &partitions, place).await?;
+    let (partitions, compacted) = filter_deletable(&client, partitions).await;
+    let (items, mut failures) = plan(&client, &partitions, position).await?;
     failures.extend(compacted);
     failures.extend(selection.failures);
     let report = |items: &[Item]| {
-        Report::table("topic trim", COLUMNS, rows::all(items)).of_moment(place, &clock)
+        Report::table("topic trim", COLUMNS, rows::from_items(items))
+            .with_time_note(position, &clock)
     };
-    let going: Vec<&Item> = items.iter().filter(|item| item.deleted > 0).collect();
-    if going.is_empty() {
+    let affected: Vec<&Item> = items.iter().filter(|item| item.deleted > 0).collect();
+    if affected.is_empty() {
         let note = "no record lies before that place; nothing to do";
         let empty = report(&items).with_errors(failures);
         return Ok(if empty.errors.is_empty() { empty.note(note) } else { empty });
     }
-    let records: i64 = going.iter().map(|item| item.deleted).sum();
-    let question = format!("Delete {records} records");
-    match context.consent(report(&items), args.danger, &question) {
-        Consent::Withheld(answer) => return Ok(answer.with_errors(failures)),
-        Consent::Given => {}
+    let records: i64 = affected.iter().map(|item| item.deleted).sum();
+    let prompt = format!("Delete {records} records");
+    match context.confirm(report(&items), args.danger, &prompt) {
+        Confirmation::Stop(preview) => return Ok(preview.with_errors(failures)),
+        Confirmation::Proceed => {}
     }
-    let before = going.iter().map(|item| ((item.topic.clone(), item.partition), item.new_start));
-    let answers = admin::delete_records(&client, &before.collect()).await?;
+    let before = affected.iter().map(|item| ((item.topic.clone(), item.partition), item.new_start));
+    let results = admin::delete_records(&client, &before.collect()).await?;
     let mut done = Vec::new();
     for item in &items {
         let partition = (item.topic.clone(), item.partition);
-        match answers.get(&partition) {
+        match results.get(&partition) {
             Some(Ok(low)) => done.push(Item { new_start: *low, ..item.clone() }),
             Some(Err(error)) => failures.push(Failure::partition(&partition, error.clone())),
             None => done.push(item.clone()),
@@ -90,21 +88,21 @@ pub(super) async fn run(context: &Context, args: &TrimArgs) -> Result<Report, Fa
     Ok(report(&done).with_errors(failures))
 }
 
-/// Leaves out topics that are compacted and no more: brokers refuse them without naming the cause.
-async fn deletable(
+/// Filters out compact-only topics, because brokers reject them without giving the reason.
+async fn filter_deletable(
     client: &Client,
     mut partitions: Vec<Partition>,
 ) -> (Vec<Partition>, Vec<Failure>) {
     let topics: BTreeSet<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
     let mut failures = Vec::new();
     for topic in topics {
-        // Who may not see settings may still delete records: then the broker decides.
+        // A client that may not describe configs may still delete records, so let the broker decide.
         let Ok(entries) = configs::describe(client, &Resource::Topic(topic.clone())).await else {
             continue;
         };
         let policy = entries.into_iter().find(|entry| entry.name == "cleanup.policy");
         let Some(policy) = policy.and_then(|entry| entry.value) else { continue };
-        // Brokers delete records where no policy keeps them from it.
+        // Brokers also allow the deletion if the policy is empty.
         if policy.is_empty() || policy.split(',').any(|part| part.trim() == "delete") {
             continue;
         }
@@ -124,12 +122,12 @@ async fn deletable(
 async fn plan(
     client: &Arc<Client>,
     partitions: &[Partition],
-    place: Position,
+    position: Position,
 ) -> Result<(Vec<Item>, Vec<Failure>), Failure> {
-    let (found, failures) = bounds::of(client, partitions, Some(place)).await?;
+    let (found, failures) = offset_bounds::fetch(client, partitions, Some(position)).await?;
     let items = found.into_iter().map(|((topic, partition), bounds)| {
         let Bounds { start, end, .. } = bounds;
-        let new_start = place.resolve(bounds);
+        let new_start = position.resolve(bounds);
         Item { topic, partition, start, new_start, end, deleted: new_start - start }
     });
     Ok((items.collect(), failures))

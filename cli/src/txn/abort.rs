@@ -1,6 +1,7 @@
-//! `ottla txn abort`: by the coordinator, or on a partition that it has forgotten.
+//! `ottla txn abort`: aborts transactions after confirmation.
 //!
-//! Owns: the plan and its execution. Never: ends anything without consent.
+//! It goes through the coordinator, or writes an abort marker to a partition that the coordinator no longer
+//! tracks.
 
 use std::sync::Arc;
 
@@ -10,12 +11,12 @@ use ottla_client::offsets::Partition;
 use ottla_client::transactions::{self, ActiveProducer};
 use serde::Serialize;
 
-use super::existing;
-use crate::context::{Consent, Context, Danger};
+use super::find_transaction;
+use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::failure::Failure;
-use crate::output::{Column, Kind, Report};
+use crate::output::{CellKind, Column, Report};
 use crate::rows;
-use crate::select::{self, TopicPartitions, item_failure};
+use crate::select::{self, PartitionSelector, item_failure};
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("TRANSACTIONAL-ID", "transactional_id"),
@@ -23,23 +24,23 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::number("PARTITION", "partition"),
     Column::number("PRODUCER", "producer"),
     Column::number("EPOCH", "epoch"),
-    Column::of("OPEN-FOR", "open_for_ms", Kind::Millis),
+    Column::new("OPEN-FOR", "open_for_ms", CellKind::Millis),
     Column::text("STATE", "state"),
 ];
 
 #[derive(Args, Debug)]
 pub(crate) struct AbortArgs {
-    /// Abort what is open under these ids; whoever writes it is refused from then on
+    /// Abort the open transactions of these ids and fence their producers
     #[arg(value_name = "TRANSACTIONAL-ID", required_unless_present = "partition")]
     ids: Vec<String>,
-    /// Abort what is open on this partition only, by a marker: for what `ottla txn hanging` shows
+    /// Write an abort marker to this partition only; for transactions that `ottla txn hanging` shows
     #[arg(long, value_name = "TOPIC:PARTITION", conflicts_with = "ids")]
     partition: Option<String>,
-    /// Of several on that partition, the one of this producer id
+    /// The producer id, if the partition has several open transactions
     #[arg(long, value_name = "ID", requires = "partition")]
     producer: Option<i64>,
     #[command(flatten)]
-    danger: Danger,
+    danger: ConfirmArgs,
 }
 
 #[derive(Serialize, Clone, Debug)]
@@ -54,25 +55,25 @@ struct Item {
 }
 
 fn report(items: &[Item]) -> Report {
-    Report::table("txn abort", COLUMNS, rows::all(items))
+    Report::table("txn abort", COLUMNS, rows::from_items(items))
 }
 
 pub(super) async fn run(context: &Context, args: &AbortArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     match &args.partition {
-        Some(text) => by_marker(context, args, &client, text).await,
-        None => by_coordinator(context, args, &client).await,
+        Some(text) => abort_by_marker(context, args, &client, text).await,
+        None => abort_by_coordinator(context, args, &client).await,
     }
 }
 
-async fn by_coordinator(
+async fn abort_by_coordinator(
     context: &Context,
     args: &AbortArgs,
     client: &Arc<Client>,
 ) -> Result<Report, Failure> {
     let (mut items, mut failures) = (Vec::new(), Vec::new());
     for id in &args.ids {
-        match existing(client, id).await {
+        match find_transaction(client, id).await {
             Ok(view) if !view.is_open() => {
                 let message = format!("nothing is open under this id, it is {}", view.state);
                 failures.push(Failure::item(id, "INVALID_TXN_STATE", message));
@@ -92,10 +93,10 @@ async fn by_coordinator(
     if items.is_empty() {
         return Ok(report(&items).with_errors(failures));
     }
-    let question = format!("Abort {} transactions", items.len());
-    match context.consent(report(&items), args.danger, &question) {
-        Consent::Withheld(answer) => return Ok(answer.with_errors(failures)),
-        Consent::Given => {}
+    let prompt = format!("Abort {} transactions", items.len());
+    match context.confirm(report(&items), args.danger, &prompt) {
+        Confirmation::Stop(preview) => return Ok(preview.with_errors(failures)),
+        Confirmation::Proceed => {}
     }
     let mut done = Vec::new();
     for item in items {
@@ -108,23 +109,23 @@ async fn by_coordinator(
     Ok(report(&done).with_errors(failures))
 }
 
-async fn by_marker(
+async fn abort_by_marker(
     context: &Context,
     args: &AbortArgs,
     client: &Arc<Client>,
     text: &str,
 ) -> Result<Report, Failure> {
-    let partition = one_partition(client, text).await?;
-    let found = transactions::producers(client, std::slice::from_ref(&partition)).await?;
+    let partition = select_partition(client, text).await?;
+    let found = transactions::describe_producers(client, std::slice::from_ref(&partition)).await?;
     let found = match found.into_iter().next() {
         Some((_, Ok(found))) => found,
         Some((_, Err(code))) => return Err(Failure::partition(&partition, code)),
         None => Vec::new(),
     };
-    let is_meant = |state: &ActiveProducer| {
-        state.open_from >= 0 && args.producer.is_none_or(|id| id == state.producer)
+    let is_match = |state: &ActiveProducer| {
+        state.txn_start_offset >= 0 && args.producer.is_none_or(|id| id == state.producer)
     };
-    let open: Vec<ActiveProducer> = found.into_iter().filter(is_meant).collect();
+    let open: Vec<ActiveProducer> = found.into_iter().filter(is_match).collect();
     let target = format!("{}-{}", partition.0, partition.1);
     let state = match &open[..] {
         [one] => *one,
@@ -148,18 +149,18 @@ async fn by_marker(
         state: "would be aborted",
     };
     let plan = report(std::slice::from_ref(&item));
-    let question = format!("Abort what producer {} has open on {target}", state.producer);
-    match context.consent(plan, args.danger, &question) {
-        Consent::Withheld(answer) => return Ok(*answer),
-        Consent::Given => {}
+    let prompt = format!("Abort what producer {} has open on {target}", state.producer);
+    match context.confirm(plan, args.danger, &prompt) {
+        Confirmation::Stop(preview) => return Ok(*preview),
+        Confirmation::Proceed => {}
     }
     let aborted = transactions::abort_on_partition(client, &partition, &state).await?;
     aborted.map_err(|error| Failure::partition(&partition, error))?;
     Ok(report(&[Item { state: "aborted", ..item }]))
 }
 
-async fn one_partition(client: &Arc<Client>, text: &str) -> Result<Partition, Failure> {
-    let wanted = TopicPartitions::parse(text)?;
+async fn select_partition(client: &Arc<Client>, text: &str) -> Result<Partition, Failure> {
+    let wanted = PartitionSelector::parse(text)?;
     let selection = select::topics(client, std::slice::from_ref(&wanted.topic)).await?;
     if let Some(failure) = selection.failures.into_iter().next() {
         return Err(failure);

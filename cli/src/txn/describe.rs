@@ -1,18 +1,16 @@
-//! `ottla txn describe`.
-//!
-//! Owns: a transactional id with the partitions of its open transaction. Never: changes anything.
+//! `ottla txn describe`: shows a transactional id and the partitions of its open transaction. Read-only.
 
 use clap::Args;
 use serde::Serialize;
 
-use super::existing;
+use super::find_transaction;
 use super::list::{self, COLUMNS};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::rows;
 
-const PARTITIONS: &[Column] =
+const PARTITION_COLUMNS: &[Column] =
     &[Column::text("TOPIC", "topic"), Column::number("PARTITION", "partition")];
 
 #[derive(Args, Debug)]
@@ -38,7 +36,7 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
     let client = context.client().await?;
     let (mut items, mut failures) = (Vec::new(), Vec::new());
     for id in &args.ids {
-        match existing(&client, id).await {
+        match find_transaction(&client, id).await {
             Ok(view) => {
                 let summary = list::Item::new(&view, Context::clock().now_ms);
                 let partitions = view.partitions.into_iter();
@@ -50,10 +48,10 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
         }
     }
     let all: Vec<&Item> = items.iter().map(|(_, item)| item).collect();
-    let mut report = Report::table("txn describe", COLUMNS, rows::all(&all));
+    let mut report = Report::table("txn describe", COLUMNS, rows::from_items(&all));
     for (id, item) in &items {
         let title = format!("Partitions of {id}");
-        report = report.with_view(title, PARTITIONS, rows::all(&item.partitions));
+        report = report.with_view(title, PARTITION_COLUMNS, rows::from_items(&item.partitions));
     }
     Ok(report.with_errors(failures))
 }

@@ -1,7 +1,7 @@
-//! `ottla txn hanging`: open transactions that nobody will end.
+//! `ottla txn hanging`: finds open transactions that no coordinator will complete.
 //!
-//! Owns: the judgement. Never: ends one (`abort` does). Invariant: what a coordinator still has in hand
-//! is not hanging, however long it takes.
+//! It only detects them; `ottla txn abort` ends them.
+//! Invariant: a transaction that a coordinator still tracks is not hanging, however old it is.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use ottla_client::offsets::Partition;
 use ottla_client::transactions::{self, ActiveProducer, TransactionView};
 use serde::Serialize;
 
-use super::existing;
+use super::find_transaction;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Kind, Report};
+use crate::output::{CellKind, Column, Report};
 use crate::{rows, select};
 
 pub(super) const COLUMNS: &[Column] = &[
@@ -23,16 +23,16 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::number("PRODUCER", "producer"),
     Column::number("EPOCH", "epoch"),
     Column::number("OPEN-FROM", "open_from"),
-    Column::of("SILENT-FOR", "silent_for_ms", Kind::Millis),
+    Column::new("SILENT-FOR", "silent_for_ms", CellKind::Millis),
     Column::text("TRANSACTIONAL-ID", "transactional_id"),
 ];
 
 #[derive(Args, Debug)]
 pub(crate) struct HangingArgs {
-    /// Topics or patterns with * and ?; all when there is none
+    /// Topics or patterns with * and ?; all topics by default
     topics: Vec<String>,
-    /// How long nothing was written: at least the brokers' transaction.max.timeout.ms
-    #[arg(long, value_name = "SPAN", default_value = "15m", value_parser = crate::args::span)]
+    /// Minimum time since the last write; use at least the brokers' transaction.max.timeout.ms
+    #[arg(long, value_name = "SPAN", default_value = "15m", value_parser = crate::args::parse_duration)]
     older_than: Duration,
 }
 
@@ -44,7 +44,7 @@ struct Item {
     epoch: i32,
     open_from: i64,
     silent_for_ms: i64,
-    /// Under which its producer writes something else by now.
+    /// The producer's transactional id, which has since moved on to another transaction.
     transactional_id: Option<String>,
 }
 
@@ -55,52 +55,54 @@ pub(super) async fn run(context: &Context, args: &HangingArgs) -> Result<Report,
     let partitions: Vec<Partition> = selection
         .topics
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|of| (topic.name.clone(), of.index)))
+        .flat_map(|topic| topic.partitions.iter().map(|info| (topic.name.clone(), info.index)))
         .collect();
     let now = Context::clock().now_ms;
-    let least = i64::try_from(args.older_than.as_millis()).unwrap_or(i64::MAX);
-    let mut late: Vec<(Partition, ActiveProducer)> = Vec::new();
-    for (partition, answer) in transactions::producers(&client, &partitions).await? {
-        match answer {
+    let min_idle_ms = i64::try_from(args.older_than.as_millis()).unwrap_or(i64::MAX);
+    let mut idle: Vec<(Partition, ActiveProducer)> = Vec::new();
+    for (partition, result) in transactions::describe_producers(&client, &partitions).await? {
+        match result {
             Ok(found) => {
-                let is_late = |state: &ActiveProducer| {
-                    state.open_from >= 0 && now - state.last_timestamp > least
+                let is_idle = |state: &ActiveProducer| {
+                    state.txn_start_offset >= 0 && now - state.last_timestamp > min_idle_ms
                 };
-                let found = found.into_iter().filter(is_late);
-                late.extend(found.map(|state| (partition.clone(), state)));
+                let found = found.into_iter().filter(is_idle);
+                idle.extend(found.map(|state| (partition.clone(), state)));
             }
             Err(code) => failures.push(Failure::partition(&partition, code)),
         }
     }
     let mut owners = BTreeMap::new();
-    if !late.is_empty() {
-        // An offline coordinator may still have these transactions in hand.
-        if let Some(gap) = crate::coordinators::TRANSACTIONS.gap(&client).await? {
-            return Err(gap);
+    if !idle.is_empty() {
+        // An offline coordinator may still track these transactions.
+        if let Some(failure) =
+            crate::coordinators::TRANSACTIONS.incomplete_list_failure(&client).await?
+        {
+            return Err(failure);
         }
         for listed in transactions::list(&client, &[]).await? {
-            if !late.iter().any(|(_, state)| state.producer == listed.producer) {
+            if !idle.iter().any(|(_, state)| state.producer == listed.producer) {
                 continue;
             }
-            if let Some(view) = known(existing(&client, &listed.id).await)? {
+            if let Some(view) = ignore_not_found(find_transaction(&client, &listed.id).await)? {
                 owners.insert(listed.producer, view);
             }
         }
     }
-    let hanging = late.into_iter().filter_map(|(partition, state)| {
+    let hanging = idle.into_iter().filter_map(|(partition, state)| {
         let owner = owners.get(&state.producer);
-        (!is_in_hand(owner, &partition)).then(|| Item {
+        (!is_tracked(owner, &partition)).then(|| Item {
             topic: partition.0,
             partition: partition.1,
             producer: state.producer,
             epoch: state.epoch,
-            open_from: state.open_from,
+            open_from: state.txn_start_offset,
             silent_for_ms: now - state.last_timestamp,
             transactional_id: owner.map(|view| view.id.clone()),
         })
     });
     let items: Vec<Item> = hanging.collect();
-    let mut report = Report::table("txn hanging", COLUMNS, rows::all(&items));
+    let mut report = Report::table("txn hanging", COLUMNS, rows::from_items(&items));
     report.condition_failed = !items.is_empty();
     if let Some(first) = items.first() {
         report.notes.push(format!(
@@ -111,9 +113,12 @@ pub(super) async fn run(context: &Context, args: &HangingArgs) -> Result<Report,
     Ok(report.with_errors(failures))
 }
 
-/// What a coordinator knows of an id, which may have expired since it was listed. One that does not answer
-/// may have the transaction in hand: nothing is said of it then.
-fn known(found: Result<TransactionView, Failure>) -> Result<Option<TransactionView>, Failure> {
+/// Maps "not found" to `None`, because the id may have expired since it was listed. Other errors are
+/// returned: an unresponsive coordinator may still track the transaction, so it cannot be reported as
+/// hanging.
+fn ignore_not_found(
+    found: Result<TransactionView, Failure>,
+) -> Result<Option<TransactionView>, Failure> {
     match found {
         Ok(view) => Ok(Some(view)),
         Err(failure) if failure.code == "TRANSACTIONAL_ID_NOT_FOUND" => Ok(None),
@@ -121,8 +126,8 @@ fn known(found: Result<TransactionView, Failure>) -> Result<Option<TransactionVi
     }
 }
 
-/// Whether the coordinator knows that this partition waits for an end.
-fn is_in_hand(owner: Option<&TransactionView>, partition: &Partition) -> bool {
+/// Whether the coordinator's current transaction includes this partition.
+fn is_tracked(owner: Option<&TransactionView>, partition: &Partition) -> bool {
     owner.is_some_and(|view| view.partitions.contains(partition))
 }
 
@@ -131,18 +136,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_coordinator_has_in_hand_does_not_hang() {
+    fn a_transaction_that_the_coordinator_tracks_is_not_hanging() {
         let partition = |index: i32| ("t".to_owned(), index);
         let view = TransactionView { partitions: vec![partition(1)], ..TransactionView::default() };
-        assert!(is_in_hand(Some(&view), &partition(1)));
-        assert!(!is_in_hand(Some(&view), &partition(0)), "its producer has gone on without it");
-        assert!(!is_in_hand(None, &partition(1)), "nobody knows the producer any more");
+        assert!(is_tracked(Some(&view), &partition(1)));
+        assert!(!is_tracked(Some(&view), &partition(0)), "its producer has gone on without it");
+        assert!(!is_tracked(None, &partition(1)), "nobody knows the producer any more");
     }
 
     #[test]
-    fn a_coordinator_that_does_not_answer_knows_something() {
+    fn a_coordinator_timeout_is_not_treated_as_not_found() {
         let unknown = Failure::item("x", "TRANSACTIONAL_ID_NOT_FOUND", "there is no such id");
-        assert_eq!(known(Err(unknown)), Ok(None));
-        assert!(known(Err(Failure::item("x", "TIMED_OUT", "no answer"))).is_err());
+        assert_eq!(ignore_not_found(Err(unknown)), Ok(None));
+        assert!(ignore_not_found(Err(Failure::item("x", "TIMED_OUT", "no answer"))).is_err());
     }
 }

@@ -1,38 +1,36 @@
-//! `ottla txn list`.
-//!
-//! Owns: a row per transactional id, which `describe` and `abort` show, too. Never: changes anything.
+//! `ottla txn list`: prints one row per transactional id. `txn describe` shows the same row. Read-only.
 
 use clap::Args;
 use ottla_client::transactions::{self, TransactionView};
 use serde::Serialize;
 
-use super::existing;
+use super::find_transaction;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::glob::Glob;
-use crate::output::{Column, Kind, Report};
+use crate::output::{CellKind, Column, Report};
 use crate::rows;
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("TRANSACTIONAL-ID", "transactional_id"),
     Column::text("STATE", "state"),
-    Column::of("OPEN-FOR", "open_for_ms", Kind::Millis),
+    Column::new("OPEN-FOR", "open_for_ms", CellKind::Millis),
     Column::number("PARTITIONS", "partition_count"),
     Column::number("PRODUCER", "producer"),
     Column::number("EPOCH", "epoch").wide(),
-    Column::of("TIMEOUT", "timeout_ms", Kind::Millis).wide(),
+    Column::new("TIMEOUT", "timeout_ms", CellKind::Millis).wide(),
     Column::number("COORDINATOR", "coordinator").wide(),
 ];
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Ids or patterns with * and ?; all when there is none
+    /// Ids or patterns with * and ?; all ids by default
     ids: Vec<String>,
-    /// Only those in these states, such as Ongoing
+    /// Only transactions in these states, such as Ongoing
     #[arg(long, value_delimiter = ',')]
     state: Vec<String>,
-    /// Only those that have been open for longer, such as 5m
-    #[arg(long, value_name = "SPAN", value_parser = crate::args::span)]
+    /// Only transactions that have been open longer than this, such as 5m
+    #[arg(long, value_name = "SPAN", value_parser = crate::args::parse_duration)]
     older_than: Option<std::time::Duration>,
 }
 
@@ -40,7 +38,7 @@ pub(crate) struct ListArgs {
 pub(super) struct Item {
     transactional_id: String,
     pub(super) state: String,
-    /// `None`: nothing is open.
+    /// `None` if no transaction is open.
     pub(super) open_for_ms: Option<i64>,
     partition_count: usize,
     producer: i64,
@@ -68,24 +66,24 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
     let client = context.client().await?;
     let globs: Vec<Glob> = args.ids.iter().map(|id| Glob::new(id)).collect();
     let listed = transactions::list(&client, &args.state).await?;
-    let chosen = listed
-        .into_iter()
-        .filter(|of| globs.is_empty() || globs.iter().any(|glob| glob.matches(of.id.as_bytes())));
+    let chosen = listed.into_iter().filter(|entry| {
+        globs.is_empty() || globs.iter().any(|glob| glob.matches(entry.id.as_bytes()))
+    });
     let (mut items, mut failures) = (Vec::new(), Vec::new());
     for listed in chosen {
-        match existing(&client, &listed.id).await {
+        match find_transaction(&client, &listed.id).await {
             Ok(view) => items.push(Item::new(&view, Context::clock().now_ms)),
-            // It has expired since.
+            // The id has expired since it was listed.
             Err(failure) if failure.code == "TRANSACTIONAL_ID_NOT_FOUND" => {}
             Err(failure) => failures.push(failure),
         }
     }
     if let Some(span) = args.older_than {
-        let least = i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
-        items.retain(|item| item.open_for_ms.is_some_and(|open| open > least));
+        let min_open_ms = i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
+        items.retain(|item| item.open_for_ms.is_some_and(|open| open > min_open_ms));
     }
-    let mut report = Report::table("txn list", COLUMNS, rows::all(&items));
-    let gap = crate::coordinators::TRANSACTIONS.gap(&client).await?;
-    report.notes.extend(gap.as_ref().map(Failure::warning));
+    let mut report = Report::table("txn list", COLUMNS, rows::from_items(&items));
+    let incomplete = crate::coordinators::TRANSACTIONS.incomplete_list_failure(&client).await?;
+    report.notes.extend(incomplete.as_ref().map(Failure::warning));
     Ok(report.with_errors(failures))
 }

@@ -1,6 +1,4 @@
-//! `ottla txn producers`.
-//!
-//! Owns: a row per producer of a partition. Never: changes anything.
+//! `ottla txn producers`: prints one row per active producer of a partition. Read-only.
 
 use clap::Args;
 use ottla_client::transactions;
@@ -8,9 +6,9 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Kind, Report};
+use crate::output::{CellKind, Column, Report};
 use crate::rows;
-use crate::select::{self, TopicPartitions};
+use crate::select::{self, PartitionSelector};
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
@@ -18,7 +16,7 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::number("PRODUCER", "producer"),
     Column::number("EPOCH", "epoch"),
     Column::number("OPEN-FROM", "open_from"),
-    Column::of("LAST-WRITE", "last_write", Kind::Time),
+    Column::new("LAST-WRITE", "last_write", CellKind::Time),
     Column::number("LAST-SEQUENCE", "last_sequence").wide(),
     Column::number("COORDINATOR-EPOCH", "coordinator_epoch").wide(),
 ];
@@ -27,7 +25,7 @@ pub(super) const COLUMNS: &[Column] = &[
 pub(crate) struct ProducersArgs {
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<String>,
-    /// Only those with an open transaction
+    /// Only producers with an open transaction
     #[arg(long)]
     open: bool,
 }
@@ -38,7 +36,7 @@ struct Item {
     partition: i32,
     producer: i64,
     epoch: i32,
-    /// Where the open transaction begins.
+    /// The first offset of the open transaction.
     open_from: Option<i64>,
     last_write: i64,
     last_sequence: i32,
@@ -46,33 +44,35 @@ struct Item {
 }
 
 pub(super) async fn run(context: &Context, args: &ProducersArgs) -> Result<Report, Failure> {
-    let wanted = TopicPartitions::parse_all(&args.topics)?;
+    let wanted = PartitionSelector::parse_all(&args.topics)?;
     let client = context.client().await?;
     let names: Vec<String> = wanted.iter().map(|wanted| wanted.topic.clone()).collect();
     let selection = select::topics(&client, &names).await?;
     let partitions = select::partitions(&selection.topics, &wanted)?;
     let mut failures = selection.failures;
     let mut items = Vec::new();
-    for ((topic, partition), answer) in transactions::producers(&client, &partitions).await? {
-        let mut found = match answer {
+    for ((topic, partition), result) in
+        transactions::describe_producers(&client, &partitions).await?
+    {
+        let mut found = match result {
             Ok(found) => found,
             Err(code) => {
                 failures.push(Failure::partition(&(topic, partition), code));
                 continue;
             }
         };
-        found.retain(|state| !args.open || state.open_from >= 0);
+        found.retain(|state| !args.open || state.txn_start_offset >= 0);
         found.sort_by_key(|state| state.producer);
         items.extend(found.into_iter().map(|state| Item {
             topic: topic.clone(),
             partition,
             producer: state.producer,
             epoch: state.epoch,
-            open_from: (state.open_from >= 0).then_some(state.open_from),
+            open_from: (state.txn_start_offset >= 0).then_some(state.txn_start_offset),
             last_write: state.last_timestamp,
             last_sequence: state.last_sequence,
             coordinator_epoch: (state.coordinator_epoch >= 0).then_some(state.coordinator_epoch),
         }));
     }
-    Ok(Report::table("txn producers", COLUMNS, rows::all(&items)).with_errors(failures))
+    Ok(Report::table("txn producers", COLUMNS, rows::from_items(&items)).with_errors(failures))
 }

@@ -1,23 +1,23 @@
-//! Controls that need no back door: what any client may ask of a cluster, done and waited for.
+//! Test controls that use only ordinary Kafka requests: create a topic, move a leader, expire a transaction.
 //!
-//! Owns: a topic that is created, a leader that moves, a transaction that ends. Never: a rule of the broker,
-//! or a member of a group (`members`). Invariant: a control that returns has had its effect, or says why not.
+//! They implement no broker logic. The controls for group members are in `members`.
+//! Invariant: a control returns only after it has taken effect, or with an error that says why it has not.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use ottla_client::admin::{self, Effect, NewTopic};
+use ottla_client::admin::{self, ApplyMode, NewTopic};
 use ottla_client::error::ClientError;
 use ottla_client::offsets::Partition;
-use ottla_client::replicas::{self, Election};
+use ottla_client::replicas::{self, ElectionType};
 use ottla_client::{Client, ClientOptions, transactions};
-use ottla_faults::OWN_CLIENT;
+use ottla_faults::TESTKIT_CLIENT_ID;
 use ottla_protocol::error_code::ErrorCode;
 
-/// How long a control waits unless it is told otherwise.
-pub const PATIENCE: Duration = Duration::from_secs(30);
-/// Between two looks at what is waited for.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// The default timeout of a control.
+pub const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay between two checks of an awaited condition.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Why a control had no effect.
 #[derive(Debug, thiserror::Error)]
@@ -28,22 +28,22 @@ pub enum ControlError {
     Refused(String),
 }
 
-pub(crate) fn refused(why: impl Into<String>) -> ControlError {
-    ControlError::Refused(why.into())
+pub(crate) fn rejected(reason: impl Into<String>) -> ControlError {
+    ControlError::Refused(reason.into())
 }
 
 pub(crate) async fn connect(bootstrap: &str) -> Result<Arc<Client>, ControlError> {
     let mut options = ClientOptions::to(bootstrap.split(','));
-    OWN_CLIENT.clone_into(&mut options.client_id);
-    options.patience = PATIENCE;
+    TESTKIT_CLIENT_ID.clone_into(&mut options.client_id);
+    options.api_timeout = CONTROL_TIMEOUT;
     Ok(Client::connect(options).await?)
 }
 
-/// Makes a topic, which has leaders when this returns. With `keep` one that is there is no error.
-/// Returns how many partitions it has.
+/// Creates a topic, waits until it has leaders, and returns its partition count. With `keep`, an existing
+/// topic is not an error.
 ///
 /// # Errors
-/// The broker's words.
+/// The broker's error.
 pub async fn create_topic(
     bootstrap: &str,
     topic: NewTopic,
@@ -51,14 +51,14 @@ pub async fn create_topic(
 ) -> Result<usize, ControlError> {
     let client = connect(bootstrap).await?;
     let name = topic.name.clone();
-    let response = admin::create_topics(&client, &[topic], Effect::Apply).await?;
-    for answer in response.topics {
-        let code = ErrorCode::from_code(answer.error_code);
+    let response = admin::create_topics(&client, &[topic], ApplyMode::Apply).await?;
+    for result in response.topics {
+        let code = ErrorCode::from_code(result.error_code);
         let is_kept = keep && code == ErrorCode::TopicAlreadyExists;
         if !code.is_none() && !is_kept {
-            let words = answer.error_message.map(|words| words.to_string());
-            let words = words.unwrap_or_else(|| code.message().to_owned());
-            return Err(refused(format!("topic {name}: {}: {words}", code.name())));
+            let message = result.error_message.map(|message| message.to_string());
+            let message = message.unwrap_or_else(|| code.message().to_owned());
+            return Err(rejected(format!("topic {name}: {}: {message}", code.name())));
         }
     }
     client.await_topics(&[&name]).await?;
@@ -66,11 +66,11 @@ pub async fn create_topic(
     Ok(view.topic(&name).map_or(0, |topic| topic.partitions.len()))
 }
 
-/// Has a broker lead a partition; one without a replica of it gets one.
+/// Makes a broker the leader of a partition, first assigning it a replica if it has none.
 ///
 /// # Errors
-/// There is no such partition or broker, or it did not take over in time.
-pub async fn lead(
+/// The partition or broker does not exist, or the broker did not become leader in time.
+pub async fn move_leader(
     bootstrap: &str,
     (topic, partition): (&str, i32),
     broker: i32,
@@ -78,60 +78,69 @@ pub async fn lead(
     let client = connect(bootstrap).await?;
     let view = client.metadata(Some(&[topic])).await?;
     if !view.brokers.iter().any(|of| of.id == broker) {
-        return Err(refused(format!("broker {broker} is not in the cluster, or does not run")));
+        return Err(rejected(format!("broker {broker} is not in the cluster, or does not run")));
     }
     let found = view.topic(topic).and_then(|of| of.partition(partition));
     let Some(found) = found else {
-        return Err(refused(format!("there is no {topic}-{partition}")));
+        return Err(rejected(format!("there is no {topic}-{partition}")));
     };
     let mut wanted = found.replicas.clone();
-    let at = wanted.iter().position(|of| *of == broker);
-    match at {
-        Some(at) => wanted[..=at].rotate_right(1),
+    let index = wanted.iter().position(|of| *of == broker);
+    match index {
+        Some(index) => wanted[..=index].rotate_right(1),
         None => {
-            // As many replicas as before; the leader gives its place.
+            // Keep the replication factor: the last replica is dropped.
             wanted.insert(0, broker);
             wanted.pop();
         }
     }
     let of = (topic.to_owned(), partition);
     if wanted != found.replicas {
-        let answers = replicas::reassign(&client, &[(of.clone(), Some(wanted))]).await?;
-        accepted(answers, &[])?;
+        let results = replicas::reassign(&client, &[(of.clone(), Some(wanted))]).await?;
+        check_results(results, &[])?;
     }
-    let end = Instant::now() + PATIENCE;
-    while !leads(&client, &of, broker).await? {
-        if Instant::now() >= end {
-            return Err(refused(format!("{topic}-{partition}: broker {broker} did not take over")));
+    let deadline = Instant::now() + CONTROL_TIMEOUT;
+    while !is_leader_everywhere(&client, &of, broker).await? {
+        if Instant::now() >= deadline {
+            return Err(rejected(format!(
+                "{topic}-{partition}: broker {broker} did not take over"
+            )));
         }
-        let passing = [ErrorCode::ElectionNotNeeded, ErrorCode::PreferredLeaderNotAvailable];
-        accepted(
-            replicas::elect(&client, Election::Preferred, std::slice::from_ref(&of)).await?,
-            &passing,
+        let ignored = [ErrorCode::ElectionNotNeeded, ErrorCode::PreferredLeaderNotAvailable];
+        check_results(
+            replicas::elect(&client, ElectionType::Preferred, std::slice::from_ref(&of)).await?,
+            &ignored,
         )?;
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-fn accepted(answers: Vec<replicas::Answer>, passing: &[ErrorCode]) -> Result<(), ControlError> {
-    let bad = |of: &replicas::Answer| !(of.code.is_none() || passing.contains(&of.code));
-    match answers.into_iter().find(|of| bad(of) && !of.code.retriable()) {
+fn check_results(
+    results: Vec<replicas::PartitionOutcome>,
+    ignored: &[ErrorCode],
+) -> Result<(), ControlError> {
+    let bad = |of: &replicas::PartitionOutcome| !(of.code.is_none() || ignored.contains(&of.code));
+    match results.into_iter().find(|of| bad(of) && !of.code.retriable()) {
         None => Ok(()),
-        Some(answer) => {
-            let what = format!("{}-{}", answer.partition.0, answer.partition.1);
-            Err(ClientError::Refused { what, code: answer.code, message: answer.words }.into())
+        Some(result) => {
+            let what = format!("{}-{}", result.partition.0, result.partition.1);
+            Err(ClientError::Rejected { what, code: result.code, message: result.message }.into())
         }
     }
 }
 
-/// Whether every broker says that this one leads.
-async fn leads(client: &Client, of: &Partition, broker: i32) -> Result<bool, ControlError> {
+/// Whether every broker reports `broker` as the partition's leader.
+async fn is_leader_everywhere(
+    client: &Client,
+    target: &Partition,
+    broker: i32,
+) -> Result<bool, ControlError> {
     let brokers = client.metadata(Some(&[])).await?.brokers;
-    for asked in brokers {
-        let one = connect(&asked.address()).await?;
-        let view = one.metadata(Some(&[&of.0])).await?;
-        let leader = view.topic(&of.0).and_then(|topic| topic.partition(of.1));
+    for node in brokers {
+        let node_client = connect(&node.address()).await?;
+        let view = node_client.metadata(Some(&[&target.0])).await?;
+        let leader = view.topic(&target.0).and_then(|topic| topic.partition(target.1));
         if leader.is_none_or(|partition| partition.leader != broker) {
             return Ok(false);
         }
@@ -139,25 +148,27 @@ async fn leads(client: &Client, of: &Partition, broker: i32) -> Result<bool, Con
     Ok(true)
 }
 
-/// Ends a transaction that would be open for longer than it may: it is aborted, and its producer fenced.
+/// Aborts a transaction that would time out within the given duration, and fences its producer.
 ///
 /// # Errors
-/// There is none, or it may take longer.
+/// The transaction is not open, or would not time out by then.
 pub async fn expire_transaction(
     bootstrap: &str,
     id: &str,
-    by: Duration,
+    elapsed: Duration,
 ) -> Result<(), ControlError> {
     let client = connect(bootstrap).await?;
     let found = transactions::describe(&client, id).await?;
     if !found.is_open() {
-        return Err(refused(format!("transaction {id} is not open: {}", found.state)));
+        return Err(rejected(format!("transaction {id} is not open: {}", found.state)));
     }
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + by;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + elapsed;
     let due = found.started.saturating_add(i64::from(found.timeout_ms));
     if i64::try_from(now.as_millis()).unwrap_or(i64::MAX) < due {
-        let most = Duration::from_millis(u64::try_from(found.timeout_ms).unwrap_or(0));
-        return Err(refused(format!("transaction {id} may take {most:?}, longer than {by:?}")));
+        let timeout = Duration::from_millis(u64::try_from(found.timeout_ms).unwrap_or(0));
+        return Err(rejected(format!(
+            "transaction {id} may take {timeout:?}, longer than {elapsed:?}"
+        )));
     }
     Ok(transactions::fence(&client, id).await?)
 }

@@ -1,7 +1,7 @@
-//! The disk of a broker under test, which can be full, slow or failing, and remember a state.
+//! A file system wrapper for test brokers that simulates a full, slow or failing disk and supports snapshots.
 //!
-//! Owns: what every write and sync goes through. Never: keeps a byte itself. Invariant: reading works
-//! whatever the disk is like.
+//! Every write and sync passes through it. The wrapped file system stores the data.
+//! Invariant: reads work in every health state.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -17,17 +17,17 @@ use ottla_storage::fs::{
 use parking_lot::RwLock;
 use serde::Deserialize;
 
-/// How long a slow disk takes for each write and sync beyond its time.
-const SLOW_BY: Duration = Duration::from_millis(100);
+/// The latency that a slow disk adds to each write and sync.
+const SLOW_DELAY: Duration = Duration::from_millis(100);
 
-/// What a disk is like.
+/// The simulated condition of a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[repr(u8)]
 pub enum Health {
     #[default]
     Well,
-    /// There is no room for another byte.
+    /// The disk has no free space.
     Full,
     /// Each write and each sync takes 100 ms more.
     Slow,
@@ -35,118 +35,118 @@ pub enum Health {
     Failing,
 }
 
-/// A disk, in memory unless another one is given.
+/// A test broker's disk. It is in memory unless it wraps another file system.
 #[derive(Debug)]
-pub struct Disk {
-    holds: RwLock<Holds>,
+pub struct TestDisk {
+    backend: RwLock<Backend>,
     health: Arc<AtomicU8>,
 }
 
 #[derive(Debug)]
-enum Holds {
+enum Backend {
     Memory(Arc<MemoryFileSystem>),
     Other(Arc<dyn FileSystem>),
 }
 
 #[derive(Debug)]
-struct Watched {
+struct TestFile {
     file: Arc<dyn File>,
     health: Arc<AtomicU8>,
 }
 
-impl Default for Disk {
+impl Default for TestDisk {
     fn default() -> Self {
-        let holds = RwLock::new(Holds::Memory(Arc::default()));
-        Self { holds, health: Arc::default() }
+        let backend = RwLock::new(Backend::Memory(Arc::default()));
+        Self { backend, health: Arc::default() }
     }
 }
 
-impl Disk {
+impl TestDisk {
     #[must_use]
-    pub fn over(other: Arc<dyn FileSystem>) -> Self {
-        Self { holds: RwLock::new(Holds::Other(other)), health: Arc::default() }
+    pub fn wrap(other: Arc<dyn FileSystem>) -> Self {
+        Self { backend: RwLock::new(Backend::Other(other)), health: Arc::default() }
     }
 
-    /// From the next write on it is like that.
-    pub fn set(&self, health: Health) {
+    /// Sets the disk's health, effective from the next write.
+    pub fn set_health(&self, health: Health) {
         self.health.store(health as u8, Ordering::Relaxed);
     }
 
-    /// All that it holds now; `None` where that is not in memory.
+    /// Copies the current contents. Returns `None` if the disk is not in memory.
     #[must_use]
-    pub fn copy(&self) -> Option<MemoryFileSystem> {
-        match &*self.holds.read() {
-            Holds::Memory(memory) => Some(memory.copy()),
-            Holds::Other(_) => None,
+    pub fn snapshot(&self) -> Option<MemoryFileSystem> {
+        match &*self.backend.read() {
+            Backend::Memory(memory) => Some(memory.copy()),
+            Backend::Other(_) => None,
         }
     }
 
     #[must_use]
     pub fn is_memory(&self) -> bool {
-        matches!(&*self.holds.read(), Holds::Memory(_))
+        matches!(&*self.backend.read(), Backend::Memory(_))
     }
 
-    /// Has it hold something else; its broker must not run.
-    pub fn replace(&self, with: MemoryFileSystem) {
-        *self.holds.write() = Holds::Memory(Arc::new(with));
+    /// Replaces the contents. The disk's broker must not be running.
+    pub fn replace(&self, contents: MemoryFileSystem) {
+        *self.backend.write() = Backend::Memory(Arc::new(contents));
     }
 
     fn inner(&self) -> Arc<dyn FileSystem> {
-        match &*self.holds.read() {
-            Holds::Memory(memory) => Arc::clone(memory) as Arc<dyn FileSystem>,
-            Holds::Other(other) => Arc::clone(other),
+        match &*self.backend.read() {
+            Backend::Memory(memory) => Arc::clone(memory) as Arc<dyn FileSystem>,
+            Backend::Other(other) => Arc::clone(other),
         }
     }
 }
 
-/// What a write that takes room finds.
-fn write(health: &AtomicU8) -> io::Result<()> {
+/// Applies the disk's health to a write that needs free space.
+fn inject_write_fault(health: &AtomicU8) -> io::Result<()> {
     match health.load(Ordering::Relaxed) {
-        found if found == Health::Full as u8 => Err(io::ErrorKind::StorageFull.into()),
-        _ => sync(health),
+        current if current == Health::Full as u8 => Err(io::ErrorKind::StorageFull.into()),
+        _ => inject_io_fault(health),
     }
 }
 
-/// What a write or a sync finds that needs no room.
-fn sync(health: &AtomicU8) -> io::Result<()> {
+/// Applies the disk's health to a write or sync that needs no free space.
+fn inject_io_fault(health: &AtomicU8) -> io::Result<()> {
     match health.load(Ordering::Relaxed) {
-        found if found == Health::Failing as u8 => {
+        current if current == Health::Failing as u8 => {
             Err(io::Error::other("the test has this disk fail"))
         }
-        found if found == Health::Slow as u8 => {
-            std::thread::sleep(SLOW_BY);
+        current if current == Health::Slow as u8 => {
+            std::thread::sleep(SLOW_DELAY);
             Ok(())
         }
         _ => Ok(()),
     }
 }
 
-impl FileSystem for Disk {
+impl FileSystem for TestDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         if mode != OpenMode::Read {
-            sync(&self.health)?;
+            inject_io_fault(&self.health)?;
         }
         let file = self.inner().open(path, mode)?;
-        Ok(Arc::new(Watched { file, health: Arc::clone(&self.health) }))
+        Ok(Arc::new(TestFile { file, health: Arc::clone(&self.health) }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        write(&self.health)?;
+        inject_write_fault(&self.health)?;
         self.inner().create_dir_all(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        sync(&self.health)?;
+        inject_io_fault(&self.health)?;
         self.inner().rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        sync(&self.health)?;
+        inject_io_fault(&self.health)?;
         self.inner().remove_file(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        sync(&self.health)?;
+        inject_io_fault(&self.health)?;
         self.inner().remove_dir_all(path)
     }
 
@@ -159,12 +159,12 @@ impl FileSystem for Disk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        sync(&self.health)?;
+        inject_io_fault(&self.health)?;
         self.inner().sync_dir(path)
     }
 
     fn sync_disk(&self, path: &Path) -> io::Result<()> {
-        sync(&self.health)?;
+        inject_io_fault(&self.health)?;
         self.inner().sync_disk(path)
     }
 
@@ -182,8 +182,8 @@ impl FileSystem for Disk {
         self.inner().is_volatile()
     }
 
-    fn flusher(&self, path: &Path) -> Option<FlushCoordinator> {
-        self.inner().flusher(path)
+    fn flush_coordinator(&self, path: &Path) -> Option<FlushCoordinator> {
+        self.inner().flush_coordinator(path)
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -195,13 +195,13 @@ impl FileSystem for Disk {
     }
 }
 
-impl File for Watched {
+impl File for TestFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.file.read_at(buf, position)
     }
 
     fn write_all_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        write(&self.health)?;
+        inject_write_fault(&self.health)?;
         self.file.write_all_at(parts, position)
     }
 
@@ -210,17 +210,17 @@ impl File for Watched {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        sync(&self.health)?;
+        inject_io_fault(&self.health)?;
         self.file.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        sync(&self.health)?;
+        inject_io_fault(&self.health)?;
         self.file.sync_data()
     }
 
-    fn forget_cached(&self, position: u64) -> io::Result<()> {
-        self.file.forget_cached(position)
+    fn drop_page_cache(&self, position: u64) -> io::Result<()> {
+        self.file.drop_page_cache(position)
     }
 
     fn read_bytes_at(&self, position: u64, len: usize) -> io::Result<Bytes> {

@@ -1,24 +1,24 @@
-//! What tests do with the brokers that they have to themselves.
+//! Embedded brokers for tests, and the controls that tests apply to them.
 //!
 //! ```text
 //!   Rust harness ───────────────┐
-//!   other languages ──channel───┴─> controls ──> nodes, disks, faults, clients' own requests
+//!   other languages ───HTTP─────┴─> controls ──> nodes, disks, faults, ordinary Kafka requests
 //! ```
 //!
-//! Owns: brokers on threads of their own that can be killed and frozen, their disks, the controls, and the
-//! channel by which processes other than this one use them. Never: a control that `ottla serve` has, or an
-//! address that is not of this machine. Invariant: whoever lacks the channel's key learns nothing.
+//! Each broker runs on its own thread and disk, and can be killed or frozen. Other processes use the controls
+//! through an HTTP server that listens only on loopback. `ottla serve` has none of these controls.
+//! Invariant: the control server reveals nothing to a caller without its key.
 
-mod aside;
-pub mod ask;
-pub mod channel;
+pub mod control_server;
 pub mod controls;
+mod detached;
 pub mod disk;
-pub mod fleet;
+pub mod duration;
+pub mod embedded_cluster;
+pub mod json_api;
 pub mod members;
 pub mod node;
 pub mod settled;
-pub mod span;
 
-pub use fleet::Fleet;
-pub use node::{Node, NodeError, Started};
+pub use embedded_cluster::EmbeddedCluster;
+pub use node::{Node, NodeError, StartedBroker};

@@ -1,8 +1,9 @@
-//! Rebalances on demand, and members that are taken out of their groups.
+//! Test controls that trigger a rebalance or expire a client's group sessions.
 //!
-//! Owns: somebody who joins a group, gets what the others give up for it, and leaves again, in each protocol
-//! of groups. Never: a rule of the broker. Invariant: when it returns, a rebalance has begun; nobody waits
-//! here for members that may be waiting for this very test.
+//! To trigger a rebalance, a temporary member joins the group in the group's protocol, receives the
+//! partitions that the others revoke, and leaves. This module implements no broker logic.
+//! Invariant: the rebalance has started when the control returns. It does not wait for the other members,
+//! which may be blocked on the calling test.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,53 +20,56 @@ use kafka_protocol::protocol::{Encodable as _, StrBytes};
 use ottla_client::configs::{self, Resource};
 use ottla_client::error::ClientError;
 use ottla_client::groups::{self, GroupMemberView, GroupView};
-use ottla_client::{Client, Lane, text};
+use ottla_client::{Client, ConnectionKind, text};
 use ottla_faults::{Faults, Which};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsTopology};
 
-use crate::aside::aside;
-use crate::controls::{ControlError, LOOK_EVERY, PATIENCE, connect, refused};
+use crate::controls::{CONTROL_TIMEOUT, ControlError, POLL_INTERVAL, connect, rejected};
+use crate::detached::spawn_detached;
 
-/// How long the one who begins a rebalance stays at most.
-const VISIT: Duration = Duration::from_secs(10);
-const VISIT_MS: i32 = 10_000;
-/// Its id where the client chooses one.
-const VISITOR: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
-/// Epochs by which a member joins and leaves.
-const JOIN: i32 = 0;
-const LEAVE: i32 = -1;
+/// The longest time that the temporary member stays in the group.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
+const MEMBER_TIMEOUT_MS: i32 = 10_000;
+/// The temporary member's id, in protocols where the client chooses it.
+const TEMPORARY_MEMBER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
+/// The member epochs that mean joining and leaving.
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
 
-/// Begins a rebalance: somebody joins the group, and leaves it again.
+/// Triggers a rebalance by making a temporary member join and leave the group.
 ///
 /// # Errors
-/// The group has no members, or nothing that could move.
+/// The group has no members, or no partitions that could move.
 pub async fn rebalance(bootstrap: &str, faults: &Faults, group: &str) -> Result<(), ControlError> {
     let client = connect(bootstrap).await?;
     let view = groups::describe(&client, group).await?;
     if view.members.is_empty() {
-        return Err(refused(format!("group {group} has no members that could rebalance")));
+        return Err(rejected(format!("group {group} has no members that could rebalance")));
     }
     let topology = match view.kind.as_str() {
         "share" => {
             let why = "have partitions together: there is no rebalance";
-            return Err(refused(format!("the members of share group {group} {why}")));
+            return Err(rejected(format!("the members of share group {group} {why}")));
         }
-        "streams" => Some(topology_of(faults, group)?),
+        "streams" => Some(recorded_topology(faults, group)?),
         "consumer" => None,
         _ => return join_and_leave(&client, &view).await,
     };
-    Visitor { bootstrap: bootstrap.to_owned(), view, topology, epoch: JOIN }.visit(&client).await
+    TemporaryMember { bootstrap: bootstrap.to_owned(), view, topology, epoch: JOIN_EPOCH }
+        .join(&client)
+        .await
 }
 
-/// Whoever joins a streams group has to have the same topology, which its members once sent.
-fn topology_of(faults: &Faults, group: &str) -> Result<Arc<StreamsTopology>, ControlError> {
+/// The topology that the group's members last sent. A member that joins a streams group must send the same
+/// one.
+fn recorded_topology(faults: &Faults, group: &str) -> Result<Arc<StreamsTopology>, ControlError> {
     let joins = Which { group: Some(group.to_owned()), ..Which::default() };
     let last = faults.latest(&joins, |seen| seen.topology.clone());
-    last.ok_or_else(|| refused(format!("streams group {group} was there before this test looked")))
+    last.ok_or_else(|| rejected(format!("streams group {group} was there before this test looked")))
 }
 
-fn topics_of(view: &GroupView) -> Vec<TopicName> {
+fn assigned_topics(view: &GroupView) -> Vec<TopicName> {
     let mut names: Vec<&String> =
         view.members.iter().flat_map(|member| &member.partitions).map(|(name, _)| name).collect();
     names.sort();
@@ -73,13 +77,13 @@ fn topics_of(view: &GroupView) -> Vec<TopicName> {
     names.into_iter().map(|name| TopicName(text(name))).collect()
 }
 
-/// In a classic group everybody joins again once somebody does.
+/// Rebalances a classic group, where one join makes every member rejoin.
 async fn join_and_leave(client: &Arc<Client>, view: &GroupView) -> Result<(), ControlError> {
-    let topics = topics_of(view).into_iter().map(|name| name.0).collect();
+    let topics = assigned_topics(view).into_iter().map(|name| name.0).collect();
     let mut metadata = BytesMut::new();
     metadata.put_i16(0);
     let subscription = ConsumerProtocolSubscription::default().with_topics(topics);
-    subscription.encode(&mut metadata, 0).map_err(|error| refused(error.to_string()))?;
+    subscription.encode(&mut metadata, 0).map_err(|error| rejected(error.to_string()))?;
     let protocol = JoinGroupRequestProtocol::default()
         .with_name(text(&view.assignor))
         .with_metadata(metadata.freeze());
@@ -87,98 +91,104 @@ async fn join_and_leave(client: &Arc<Client>, view: &GroupView) -> Result<(), Co
         let build = |_| {
             JoinGroupRequest::default()
                 .with_group_id(GroupId(text(&view.id)))
-                .with_session_timeout_ms(VISIT_MS)
-                .with_rebalance_timeout_ms(VISIT_MS)
+                .with_session_timeout_ms(MEMBER_TIMEOUT_MS)
+                .with_rebalance_timeout_ms(MEMBER_TIMEOUT_MS)
                 .with_member_id(text(&member))
                 .with_protocol_type(text("consumer"))
                 .with_protocols(vec![protocol.clone()])
         };
-        client.broker_in(Lane::Group, view.coordinator, build, PATIENCE).await
+        client.send_on(ConnectionKind::Group, view.coordinator, build, CONTROL_TIMEOUT).await
     };
-    let named = join(String::new()).await?;
-    let code = ErrorCode::from_code(named.error_code);
+    let response = join(String::new()).await?;
+    let code = ErrorCode::from_code(response.error_code);
     if !matches!(code, ErrorCode::MemberIdRequired | ErrorCode::None) {
-        return Err(ClientError::refused(format!("group {}", view.id), code).into());
+        return Err(ClientError::rejected(format!("group {}", view.id), code).into());
     }
-    let member = named.member_id.to_string();
-    // The answer comes when the others have joined again, who may take their time.
-    let noticed = async {
+    let member = response.member_id.to_string();
+    // The response arrives only after the other members have rejoined, which may take long.
+    let rebalancing = async {
         loop {
             let now = groups::describe(client, &view.id).await?;
             if now.state != "Stable" || now.members.iter().any(|of| of.member_id == member) {
                 return Ok::<_, ControlError>(());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     if code == ErrorCode::MemberIdRequired {
         tokio::select! {
             joined = join(member.clone()) => drop(joined?),
-            noticed = noticed => noticed?,
+            rebalancing = rebalancing => rebalancing?,
         }
     }
-    remove(client, view, &member).await
+    remove_member(client, view, &member).await
 }
 
-/// Somebody in a group whose coordinator hands out partitions by heartbeats.
-struct Visitor {
+/// A temporary member of a consumer or streams group, where assignments arrive in heartbeat responses.
+struct TemporaryMember {
     bootstrap: String,
     view: GroupView,
-    /// Of a streams group.
+    /// Set for a streams group.
     topology: Option<Arc<StreamsTopology>>,
     epoch: i32,
 }
 
-impl Visitor {
-    /// Joins, and stays in the background until the others have given up what it is to get: they hear of that
-    /// with their next heartbeats, and go on only while the test does.
-    async fn visit(mut self, client: &Client) -> Result<(), ControlError> {
-        if self.is_done(client).await? {
-            return remove(client, &self.view, VISITOR).await;
+impl TemporaryMember {
+    /// Joins the group, and stays in the background until the other members have revoked this member's
+    /// partitions. They learn of that in their next heartbeats, and may make progress only while the test
+    /// continues.
+    async fn join(mut self, client: &Client) -> Result<(), ControlError> {
+        if self.poll_assignment(client).await? {
+            return remove_member(client, &self.view, TEMPORARY_MEMBER_ID).await;
         }
-        let begun = aside(async move || {
-            if let Err(error) = self.stay().await {
+        let spawned = spawn_detached(async move || {
+            if let Err(error) = self.wait_and_leave().await {
                 tracing::debug!(%error, "the group is gone before its visitor");
             }
         });
-        begun.map(drop).map_err(|error| refused(format!("no thread for a rebalance: {error}")))
+        spawned.map(drop).map_err(|error| rejected(format!("no thread for a rebalance: {error}")))
     }
 
-    async fn stay(mut self) -> Result<(), ControlError> {
+    async fn wait_and_leave(mut self) -> Result<(), ControlError> {
         let client = connect(&self.bootstrap).await?;
-        let end = Instant::now() + VISIT;
-        while Instant::now() < end && matches!(self.is_done(&client).await, Ok(false)) {
-            tokio::time::sleep(LOOK_EVERY).await;
+        let deadline = Instant::now() + MEMBER_TIMEOUT;
+        while Instant::now() < deadline && matches!(self.poll_assignment(&client).await, Ok(false))
+        {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        remove(&client, &self.view, VISITOR).await
+        remove_member(&client, &self.view, TEMPORARY_MEMBER_ID).await
     }
 
-    /// Speaks once; true when it has got something, or when there is nothing to get.
-    async fn is_done(&mut self, client: &Client) -> Result<bool, ControlError> {
-        let (epoch, has_some) = match &self.topology {
-            None => beat(client, &self.view, VISITOR, self.epoch).await?,
-            Some(of) => beat_streams(client, &self.view, VISITOR, (self.epoch, Some(of))).await?,
+    /// Sends one heartbeat. Returns true if the member has an assignment, or the group is stable without one.
+    async fn poll_assignment(&mut self, client: &Client) -> Result<bool, ControlError> {
+        let (epoch, is_assigned) = match &self.topology {
+            None => consumer_heartbeat(client, &self.view, TEMPORARY_MEMBER_ID, self.epoch).await?,
+            Some(of) => {
+                streams_heartbeat(client, &self.view, TEMPORARY_MEMBER_ID, (self.epoch, Some(of)))
+                    .await?
+            }
         };
         self.epoch = epoch;
-        Ok(has_some || groups::describe(client, &self.view.id).await?.state == "Stable")
+        Ok(is_assigned || groups::describe(client, &self.view.id).await?.state == "Stable")
     }
 }
 
-/// Ends the sessions of a client that would be silent for so long: its members leave their groups.
+/// Expires a client's sessions as if it had been silent for the given time, removing its members from their
+/// groups.
 ///
 /// # Errors
-/// It has no session, or a longer one; then it keeps all of them.
+/// The client has no session, or one with a longer timeout. It then keeps all its sessions.
 pub async fn expire_client(
     bootstrap: &str,
     faults: &Faults,
     id: &str,
-    by: Duration,
+    elapsed: Duration,
 ) -> Result<(), ControlError> {
     let client = connect(bootstrap).await?;
-    let mut due = Vec::new();
+    let mut expired = Vec::new();
     for listed in groups::list(&client).await? {
         let view = match groups::describe(&client, &listed.id).await {
-            Err(ClientError::Refused { code, .. }) if is_gone(code) => continue,
+            Err(ClientError::Rejected { code, .. }) if has_left(code) => continue,
             described => described?,
         };
         let of_client = |member: &&GroupMemberView| member.client_id == id;
@@ -187,20 +197,21 @@ pub async fn expire_client(
         if members.is_empty() {
             continue;
         }
-        let session = session_of(&client, faults, &view, id).await?;
-        if session > by {
+        let session = session_timeout(&client, faults, &view, id).await?;
+        if session > elapsed {
             let sentence = format!("the session of client {id} in group {} lasts", view.id);
-            return Err(refused(format!("{sentence} {session:?}, longer than {by:?}")));
+            return Err(rejected(format!("{sentence} {session:?}, longer than {elapsed:?}")));
         }
-        due.push((view, members));
+        expired.push((view, members));
     }
-    if due.is_empty() {
-        return Err(refused(format!("client {id} is in no group")));
+    if expired.is_empty() {
+        return Err(rejected(format!("client {id} is in no group")));
     }
-    for (view, members) in &due {
+    for (view, members) in &expired {
         for member in members {
-            match remove(&client, view, member).await {
-                Err(ControlError::Client(ClientError::Refused { code, .. })) if is_gone(code) => {}
+            match remove_member(&client, view, member).await {
+                Err(ControlError::Client(ClientError::Rejected { code, .. })) if has_left(code) => {
+                }
                 other => other?,
             }
         }
@@ -208,13 +219,14 @@ pub async fn expire_client(
     Ok(())
 }
 
-/// Whether a member that was there has left by itself meanwhile.
-const fn is_gone(code: ErrorCode) -> bool {
+/// Whether the error means that the member has already left the group.
+const fn has_left(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound)
 }
 
-/// For how long a client may be silent in a group: the group says so, or else its members did as they joined.
-async fn session_of(
+/// A client's session timeout: from its recorded JoinGroup in a classic group, otherwise from the group's
+/// config.
+async fn session_timeout(
     client: &Client,
     faults: &Faults,
     view: &GroupView,
@@ -233,11 +245,17 @@ async fn session_of(
     Ok(Duration::from_millis(u64::try_from(millis.unwrap_or(0)).unwrap_or(0)))
 }
 
-/// Takes a member out of a group, as the end of its session does.
-async fn remove(client: &Client, view: &GroupView, member: &str) -> Result<(), ControlError> {
+/// Removes a member from a group, as a session timeout would.
+async fn remove_member(
+    client: &Client,
+    view: &GroupView,
+    member: &str,
+) -> Result<(), ControlError> {
     match view.kind.as_str() {
-        "consumer" => return beat(client, view, member, LEAVE).await.map(drop),
-        "streams" => return beat_streams(client, view, member, (LEAVE, None)).await.map(drop),
+        "consumer" => return consumer_heartbeat(client, view, member, LEAVE_EPOCH).await.map(drop),
+        "streams" => {
+            return streams_heartbeat(client, view, member, (LEAVE_EPOCH, None)).await.map(drop);
+        }
         "share" => return leave_share(client, view, member).await,
         _ => {}
     }
@@ -250,21 +268,21 @@ async fn remove(client: &Client, view: &GroupView, member: &str) -> Result<(), C
             request.with_member_id(text(member))
         }
     };
-    let left = client.broker::<LeaveGroupRequest>(view.coordinator, build).await?;
-    checked(left.error_code, None, view)
+    let response = client.send_to::<LeaveGroupRequest>(view.coordinator, build).await?;
+    check_error(response.error_code, None, view)
 }
 
-fn checked(code: i16, words: Option<StrBytes>, view: &GroupView) -> Result<(), ControlError> {
+fn check_error(code: i16, words: Option<StrBytes>, view: &GroupView) -> Result<(), ControlError> {
     let (what, code) = (format!("group {}", view.id), ErrorCode::from_code(code));
     if code.is_none() {
         return Ok(());
     }
     let message = words.map(|words| words.to_string());
-    Err(ClientError::Refused { what, code, message }.into())
+    Err(ClientError::Rejected { what, code, message }.into())
 }
 
-/// A heartbeat of the consumer protocol: the member's epoch, and whether it was given partitions.
-async fn beat(
+/// Sends a ConsumerGroupHeartbeat. Returns the member epoch, and whether partitions were assigned.
+async fn consumer_heartbeat(
     client: &Client,
     view: &GroupView,
     member: &str,
@@ -275,22 +293,22 @@ async fn beat(
             .with_group_id(GroupId(text(&view.id)))
             .with_member_id(text(member))
             .with_member_epoch(epoch);
-        if epoch != JOIN {
+        if epoch != JOIN_EPOCH {
             return request;
         }
         request
-            .with_rebalance_timeout_ms(VISIT_MS)
-            .with_subscribed_topic_names(Some(topics_of(view)))
+            .with_rebalance_timeout_ms(MEMBER_TIMEOUT_MS)
+            .with_subscribed_topic_names(Some(assigned_topics(view)))
             .with_topic_partitions(Some(Vec::new()))
     };
-    let answer = client.broker::<ConsumerGroupHeartbeatRequest>(view.coordinator, build).await?;
-    checked(answer.error_code, answer.error_message, view)?;
-    let has_some = answer.assignment.is_some_and(|of| !of.topic_partitions.is_empty());
-    Ok((answer.member_epoch, has_some))
+    let response = client.send_to::<ConsumerGroupHeartbeatRequest>(view.coordinator, build).await?;
+    check_error(response.error_code, response.error_message, view)?;
+    let is_assigned = response.assignment.is_some_and(|of| !of.topic_partitions.is_empty());
+    Ok((response.member_epoch, is_assigned))
 }
 
-/// The same of the streams protocol, with tasks.
-async fn beat_streams(
+/// Sends a StreamsGroupHeartbeat. Returns the member epoch, and whether active tasks were assigned.
+async fn streams_heartbeat(
     client: &Client,
     view: &GroupView,
     member: &str,
@@ -304,23 +322,23 @@ async fn beat_streams(
             rebalance_timeout_ms: -1,
             ..StreamsGroupHeartbeatRequest::default()
         };
-        if epoch != JOIN {
+        if epoch != JOIN_EPOCH {
             return request;
         }
         StreamsGroupHeartbeatRequest {
-            rebalance_timeout_ms: VISIT_MS,
+            rebalance_timeout_ms: MEMBER_TIMEOUT_MS,
             topology: topology.map(|of| (**of).clone()),
             active_tasks: Some(Vec::new()),
             standby_tasks: Some(Vec::new()),
             warmup_tasks: Some(Vec::new()),
-            process_id: Some(text(VISITOR)),
+            process_id: Some(text(TEMPORARY_MEMBER_ID)),
             client_tags: Some(Vec::new()),
             ..request
         }
     };
-    let answer = client.broker::<StreamsGroupHeartbeatRequest>(view.coordinator, build).await?;
-    checked(answer.error_code, answer.error_message, view)?;
-    Ok((answer.member_epoch, answer.active_tasks.is_some_and(|tasks| !tasks.is_empty())))
+    let response = client.send_to::<StreamsGroupHeartbeatRequest>(view.coordinator, build).await?;
+    check_error(response.error_code, response.error_message, view)?;
+    Ok((response.member_epoch, response.active_tasks.is_some_and(|tasks| !tasks.is_empty())))
 }
 
 async fn leave_share(client: &Client, view: &GroupView, member: &str) -> Result<(), ControlError> {
@@ -328,8 +346,8 @@ async fn leave_share(client: &Client, view: &GroupView, member: &str) -> Result<
         ShareGroupHeartbeatRequest::default()
             .with_group_id(GroupId(text(&view.id)))
             .with_member_id(text(member))
-            .with_member_epoch(LEAVE)
+            .with_member_epoch(LEAVE_EPOCH)
     };
-    let answer = client.broker::<ShareGroupHeartbeatRequest>(view.coordinator, build).await?;
-    checked(answer.error_code, answer.error_message, view)
+    let response = client.send_to::<ShareGroupHeartbeatRequest>(view.coordinator, build).await?;
+    check_error(response.error_code, response.error_message, view)
 }

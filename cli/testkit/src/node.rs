@@ -1,8 +1,8 @@
-//! One broker on a thread of its own.
+//! Runs one embedded broker on its own thread, stops it, and restarts it on the same ports.
 //!
-//! Owns: the thread and its runtime, so that a test that blocks its own thread (as C clients do) can't
-//! starve the broker; its end, and its start on the same ports. Never: outlives its [`Node`].
-//! Invariant: when an end returns, the broker's tasks, threads and sockets are gone.
+//! The broker has its own runtime, so a test that blocks its thread (as C clients do) cannot starve it. The
+//! thread never outlives its [`Node`].
+//! Invariant: when a stop returns, the broker's tasks and threads have ended and its sockets are closed.
 
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -12,77 +12,77 @@ use ottla_broker::{Broker, BrokerOptions, StartError};
 use ottla_faults::Faults;
 use tokio::sync::{mpsc as orders, oneshot, watch};
 
-/// What a started broker tells about itself.
+/// The ids and addresses of a started broker.
 #[derive(Debug, Clone)]
-pub struct Started {
+pub struct StartedBroker {
     pub bootstrap: String,
     pub cluster_id: String,
     pub node_id: i32,
     pub http: Option<String>,
-    /// A link to the console, for people.
+    /// The URL of the web console.
     pub console: Option<String>,
     /// Every listener with its address.
     pub listeners: Vec<(String, String)>,
 }
 
-/// Why a broker does not run.
+/// Why a broker is not running.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     #[error(transparent)]
     Start(#[from] StartError),
     #[error("no thread for a broker: {0}")]
     Thread(#[from] std::io::Error),
-    /// The broker's thread is gone, which is a bug of the broker: its panic message is on stderr.
+    /// The broker's thread exited, which is a broker bug. Its panic message is on stderr.
     #[error("the broker's thread ended unexpectedly")]
-    Gone,
+    ThreadExited,
 }
 
-/// How a broker ends.
+/// How a broker is stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
-    /// As SIGTERM: what was accepted is answered, logs are flushed and closed.
+pub enum StopMode {
+    /// Like SIGTERM: accepted requests get their responses, and logs are flushed and closed.
     Clean,
     /// At once, without a flush.
     Abrupt,
 }
 
-/// Tells of a start, once.
-pub type Ready = oneshot::Receiver<Result<Started, NodeError>>;
+/// Receives the result of a broker's startup.
+pub type Ready = oneshot::Receiver<Result<StartedBroker, NodeError>>;
 
-/// What a running broker is asked to do.
+/// A command to the broker's thread.
 #[derive(Debug)]
-enum Order {
-    /// Say so, and stand still until the other end is dropped.
+enum NodeCommand {
+    /// Acknowledges, then blocks until the second channel's sender is dropped.
     Freeze(oneshot::Sender<()>, mpsc::Receiver<()>),
-    /// For one topic, what is due after so long.
-    Later(String, Duration, oneshot::Sender<bool>),
+    /// Runs retention and compaction for one topic as if the duration had passed.
+    FastForward(String, Duration, oneshot::Sender<bool>),
 }
 
 /// One broker, running or not.
 #[derive(Debug)]
 pub struct Node {
-    host: Option<Host>,
-    /// What it is started with the next time.
+    thread: Option<BrokerThread>,
+    /// The options for the next start.
     pub options: BrokerOptions,
-    pub started: Started,
+    pub started: StartedBroker,
     faults: Option<Arc<Faults>>,
 }
 
 #[derive(Debug)]
-struct Host {
-    end: Option<oneshot::Sender<End>>,
-    orders: orders::UnboundedSender<Order>,
-    /// Dropped, it ends a freeze.
+struct BrokerThread {
+    stop: Option<oneshot::Sender<StopMode>>,
+    commands: orders::UnboundedSender<NodeCommand>,
+    /// Dropping this sender thaws the broker.
     frozen: Option<mpsc::Sender<()>>,
-    still: Option<oneshot::Receiver<()>>,
+    freeze_ack: Option<oneshot::Receiver<()>>,
     halted: watch::Receiver<Option<String>>,
-    thread: Option<JoinHandle<()>>,
+    handle: Option<JoinHandle<()>>,
 }
 
-impl Started {
-    /// What a broker in any process tells.
+impl StartedBroker {
+    /// Reads the ids and addresses of any broker, whether or not it runs under a test.
     #[must_use]
-    pub fn of(broker: &Broker) -> Self {
+    pub fn from_broker(broker: &Broker) -> Self {
         let listeners = broker.listeners().iter();
         Self {
             bootstrap: broker.bootstrap(),
@@ -94,60 +94,64 @@ impl Started {
         }
     }
 
-    /// Where the listener of this name is.
+    /// The address of the listener with this name.
     #[must_use]
     pub fn address(&self, listener: &str) -> Option<&str> {
-        let of = self.listeners.iter().find(|(name, _)| name == listener);
-        of.map(|(_, address)| address.as_str())
+        let entry = self.listeners.iter().find(|(name, _)| name == listener);
+        entry.map(|(_, address)| address.as_str())
     }
 }
 
-/// Starts brokers side by side, since those that form a cluster wait for each other.
+/// Starts brokers concurrently, because the brokers of a cluster wait for each other.
 ///
 /// # Errors
-/// Whatever keeps the first of them from starting that fails: the others would wait for it for ever.
+/// The first startup error. It is returned at once, because the other brokers would wait forever.
 pub async fn start_all(
     options: Vec<BrokerOptions>,
     faults: Option<&Arc<Faults>>,
 ) -> Result<Vec<Node>, NodeError> {
-    let spawned = options.iter().map(|options| Host::spawn(options.clone(), faults.cloned()));
-    let (hosts, ready): (Vec<_>, Vec<_>) =
+    let spawned =
+        options.iter().map(|options| BrokerThread::spawn(options.clone(), faults.cloned()));
+    let (threads, ready): (Vec<_>, Vec<_>) =
         spawned.collect::<Result<Vec<_>, _>>()?.into_iter().unzip();
     let started = all_started(ready).await?;
-    let nodes = hosts.into_iter().zip(options).zip(started).map(|((host, options), started)| {
-        Node { host: Some(host), options, started, faults: faults.cloned() }
-    });
+    let nodes =
+        threads.into_iter().zip(options).zip(started).map(|((broker_thread, options), started)| {
+            Node { thread: Some(broker_thread), options, started, faults: faults.cloned() }
+        });
     Ok(nodes.collect())
 }
 
-/// The first that fails ends the wait.
-async fn all_started(ready: Vec<Ready>) -> Result<Vec<Started>, NodeError> {
-    let each = ready.into_iter().map(async |ready| ready.await.map_err(|_| NodeError::Gone)?);
+/// Waits until all brokers have started, or one has failed.
+async fn all_started(ready: Vec<Ready>) -> Result<Vec<StartedBroker>, NodeError> {
+    let each =
+        ready.into_iter().map(async |ready| ready.await.map_err(|_| NodeError::ThreadExited)?);
     futures_util::future::try_join_all(each).await
 }
 
-/// Starts every broker again that was ended, on its data and ports.
+/// Restarts every stopped broker on its data and ports.
 ///
 /// # Errors
-/// Whatever keeps one from starting; it may be tried again.
-pub async fn restart_ended(nodes: &mut [Node]) -> Result<(), NodeError> {
+/// A broker fails to start. The call may be retried.
+pub async fn restart_stopped(nodes: &mut [Node]) -> Result<(), NodeError> {
     let (mut starting, mut readies) = (Vec::new(), Vec::new());
-    for (at, node) in nodes.iter_mut().enumerate().filter(|(_, node)| node.host.is_none()) {
-        let (host, ready) = Host::spawn(node.again(), node.faults.clone())?;
-        node.host = Some(host);
-        starting.push(at);
+    for (index, node) in nodes.iter_mut().enumerate().filter(|(_, node)| node.thread.is_none()) {
+        let (broker_thread, ready) =
+            BrokerThread::spawn(node.restart_options(), node.faults.clone())?;
+        node.thread = Some(broker_thread);
+        starting.push(index);
         readies.push(ready);
     }
     match all_started(readies).await {
         Ok(started) => {
-            for (at, started) in starting.into_iter().zip(started) {
-                nodes[at].started = started;
+            for (index, started) in starting.into_iter().zip(started) {
+                nodes[index].started = started;
             }
             Ok(())
         }
         Err(error) => {
-            for at in starting {
-                nodes[at].ended(End::Abrupt).await;
+            for index in starting {
+                nodes[index].stop(StopMode::Abrupt).await;
             }
             Err(error)
         }
@@ -155,25 +159,25 @@ pub async fn restart_ended(nodes: &mut [Node]) -> Result<(), NodeError> {
 }
 
 impl Node {
-    /// The options for a start after the first one: the same port, and other random values.
-    fn again(&self) -> BrokerOptions {
+    /// The options for a restart: the same ports and a different random seed.
+    fn restart_options(&self) -> BrokerOptions {
         let mut options = self.options.clone();
         let values = &mut options.config.static_values;
-        // Clients come back to the port that they know.
+        // Clients reconnect to the ports that they already know.
         let listeners = values.get("listeners").map_or("", String::as_str);
         let listeners: Vec<String> = listeners
             .split(',')
-            .map(|of| {
-                let name = of.split("://").next().unwrap_or_default();
+            .map(|entry| {
+                let name = entry.split("://").next().unwrap_or_default();
                 let address = self.started.address(name);
-                address.map_or_else(|| of.to_owned(), |address| format!("{name}://{address}"))
+                address.map_or_else(|| entry.to_owned(), |address| format!("{name}://{address}"))
             })
             .collect();
         values.insert("listeners".to_owned(), listeners.join(","));
         let http = self.started.http.as_ref().zip(values.get_mut("ottla.http.listener"));
-        if let Some((address, asked)) = http {
-            let scheme = asked.split_once("://").map(|(scheme, _)| format!("{scheme}://"));
-            *asked = scheme.unwrap_or_default() + address;
+        if let Some((address, configured)) = http {
+            let scheme = configured.split_once("://").map(|(scheme, _)| format!("{scheme}://"));
+            *configured = scheme.unwrap_or_default() + address;
         }
         options.seed = options.seed.map(|seed| seed.wrapping_add(1));
         options
@@ -181,215 +185,221 @@ impl Node {
 
     #[must_use]
     pub const fn is_running(&self) -> bool {
-        self.host.is_some()
+        self.thread.is_some()
     }
 
     #[must_use]
     pub fn is_frozen(&self) -> bool {
-        self.host.as_ref().is_some_and(|host| host.frozen.is_some())
+        self.thread.as_ref().is_some_and(|broker_thread| broker_thread.frozen.is_some())
     }
 
-    /// Ends it, where it runs, and waits until it is gone.
-    pub fn end(&mut self, how: End) {
-        if let Some(mut host) = self.host.take() {
-            host.end(how);
+    /// Stops the broker if it is running, and blocks until its thread has exited.
+    pub fn stop_blocking(&mut self, mode: StopMode) {
+        if let Some(mut broker_thread) = self.thread.take() {
+            broker_thread.stop(mode);
         }
     }
 
-    /// The same for whoever runs beside others: no thread stands still meanwhile.
-    pub async fn ended(&mut self, how: End) {
-        if let Some(mut host) = self.host.take() {
-            host.tell(how);
-            // Whoever would tell of a halt is gone with the broker's thread.
-            while host.halted.changed().await.is_ok() {}
-            host.join();
+    /// Stops the broker if it is running, and waits for its exit without blocking the caller's thread.
+    pub async fn stop(&mut self, mode: StopMode) {
+        if let Some(mut broker_thread) = self.thread.take() {
+            broker_thread.signal_stop(mode);
+            // The channel closes when the broker's thread exits.
+            while broker_thread.halted.changed().await.is_ok() {}
+            broker_thread.join();
         }
     }
 
-    /// Has it stand still, as SIGSTOP does: its sockets take bytes and nobody reads them.
+    /// Suspends the broker like SIGSTOP: its sockets accept bytes, but it does not read them.
     pub fn freeze(&mut self) {
-        if let Some(host) = self.host.as_mut().filter(|host| host.frozen.is_none()) {
-            let (thaw, until) = mpsc::channel();
-            let (tell, still) = oneshot::channel();
-            // One that has just ended by itself stands still anyway.
-            let _gone = host.orders.send(Order::Freeze(tell, until));
-            (host.frozen, host.still) = (Some(thaw), Some(still));
+        if let Some(broker_thread) =
+            self.thread.as_mut().filter(|broker_thread| broker_thread.frozen.is_none())
+        {
+            let (thaw, thaw_rx) = mpsc::channel();
+            let (reply, ack) = oneshot::channel();
+            // An error means that the broker has just halted, so there is nothing to freeze.
+            let _ignored = broker_thread.commands.send(NodeCommand::Freeze(reply, thaw_rx));
+            (broker_thread.frozen, broker_thread.freeze_ack) = (Some(thaw), Some(ack));
         }
     }
 
     /// Completes once a freeze has reached the broker.
-    pub async fn stands_still(&mut self) {
-        if let Some(still) = self.host.as_mut().and_then(|host| host.still.take()) {
-            // An error means that it has ended.
-            let _gone = still.await;
+    pub async fn wait_frozen(&mut self) {
+        if let Some(ack) =
+            self.thread.as_mut().and_then(|broker_thread| broker_thread.freeze_ack.take())
+        {
+            // An error means that the broker has exited.
+            let _ignored = ack.await;
         }
     }
 
-    /// Lets it go on after [`Self::freeze`].
+    /// Resumes the broker after [`Self::freeze`].
     pub(crate) fn thaw(&mut self) {
-        if let Some(host) = &mut self.host {
-            host.frozen = None;
+        if let Some(broker_thread) = &mut self.thread {
+            broker_thread.frozen = None;
         }
     }
 
-    /// Starts it again after any end, on the same data and ports, and waits until it serves. One that
-    /// stands still goes on.
+    /// Restarts the broker on the same data and ports, and waits until it serves. A frozen broker is resumed
+    /// instead.
     ///
     /// # Errors
-    /// Whatever keeps it from starting.
+    /// The broker fails to start.
     pub async fn start(&mut self) -> Result<(), NodeError> {
-        if let Some(ready) = self.begin().await? {
-            self.started = ready.await.map_err(|_| NodeError::Gone)??;
+        if let Some(ready) = self.begin_start().await? {
+            self.started = ready.await.map_err(|_| NodeError::ThreadExited)??;
         }
         Ok(())
     }
 
-    /// The same without the wait; `None` where it goes on.
-    pub(crate) async fn begin(&mut self) -> Result<Option<Ready>, NodeError> {
+    /// Like `start`, but does not wait. Returns `None` if a frozen broker was resumed.
+    pub(crate) async fn begin_start(&mut self) -> Result<Option<Ready>, NodeError> {
         if self.is_frozen() {
             self.thaw();
             return Ok(None);
         }
-        self.ended(End::Abrupt).await;
-        let (host, ready) = Host::spawn(self.again(), self.faults.clone())?;
-        self.host = Some(host);
+        self.stop(StopMode::Abrupt).await;
+        let (broker_thread, ready) =
+            BrokerThread::spawn(self.restart_options(), self.faults.clone())?;
+        self.thread = Some(broker_thread);
         Ok(Some(ready))
     }
 
-    /// Does for one topic now what would be due after so long; false where it has none of that name.
+    /// Runs retention and compaction for one topic as if the given time had passed. Returns false if the
+    /// broker does not have the topic.
     ///
     /// # Errors
-    /// The broker does not run.
-    pub async fn later(&self, topic: &str, by: Duration) -> Result<bool, NodeError> {
-        let host = self.host.as_ref().ok_or(NodeError::Gone)?;
-        let (tell, told) = oneshot::channel();
-        let order = Order::Later(topic.to_owned(), by, tell);
-        host.orders.send(order).map_err(|_| NodeError::Gone)?;
-        told.await.map_err(|_| NodeError::Gone)
+    /// The broker is not running.
+    pub async fn fast_forward(&self, topic: &str, elapsed: Duration) -> Result<bool, NodeError> {
+        let broker_thread = self.thread.as_ref().ok_or(NodeError::ThreadExited)?;
+        let (reply, result) = oneshot::channel();
+        let command = NodeCommand::FastForward(topic.to_owned(), elapsed, reply);
+        broker_thread.commands.send(command).map_err(|_| NodeError::ThreadExited)?;
+        result.await.map_err(|_| NodeError::ThreadExited)
     }
 
-    /// Completes when the broker ended by itself, with its reason; `None` when it was ended.
+    /// Waits until the broker halts by itself and returns the reason, or `None` if it was stopped.
     pub async fn halted(&self) -> Option<String> {
-        let mut halted = self.host.as_ref()?.halted.clone();
+        let mut halted = self.thread.as_ref()?.halted.clone();
         halted.wait_for(Option::is_some).await.ok()?.clone()
     }
 }
 
-impl Host {
+impl BrokerThread {
     fn spawn(
         options: BrokerOptions,
         faults: Option<Arc<Faults>>,
     ) -> Result<(Self, Ready), NodeError> {
-        let (end, ended) = oneshot::channel();
+        let (stop, stop_rx) = oneshot::channel();
         let (halt, halted) = watch::channel(None);
-        let (orders, ordered) = orders::unbounded_channel();
-        let (tell, ready) = oneshot::channel();
-        // One worker beside the thread itself: no more idle threads than a test can afford.
+        let (commands, command_rx) = orders::unbounded_channel();
+        let (reply, ready) = oneshot::channel();
+        // A single-threaded runtime keeps the number of idle threads per test low.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread =
             std::thread::Builder::new().name("ottla-test".to_owned()).spawn(move || {
-                let reason = runtime.block_on(serve(options, faults, tell, (ended, ordered)));
-                // Its sockets are closed with the runtime: whoever is told finds nobody there.
+                let reason = runtime.block_on(serve(options, faults, reply, (stop_rx, command_rx)));
+                // Dropping the runtime closes the sockets, so they are closed before the halt is reported.
                 drop(runtime);
-                // Nobody may wait for it.
-                let _unheard = halt.send(reason);
+                // There may be no receiver.
+                let _ignored = halt.send(reason);
             })?;
-        let host = Self {
-            end: Some(end),
-            orders,
+        let broker_thread = Self {
+            stop: Some(stop),
+            commands,
             frozen: None,
-            still: None,
+            freeze_ack: None,
             halted,
-            thread: Some(thread),
+            handle: Some(thread),
         };
-        Ok((host, ready))
+        Ok((broker_thread, ready))
     }
 
-    /// Ends the broker and waits until it is gone.
-    fn end(&mut self, how: End) {
-        self.tell(how);
+    /// Stops the broker and blocks until its thread has exited.
+    fn stop(&mut self, mode: StopMode) {
+        self.signal_stop(mode);
         self.join();
     }
 
-    fn tell(&mut self, how: End) {
-        if let Some(end) = self.end.take() {
+    fn signal_stop(&mut self, mode: StopMode) {
+        if let Some(stop) = self.stop.take() {
             // An error means that the thread has ended by itself, because the start failed.
-            let _gone = end.send(how);
+            let _ignored = stop.send(mode);
         }
-        // It hears of its end before anything else, as a stopped process does of SIGKILL.
+        // Thaw after signalling, so that the broker sees the stop first, as a suspended process sees SIGKILL.
         self.frozen = None;
     }
 
     fn join(&mut self) {
-        if let Some(thread) = self.thread.take() {
+        if let Some(thread) = self.handle.take() {
             // A panic of the broker's thread was printed there and must not hide the test's own.
             let _panicked = thread.join();
         }
     }
 }
 
-impl Drop for Host {
+impl Drop for BrokerThread {
     fn drop(&mut self) {
-        self.end(End::Abrupt);
+        self.stop(StopMode::Abrupt);
     }
 }
 
-type Told = (oneshot::Receiver<End>, orders::UnboundedReceiver<Order>);
+type Receivers = (oneshot::Receiver<StopMode>, orders::UnboundedReceiver<NodeCommand>);
 
-/// Runs a broker to its end; gives the reason when it ended by itself.
+/// Runs a broker until it stops. Returns the reason if it halted by itself.
 async fn serve(
     options: BrokerOptions,
     faults: Option<Arc<Faults>>,
-    ready: oneshot::Sender<Result<Started, NodeError>>,
-    (mut ended, mut ordered): Told,
+    ready: oneshot::Sender<Result<StartedBroker, NodeError>>,
+    (mut stop_rx, mut command_rx): Receivers,
 ) -> Option<String> {
-    // A broker of several waits for the others as it starts, and may be ended or frozen meanwhile.
-    let mut starting = Box::pin(Broker::start_under_test(options, faults));
+    // A broker in a cluster waits for the others during startup, and may be stopped or frozen meanwhile.
+    let mut starting = Box::pin(Broker::start_with_faults(options, faults));
     let broker = loop {
         tokio::select! {
             started = &mut starting => match started {
                 Ok(broker) => break broker,
                 Err(error) => {
-                    let _unheard = ready.send(Err(error.into()));
+                    let _ignored = ready.send(Err(error.into()));
                     return None;
                 }
             },
-            _ = &mut ended => return None,
-            Some(order) = ordered.recv() => match order {
-                Order::Freeze(tell, until) => stand_still(tell, &until),
-                Order::Later(_, _, tell) => {
-                    let _unheard = tell.send(false);
+            _ = &mut stop_rx => return None,
+            Some(command) = command_rx.recv() => match command {
+                NodeCommand::Freeze(reply, thaw_rx) => block_until_thawed(reply, &thaw_rx),
+                NodeCommand::FastForward(_, _, reply) => {
+                    let _ignored = reply.send(false);
                 }
             },
         }
     };
     drop(starting);
     broker.allow_local_console_access();
-    let _unheard = ready.send(Ok(Started::of(&broker)));
+    let _ignored = ready.send(Ok(StartedBroker::from_broker(&broker)));
     loop {
         tokio::select! {
             biased;
-            how = &mut ended => {
-                if let Ok(End::Clean) = how {
+            mode = &mut stop_rx => {
+                if let Ok(StopMode::Clean) = mode {
                     broker.shutdown().await;
                 }
                 return None;
             }
-            // As the process would end: at once.
+            // Exit immediately, as the process would.
             reason = broker.halted() => return Some(reason),
-            Some(order) = ordered.recv() => match order {
-                Order::Freeze(tell, until) => stand_still(tell, &until),
-                Order::Later(topic, by, tell) => {
-                    let _unheard = tell.send(broker.later(&topic, by).await);
+            Some(command) = command_rx.recv() => match command {
+                NodeCommand::Freeze(reply, thaw_rx) => block_until_thawed(reply, &thaw_rx),
+                NodeCommand::FastForward(topic, elapsed, reply) => {
+                    let _ignored = reply.send(broker.run_maintenance_ahead(&topic, elapsed).await);
                 }
             },
         }
     }
 }
 
-/// The thread stands still, and all that the broker has to do with it.
-fn stand_still(tell: oneshot::Sender<()>, until: &mpsc::Receiver<()>) {
-    let _unheard = tell.send(());
-    // An error is how it ends.
-    let _thawed = until.recv();
+/// Blocks the thread, and with it all of the broker's tasks.
+fn block_until_thawed(reply: oneshot::Sender<()>, thaw_rx: &mpsc::Receiver<()>) {
+    let _ignored = reply.send(());
+    // Thawing drops the sender, which makes this return an error.
+    let _thawed = thaw_rx.recv();
 }

@@ -1,6 +1,6 @@
 //! The `settled` control: waits until a group's members have their partitions and are reading them.
 //!
-//! Owns: the conditions for every kind of group, and how long each is waited for. Never: joins a group.
+//! Defines the conditions and grace periods for every kind of group. It never joins a group.
 //! Invariant: when it returns without a warning, the group reads every record that is produced afterwards.
 
 mod lag;
@@ -12,27 +12,28 @@ use ottla_client::Client;
 use ottla_client::error::ClientError;
 use ottla_client::groups::{self, GroupView};
 use ottla_client::offsets::Partition;
-use ottla_client::shares::{self, SHARE};
+use ottla_client::share_groups::{self, SHARE};
 use ottla_faults::Faults;
 use ottla_protocol::error_code::ErrorCode;
 
-use crate::controls::{ControlError, LOOK_EVERY, connect, refused};
+use crate::controls::{ControlError, POLL_INTERVAL, connect, rejected};
 
 /// How long a member that has its partitions gets to fetch them. A test may pause its consumer on purpose, so
 /// the control then returns with a warning, sooner than the 5 s after which Jest and Vitest end a test.
 const FETCH_GRACE: Duration = Duration::from_secs(3);
-/// The same for a stable group without any partition, which may get them with a later heartbeat.
+/// The grace period for a stable group without any partition, which may get them with a later heartbeat.
 const ASSIGNMENT_GRACE: Duration = Duration::from_secs(10);
 /// Listing the other groups needs every broker. A killed or frozen one must not keep this group unsettled.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is expected of a group.
+/// The expected state of a group.
 #[derive(Clone, Debug, Default)]
 pub struct Settled {
     pub group: String,
-    /// Exactly so many members; at least one where it is left open.
+    /// The exact number of members. `None` means at least one.
     pub members: Option<usize>,
-    /// At most so many records that are not committed, of every partition; 0 is read to the end.
+    /// The maximum number of uncommitted records in each partition. 0 means that the group has read to the
+    /// end.
     pub lag: Option<i64>,
 }
 
@@ -48,7 +49,7 @@ pub struct Outcome {
 enum Progress {
     /// State, members or lag are not as expected, for this reason.
     Unsettled(String),
-    /// They are as expected, but some consumer is not reading yet.
+    /// State, members and lag are as expected, but a consumer is not reading yet.
     NotReading {
         view: GroupView,
         reason: String,
@@ -57,25 +58,25 @@ enum Progress {
     Settled(GroupView),
 }
 
-/// Waits until a group's members have their partitions and fetch them, and for its lag if that is asked for.
+/// Waits until a group's members have their partitions and fetch them, and until any lag limit is met.
 ///
 /// # Errors
-/// What the group is like instead, after `within`.
+/// The group has not settled within the timeout. The error describes its state.
 pub async fn wait(
     bootstrap: &str,
     faults: &Faults,
-    wanted: &Settled,
-    within: Duration,
+    expected: &Settled,
+    timeout: Duration,
 ) -> Result<Outcome, ControlError> {
-    faults.begin();
+    faults.start_recording();
     let client = connect(bootstrap).await?;
-    let (group, end) = (&wanted.group, Instant::now() + within);
+    let (group, deadline) = (&expected.group, Instant::now() + timeout);
     // The grace period starts again whenever the reason changes.
     let mut stalled: Option<(String, Instant)> = None;
     loop {
-        let progress = match check(&client, faults, wanted).await {
+        let progress = match check(&client, faults, expected).await {
             Ok(progress) => progress,
-            Err(ClientError::Refused { code: ErrorCode::GroupIdNotFound, .. }) => {
+            Err(ClientError::Rejected { code: ErrorCode::GroupIdNotFound, .. }) => {
                 Progress::Unsettled("it does not exist".to_owned())
             }
             Err(error) if error.retriable() => Progress::Unsettled(error.to_string()),
@@ -84,44 +85,46 @@ pub async fn wait(
         let now = Instant::now();
         match progress {
             Progress::Settled(view) => return Ok(Outcome { view, warning: None }),
-            Progress::Unsettled(reason) if now >= end => {
-                return Err(refused(format!("group {group} is not settled: {reason}")));
+            Progress::Unsettled(reason) if now >= deadline => {
+                return Err(rejected(format!("group {group} is not settled: {reason}")));
             }
             Progress::Unsettled(_) => stalled = None,
             Progress::NotReading { view, reason, grace } => {
                 let same = stalled.take().filter(|(before, _)| *before == reason);
                 let since = same.map_or(now, |(_, since)| since);
-                if now >= end.min(since + grace) {
+                if now >= deadline.min(since + grace) {
                     let warning = format!("group {group} may miss records sent now: {reason}");
                     return Ok(Outcome { view, warning: Some(warning) });
                 }
                 stalled = Some((reason, since));
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 async fn check(
     client: &Arc<Client>,
     faults: &Faults,
-    wanted: &Settled,
+    expected: &Settled,
 ) -> Result<Progress, ClientError> {
-    let view = groups::describe(client, &wanted.group).await?;
+    let view = groups::describe(client, &expected.group).await?;
     let members = view.members.len();
-    if view.state != "Stable" || wanted.members.map_or(members == 0, |wanted| wanted != members) {
+    if view.state != "Stable"
+        || expected.members.map_or(members == 0, |expected| expected != members)
+    {
         return Ok(Progress::Unsettled(format!("{} with {members} members", view.state)));
     }
     if assignments(&view).next().is_none() {
         let reason = "no member has a partition. Check that the subscribed topics exist".to_owned();
         return Ok(Progress::NotReading { view, reason, grace: ASSIGNMENT_GRACE });
     }
-    if let Some(most) = wanted.lag
-        && let Some(reason) = lag::above(client, &view, most).await?
+    if let Some(max_lag) = expected.lag
+        && let Some(reason) = lag::find_lagging(client, &view, max_lag).await?
     {
         return Ok(Progress::Unsettled(reason));
     }
-    Ok(match not_fetched(client, faults, &view).await? {
+    Ok(match find_unfetched(client, faults, &view).await? {
         Some(what) => {
             let reason = format!("{what}. Is the consumer paused, or not being polled?");
             Progress::NotReading { view, reason, grace: FETCH_GRACE }
@@ -138,7 +141,7 @@ fn assignments(view: &GroupView) -> impl Iterator<Item = (&str, &Partition)> {
 }
 
 /// Names the first assigned partition for which the group has not chosen a start offset yet.
-async fn not_fetched(
+async fn find_unfetched(
     client: &Client,
     faults: &Faults,
     view: &GroupView,
@@ -148,7 +151,7 @@ async fn not_fetched(
     };
     if view.kind == SHARE {
         // The broker chooses the start offset at the first ShareFetch of any member.
-        let started = shares::places(client, &view.id).await?;
+        let started = share_groups::describe_offsets(client, &view.id).await?;
         return Ok(assignments(view).find(|(_, of)| !started.contains_key(*of)).map(describe));
     }
     let readers = faults.readers(&view.id);
@@ -181,7 +184,7 @@ async fn other_groups(client: &Client, group: &str) -> Result<Vec<GroupView>, Cl
         }
         match groups::describe(client, &listed.id).await {
             Ok(view) => others.push(view),
-            Err(ClientError::Refused { code: ErrorCode::GroupIdNotFound, .. }) => {}
+            Err(ClientError::Rejected { code: ErrorCode::GroupIdNotFound, .. }) => {}
             Err(error) => return Err(error),
         }
     }

@@ -1,4 +1,4 @@
-//! What an operator reads in the broker's log.
+//! Tests of the broker's log output.
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStderr, Command, Stdio};
@@ -46,7 +46,7 @@ impl Server {
         assert!(output.status.success(), "{line}: {output:?}");
     }
 
-    /// Stops it, and gives its whole log.
+    /// Stops the server and returns its whole log.
     fn stop(mut self) -> Vec<Value> {
         kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
         self.log.by_ref().map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect()

@@ -1,4 +1,4 @@
-//! A trusted set-up by one command: what `cert dev` makes, a broker and clients understand.
+//! Tests that a broker and its clients accept the files that `cert dev` creates.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -22,13 +22,13 @@ fn ottla(arguments: &[&str]) -> Command {
     command
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
 }
 
-/// The broker of the folder's settings, on a free port, and where it is.
-fn start(folder: &Path) -> (Server, String) {
-    let config = folder.join("broker.properties");
+/// Starts a broker with the directory's config on a free port. Returns it with its address.
+fn start(dir: &Path) -> (Server, String) {
+    let config = dir.join("broker.properties");
     let mut command = ottla(&["dev", "--print", "json", "--config", config.to_str().unwrap()]);
     command.args(["--set", "listeners=SSL://localhost:0", "--set", "ottla.http.listener="]);
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
@@ -40,24 +40,24 @@ fn start(folder: &Path) -> (Server, String) {
 }
 
 #[test]
-fn one_command_makes_a_set_up_that_a_broker_and_its_clients_trust() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path().join("certs");
-    let of = |name: &str| folder.join(name).to_str().unwrap().to_owned();
-    let made = ottla(&["cert", "dev", "--dir", folder.to_str().unwrap()]).output().unwrap();
-    assert!(made.status.success(), "{}", said(&made));
+fn cert_dev_creates_a_working_mutual_tls_setup() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().join("certs");
+    let path = |name: &str| dir.join(name).to_str().unwrap().to_owned();
+    let created = ottla(&["cert", "dev", "--dir", dir.to_str().unwrap()]).output().unwrap();
+    assert!(created.status.success(), "{}", output_text(&created));
     for command in ["ottla dev --config", "--command-config"] {
-        assert!(said(&made).contains(command), "{}", said(&made));
+        assert!(output_text(&created).contains(command), "{}", output_text(&created));
     }
-    let (_server, address) = start(&folder);
+    let (_server, address) = start(&dir);
     for settings in ["client.properties", "client.conf"] {
-        let settings = of(settings);
-        let words = ["cluster", "info", "-b", &address, "--command-config", &settings];
-        let told = ottla(&words).output().unwrap();
-        assert!(told.status.success(), "{}", said(&told));
+        let settings = path(settings);
+        let args = ["cluster", "info", "-b", &address, "--command-config", &settings];
+        let output = ottla(&args).output().unwrap();
+        assert!(output.status.success(), "{}", output_text(&output));
     }
-    // The same files as PEM in the settings themselves.
-    let text = |name: &str| std::fs::read_to_string(of(name)).unwrap();
+    // The same certificates as inline PEM settings.
+    let text = |name: &str| std::fs::read_to_string(path(name)).unwrap();
     let client = text("client.pem");
     let pem = [
         "security.protocol=SSL".to_owned(),
@@ -65,14 +65,14 @@ fn one_command_makes_a_set_up_that_a_broker_and_its_clients_trust() {
         format!("ssl.keystore.certificate.chain={client}"),
         format!("ssl.key.pem={client}"),
     ];
-    let mut words = vec!["cluster", "info", "-b", &address];
-    words.extend(pem.iter().flat_map(|setting| ["-X", setting.as_str()]));
-    let told = ottla(&words).output().unwrap();
-    assert!(told.status.success(), "{}", said(&told));
+    let mut args = vec!["cluster", "info", "-b", &address];
+    args.extend(pem.iter().flat_map(|setting| ["-X", setting.as_str()]));
+    let output = ottla(&args).output().unwrap();
+    assert!(output.status.success(), "{}", output_text(&output));
 
-    let ca = of("ca.pem");
+    let ca = path("ca.pem");
     let trusted = format!("ssl.ca.location={ca}");
-    let words = ["cluster", "info", "-b", &address, "-X", "security.protocol=SSL", "-X", &trusted];
-    let stranger = ottla(&words).args(["--timeout", "5s"]).output().unwrap();
-    assert_eq!(stranger.status.code(), Some(4), "{}", said(&stranger));
+    let args = ["cluster", "info", "-b", &address, "-X", "security.protocol=SSL", "-X", &trusted];
+    let anonymous = ottla(&args).args(["--timeout", "5s"]).output().unwrap();
+    assert_eq!(anonymous.status.code(), Some(4), "{}", output_text(&anonymous));
 }

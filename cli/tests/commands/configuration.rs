@@ -1,4 +1,4 @@
-//! A server's configuration: `config check`, config providers, ignored settings and log levels.
+//! Tests of server configuration: `config check`, config providers, ignored settings and log levels.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -26,20 +26,20 @@ controller.quorum.voters=1@127.0.0.1:1
 const AUTHORIZER: &str =
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
 
-fn command(folder: &Path, words: &str) -> Command {
+fn command(dir: &Path, args: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-    command.args(words.split(' ')).current_dir(folder).env_clear().env("PASSWORD", "s3cret");
+    command.args(args.split(' ')).current_dir(dir).env_clear().env("PASSWORD", "s3cret");
     command
 }
 
 /// The exit code and everything that the command printed.
-fn run(folder: &Path, words: &str) -> (Option<i32>, String) {
-    let output = command(folder, words).output().unwrap();
+fn run(dir: &Path, args: &str) -> (Option<i32>, String) {
+    let output = command(dir, args).output().unwrap();
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
-fn write(folder: &Path, settings: &str) {
-    std::fs::write(folder.join("server.properties"), format!("{BASE}{settings}")).unwrap();
+fn write(dir: &Path, settings: &str) {
+    std::fs::write(dir.join("server.properties"), format!("{BASE}{settings}")).unwrap();
 }
 
 /// A server whose log goes to the file `log`. It is killed when it is dropped.
@@ -47,19 +47,19 @@ struct Server(Child);
 
 impl Server {
     /// The server and its bootstrap address, or the log of a start that failed.
-    fn start(folder: &Path, words: &str) -> Result<(Self, String), String> {
-        let file = std::fs::File::create(folder.join("log")).unwrap();
+    fn start(dir: &Path, args: &str) -> Result<(Self, String), String> {
+        let file = std::fs::File::create(dir.join("log")).unwrap();
         let mut server =
-            Self(command(folder, words).stdout(Stdio::piped()).stderr(file).spawn().unwrap());
+            Self(command(dir, args).stdout(Stdio::piped()).stderr(file).spawn().unwrap());
         let mut line = String::new();
         BufReader::new(server.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let ready: serde_json::Value = serde_json::from_str(&line).map_err(|_| log(folder))?;
+        let ready: serde_json::Value = serde_json::from_str(&line).map_err(|_| log(dir))?;
         Ok((server, ready["bootstrap"].as_str().unwrap().to_owned()))
     }
 
-    fn serve(folder: &Path, settings: &str) -> Result<(Self, String), String> {
-        write(folder, settings);
-        Self::start(folder, "serve -c server.properties")
+    fn serve(dir: &Path, settings: &str) -> Result<(Self, String), String> {
+        write(dir, settings);
+        Self::start(dir, "serve -c server.properties")
     }
 }
 
@@ -70,12 +70,12 @@ impl Drop for Server {
     }
 }
 
-fn log(folder: &Path) -> String {
-    std::fs::read_to_string(folder.join("log")).unwrap()
+fn log(dir: &Path) -> String {
+    std::fs::read_to_string(dir.join("log")).unwrap()
 }
 
 #[test]
-fn config_check_refuses_what_the_start_refuses() {
+fn config_check_rejects_what_startup_rejects() {
     let tls = "listeners=SSL://127.0.0.1:0\nsecurity.inter.broker.protocol=SSL\nssl.keystore.location=gone.p12\n";
     let scram = "sasl.enabled.mechanisms=SCRAM-SHA-256
 listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config=x.ScramLoginModule required user_admin=";
@@ -96,92 +96,90 @@ listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config=x.ScramLoginModule r
         ("log.dirs=twice,./twice".to_owned(), "./twice"),
         ("log.dirs=server.properties/data".to_owned(), "server.properties/data"),
     ] {
-        let folder = tempfile::tempdir().unwrap();
-        write(folder.path(), &settings);
-        let (exit, said) = run(folder.path(), "config check server.properties");
-        assert!(exit == Some(3) && said.contains(cause), "{settings}: {said}");
-        let log = Server::serve(folder.path(), &settings).err().expect(&settings);
+        let dir = tempfile::tempdir().unwrap();
+        write(dir.path(), &settings);
+        let (exit, printed) = run(dir.path(), "config check server.properties");
+        assert!(exit == Some(3) && printed.contains(cause), "{settings}: {printed}");
+        let log = Server::serve(dir.path(), &settings).err().expect(&settings);
         assert!(log.contains(cause), "{settings}: {log}");
     }
 }
 
 #[test]
 fn config_check_creates_no_files() {
-    let folder = tempfile::tempdir().unwrap();
-    write(folder.path(), &format!("{QUORUM}ottla.audit.log=file:logs/audit"));
-    let (exit, said) = run(folder.path(), "config check server.properties");
-    assert_eq!(exit, Some(0), "{said}");
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), &format!("{QUORUM}ottla.audit.log=file:logs/audit"));
+    let (exit, printed) = run(dir.path(), "config check server.properties");
+    assert_eq!(exit, Some(0), "{printed}");
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 }
 
 #[test]
 fn an_existing_open_cluster_starts_with_a_warning() {
-    let folder = tempfile::tempdir().unwrap();
-    drop(Server::serve(folder.path(), QUORUM).unwrap());
-    write(folder.path(), &format!("{QUORUM}{AUTHORIZER}"));
-    let (exit, said) = run(folder.path(), "config check server.properties");
-    assert!(exit == Some(0) && said.contains("warning: the controller listener"), "{said}");
-    let _server = Server::start(folder.path(), "serve -c server.properties").unwrap();
-    assert!(log(folder.path()).contains("authenticates nobody"));
+    let dir = tempfile::tempdir().unwrap();
+    drop(Server::serve(dir.path(), QUORUM).unwrap());
+    write(dir.path(), &format!("{QUORUM}{AUTHORIZER}"));
+    let (exit, printed) = run(dir.path(), "config check server.properties");
+    assert!(exit == Some(0) && printed.contains("warning: the controller listener"), "{printed}");
+    let _server = Server::start(dir.path(), "serve -c server.properties").unwrap();
+    assert!(log(dir.path()).contains("authenticates nobody"));
 }
 
 #[test]
 fn a_placeholder_is_resolved_and_its_value_is_never_shown() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
     let settings = format!("{PROVIDER}{SASL}\"${{env:PASSWORD}}\";");
-    let (_server, address) = Server::serve(folder, &settings).unwrap();
+    let (_server, address) = Server::serve(dir, &settings).unwrap();
     let client = format!(
         "{PROVIDER}bootstrap.servers={address}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
          sasl.jaas.config=x.PlainLoginModule required username=\"admin\" password=\"${{env:PASSWORD}}\";"
     );
-    std::fs::write(folder.join("client"), client).unwrap();
-    let (exit, listed) = run(folder, "config list --broker 1 -v --command-config client");
+    std::fs::write(dir.join("client"), client).unwrap();
+    let (exit, listed) = run(dir, "config list --broker 1 -v --command-config client");
     assert_eq!(exit, Some(0), "{listed}");
-    let (exit, _) = run(folder, "topic list --command-config client -X sasl.password=s3cret");
+    let (exit, _) = run(dir, "topic list --command-config client -X sasl.password=s3cret");
     assert_eq!(exit, Some(0));
     let set = "config set --broker 1 listener.name.a.ssl.key.password=${env:PASSWORD} --command-config client";
-    let (exit, refused) = run(folder, set);
+    let (exit, refused) = run(dir, set);
     assert!(exit != Some(0) && refused.contains("only in the broker's own file"), "{refused}");
     let url = "sasl.oauthbearer.jwks.endpoint.url=https://a:s3cret@localhost/keys";
     let (_, shown) = run(
-        folder,
+        dir,
         &format!(
             "config show -c server.properties --set broker.rack=${{env:PASSWORD}} --set {url}"
         ),
     );
     assert!(shown.contains("${env:PASSWORD}"), "{shown}");
-    let (_, malformed) = run(folder, "topic list -X sasl.password:s3cret");
-    for text in [listed, refused, shown, malformed, log(folder)] {
+    let (_, malformed) = run(dir, "topic list -X sasl.password:s3cret");
+    for text in [listed, refused, shown, malformed, log(dir)] {
         assert!(!text.contains("s3cret"), "{text}");
     }
 }
 
 #[test]
 fn ignored_security_and_data_settings_are_warnings_everywhere() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
     let settings = "authorizer.class=x\nmetadata.log.dir=fast\nnum.io.threads=4\n";
-    let (_server, address) = Server::serve(folder, settings).unwrap();
-    run(folder, &format!("topic create t -b {address}"));
-    let (_, set) = run(
-        folder,
-        &format!("config set --topic t unclean.leader.election.enable=true -b {address}"),
-    );
-    let (exit, checked) = run(folder, "config check server.properties");
+    let (_server, address) = Server::serve(dir, settings).unwrap();
+    run(dir, &format!("topic create t -b {address}"));
+    let (_, set) =
+        run(dir, &format!("config set --topic t unclean.leader.election.enable=true -b {address}"));
+    let (exit, checked) = run(dir, "config check server.properties");
     assert_eq!(exit, Some(3), "a misspelt key: {checked}");
-    let (_, doctor) = run(folder, &format!("doctor -b {address}"));
-    for said in [&log(folder), &checked, &doctor] {
+    let (_, doctor) = run(dir, &format!("doctor -b {address}"));
+    for printed in [&log(dir), &checked, &doctor] {
         let warned = |key: &str| {
-            said.lines().any(|line| line.contains(key) && line.to_lowercase().contains("warn"))
+            printed.lines().any(|line| line.contains(key) && line.to_lowercase().contains("warn"))
         };
         assert!(
             warned("authorizer.class") && warned("metadata.log.dir") && !warned("num.io.threads"),
-            "{said}"
+            "{printed}"
         );
     }
-    for said in [set, doctor] {
-        assert!(said.contains("unclean.leader.election.enable affects data"), "{said}");
+    for printed in [set, doctor] {
+        assert!(printed.contains("unclean.leader.election.enable affects data"), "{printed}");
     }
 }
 
@@ -201,16 +199,16 @@ async fn alter_logger(
         .with_resource_name(StrBytes::from_string(node.to_string()))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    client.broker(node, |_| request.clone()).await.unwrap().responses[0].error_code
+    client.send_to(node, |_| request.clone()).await.unwrap().responses[0].error_code
 }
 
 #[tokio::test]
 async fn every_broker_changes_its_log_levels_while_it_runs() {
-    let folder = tempfile::tempdir().unwrap();
-    let (_server, addresses) = Server::start(folder.path(), "dev --brokers 2 --port 0").unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let (_server, addresses) = Server::start(dir.path(), "dev --brokers 2 --port 0").unwrap();
     let client = Client::connect(ClientOptions::to(addresses.split(','))).await.unwrap();
     let logs_requests = async || {
-        let count = || log(folder.path()).matches(r#""api":"Metadata""#).count();
+        let count = || log(dir.path()).matches(r#""api":"Metadata""#).count();
         let before = count();
         client.metadata(None).await.unwrap();
         count() > before

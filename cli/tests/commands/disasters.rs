@@ -1,6 +1,6 @@
-//! Clusters of real processes that lose disks, their majority or their addresses.
+//! Disaster recovery tests: clusters of real processes lose disks, their majority or their addresses.
 //!
-//! Owns: the procedures of `docs/clusters.md`, as an operator follows them.
+//! The tests follow the operator procedures in `docs/clusters.md`.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -41,7 +41,7 @@ impl Cluster {
         };
         cluster.assign_addresses();
         cluster.start(&ALL);
-        cluster.done("topic create t:2:3");
+        cluster.await_success("topic create t:2:3");
         cluster.produce_to_all("first");
         cluster
     }
@@ -117,14 +117,14 @@ impl Cluster {
         )
     }
 
-    fn poll(&self, what: &str, look: impl Fn() -> (bool, String)) -> String {
-        let began = Instant::now();
+    fn poll(&self, what: &str, check: impl Fn() -> (bool, String)) -> String {
+        let started = Instant::now();
         loop {
-            let (is_done, text) = look();
+            let (is_done, text) = check();
             if is_done {
                 return text;
             }
-            assert!(began.elapsed() < TIMEOUT, "{what}: {text}\nlogs are in {:?}", self.root);
+            assert!(started.elapsed() < TIMEOUT, "{what}: {text}\nlogs are in {:?}", self.root);
             // Paces a poll of the cluster.
             std::thread::sleep(Duration::from_millis(100));
         }
@@ -137,11 +137,11 @@ impl Cluster {
         });
     }
 
-    fn done(&self, line: &str) -> String {
+    fn await_success(&self, line: &str) -> String {
         self.poll(line, || self.run(line, ""))
     }
 
-    fn says(&self, line: &str, wanted: &str) {
+    fn await_output(&self, line: &str, wanted: &str) {
         self.poll(line, || {
             let (_, text) = self.run(line, "");
             (text.contains(wanted), text)
@@ -155,14 +155,14 @@ impl Cluster {
 
     /// Returns once all three replicas vote and have the record.
     fn produce_to_all(&self, value: &str) {
-        self.done("topic set t min.insync.replicas=3");
-        self.done("cluster health");
+        self.await_success("topic set t min.insync.replicas=3");
+        self.await_success("cluster health");
         self.produce(value);
-        self.done("topic set t min.insync.replicas=1");
+        self.await_success("topic set t min.insync.replicas=1");
     }
 
     fn records(&self) -> String {
-        self.done("consume t -e").replace('\n', " ")
+        self.await_success("consume t -e").replace('\n', " ")
     }
 
     fn replace_disk(&mut self, id: usize, dir: &str) {
@@ -182,10 +182,10 @@ fn replaced_disks_get_their_votes_back_unless_an_operator_removed_them() {
         cluster.produce_to_all(&id.to_string());
     }
     assert_ne!(meta(&cluster), before, "a new disk has a new directory id");
-    cluster.done("cluster quorum remove 2 --yes");
+    cluster.await_success("cluster quorum remove 2 --yes");
     cluster.replace_disk(2, "");
     cluster.produce_to_all("last");
-    cluster.says("cluster quorum --format tsv", "2\tobserver");
+    cluster.await_output("cluster quorum --format tsv", "2\tobserver");
     assert_eq!(cluster.records(), "first 2 1 0 2 last ");
 }
 
@@ -193,7 +193,7 @@ fn replaced_disks_get_their_votes_back_unless_an_operator_removed_them() {
 fn a_survivor_recovers_the_cluster_and_the_lost_nodes_rejoin() {
     const RECOVER: &str = "cluster recover -c 0.properties";
     let mut cluster = Cluster::new();
-    cluster.done("group seek g --topic t --to end --yes");
+    cluster.await_success("group seek g --topic t --to end --yes");
     cluster.poll("the offsets on node 0", || {
         let log = |dir| cluster.path(format!("0/{dir}/__consumer_offsets-0/{:020}.log", 0));
         (
@@ -201,44 +201,44 @@ fn a_survivor_recovers_the_cluster_and_the_lost_nodes_rejoin() {
             String::new(),
         )
     });
-    cluster.says(RECOVER, "stop this node first");
+    cluster.await_output(RECOVER, "stop this node first");
     cluster.kill(&[0]);
-    cluster.says(&format!("{RECOVER} --yes"), "CONTROLLERS_RUNNING");
+    cluster.await_output(&format!("{RECOVER} --yes"), "CONTROLLERS_RUNNING");
     cluster.produce("lost");
-    cluster.done("topic create lost:1:2");
+    cluster.await_success("topic create lost:1:2");
     cluster.kill(&[1, 2]);
 
     let identity = fs::read(cluster.path("0/a/ottla-quorum.json")).unwrap();
-    cluster.says(
+    cluster.await_output(
         &format!("{RECOVER} --dry-run --format tsv"),
         "t\t0\tcontinues from node 0\trecords from offset 1 on",
     );
-    cluster.says(RECOVER, "CONSENT_NEEDED");
-    cluster.says(&format!("{RECOVER} --yes --lost 7"), "node 7 is not another node");
+    cluster.await_output(RECOVER, "CONSENT_NEEDED");
+    cluster.await_output(&format!("{RECOVER} --yes --lost 7"), "node 7 is not another node");
     assert_eq!(fs::read(cluster.path("0/a/ottla-quorum.json")).unwrap(), identity);
-    cluster.done(&format!("{RECOVER} --yes"));
+    cluster.await_success(&format!("{RECOVER} --yes"));
     cluster.start(&[0]);
     cluster.produce("second");
-    cluster.says("group lag g --by partition --format tsv", "g\tt\t0\t-\t1\t");
+    cluster.await_output("group lag g --by partition --format tsv", "g\tt\t0\t-\t1\t");
 
     // The former majority runs again while the survivor is down, and stops when it meets the survivor.
     cluster.kill(&[0]);
     cluster.start(&[1, 2]);
     cluster.produce("diverged");
     cluster.kill(&[2]);
-    cluster.says("partition elect t --unclean --yes", "ottla cluster recover");
+    cluster.await_output("partition elect t --unclean --yes", "ottla cluster recover");
     cluster.start(&[0]);
     cluster.await_text("1.log", "start this node again");
     cluster.kill(&[1]);
     cluster.start(&[1, 2]);
-    cluster.says("cluster health", "the metadata has only 1 voter");
-    cluster.done("cluster quorum add 1");
-    cluster.done("cluster quorum add 2");
+    cluster.await_output("cluster health", "the metadata has only 1 voter");
+    cluster.await_success("cluster quorum add 1");
+    cluster.await_success("cluster quorum add 2");
     cluster.produce_to_all("third");
     cluster.replace_disk(0, "");
     cluster.produce_to_all("fourth");
     assert_eq!(cluster.records(), "first second third fourth ");
-    assert!(!cluster.done("topic list").contains("lost"));
+    assert!(!cluster.await_success("topic list").contains("lost"));
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn a_recovery_that_is_rehearsed_elsewhere_leaves_the_cluster_alone() {
     let production = cluster.addresses.clone();
     cluster.assign_addresses();
     cluster.addresses = production;
-    cluster.done("cluster recover -c 2.properties --yes");
+    cluster.await_success("cluster recover -c 2.properties --yes");
     cluster.start(&[2]);
     cluster.await_text("0.log", "recovery");
     cluster.await_text("0.log", "fenced");
@@ -269,23 +269,29 @@ fn a_cluster_starts_after_all_addresses_changed() {
 #[test]
 fn a_broker_with_a_full_disk_gives_up_leadership_restarts_and_deletes() {
     let mut cluster = Cluster::new();
-    cluster.done("topic create alone --assignment 2");
+    cluster.await_success("topic create alone --assignment 2");
     assert!(cluster.run("produce alone", "accepted").0);
-    cluster.done("partition move t:0 --to 2,0,1 --wait");
-    cluster.done("partition elect t");
-    cluster.done(&format!("config set --broker 2 ottla.log.dir.min.free.bytes={}", 1u64 << 60));
-    cluster.says("cluster health", "is full and refuses producers");
+    cluster.await_success("partition move t:0 --to 2,0,1 --wait");
+    cluster.await_success("partition elect t");
+    cluster.await_success(&format!(
+        "config set --broker 2 ottla.log.dir.min.free.bytes={}",
+        1u64 << 60
+    ));
+    cluster.await_output("cluster health", "is full and refuses producers");
     cluster.produce("second");
-    cluster.done("topic create new:6:2");
-    assert!(!cluster.done("partition list --broker 2").contains("new"));
+    cluster.await_success("topic create new:6:2");
+    assert!(!cluster.await_success("partition list --broker 2").contains("new"));
     // Reads work after a restart, although a majority of the disks is full.
-    cluster.done(&format!("config set --broker 1 ottla.log.dir.min.free.bytes={}", 1u64 << 60));
+    cluster.await_success(&format!(
+        "config set --broker 1 ottla.log.dir.min.free.bytes={}",
+        1u64 << 60
+    ));
     cluster.kill(&ALL);
     cluster.start(&ALL);
     assert_eq!(cluster.records(), "first second ");
-    cluster.done("config unset --broker 1 ottla.log.dir.min.free.bytes");
+    cluster.await_success("config unset --broker 1 ottla.log.dir.min.free.bytes");
     assert!(!cluster.run("produce alone --timeout 1s", "refused").0);
-    cluster.done("topic delete alone --yes");
+    cluster.await_success("topic delete alone --yes");
     #[cfg(target_os = "linux")]
     cluster.poll("deleted files that are open keep their space", || {
         let open = fs::read_dir(format!("/proc/{}/fd", cluster.nodes[2].as_ref().unwrap().id()));
@@ -293,7 +299,7 @@ fn a_broker_with_a_full_disk_gives_up_leadership_restarts_and_deletes() {
         let paths = format!("{:?}", paths.collect::<Vec<_>>());
         (!paths.contains("alone-0"), paths)
     });
-    cluster.done("config set --broker 2 ottla.log.dir.min.free.bytes=-1");
+    cluster.await_success("config set --broker 2 ottla.log.dir.min.free.bytes=-1");
     cluster.produce_to_all("third");
     assert_eq!(cluster.records(), "first second third ");
 }

@@ -1,4 +1,4 @@
-//! What keeps a client out of a listener, and what `doctor` and every other command say about it.
+//! Tests how `doctor` and the other commands report TLS and SASL failures.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -15,7 +15,7 @@ fn pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64.encode(der))
 }
 
-fn named(name: &str, host: &str, days: (i32, i32)) -> CertificateParams {
+fn certificate_params(name: &str, host: &str, days: (i32, i32)) -> CertificateParams {
     let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
@@ -27,12 +27,12 @@ fn named(name: &str, host: &str, days: (i32, i32)) -> CertificateParams {
     params
 }
 
-/// An authority in `ca.pem`, and what it has signed beside it.
-fn make_certificates(folder: &Path) {
+/// Writes a CA to `ca.pem`, and the certificates that it signed to the same directory.
+fn make_certificates(dir: &Path) {
     let key = KeyPair::generate().unwrap();
-    let mut params = named("authority", "authority", (-9, 99));
+    let mut params = certificate_params("authority", "authority", (-9, 99));
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let write = |name: &str, text: String| std::fs::write(folder.join(name), text).unwrap();
+    let write = |name: &str, text: String| std::fs::write(dir.join(name), text).unwrap();
     write("ca.pem", pem("CERTIFICATE", params.self_signed(&key).unwrap().der()));
     let issuer = Issuer::new(params, key);
     for (name, host, days) in [
@@ -42,21 +42,21 @@ fn make_certificates(folder: &Path) {
         ("early", "127.0.0.1", (2, 99)),
     ] {
         let key = KeyPair::generate().unwrap();
-        let signed = named(name, host, days).signed_by(&key, &issuer).unwrap();
+        let signed = certificate_params(name, host, days).signed_by(&key, &issuer).unwrap();
         let text = pem("PRIVATE KEY", key.serialized_der()) + &pem("CERTIFICATE", signed.der());
         write(&format!("{name}.pem"), text);
     }
 }
 
-/// One broker with a listener for each way to be kept out.
-fn start(folder: &Path) -> TestCluster {
+/// Starts one broker with a listener for each kind of connection failure.
+fn start(dir: &Path) -> TestCluster {
     let mut builder = TestCluster::builder();
     let mut listeners = vec!["PLAINTEXT".to_owned(), "PASSWORD".to_owned()];
     let mut map = vec!["PLAINTEXT:PLAINTEXT".to_owned(), "PASSWORD:SASL_PLAINTEXT".to_owned()];
     for name in ["good", "other", "ended", "early"] {
         let (key, file) = (format!("listener.name.{name}.ssl.keystore"), format!("{name}.pem"));
         builder = builder.config(&format!("{key}.type"), "PEM");
-        builder = builder.config(&format!("{key}.location"), folder.join(file).to_str().unwrap());
+        builder = builder.config(&format!("{key}.location"), dir.join(file).to_str().unwrap());
         listeners.push(name.to_uppercase());
         map.push(format!("{}:SSL", name.to_uppercase()));
     }
@@ -73,31 +73,31 @@ fn start(folder: &Path) -> TestCluster {
         .unwrap()
 }
 
-fn run(address: &str, words: &str, settings: &[String]) -> (Option<i32>, String) {
+fn run(address: &str, args: &str, settings: &[String]) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-    command.args(words.split(' ')).args(["-b", address]).env_clear().stdin(Stdio::null());
+    command.args(args.split(' ')).args(["-b", address]).env_clear().stdin(Stdio::null());
     for setting in settings {
         command.args(["-X", setting]);
     }
     let output = command.output().unwrap();
-    let said = [&output.stdout[..], &output.stderr[..]].concat();
-    (output.status.code(), String::from_utf8(said).unwrap())
+    let printed = [&output.stdout[..], &output.stderr[..]].concat();
+    (output.status.code(), String::from_utf8(printed).unwrap())
 }
 
 #[test]
-fn whatever_keeps_a_client_out_is_named_with_its_cure() {
-    let folder = tempfile::tempdir().unwrap();
-    make_certificates(folder.path());
-    let cluster = start(folder.path());
-    let trusting = format!("ssl.ca.location={}", folder.path().join("ca.pem").display());
+fn every_connection_failure_is_reported_with_its_fix() {
+    let dir = tempfile::tempdir().unwrap();
+    make_certificates(dir.path());
+    let cluster = start(dir.path());
+    let trusting = format!("ssl.ca.location={}", dir.path().join("ca.pem").display());
     let tls = ["security.protocol=SSL", &trusting];
-    let elsewhere = format!("ssl.ca.location={}", folder.path().join("good.pem").display());
+    let elsewhere = format!("ssl.ca.location={}", dir.path().join("good.pem").display());
     let password = |mechanism, password| {
         ["security.protocol=SASL_PLAINTEXT", "sasl.username=ann", mechanism, password]
     };
     let (plain, scram) = ("sasl.mechanism=PLAIN", "sasl.mechanism=SCRAM-SHA-512");
     let right = "sasl.password=geheim";
-    for (listener, settings, cause, cure) in [
+    for (listener, settings, cause, fix) in [
         ("OTHER", &tls[..], "is for kafka.example, not for 127.0.0.1", "connect by a name"),
         (
             "OTHER",
@@ -121,29 +121,35 @@ fn whatever_keeps_a_client_out_is_named_with_its_cure() {
     ] {
         let address = cluster.listener_of(1, listener).unwrap();
         let settings: Vec<String> = settings.iter().map(|of| (*of).to_owned()).collect();
-        for (words, code) in [("doctor", 3), ("topic list --timeout 20s", 4)] {
-            let (exit, said) = run(address, words, &settings);
-            assert_eq!(exit, Some(code), "{listener} {settings:?}: {said}");
-            assert!(said.contains(cause) && said.contains(cure), "{listener} {settings:?}: {said}");
-            assert!(!said.contains("geheim") && !said.contains("falsch"), "{said}");
+        for (args, code) in [("doctor", 3), ("topic list --timeout 20s", 4)] {
+            let (exit, printed) = run(address, args, &settings);
+            assert_eq!(exit, Some(code), "{listener} {settings:?}: {printed}");
+            assert!(
+                printed.contains(cause) && printed.contains(fix),
+                "{listener} {settings:?}: {printed}"
+            );
+            assert!(!printed.contains("geheim") && !printed.contains("falsch"), "{printed}");
         }
     }
     let good = tls.map(str::to_owned);
-    let (exit, said) = run(cluster.listener_of(1, "GOOD").unwrap(), "doctor", &good);
-    assert_eq!(exit, Some(0), "{said}");
-    assert!(said.contains("CN=good for 127.0.0.1, signed by CN=authority, ends 20"), "{said}");
+    let (exit, printed) = run(cluster.listener_of(1, "GOOD").unwrap(), "doctor", &good);
+    assert_eq!(exit, Some(0), "{printed}");
+    assert!(
+        printed.contains("CN=good for 127.0.0.1, signed by CN=authority, ends 20"),
+        "{printed}"
+    );
 }
 
 #[test]
-fn a_back_door_beside_guarded_ones_is_a_warning() {
+fn an_open_controller_listener_in_a_secured_cluster_is_a_warning() {
     let cluster = TestCluster::builder()
         .brokers(2)
         .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .config("super.users", "User:ANONYMOUS")
         .start_blocking()
         .unwrap();
-    let (exit, said) = run(cluster.bootstrap(), "doctor", &[]);
-    assert_eq!(exit, Some(0), "{said}");
-    assert_eq!(said.matches("whoever reaches it can join as a broker").count(), 2, "{said}");
-    assert!(said.contains("ottla cluster secret FILE"), "{said}");
+    let (exit, printed) = run(cluster.bootstrap(), "doctor", &[]);
+    assert_eq!(exit, Some(0), "{printed}");
+    assert_eq!(printed.matches("whoever reaches it can join as a broker").count(), 2, "{printed}");
+    assert!(printed.contains("ottla cluster secret FILE"), "{printed}");
 }

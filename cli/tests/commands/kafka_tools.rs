@@ -1,7 +1,8 @@
-//! Kafka's command-line tools: the recorded answers of the real ones, and where ours differ on purpose.
+//! Tests the Kafka-compatible tools against the recorded output of the real ones, and the intended
+//! differences.
 //!
-//! In `kafka_tools/answers.txt`, `$` begins a command, in which `@` stands for `--bootstrap-server`; `<` is
-//! a line of its stdin, `>` a line of its stdout, and `exit` its exit code unless that is 0.
+//! In `kafka_tools/answers.txt`, `$` begins a command, in which `@` stands for `--bootstrap-server`; `<` is a
+//! line of its stdin, `>` a line of its stdout, and `exit` its exit code unless that is 0.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
@@ -10,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
-const ANSWERS: &str = include_str!("kafka_tools/answers.txt");
+const RECORDED_OUTPUT: &str = include_str!("kafka_tools/answers.txt");
 
 /// Killed when the test ends.
 struct Process(Child);
@@ -28,7 +29,7 @@ struct Broker {
 }
 
 impl Broker {
-    /// With the settings under which the answers were recorded.
+    /// Starts a broker with the settings under which the output was recorded.
     fn start() -> Self {
         let mut child = Command::new(OTTLA)
             .args(["dev", "--port", "0", "--print", "json"])
@@ -76,8 +77,8 @@ impl Broker {
     }
 }
 
-/// Without what differs from run to run, and without the order of Java's hash tables.
-fn comparable(command: &str, lines: Vec<String>) -> Vec<String> {
+/// Masks values that differ between runs, and sorts output whose order depends on Java's hash tables.
+fn normalize(command: &str, lines: Vec<String>) -> Vec<String> {
     let masked = |mut line: String| {
         for label in [
             "TopicId: ",
@@ -114,10 +115,10 @@ fn comparable(command: &str, lines: Vec<String>) -> Vec<String> {
 }
 
 #[test]
-fn the_tools_answer_as_kafkas_do() {
+fn the_output_matches_that_of_kafkas_tools() {
     let broker = Broker::start();
     let mut differences = Vec::new();
-    for case in ANSWERS.split("\n$ ").skip(1) {
+    for case in RECORDED_OUTPUT.split("\n$ ").skip(1) {
         let command = case.lines().next().unwrap();
         let input: String = case
             .lines()
@@ -128,11 +129,11 @@ fn the_tools_answer_as_kafkas_do() {
         let (out, err, code) = broker.run(command, &input);
         let printed =
             out.lines().map(|line| format!(">{}", line.replace(&broker.address, "HOST:PORT")));
-        let ours = comparable(
+        let ours = normalize(
             command,
             printed.chain((code != 0).then(|| format!("exit {code}"))).collect(),
         );
-        let kafkas = comparable(command, recorded.map(str::to_owned).collect());
+        let kafkas = normalize(command, recorded.map(str::to_owned).collect());
         if ours != kafkas {
             differences.push(format!("{command}\n  Kafka: {kafkas:?}\n  Ottla: {ours:?}\n  {err}"));
         }
@@ -155,7 +156,7 @@ fn kafka_configs_changes_log_levels() {
 }
 
 #[test]
-fn an_option_that_would_be_ignored_is_refused() {
+fn an_option_that_would_be_ignored_is_rejected() {
     let broker = Broker::start();
     for (line, reason) in [
         ("kafka-topics @ --alter --topic t --delete-config a", "--delete-config is not supported"),

@@ -1,6 +1,7 @@
-//! The binary as people run it, a module for each subject.
+//! End-to-end tests of the `ottla` binary, with one module per subject.
 //!
-//! One program, since each has a broker to be linked, and its last test keeps the other cores waiting.
+//! They are a single test executable, because each executable has to link a broker, and leaves the other
+//! cores idle during its last test.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
@@ -9,13 +10,13 @@ mod certificates;
 mod configuration;
 mod disasters;
 mod doctor;
+mod group_consumers;
 mod kafka_tools;
-mod lifetime;
-mod members;
 mod offline;
 mod operations;
 mod records;
 mod restore;
 mod security;
+mod shutdown;
 mod terminal;
 mod transactions;

@@ -1,6 +1,6 @@
-//! `ottla log` on files that a real Kafka wrote: every verb on every kind of path, nothing is changed.
+//! Tests of `ottla log` on files that a real Kafka wrote: every subcommand on every kind of path.
 //!
-//! Owns: the command lines, exit codes and the shape of lines. Never: needs a broker.
+//! They check exit codes, the output format, and that no file changes. They need no broker.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,13 @@ const SNAPSHOT: &str = "transactions-0/00000000000000000030.snapshot";
 const PARTITION: &str = "transactions-0";
 const TARGETS: [&str; 7] = [SEGMENT, INDEX, TIME_INDEX, ABORTED, SNAPSHOT, PARTITION, ""];
 
-struct Done {
+struct CommandOutput {
     code: i32,
     out: String,
     errors: String,
 }
 
-impl Done {
+impl CommandOutput {
     fn json(&self) -> Value {
         serde_json::from_str(&self.out).unwrap_or_else(|_| panic!("{}{}", self.out, self.errors))
     }
@@ -33,16 +33,16 @@ impl Done {
     }
 }
 
-/// A copy of the samples: a data directory of Kafka's.
+/// Copies the sample files into a temporary Kafka data directory.
 fn samples() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/tests/records");
     for sample in std::fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()) {
         let name = sample.file_name().unwrap();
         if !sample.is_dir() || name == "data-directory" {
             continue;
         }
-        let to = folder.path().join(name);
+        let to = directory.path().join(name);
         std::fs::create_dir(&to).unwrap();
         for file in std::fs::read_dir(&sample).unwrap().map(|entry| entry.unwrap().path()) {
             if file.extension().is_none_or(|of| of != "txt") {
@@ -50,29 +50,29 @@ fn samples() -> tempfile::TempDir {
             }
         }
     }
-    folder
+    directory
 }
 
-fn log(root: &Path, verb: &str, path: &str, more: &[&str]) -> Done {
+fn log(root: &Path, verb: &str, path: &str, extra_args: &[&str]) -> CommandOutput {
     let output = Command::new(OTTLA)
         .args(["log", verb])
         .arg(root.join(path))
-        .args(more)
+        .args(extra_args)
         .env_clear()
         .output()
         .unwrap();
-    Done {
+    CommandOutput {
         code: output.status.code().unwrap(),
         out: String::from_utf8(output.stdout).unwrap(),
         errors: String::from_utf8(output.stderr).unwrap(),
     }
 }
 
-/// Every file's bytes and time of change.
-fn state(root: &Path) -> BTreeMap<PathBuf, (Vec<u8>, std::time::SystemTime)> {
+/// The contents and modification time of every file.
+fn snapshot_files(root: &Path) -> BTreeMap<PathBuf, (Vec<u8>, std::time::SystemTime)> {
     let mut files = BTreeMap::new();
-    for folder in std::fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()) {
-        for file in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap()) {
+    for directory in std::fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()) {
+        for file in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap()) {
             let changed = file.metadata().unwrap().modified().unwrap();
             files.insert(file.path(), (std::fs::read(file.path()).unwrap(), changed));
         }
@@ -81,10 +81,10 @@ fn state(root: &Path) -> BTreeMap<PathBuf, (Vec<u8>, std::time::SystemTime)> {
 }
 
 #[test]
-fn every_verb_answers_on_every_path_and_changes_nothing() {
-    let folder = samples();
-    let root = folder.path();
-    let before = state(root);
+fn every_subcommand_works_on_every_path_and_changes_nothing() {
+    let directory = samples();
+    let root = directory.path();
+    let before = snapshot_files(root);
     for target in TARGETS {
         let dumped = log(root, "dump", target, &["--records", "--format", "json"]);
         assert_eq!(dumped.code, 0, "{target}: {}", dumped.errors);
@@ -98,22 +98,22 @@ fn every_verb_answers_on_every_path_and_changes_nothing() {
         let verified = log(root, "verify", target, &["--format", "json"]);
         assert_eq!(verified.code, 0, "{target}: {}{}", verified.out, verified.errors);
         assert_eq!(verified.json()["errors"], serde_json::json!([]), "{target}");
-        // What is restored is what was committed, unless one asks for all of it.
+        // By default, an export has only committed records.
         let all = ["--format", "json", "--isolation", "read-uncommitted"];
-        for (verb, words) in [("find", &all[..2]), ("export", &all[..])] {
-            let done = log(root, verb, target, words);
-            assert_eq!(done.code, 0, "{verb} {target}: {}", done.errors);
-            assert!(done.out.lines().count() >= 15, "{verb} {target}");
+        for (verb, args) in [("find", &all[..2]), ("export", &all[..])] {
+            let result = log(root, verb, target, args);
+            assert_eq!(result.code, 0, "{verb} {target}: {}", result.errors);
+            assert!(result.out.lines().count() >= 15, "{verb} {target}");
         }
     }
-    assert_eq!(state(root), before, "they only read");
+    assert_eq!(snapshot_files(root), before, "they only read");
 }
 
-/// Somebody is in the folder already.
+/// The working directory is the partition directory.
 #[test]
-fn a_file_is_named_without_its_folder() {
-    let folder = samples();
-    let dir = folder.path().join("indexed-0");
+fn a_file_can_be_named_without_its_directory() {
+    let directory = samples();
+    let dir = directory.path().join("indexed-0");
     for verb in ["dump", "stat", "verify", "find", "export"] {
         for path in ["00000000000000000000.log", "00000000000000000000.index", "."] {
             let output = Command::new(OTTLA)
@@ -131,9 +131,9 @@ fn a_file_is_named_without_its_folder() {
 
 #[test]
 fn an_exported_line_has_the_record() {
-    let folder = samples();
-    let done = log(folder.path(), "export", "codec-gzip-0", &["--format", "json"]);
-    let lines = done.lines();
+    let directory = samples();
+    let result = log(directory.path(), "export", "codec-gzip-0", &["--format", "json"]);
+    let lines = result.lines();
     assert_eq!(lines.len(), 10);
     let fields: Vec<&str> = lines[1].as_object().unwrap().keys().map(String::as_str).collect();
     for name in ["offset", "timestamp", "key", "value", "headers"] {
@@ -146,54 +146,58 @@ fn an_exported_line_has_the_record() {
     assert_eq!(lines[0]["key"], Value::Null);
 }
 
-/// Once it has what it was asked for it reads no further: what is behind may be a terabyte.
+/// The command must stop reading at the limit, because the rest of the log may be a terabyte.
 #[test]
-fn find_stops_with_the_last_record_that_is_wanted() {
-    let folder = samples();
-    let path = folder.path().join("indexed-0/00000000000000000000.log");
+fn find_stops_at_the_record_limit() {
+    let directory = samples();
+    let path = directory.path().join("indexed-0/00000000000000000000.log");
     let mut bytes = std::fs::read(&path).unwrap();
     let end = bytes.len();
     bytes[end - 1] ^= 1;
     std::fs::write(&path, &bytes).unwrap();
-    assert_eq!(log(folder.path(), "find", "indexed-0", &[]).code, 3, "the last batch is damaged");
-    let done = log(folder.path(), "find", "indexed-0", &["--offset", "5", "-n", "1"]);
-    assert_eq!((done.code, done.out.lines().count(), &*done.errors), (0, 1, ""));
+    assert_eq!(
+        log(directory.path(), "find", "indexed-0", &[]).code,
+        3,
+        "the last batch is damaged"
+    );
+    let result = log(directory.path(), "find", "indexed-0", &["--offset", "5", "-n", "1"]);
+    assert_eq!((result.code, result.out.lines().count(), &*result.errors), (0, 1, ""));
 }
 
 #[test]
-fn formats_that_a_stream_cannot_have_are_refused() {
-    let folder = samples();
+fn streaming_commands_reject_yaml_and_tsv() {
+    let directory = samples();
     for verb in ["dump", "find", "export"] {
         for format in ["yaml", "tsv"] {
-            let done = log(folder.path(), verb, PARTITION, &["--format", format]);
-            assert_eq!(done.code, 2, "{verb} {format}: {}", done.out);
+            let result = log(directory.path(), verb, PARTITION, &["--format", format]);
+            assert_eq!(result.code, 2, "{verb} {format}: {}", result.out);
         }
     }
     for verb in ["stat", "verify"] {
         for format in ["table", "wide", "json", "yaml", "tsv"] {
-            let done = log(folder.path(), verb, PARTITION, &["--format", format]);
-            assert_eq!(done.code, 0, "{verb} {format}: {}", done.errors);
+            let result = log(directory.path(), verb, PARTITION, &["--format", format]);
+            assert_eq!(result.code, 0, "{verb} {format}: {}", result.errors);
         }
     }
 }
 
 #[test]
 fn records_of_internal_topics_are_decoded() {
-    let folder = samples();
+    let directory = samples();
     for (topic, name) in [
         ("__consumer_offsets-4", "ShareGroupMetadata"),
         ("__consumer_offsets-7", "OffsetCommit"),
         ("__consumer_offsets-7", "GroupMetadata"),
         ("__transaction_state-7", "TransactionLog"),
     ] {
-        let done = log(folder.path(), "dump", topic, &["--records", "--format", "json"]);
-        let found = done.lines().into_iter().find(|item| item["decoded"]["type"] == name);
+        let result = log(directory.path(), "dump", topic, &["--records", "--format", "json"]);
+        let found = result.lines().into_iter().find(|item| item["decoded"]["type"] == name);
         let key = found.map(|item| item["decoded"]["key"].clone());
         assert!(key.is_some_and(|key| key.is_object()), "{name} in {topic}");
-        // The same of the segment alone, and beside the bytes of an exported record.
+        // Decoding also works for a single segment, and an export has both the decoded and the raw record.
         let segment = format!("{topic}/00000000000000000000.log");
-        let dumped = log(folder.path(), "dump", &segment, &["--records", "--format", "json"]);
-        let exported = log(folder.path(), "export", &segment, &["--format", "json"]);
+        let dumped = log(directory.path(), "dump", &segment, &["--records", "--format", "json"]);
+        let exported = log(directory.path(), "export", &segment, &["--format", "json"]);
         for lines in [dumped.lines(), exported.lines()] {
             assert!(
                 lines.iter().any(|line| line["decoded"]["type"] == name),
@@ -205,47 +209,52 @@ fn records_of_internal_topics_are_decoded() {
 }
 
 #[test]
-fn damage_ends_with_three() {
-    let folder = samples();
-    let root = folder.path();
+fn corruption_exits_with_code_3() {
+    let directory = samples();
+    let root = directory.path();
     let path = root.join(SEGMENT);
-    let sound = std::fs::read(&path).unwrap();
-    let mut bytes = sound.clone();
+    let valid = std::fs::read(&path).unwrap();
+    let mut bytes = valid.clone();
     bytes[100] ^= 1;
     std::fs::write(&path, &bytes).unwrap();
     for target in [SEGMENT, PARTITION, ""] {
-        let done = log(root, "verify", target, &["--format", "json"]);
-        assert_eq!(done.code, 3, "{target}: {}", done.errors);
-        let damaged = done.json()["items"][0]["worst"] == "damage";
-        assert!(damaged, "{}", done.out);
+        let result = log(root, "verify", target, &["--format", "json"]);
+        assert_eq!(result.code, 3, "{target}: {}", result.errors);
+        let damaged = result.json()["items"][0]["worst"] == "damage";
+        assert!(damaged, "{}", result.out);
     }
     for verb in ["dump", "find", "export"] {
-        let done = log(root, verb, PARTITION, &[]);
-        assert_eq!(done.code, 3, "{verb}: {}", done.errors);
-        assert!(done.out.lines().count() > 5, "{verb} shows the rest");
+        let result = log(root, verb, PARTITION, &[]);
+        assert_eq!(result.code, 3, "{verb}: {}", result.errors);
+        assert!(result.out.lines().count() > 5, "{verb} shows the rest");
     }
     for target in [SEGMENT, PARTITION, ""] {
-        let done = log(root, "stat", target, &[]);
-        assert_eq!(done.code, 3, "stat {target}: {}", done.out);
+        let result = log(root, "stat", target, &[]);
+        assert_eq!(result.code, 3, "stat {target}: {}", result.out);
     }
     assert_eq!(std::fs::read(&path).unwrap(), bytes, "nothing is repaired");
-    // A torn end is none: every crash may leave one.
-    std::fs::write(&path, &sound[..sound.len() - 10]).unwrap();
+    // A torn tail is not corruption: any crash can leave one.
+    std::fs::write(&path, &valid[..valid.len() - 10]).unwrap();
     assert_eq!(log(root, "verify", SEGMENT, &[]).code, 0);
-    std::fs::write(&path, &sound).unwrap();
+    std::fs::write(&path, &valid).unwrap();
     let index = root.join("indexed-0/00000000000000000000.index");
     let mut bytes = std::fs::read(&index).unwrap();
     bytes[7] ^= 4;
     std::fs::write(&index, &bytes).unwrap();
     for target in ["indexed-0", "indexed-0/00000000000000000000.index"] {
-        let done = log(root, "verify", target, &["--format", "json"]);
-        assert_eq!((done.code, &done.json()["items"][0]["worst"]), (3, &"rot".into()), "{target}");
+        let result = log(root, "verify", target, &["--format", "json"]);
+        assert_eq!(
+            (result.code, &result.json()["items"][0]["worst"]),
+            (3, &"rot".into()),
+            "{target}"
+        );
     }
     std::fs::remove_file(root.join(ABORTED)).unwrap();
     for target in [SEGMENT, PARTITION, ""] {
-        let done = log(root, "verify", target, &[]);
-        let told = done.out.contains(ABORTED) && done.out.contains("Ottla rebuilds the file");
-        assert!(done.code == 3 && told, "{target}: {}", done.out);
+        let result = log(root, "verify", target, &[]);
+        let reported =
+            result.out.contains(ABORTED) && result.out.contains("Ottla rebuilds the file");
+        assert!(result.code == 3 && reported, "{target}: {}", result.out);
     }
     std::fs::write(root.join(SNAPSHOT), b"rubbish").unwrap();
     for verb in ["dump", "stat", "verify"] {

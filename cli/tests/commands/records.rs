@@ -1,5 +1,4 @@
-//! What goes in by `ottla produce` and comes out by `ottla consume`, also where a broker refuses some of it or
-//! somebody wants an end.
+//! Tests of `ottla produce` and `ottla consume`, including rejected records and signals.
 
 use std::fs::OpenOptions;
 use std::io::{Read, Write};
@@ -9,36 +8,36 @@ use std::time::{Duration, Instant};
 use ottla_harness::blocking::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Ends with the test, also when that fails.
-struct Running(Child);
+/// A process that is killed when the test ends or fails.
+struct Process(Child);
 
-impl Drop for Running {
+impl Drop for Process {
     fn drop(&mut self) {
         self.0.kill().ok();
         self.0.wait().ok();
     }
 }
 
-impl Running {
-    fn start(cluster: &TestCluster, words: &str) -> Self {
-        Self(command(cluster, words).spawn().unwrap())
+impl Process {
+    fn start(cluster: &TestCluster, args: &str) -> Self {
+        Self(command(cluster, args).spawn().unwrap())
     }
 
-    /// Its exit code and what it says, after a signal. Its stdin stays open.
-    fn ended_by(mut self, signal: Signal) -> (i32, String) {
+    /// Sends a signal, and returns the exit code and stderr. Stdin stays open.
+    fn stop_with(mut self, signal: Signal) -> (i32, String) {
         kill_process(Pid::from_child(&self.0), signal).unwrap();
-        let mut said = String::new();
-        self.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-        (self.0.wait().unwrap().code().unwrap(), said)
+        let mut stderr = String::new();
+        self.0.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
+        (self.0.wait().unwrap().code().unwrap(), stderr)
     }
 }
 
-fn command(cluster: &TestCluster, words: &str) -> Command {
+fn command(cluster: &TestCluster, args: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command
-        .args(words.split(' '))
+        .args(args.split(' '))
         .env_clear()
         .env("OTTLA_BOOTSTRAP_SERVERS", cluster.bootstrap())
         .stdin(Stdio::piped())
@@ -47,50 +46,50 @@ fn command(cluster: &TestCluster, words: &str) -> Command {
     command
 }
 
-fn ottla(cluster: &TestCluster, words: &str, input: impl AsRef<[u8]>) -> Output {
-    let mut child = command(cluster, words).spawn().unwrap();
+fn ottla(cluster: &TestCluster, args: &str, input: impl AsRef<[u8]>) -> Output {
+    let mut child = command(cluster, args).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input.as_ref()).unwrap();
     child.wait_with_output().unwrap()
 }
 
-/// The exit code, what it printed, and what it said beside that.
-fn said(cluster: &TestCluster, words: &str, input: impl AsRef<[u8]>) -> (i32, String, String) {
-    let Output { status, stdout, stderr } = ottla(cluster, words, input);
+/// Runs a command and returns the exit code, stdout and stderr.
+fn run_text(cluster: &TestCluster, args: &str, input: impl AsRef<[u8]>) -> (i32, String, String) {
+    let Output { status, stdout, stderr } = ottla(cluster, args, input);
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (status.code().unwrap(), text(stdout), text(stderr))
 }
 
-fn until(cluster: &TestCluster, words: &str, wanted: impl Fn(&str) -> bool) {
-    let began = Instant::now();
+fn run_until(cluster: &TestCluster, args: &str, wanted: impl Fn(&str) -> bool) {
+    let started = Instant::now();
     loop {
-        let (_, out, err) = said(cluster, words, "");
+        let (_, out, err) = run_text(cluster, args, "");
         if wanted(&out) {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "ottla {words}: {out}{err}");
+        assert!(started.elapsed() < TIMEOUT, "ottla {args}: {out}{err}");
         // Paces a poll of the cluster.
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
 #[test]
-fn nothing_is_sent_or_reported_behind_a_refused_record() {
+fn nothing_is_sent_or_reported_after_a_rejected_record() {
     let cluster = TestCluster::builder()
         .topic_with("t", |topic| topic.config("max.message.bytes", "200"))
         .start_blocking()
         .unwrap();
     let lines = format!("fits\n{}\nfits\nfits\n", "x".repeat(300));
     for settings in ["-X batch.size=1 -X acks=1", "-X acks=all"] {
-        let (code, _, err) = said(&cluster, &format!("produce t {settings}"), &lines);
+        let (code, _, err) = run_text(&cluster, &format!("produce t {settings}"), &lines);
         assert!(err.starts_with("1 record to t-0 at offset "), "{err}");
         assert!(err.contains("[MESSAGE_TOO_LARGE]"), "{err}");
         assert_eq!(code, 1);
     }
-    assert_eq!(said(&cluster, "consume t -e", "").1, "fits\nfits\n");
+    assert_eq!(run_text(&cluster, "consume t -e", "").1, "fits\nfits\n");
 }
 
 #[test]
-fn what_was_written_beside_a_refused_record_is_told() {
+fn records_written_despite_a_rejected_one_are_reported() {
     let cluster = TestCluster::builder().topic("t", 3).start_blocking().unwrap();
     let value = |size: usize| "x".repeat(size);
     let record = |of: usize| {
@@ -100,40 +99,40 @@ fn what_was_written_beside_a_refused_record_is_told() {
         )
     };
     let (code, _, err) =
-        said(&cluster, "produce t --input json", (0..3).map(record).collect::<String>());
+        run_text(&cluster, "produce t --input json", (0..3).map(record).collect::<String>());
     assert_eq!(code, 1, "{err}");
     assert!(err.contains("1 record to t-1 at offset 0\n1 record to t-2 at offset 0\n"), "{err}");
     assert!(err.contains("error: t-0: "), "{err}");
 }
 
 #[test]
-fn batches_are_as_small_as_their_topic_wants_them() {
+fn batches_respect_max_message_bytes() {
     let cluster = TestCluster::builder()
         .topic_with("t", |topic| topic.config("max.message.bytes", "10000"))
         .start_blocking()
         .unwrap();
     let lines: String = (0..5000).map(|number| format!("{number:0100}\n")).collect();
-    let (code, _, err) = said(&cluster, "produce t", &lines);
+    let (code, _, err) = run_text(&cluster, "produce t", &lines);
     assert_eq!((code, &*err), (0, "5000 records to t-0 at offsets 0 to 4999\n"));
-    assert_eq!(said(&cluster, "consume t -e", "").1, lines);
+    assert_eq!(run_text(&cluster, "consume t -e", "").1, lines);
 }
 
 #[test]
-fn files_are_taken_as_editors_show_them() {
+fn byte_order_marks_and_crlf_are_stripped() {
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
     let windows = "\u{feff}key:one\r\nkey:NULL\r\n";
-    let (code, _, err) = said(&cluster, "produce t -k : --null NULL", windows);
+    let (code, _, err) = run_text(&cluster, "produce t -k : --null NULL", windows);
     assert_eq!(code, 0, "{err}");
     assert_eq!(ottla(&cluster, "produce t --input raw", b"\xff\xfea\r\n").status.code(), Some(0));
     let read = ottla(&cluster, "consume t -e -f %k=%v{hex};", "");
     assert_eq!(String::from_utf8(read.stdout).unwrap(), "key=6f6e65;key=;=fffe610d;");
     let wide: Vec<u8> = "\u{feff}a\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let (code, _, err) = said(&cluster, "produce t", wide);
+    let (code, _, err) = run_text(&cluster, "produce t", wide);
     assert!(code == 2 && err.contains("stdin is UTF-16"), "{err}");
     let document = r#"{"id":123456789012345678901,"price":1.10}"#;
     let line = format!("{{\"value\":{document}}}\r\n");
-    assert_eq!(said(&cluster, "produce t --input json", line).0, 0);
-    assert_eq!(said(&cluster, "consume t --last 1", "").1, format!("{document}\n"));
+    assert_eq!(run_text(&cluster, "produce t --input json", line).0, 0);
+    assert_eq!(run_text(&cluster, "consume t --last 1", "").1, format!("{document}\n"));
 }
 
 #[test]
@@ -144,81 +143,84 @@ fn records_that_are_too_old_for_their_topic_are_warned_of() {
         .start_blocking()
         .unwrap();
     let old = "{\"timestamp\":1600000000000,\"value\":\"old\"}\n".repeat(2);
-    let (code, _, err) = said(&cluster, "produce t --input json", &old);
+    let (code, _, err) = run_text(&cluster, "produce t --input json", &old);
     assert_eq!((code, err.matches("older than its retention.ms (7d)").count()), (0, 1), "{err}");
-    let (_, _, err) = said(&cluster, "produce kept --input json", &old);
+    let (_, _, err) = run_text(&cluster, "produce kept --input json", &old);
     assert!(!err.contains("warning"), "{err}");
 }
 
 #[test]
-fn an_end_comes_behind_what_was_written() {
+fn input_written_before_a_signal_is_produced() {
     const LINES: usize = 60_000;
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
     for signal in [Signal::INT, Signal::TERM] {
-        let mut writer = Running::start(&cluster, "produce t");
+        let mut writer = Process::start(&cluster, "produce t");
         let mut stdin = writer.0.stdin.take().unwrap();
         let lines: String = (0..LINES).map(|number| format!("{number:090}\n")).collect();
         stdin.write_all(lines.as_bytes()).unwrap();
-        // Nobody waits for the rest of this one.
+        // The command must not wait for the rest of this line.
         stdin.write_all(b"half a line").unwrap();
-        let (code, said) = writer.ended_by(signal);
-        assert_eq!(code, 130, "{said}");
-        assert!(said.contains(&format!("{LINES} records to t-0 at offsets ")), "{said}");
+        let (code, stderr) = writer.stop_with(signal);
+        assert_eq!(code, 130, "{stderr}");
+        assert!(stderr.contains(&format!("{LINES} records to t-0 at offsets ")), "{stderr}");
     }
-    assert_eq!(said(&cluster, "consume t -e", "").1.lines().count(), 2 * LINES);
+    assert_eq!(run_text(&cluster, "consume t -e", "").1.lines().count(), 2 * LINES);
 }
 
 #[test]
-fn an_end_takes_a_transaction_back() {
+fn a_signal_aborts_the_transaction() {
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
     for signal in [Signal::INT, Signal::TERM] {
-        let mut writer = Running::start(&cluster, "produce t --transactional-id x");
+        let mut writer = Process::start(&cluster, "produce t --transactional-id x");
         let mut stdin = writer.0.stdin.take().unwrap();
         stdin.write_all(b"never to be seen\n").unwrap();
-        until(&cluster, "txn producers t --open --format tsv", |out| !out.is_empty());
-        let (code, said) = writer.ended_by(signal);
-        assert_eq!((code, &*said), (130, "the open transaction was aborted\n"));
-        until(&cluster, "txn producers t --open --format tsv", str::is_empty);
+        run_until(&cluster, "txn producers t --open --format tsv", |out| !out.is_empty());
+        let (code, stderr) = writer.stop_with(signal);
+        assert_eq!((code, &*stderr), (130, "the open transaction was aborted\n"));
+        run_until(&cluster, "txn producers t --open --format tsv", str::is_empty);
     }
 }
 
 #[test]
 fn a_bench_that_is_interrupted_leaves_no_topic() {
     let cluster = TestCluster::start().unwrap();
-    let bench = Running::start(&cluster, "bench produce --duration 60s");
+    let bench = Process::start(&cluster, "bench produce --duration 60s");
     let topics = "topic list ottla-bench-* --format tsv";
-    until(&cluster, topics, |out| !out.is_empty());
-    assert_eq!(bench.ended_by(Signal::TERM).0, 130);
-    assert_eq!(said(&cluster, topics, "").1, "");
+    run_until(&cluster, topics, |out| !out.is_empty());
+    assert_eq!(bench.stop_with(Signal::TERM).0, 130);
+    assert_eq!(run_text(&cluster, topics, "").1, "");
 }
 
 #[test]
-fn the_last_records_are_found_behind_what_is_none() {
+fn last_skips_markers_and_aborted_or_filtered_records() {
     let cluster = TestCluster::builder().topic("t", 1).topic("u", 2).start_blocking().unwrap();
     let numbers = |from: usize| (from..=20).map(|number| format!("{number}\n")).collect::<String>();
     let (code, _, err) =
-        said(&cluster, "produce t --transactional-id x --commit-every 1", numbers(1));
+        run_text(&cluster, "produce t --transactional-id x --commit-every 1", numbers(1));
     assert_eq!(code, 0, "{err}");
-    assert_eq!(said(&cluster, "consume t --last 10", "").1, numbers(11));
-    // What is taken back lies between the end and the last records.
+    assert_eq!(run_text(&cluster, "consume t --last 10", "").1, numbers(11));
+    // Put aborted records between the last committed records and the end offset.
     let wrong = "{\"value\":\"aborted\"}\n".repeat(50) + "{\n";
-    assert_eq!(said(&cluster, "produce t --input json --transactional-id x", wrong).0, 2);
+    assert_eq!(run_text(&cluster, "produce t --input json --transactional-id x", wrong).0, 2);
     let committed = "consume t --last 3 --isolation read-committed";
-    assert_eq!(said(&cluster, committed, "").1, numbers(18));
-    assert_eq!(said(&cluster, "consume t --last 2 --value 1*", "").1, "18\n19\n");
-    assert_eq!(said(&cluster, "consume t --last 100 --isolation read-committed", "").1, numbers(1));
-    assert_eq!(said(&cluster, "consume u --last 3", "").1, "", "an empty topic ends, too");
+    assert_eq!(run_text(&cluster, committed, "").1, numbers(18));
+    assert_eq!(run_text(&cluster, "consume t --last 2 --value 1*", "").1, "18\n19\n");
+    assert_eq!(
+        run_text(&cluster, "consume t --last 100 --isolation read-committed", "").1,
+        numbers(1)
+    );
+    assert_eq!(run_text(&cluster, "consume u --last 3", "").1, "", "an empty topic ends, too");
 }
 
 #[test]
-fn a_full_disk_is_told_wherever_it_is_met() {
+fn a_full_disk_on_stdout_is_reported() {
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
-    assert_eq!(said(&cluster, "produce t", "a\n").0, 0);
-    for words in ["consume t --last 1", "consume t -e", "topic list"] {
+    assert_eq!(run_text(&cluster, "produce t", "a\n").0, 0);
+    for args in ["consume t --last 1", "consume t -e", "topic list"] {
         let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
-        let child = command(&cluster, words).stdout(full).spawn().unwrap();
+        let child = command(&cluster, args).stdout(full).spawn().unwrap();
         let Output { status, stderr, .. } = child.wait_with_output().unwrap();
-        assert_eq!(status.code(), Some(1), "{words}");
-        assert!(String::from_utf8(stderr).unwrap().contains("stdout cannot be written"), "{words}");
+        assert_eq!(status.code(), Some(1), "{args}");
+        assert!(String::from_utf8(stderr).unwrap().contains("stdout cannot be written"), "{args}");
     }
 }

@@ -1,4 +1,4 @@
-//! All brokers are lost with their disks: what a new cluster has of them, from the object store.
+//! Tests of restoring a cluster from the object store after all brokers and their disks are lost.
 
 mod store_safety;
 
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 const RECORDS: usize = 240;
 
-/// Brokers that copy what they can at once, and ask who somebody is.
+/// Brokers that upload segments without delay and have an authorizer.
 fn brokers(store: &Path) -> Builder {
     TestCluster::builder()
         .disk()
@@ -29,71 +29,71 @@ fn brokers(store: &Path) -> Builder {
         .config("super.users", "User:ANONYMOUS")
 }
 
-fn run(at: &str, words: &str, input: &str) -> Output {
+fn run(bootstrap: &str, args: &str, input: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-    command.args(words.split(' ')).env_clear().env("OTTLA_BOOTSTRAP_SERVERS", at);
+    command.args(args.split(' ')).env_clear().env("OTTLA_BOOTSTRAP_SERVERS", bootstrap);
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("it runs");
     child.stdin.take().expect("a pipe").write_all(input.as_bytes()).expect("it reads");
     child.wait_with_output().expect("it ends")
 }
 
-fn ok(at: &str, words: &str) -> String {
-    done(words, &run(at, words, ""))
+fn ok(bootstrap: &str, args: &str) -> String {
+    expect_success(args, &run(bootstrap, args, ""))
 }
 
-/// What is said beside the table.
-fn notes(at: &str, words: &str) -> String {
-    let output = run(at, words, "");
-    done(words, &output);
+/// Runs a command that must succeed, and returns its stderr.
+fn stderr_of(bootstrap: &str, args: &str) -> String {
+    let output = run(bootstrap, args, "");
+    expect_success(args, &output);
     String::from_utf8(output.stderr).expect("text")
 }
 
-fn done(words: &str, output: &Output) -> String {
-    let (said, told) =
+fn expect_success(args: &str, output: &Output) -> String {
+    let (stdout, stderr) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{words}: {said}{told}");
-    said.into_owned()
+    assert!(output.status.success(), "{args}: {stdout}{stderr}");
+    stdout.into_owned()
 }
 
-fn refused(at: &str, words: &str) -> String {
-    let output = run(at, words, "");
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stdout));
-    told
+fn expect_failure(bootstrap: &str, args: &str) -> String {
+    let output = run(bootstrap, args, "");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(!output.status.success(), "{args}: {}", String::from_utf8_lossy(&output.stdout));
+    stderr
 }
 
-/// Every file below a folder.
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let (mut folders, mut found) = (vec![folder.to_owned()], Vec::new());
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+/// Lists the files of a directory recursively.
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let (mut dirs, mut found) = (vec![dir.to_owned()], Vec::new());
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let path = entry.path();
-            if path.is_dir() { folders.push(path) } else { found.push(path) }
+            if path.is_dir() { dirs.push(path) } else { found.push(path) }
         }
     }
     found
 }
 
-/// Waits until the store has all but the segments that are written to, one of each replica.
-fn settle(data: &Path) {
-    let end = Instant::now() + Duration::from_secs(60);
+/// Waits until all closed segments are uploaded, and only each replica's active segment is left on disk.
+fn await_uploads(data: &Path) {
+    let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         let logs =
             files(data).into_iter().filter(|path| path.extension().is_some_and(|of| of == "log"));
-        let of_topic = |path: &PathBuf| path.parent().is_some_and(|dir| dir.ends_with("orders-0"));
-        let left = logs.filter(of_topic).count();
+        let in_topic = |path: &PathBuf| path.parent().is_some_and(|dir| dir.ends_with("orders-0"));
+        let left = logs.filter(in_topic).count();
         if left == 3 {
             return;
         }
-        assert!(Instant::now() < end, "{left} segments are still on the disk");
-        // Paces a poll of the folder.
+        assert!(Instant::now() < deadline, "{left} segments are still on the disk");
+        // Paces a poll of the directory.
         thread::sleep(Duration::from_millis(20));
     }
 }
 
-/// Has everything in the store be an hour old: whoever wrote it is gone for good.
-fn age(store: &Path) {
+/// Makes every object in the store an hour old, so that its writer appears to be permanently down.
+fn backdate(store: &Path) {
     let then = SystemTime::now() - Duration::from_secs(3_600);
     for path in files(store) {
         File::open(path).unwrap().set_modified(then).unwrap();
@@ -117,8 +117,9 @@ fn expected(count: usize) -> Vec<String> {
     (0..count).map(|record| format!("{record:0>100}")).collect()
 }
 
-/// A cluster of three with everything that is to come back; its store is all that is left of it.
-fn lost(store: &Path) {
+/// Runs a cluster of three with every kind of state that a restore recovers, then leaves only its object
+/// store.
+fn create_lost_cluster(store: &Path) {
     let cluster = brokers(store)
         .brokers(3)
         .topic_with("orders", |topic| {
@@ -134,80 +135,83 @@ fn lost(store: &Path) {
         .topic("plain", 2)
         .start_blocking()
         .unwrap();
-    let at = cluster.bootstrap();
+    let bootstrap = cluster.bootstrap();
     for ten in expected(RECORDS).chunks(10) {
         let records: Vec<(&[u8], &[u8])> =
             ten.iter().map(|value| (&b"k"[..], value.as_bytes())).collect();
         cluster.produce("orders", 0, &records).unwrap();
     }
-    done("user set ann", &run(at, "user set ann", "geheim\n"));
-    ok(at, "acl grant ann --consume orders --group slow");
-    ok(at, "quota set --user ann produce=1000000");
-    assert_eq!(ok(at, "consume orders -o start -n 25 --group slow -f %v\\n").lines().count(), 25);
-    ok(at, &format!("consume orders -o start -n {RECORDS} --group fast -f %v\\n"));
-    settle(cluster.data_dir().unwrap());
+    expect_success("user set ann", &run(bootstrap, "user set ann", "geheim\n"));
+    ok(bootstrap, "acl grant ann --consume orders --group slow");
+    ok(bootstrap, "quota set --user ann produce=1000000");
+    assert_eq!(
+        ok(bootstrap, "consume orders -o start -n 25 --group slow -f %v\\n").lines().count(),
+        25
+    );
+    ok(bootstrap, &format!("consume orders -o start -n {RECORDS} --group fast -f %v\\n"));
+    await_uploads(cluster.data_dir().unwrap());
     cluster.stop();
-    age(store);
+    backdate(store);
 }
 
 #[test]
-fn a_lost_cluster_comes_back_and_its_groups_go_on() {
+fn a_lost_cluster_is_restored_and_its_groups_resume() {
     let (store, kafka) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    lost(store.path());
+    create_lost_cluster(store.path());
     copy(store.path(), kafka.path());
     let mut cluster = brokers(store.path()).brokers(3).start_blocking().unwrap();
-    let at = cluster.bootstrap().to_owned();
+    let bootstrap = cluster.bootstrap().to_owned();
 
-    let plan = ok(&at, "cluster restore --dry-run");
+    let plan = ok(&bootstrap, "cluster restore --dry-run");
     assert!(plan.contains("orders") && plan.contains("plain"), "{plan}");
-    assert_eq!(ok(&at, "topic list --format tsv"), "", "nothing is there yet");
-    let restored = notes(&at, "cluster restore --yes");
+    assert_eq!(ok(&bootstrap, "topic list --format tsv"), "", "nothing is there yet");
+    let restored = stderr_of(&bootstrap, "cluster restore --yes");
     assert!(restored.contains("2 groups, 1 user"), "{restored}");
 
-    let there = values(&cluster);
-    assert!((RECORDS - 60..RECORDS).contains(&there.len()), "{} records", there.len());
-    assert_eq!(there, expected(there.len()));
-    let next = ok(&at, "consume orders -n 1 --group slow -f %v\\n");
+    let recovered = values(&cluster);
+    assert!((RECORDS - 60..RECORDS).contains(&recovered.len()), "{} records", recovered.len());
+    assert_eq!(recovered, expected(recovered.len()));
+    let next = ok(&bootstrap, "consume orders -n 1 --group slow -f %v\\n");
     assert_eq!(next.trim_end(), expected(26)[25], "it goes on behind what it had read");
     cluster.produce("orders", 0, &[(b"k", b"new")]).unwrap();
     assert_eq!(
-        ok(&at, "consume orders -n 1 --group fast -f %v\\n"),
+        ok(&bootstrap, "consume orders -n 1 --group fast -f %v\\n"),
         "new\n",
         "cut to what is there"
     );
     let last = cluster.records("orders").unwrap().pop().unwrap();
     assert_eq!(last.offset, 1_000_000_000 + RECORDS as i64, "no lost record had this offset");
 
-    assert!(ok(&at, "user list").contains("ann"));
-    assert!(ok(&at, "acl list").contains("orders"));
-    assert!(ok(&at, "quota list").contains("ann"));
-    assert!(ok(&at, "config list --topic orders").contains("123456"));
-    let again = refused(&at, "cluster restore --yes");
+    assert!(ok(&bootstrap, "user list").contains("ann"));
+    assert!(ok(&bootstrap, "acl list").contains("orders"));
+    assert!(ok(&bootstrap, "quota list").contains("ann"));
+    assert!(ok(&bootstrap, "config list --topic orders").contains("123456"));
+    let again = expect_failure(&bootstrap, "cluster restore --yes");
     assert!(again.contains("[NOT_RESTORED]"), "{again}");
 
-    // It is a cluster as any other: it copies, restarts, and its replicas know what it has.
+    // The restored cluster works normally: it uploads, restarts, and its replicas know the remote segments.
     for _ in 0..10 {
         cluster.produce("orders", 0, &[(b"k", &[b'x'; 1_000])]).unwrap();
     }
     cluster.restart().unwrap();
     let after = values(&cluster);
-    assert_eq!((after.len(), &after[..there.len()]), (there.len() + 11, &*there));
+    assert_eq!((after.len(), &after[..recovered.len()]), (recovered.len() + 11, &*recovered));
     drop(cluster);
 
-    take_over(kafka.path(), &there);
+    restore_kafka_bucket(kafka.path(), &recovered);
 }
 
-/// Without what is below `ottla/`, a store is as a Kafka with Aiven's plugin leaves it.
-fn take_over(store: &Path, there: &[String]) {
+/// Without the `ottla/` prefix, the store looks like one written by Kafka with Aiven's plugin.
+fn restore_kafka_bucket(store: &Path, recovered: &[String]) {
     fs::remove_dir_all(store.join("ottla")).unwrap();
     let cluster = brokers(store).start_blocking().unwrap();
-    let at = cluster.bootstrap();
-    let busy = refused(at, "cluster restore --yes");
+    let bootstrap = cluster.bootstrap();
+    let busy = expect_failure(bootstrap, "cluster restore --yes");
     assert!(busy.contains("a Kafka still uses it"), "{busy}");
-    age(store);
-    let restored = notes(at, "cluster restore --yes");
+    backdate(store);
+    let restored = stderr_of(bootstrap, "cluster restore --yes");
     assert!(restored.contains("a Kafka's bucket has its records alone"), "{restored}");
-    assert_eq!(values(&cluster), there);
+    assert_eq!(values(&cluster), recovered);
     cluster.produce("orders", 0, &[(b"k", b"new")]).unwrap();
-    assert_eq!(values(&cluster).len(), there.len() + 1);
+    assert_eq!(values(&cluster).len(), recovered.len() + 1);
 }

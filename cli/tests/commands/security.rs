@@ -1,4 +1,4 @@
-//! Users, rights and limits at a broker that asks who somebody is.
+//! Tests of the user, ACL and quota commands against a broker with SASL authentication.
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
@@ -6,10 +6,10 @@ use std::process::{Command, Output, Stdio};
 use ottla_harness::blocking::TestCluster;
 
 /// Runs a command as a user of the cluster.
-fn run(cluster: &TestCluster, [user, password, mechanism]: [&str; 3], words: &str) -> Output {
-    let (words, input) = words.split_once(" < ").unwrap_or((words, ""));
+fn run(cluster: &TestCluster, [user, password, mechanism]: [&str; 3], args: &str) -> Output {
+    let (args, input) = args.split_once(" < ").unwrap_or((args, ""));
     let mut child = Command::new(env!("CARGO_BIN_EXE_ottla"))
-        .args(words.split(' '))
+        .args(args.split(' '))
         .env_clear()
         .env("OTTLA_BOOTSTRAP_SERVERS", cluster.bootstrap())
         .env("OTTLA_SECURITY_PROTOCOL", "SASL_PLAINTEXT")
@@ -25,12 +25,12 @@ fn run(cluster: &TestCluster, [user, password, mechanism]: [&str; 3], words: &st
     child.wait_with_output().expect("it ends")
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
 }
 
 #[test]
-fn an_administrator_makes_a_user_and_says_what_it_may() {
+fn an_administrator_creates_a_user_and_grants_permissions() {
     let cluster = TestCluster::builder()
         .config("listeners", "SASL_PLAINTEXT://127.0.0.1:0")
         .config("security.inter.broker.protocol", "SASL_PLAINTEXT")
@@ -43,10 +43,10 @@ fn an_administrator_makes_a_user_and_says_what_it_may() {
         .config("super.users", "User:admin")
         .start_blocking()
         .expect("a cluster");
-    let admin = |words: &str| run(&cluster, ["admin", "geheim", "PLAIN"], words);
-    let ann = |words: &str| run(&cluster, ["ann", "anders", "SCRAM-SHA-512"], words);
+    let admin = |args: &str| run(&cluster, ["admin", "geheim", "PLAIN"], args);
+    let ann = |args: &str| run(&cluster, ["ann", "anders", "SCRAM-SHA-512"], args);
     let ok = |output: Output| {
-        let said = said(&output);
+        let said = output_text(&output);
         assert!(output.status.success(), "{said}");
         said
     };
@@ -55,7 +55,7 @@ fn an_administrator_makes_a_user_and_says_what_it_may() {
     ok(admin("user set ann < anders\n"));
     assert!(ok(admin("user list")).contains("SCRAM-SHA-512"));
     let denied = ann("produce orders < one\n");
-    assert!(!denied.status.success(), "{}", said(&denied));
+    assert!(!denied.status.success(), "{}", output_text(&denied));
 
     ok(admin("acl grant ann --produce orders"));
     ok(ann("produce orders < one\n"));
@@ -68,10 +68,14 @@ fn an_administrator_makes_a_user_and_says_what_it_may() {
     assert!(ok(admin("acl check ann create-tokens user:bob")).contains("yes"));
     ok(admin("acl revoke ann create-tokens user:bob"));
     let wrong = admin("acl grant ann read users:bob");
-    assert_eq!(wrong.status.code(), Some(2), "{}", said(&wrong));
+    assert_eq!(wrong.status.code(), Some(2), "{}", output_text(&wrong));
 
     let set = admin("config set --broker 1 listener.name.a.ssl.keystore.password=geheim");
-    assert!(said(&set).contains("(secret)") && !said(&set).contains("geheim"), "{}", said(&set));
+    assert!(
+        output_text(&set).contains("(secret)") && !output_text(&set).contains("geheim"),
+        "{}",
+        output_text(&set)
+    );
 
     ok(admin("quota set --user * produce=1000000"));
     assert!(ok(admin("quota resolve --user ann")).contains("1000000"));

@@ -1,7 +1,7 @@
-//! What somebody at a terminal sees, who gets text where scripts get JSON, and questions.
+//! Tests of interactive behaviour in a pseudo-terminal: text instead of JSON, typed input and confirmation
+//! prompts.
 //!
-//! Owns: pseudo-terminals with the binary in them, and what a person would type. Never: compares with
-//! files (the snapshots do that for scripts).
+//! Output for scripts is compared with files in the `snapshots` tests, not here.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
@@ -13,8 +13,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
-/// Longer than progress stays quiet.
-const TYPING: Duration = Duration::from_millis(1_500);
+/// Longer than the delay before the progress line appears.
+const TYPING_TIME: Duration = Duration::from_millis(1_500);
 
 /// `ottla` in a terminal of its own; killed when the test fails.
 struct Session {
@@ -24,7 +24,7 @@ struct Session {
 }
 
 impl Session {
-    fn start(words: &str, bootstrap: &str) -> Self {
+    fn start(args: &str, bootstrap: &str) -> Self {
         let screen = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
         grantpt(&screen).unwrap();
         unlockpt(&screen).unwrap();
@@ -34,7 +34,7 @@ impl Session {
         let size = Winsize { ws_row: 25, ws_col: 100, ws_xpixel: 0, ws_ypixel: 0 };
         tcsetwinsize(&terminal, size).unwrap();
         let child = Command::new(env!("CARGO_BIN_EXE_ottla"))
-            .args(words.split(' '))
+            .args(args.split(' '))
             .env_clear()
             .env("OTTLA_BOOTSTRAP_SERVERS", bootstrap)
             .stdin(terminal.try_clone().unwrap())
@@ -45,27 +45,27 @@ impl Session {
         Self { child, screen: File::from(screen), seen: String::new() }
     }
 
-    fn types(&mut self, text: &str) {
+    fn type_text(&mut self, text: &str) {
         self.screen.write_all(text.as_bytes()).unwrap();
     }
 
-    /// Reads until the screen shows `text`, or, without one, until the program is gone.
-    fn shows(&mut self, text: Option<&str>) {
-        let mut more = [0; 4096];
+    /// Reads until the screen shows `text`, or with `None` until the program exits.
+    fn read_until(&mut self, text: Option<&str>) {
+        let mut buffer = [0; 4096];
         while text.is_none_or(|text| !self.seen.contains(text)) {
-            // Linux ends a terminal that nobody has open any more with an error.
-            let read = self.screen.read(&mut more).unwrap_or(0);
+            // Linux returns an error instead of EOF once no process has the terminal open.
+            let read = self.screen.read(&mut buffer).unwrap_or(0);
             if read == 0 {
                 assert_eq!(text, None, "it ended: {}", self.seen);
                 return;
             }
-            self.seen.push_str(&String::from_utf8_lossy(&more[..read]));
+            self.seen.push_str(&String::from_utf8_lossy(&buffer[..read]));
         }
     }
 
     /// Everything that the screen showed, and the exit code.
-    fn end(mut self) -> (String, Option<i32>) {
-        self.shows(None);
+    fn finish(mut self) -> (String, Option<i32>) {
+        self.read_until(None);
         let code = self.child.wait().unwrap().code();
         (std::mem::take(&mut self.seen), code)
     }
@@ -79,31 +79,31 @@ impl Drop for Session {
 }
 
 #[test]
-fn a_broker_says_where_it_listens_and_a_line_to_copy_and_nothing_else() {
+fn dev_prints_only_its_addresses_and_example_commands() {
     let mut session = Session::start("dev --port 0", "");
-    session.shows(Some("ottla consume hello -e -b 127.0.0.1:"));
+    session.read_until(Some("ottla consume hello -e -b 127.0.0.1:"));
     kill_process(Pid::from_child(&session.child), Signal::TERM).unwrap();
-    let (seen, code) = session.end();
+    let (seen, code) = session.finish();
     assert!(seen.starts_with("ready in "), "{seen}");
     assert_eq!(code, Some(0));
 }
 
 #[test]
-fn typed_records_are_not_written_over() {
+fn progress_does_not_overwrite_typed_records() {
     let cluster = TestCluster::start().unwrap();
     let mut session = Session::start("produce t", cluster.bootstrap());
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut typed = String::new();
-    while begun.elapsed() < TYPING {
+    while started.elapsed() < TYPING_TIME {
         let line = format!("line {}", typed.len());
-        session.types(&format!("{line}\n"));
+        session.type_text(&format!("{line}\n"));
         typed.push_str(&format!("{line}\r\n"));
-        session.shows(Some(&typed));
+        session.read_until(Some(&typed));
         // Paces a poll of the clock.
         std::thread::sleep(Duration::from_millis(50));
     }
-    session.types("\x04");
-    let (seen, code) = session.end();
+    session.type_text("\x04");
+    let (seen, code) = session.finish();
     assert!(seen.starts_with(&typed) && !seen.contains("produced"), "{seen:?}");
     assert_eq!(code, Some(0));
 }
@@ -115,7 +115,7 @@ fn records_cannot_control_the_terminal_and_stay_exact_in_a_pipe() {
     cluster.produce("t", 0, &[(b"k", VALUE.as_bytes())]).unwrap();
     for options in ["", " --format json", " --format tsv", " -f %v{json}"] {
         let (seen, code) =
-            Session::start(&format!("consume t -e{options}"), cluster.bootstrap()).end();
+            Session::start(&format!("consume t -e{options}"), cluster.bootstrap()).finish();
         assert!(seen.contains("title") && !seen.contains(['\x1b', '\x07', '\u{9b}']), "{seen:?}");
         assert_eq!(code, Some(0));
     }
@@ -125,23 +125,23 @@ fn records_cannot_control_the_terminal_and_stay_exact_in_a_pipe() {
 }
 
 #[test]
-fn a_question_can_be_left_alone() {
+fn ctrl_c_cancels_a_confirmation_prompt() {
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
     let mut session = Session::start("topic delete t", cluster.bootstrap());
-    session.shows(Some("This cannot be undone. [y/N] "));
+    session.read_until(Some("This cannot be undone. [y/N] "));
     kill_process(Pid::from_child(&session.child), Signal::INT).unwrap();
-    assert_eq!(session.end().1, Some(130));
+    assert_eq!(session.finish().1, Some(130));
     assert!(cluster.records("t").is_ok(), "it is there");
 }
 
 #[test]
-fn what_destroys_is_asked_about() {
+fn destructive_commands_ask_for_confirmation() {
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
     for (answer, wanted, code) in [("n\n", "nothing was changed", 2), ("y\n", "deleted", 0)] {
         let mut session = Session::start("topic delete t", cluster.bootstrap());
-        session.shows(Some("This cannot be undone. [y/N] "));
-        session.types(answer);
-        let (seen, ended) = session.end();
+        session.read_until(Some("This cannot be undone. [y/N] "));
+        session.type_text(answer);
+        let (seen, ended) = session.finish();
         assert!(seen.contains(wanted), "{seen}");
         assert_eq!(ended, Some(code), "{seen}");
     }

@@ -1,4 +1,5 @@
-//! Transactions on the command line: written, looked at, ended by somebody else.
+//! Tests of transactions in the CLI: producing in them, inspecting them, and aborting them from another
+//! client.
 
 use std::io::Write;
 use std::process::{Child, Command, Output, Stdio};
@@ -6,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use ottla_harness::blocking::TestCluster;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Ends with the test, also when that fails.
+/// A process that is killed when the test ends or fails.
 struct Writer(Child);
 
 impl Drop for Writer {
@@ -30,29 +31,29 @@ fn spawn(cluster: &TestCluster, line: &str) -> Child {
         .unwrap()
 }
 
-fn feed(cluster: &TestCluster, line: &str, input: &str) -> (i32, String, String) {
+fn run_with_input(cluster: &TestCluster, line: &str, input: &str) -> (i32, String, String) {
     let mut child = spawn(cluster, line);
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    said(child.wait_with_output().unwrap())
+    decode_output(child.wait_with_output().unwrap())
 }
 
 fn run(cluster: &TestCluster, line: &str) -> (i32, String, String) {
-    feed(cluster, line, "")
+    run_with_input(cluster, line, "")
 }
 
-fn said(output: Output) -> (i32, String, String) {
+fn decode_output(output: Output) -> (i32, String, String) {
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-fn until(cluster: &TestCluster, line: &str, wanted: impl Fn(&str) -> bool) -> String {
-    let began = Instant::now();
+fn run_until(cluster: &TestCluster, line: &str, wanted: impl Fn(&str) -> bool) -> String {
+    let started = Instant::now();
     loop {
         let (code, out, err) = run(cluster, line);
         if wanted(&out) {
             return out;
         }
-        assert!(began.elapsed() < PATIENCE, "ottla {line}: exit {code}\n{out}\n{err}");
+        assert!(started.elapsed() < TIMEOUT, "ottla {line}: exit {code}\n{out}\n{err}");
         // Paces a poll of the cluster.
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -65,15 +66,16 @@ fn start() -> TestCluster {
 const COMMITTED: &str = "consume t -e --isolation read-committed";
 
 #[test]
-fn stdin_is_one_transaction_or_one_for_every_so_many_records() {
+fn stdin_is_one_transaction_unless_commit_every_is_set() {
     let cluster = start();
-    let (code, _, err) = feed(&cluster, "produce t -p 0 --transactional-id a", "1\n2\n3\n");
+    let (code, _, err) =
+        run_with_input(&cluster, "produce t -p 0 --transactional-id a", "1\n2\n3\n");
     assert_eq!(code, 0, "{err}");
     assert!(err.contains("3 records to t-0 at offsets 0 to 2"), "{err}");
-    // Each commit leaves a marker behind.
+    // Each commit writes a marker, which uses an offset.
     let lines = "4\n5\n6\n7\n8\n";
     let (code, _, err) =
-        feed(&cluster, "produce t -p 0 --transactional-id a --commit-every 2", lines);
+        run_with_input(&cluster, "produce t -p 0 --transactional-id a --commit-every 2", lines);
     assert_eq!(code, 0, "{err}");
     let (_, out, _) = run(&cluster, "consume t:0 -e -f %o\\n --isolation read-committed");
     assert_eq!(out, "0\n1\n2\n4\n5\n7\n8\n10\n");
@@ -87,20 +89,22 @@ fn transactions_follow_each_other_at_once_on_the_same_partitions() {
     let record = |number: i32| format!("{{\"partition\":{},\"value\":\"x\"}}\n", number % 2);
     let records: String = (0..200).map(record).collect();
     let line = "produce t --input json --transactional-id a --commit-every 2";
-    let (code, _, err) = feed(&cluster, line, &records);
+    let (code, _, err) = run_with_input(&cluster, line, &records);
     assert_eq!(code, 0, "{err}");
     assert_eq!(run(&cluster, COMMITTED).1.lines().count(), 200);
 }
 
 #[test]
-fn a_mistake_takes_the_whole_transaction_back() {
+fn invalid_input_aborts_the_whole_transaction() {
     let cluster = start();
     let records = "{\"topic\":\"t\",\"value\":\"a\"}\n{\"topic\":\"u\",\"value\":\"b\"}\n";
-    let (code, _, err) = feed(&cluster, "produce --input json --transactional-id a", records);
+    let (code, _, err) =
+        run_with_input(&cluster, "produce --input json --transactional-id a", records);
     assert_eq!(code, 0, "each record goes to its topic: {err}");
     assert_eq!(run(&cluster, "consume t u -e").1.lines().count(), 2);
     let wrong = format!("{records}{{\n");
-    let (code, _, err) = feed(&cluster, "produce --input json --transactional-id a", &wrong);
+    let (code, _, err) =
+        run_with_input(&cluster, "produce --input json --transactional-id a", &wrong);
     assert_eq!(code, 2, "{err}");
     assert!(err.contains("the open transaction was aborted"), "{err}");
     let (_, out, _) = run(&cluster, "consume t u -e --isolation read-committed");
@@ -113,10 +117,10 @@ fn an_open_transaction_is_seen_and_aborted() {
     let mut writer = Writer(spawn(&cluster, "produce t -p 1 --transactional-id pipeline"));
     let mut stdin = writer.0.stdin.take().unwrap();
     stdin.write_all(b"never to be seen\n").unwrap();
-    let open = until(&cluster, "txn producers t --open --format tsv", |out| !out.is_empty());
+    let open = run_until(&cluster, "txn producers t --open --format tsv", |out| !out.is_empty());
     assert!(open.starts_with("t\t1\t"), "{open}");
     let listed =
-        until(&cluster, "txn list pipe* --state Ongoing --format tsv", |out| !out.is_empty());
+        run_until(&cluster, "txn list pipe* --state Ongoing --format tsv", |out| !out.is_empty());
     let cells: Vec<&str> = listed.trim_end().split('\t').collect();
     assert_eq!((cells[0], cells[1], cells[3]), ("pipeline", "Ongoing", "1"));
     assert_eq!(run(&cluster, "txn list --older-than 1h --format tsv").1, "");
@@ -125,14 +129,14 @@ fn an_open_transaction_is_seen_and_aborted() {
         code == 0 && out.contains("Partitions of pipeline\nTOPIC  PARTITION\nt              1\n"),
         "{out}"
     );
-    // It is late, and still in its coordinator's hand.
+    // The transaction is old enough, but its coordinator still tracks it.
     let (code, out, err) = run(&cluster, "txn hanging --older-than 0s");
     assert_eq!(code, 0, "{out}{err}");
 
     assert_eq!(run(&cluster, "txn abort pipeline").0, 2, "nobody can be asked");
     let (code, out, err) = run(&cluster, "txn abort pipeline --yes");
     assert!(code == 0 && out.contains("aborted"), "{out}{err}");
-    until(&cluster, "txn producers t --open --format tsv", str::is_empty);
+    run_until(&cluster, "txn producers t --open --format tsv", str::is_empty);
     drop(stdin);
     let mut child = std::mem::replace(&mut writer.0, spawn(&cluster, "topic list"));
     let mut err = String::new();
@@ -146,7 +150,7 @@ fn an_open_transaction_is_seen_and_aborted() {
 }
 
 #[test]
-fn a_transaction_that_took_too_long_is_told_as_such() {
+fn a_transaction_timeout_is_reported_as_such() {
     let every = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
     let cluster =
         TestCluster::builder().topic("t", 1).config(every, "50").start_blocking().unwrap();
@@ -154,9 +158,9 @@ fn a_transaction_that_took_too_long_is_told_as_such() {
     let mut writer = spawn(&cluster, line);
     let mut stdin = writer.stdin.take().unwrap();
     stdin.write_all(b"one\n").unwrap();
-    until(&cluster, "txn list slow --format tsv", |out| out.contains("CompleteAbort"));
+    run_until(&cluster, "txn list slow --format tsv", |out| out.contains("CompleteAbort"));
     drop(stdin);
-    let (code, _, err) = said(writer.wait_with_output().unwrap());
+    let (code, _, err) = decode_output(writer.wait_with_output().unwrap());
     assert_eq!(code, 1, "{err}");
     assert!(
         err.contains("open for longer than its 200ms") && err.contains("--commit-every"),
@@ -165,11 +169,11 @@ fn a_transaction_that_took_too_long_is_told_as_such() {
 }
 
 #[test]
-fn a_partition_is_freed_by_a_marker() {
+fn an_abort_marker_unblocks_a_partition() {
     let cluster = start();
     let mut writer = Writer(spawn(&cluster, "produce t -p 1 --transactional-id lost"));
     writer.0.stdin.as_mut().unwrap().write_all(b"x\n").unwrap();
-    until(&cluster, "txn producers t --open --format tsv", |out| !out.is_empty());
+    run_until(&cluster, "txn producers t --open --format tsv", |out| !out.is_empty());
     writer.0.kill().unwrap();
     let (code, out, err) = run(&cluster, "txn abort --partition t:1 --yes");
     assert!(code == 0 && out.contains("aborted"), "{out}{err}");

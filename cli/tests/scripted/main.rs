@@ -1,11 +1,11 @@
-//! The binary against brokers that do at the wrong moment what real ones do now and then.
+//! Tests of the binary against scripted mock brokers, which reproduce rare events at the worst moment.
 //!
-//! Owns: one order of events for each test. Never: waits for time to pass.
+//! Each test fixes one order of events, and never waits for time to pass.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
+mod default_handlers;
 mod mock;
-mod small;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -21,8 +21,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 use kafka_protocol::messages::*;
 use rustix::process::{Pid, Signal, kill_process};
 
-use mock::{Mock, Reply};
-use small::{fetched, metadata, string};
+use default_handlers::{fetch_response, metadata, string};
+use mock::{MockCluster, Reply};
 
 const NOT_LEADER: i16 = 6;
 const LOADING: i16 = 14;
@@ -31,22 +31,22 @@ const NOT_CONTROLLER: i16 = 41;
 const FENCED_LEADER_EPOCH: i16 = 74;
 const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 
-/// The binary at work; it ends with the test, also when that fails.
-struct Running(Child);
+/// A running `ottla` process, which is killed when the test ends or fails.
+struct Process(Child);
 
-impl Drop for Running {
+impl Drop for Process {
     fn drop(&mut self) {
         self.0.kill().ok();
         self.0.wait().ok();
     }
 }
 
-impl Running {
+impl Process {
     fn lines(&mut self) -> BufReader<ChildStdout> {
         BufReader::new(self.0.stdout.take().unwrap())
     }
 
-    /// Waits for the end, and reads what is left of the output.
+    /// Waits for the exit, and reads the remaining output.
     fn output(mut self) -> (i32, String, String) {
         drop(self.0.stdin.take());
         let (mut out, mut err) = (String::new(), String::new());
@@ -62,7 +62,7 @@ impl Running {
     }
 }
 
-fn command(mock: &Mock, line: &str) -> Command {
+fn command(mock: &MockCluster, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command
         .args(line.split(' '))
@@ -74,101 +74,105 @@ fn command(mock: &Mock, line: &str) -> Command {
     command
 }
 
-fn start(mock: &Mock, line: &str) -> Running {
-    Running(command(mock, line).spawn().unwrap())
+fn start(mock: &MockCluster, line: &str) -> Process {
+    Process(command(mock, line).spawn().unwrap())
 }
 
-fn run(mock: &Mock, line: &str) -> (i32, String, String) {
+fn run(mock: &MockCluster, line: &str) -> (i32, String, String) {
     start(mock, line).output()
 }
 
-/// Answers only as the small broker does.
-fn plain(_state: &mut small::State, _asked: &mock::Asked) -> Option<Reply> {
+/// A script that leaves every request to the default handlers.
+fn no_script(
+    _state: &mut default_handlers::MockState,
+    _received: &mock::ReceivedRequest,
+) -> Option<Reply> {
     None
 }
 
 #[test]
-fn an_old_broker_is_asked_for_its_versions_again() {
-    let mock = Mock::start(1, plain);
+fn api_versions_is_retried_with_an_old_broker() {
+    let mock = MockCluster::start(1, no_script);
     let (code, out, err) = run(&mock, "topic list --format tsv");
     assert_eq!(code, 0, "{err}");
     assert!(out.starts_with("t\t"), "{out}");
-    let first: Vec<ApiKey> = mock.change(|state| state.asked.iter().map(|(_, api)| *api).collect());
+    let first: Vec<ApiKey> =
+        mock.with_state(|state| state.requests.iter().map(|(_, api)| *api).collect());
     assert_eq!(first[..3], [ApiKey::ApiVersions, ApiKey::ApiVersions, ApiKey::Metadata]);
 }
 
 #[test]
-fn a_new_group_goes_on_where_it_was_stopped() {
-    let mock = Mock::start(1, plain);
+fn a_new_group_resumes_where_it_was_stopped() {
+    let mock = MockCluster::start(1, no_script);
     let reader = start(&mock, "consume t -g g");
-    mock.until("the first place is committed", |state| state.committed.get(&0) == Some(&0));
+    mock.wait_until("the first place is committed", |state| state.committed.get(&0) == Some(&0));
     reader.terminate();
     assert_eq!(reader.output().0, 130);
-    mock.change(|state| (0..10).for_each(|n| state.append(0, format!("{n}").as_bytes())));
+    mock.with_state(|state| (0..10).for_each(|n| state.append(0, format!("{n}").as_bytes())));
     let (code, out, err) = run(&mock, "consume t -g g -n 10");
     assert_eq!((code, &*out), (0, "0\n1\n2\n3\n4\n5\n6\n7\n8\n9\n"), "{err}");
-    assert_eq!(mock.change(|state| state.committed[&0]), 10);
+    assert_eq!(mock.with_state(|state| state.committed[&0]), 10);
 }
 
 #[test]
 fn a_slow_reader_of_the_output_keeps_its_membership() {
     const RECORDS: i64 = 200;
-    let mock = Mock::start(1, plain);
+    let mock = MockCluster::start(1, no_script);
     let value = "x".repeat(1023);
-    mock.change(|state| (0..RECORDS).for_each(|_| state.append(0, value.as_bytes())));
+    mock.with_state(|state| (0..RECORDS).for_each(|_| state.append(0, value.as_bytes())));
     let settings = "-X heartbeat.interval.ms=5 -X auto.commit.interval.ms=5";
     let mut reader = start(&mock, &format!("consume t -g g -o start -n {RECORDS} {settings}"));
-    // Nobody reads yet: the pipe takes some, the rest of the answer waits.
-    mock.until("what the pipe took is committed", |state| {
+    // Stdout is not read yet: the pipe accepts some records, and the rest of the response waits.
+    mock.wait_until("what the pipe took is committed", |state| {
         state.committed.get(&0).is_some_and(|offset| (1..RECORDS).contains(offset))
     });
-    let beats = mock.change(|state| state.count(ApiKey::Heartbeat));
-    mock.until("the member shows that it lives", |state| {
-        state.count(ApiKey::Heartbeat) > beats + 20
+    let heartbeats = mock.with_state(|state| state.count(ApiKey::Heartbeat));
+    mock.wait_until("the member shows that it lives", |state| {
+        state.count(ApiKey::Heartbeat) > heartbeats + 20
     });
-    let taken = mock.change(|state| state.committed[&0]);
+    let taken = mock.with_state(|state| state.committed[&0]);
     assert!(taken < RECORDS, "{taken} records fit into a pipe?");
     let lines = reader.lines().lines().map(Result::unwrap).filter(|line| *line == value).count();
     assert_eq!(i64::try_from(lines).unwrap(), RECORDS, "each of them once");
     assert_eq!(reader.output().0, 0);
     let (joins, committed) =
-        mock.change(|state| (state.count(ApiKey::JoinGroup), state.committed[&0]));
+        mock.with_state(|state| (state.count(ApiKey::JoinGroup), state.committed[&0]));
     assert_eq!((joins, committed), (2, RECORDS), "once for an id, once for a place");
 }
 
 #[test]
-fn what_was_written_is_not_repeated_after_a_rebalance() {
-    let mock = Mock::start(1, |state, asked| {
-        // Once the first record has been taken, until the member joins again.
+fn printed_records_are_not_repeated_after_a_rebalance() {
+    let mock = MockCluster::start(1, |state, received| {
+        // Report a rebalance after the first record was fetched, until the member rejoins.
         let is_due = state.count(ApiKey::Fetch) > 1 && state.count(ApiKey::JoinGroup) == 2;
-        (asked.is::<HeartbeatRequest>() && is_due).then(|| {
-            asked.answer::<HeartbeatRequest>(&HeartbeatResponse::default().with_error_code(27))
+        (received.is::<HeartbeatRequest>() && is_due).then(|| {
+            received.respond::<HeartbeatRequest>(&HeartbeatResponse::default().with_error_code(27))
         })
     });
-    mock.change(|state| state.append(0, b"one"));
-    // Nothing is committed: what it knows itself is all that there is.
+    mock.with_state(|state| state.append(0, b"one"));
+    // Commits are disabled, so the member has only its local position.
     let settings = "-X heartbeat.interval.ms=20 -X enable.auto.commit=false";
     let mut reader = start(&mock, &format!("consume t -g g -o start -n 2 {settings}"));
     let mut lines = reader.lines().lines();
     assert_eq!(lines.next().unwrap().unwrap(), "one");
-    mock.until("the member joins again", |state| state.count(ApiKey::JoinGroup) == 3);
-    mock.change(|state| state.append(0, b"two"));
+    mock.wait_until("the member joins again", |state| state.count(ApiKey::JoinGroup) == 3);
+    mock.with_state(|state| state.append(0, b"two"));
     assert_eq!(lines.next().unwrap().unwrap(), "two");
 }
 
 #[test]
 fn offsets_of_an_open_transaction_are_waited_for() {
     let mut open = 2;
-    let mock = Mock::start(1, move |_, asked| {
-        if !asked.is::<OffsetFetchRequest>() || open == 0 {
+    let mock = MockCluster::start(1, move |_, received| {
+        if !received.is::<OffsetFetchRequest>() || open == 0 {
             return None;
         }
-        assert!(asked.read::<OffsetFetchRequest>().require_stable);
+        assert!(received.decode::<OffsetFetchRequest>().require_stable);
         open -= 1;
-        let answer = OffsetFetchResponse::default().with_error_code(UNSTABLE_OFFSET_COMMIT);
-        Some(asked.answer::<OffsetFetchRequest>(&answer))
+        let response = OffsetFetchResponse::default().with_error_code(UNSTABLE_OFFSET_COMMIT);
+        Some(received.respond::<OffsetFetchRequest>(&response))
     });
-    mock.change(|state| {
+    mock.with_state(|state| {
         (0..3).for_each(|n| state.append(0, format!("{n}").as_bytes()));
         state.committed.insert(0, 2);
     });
@@ -177,12 +181,12 @@ fn offsets_of_an_open_transaction_are_waited_for() {
 }
 
 #[test]
-fn a_leader_of_a_group_divides_new_partitions() {
-    let mock = Mock::start(1, plain);
+fn the_group_leader_assigns_new_partitions() {
+    let mock = MockCluster::start(1, no_script);
     let settings = "-X metadata.max.age.ms=20";
     let mut reader = start(&mock, &format!("consume t -g g -o start -n 1 {settings}"));
-    mock.until("the member reads", |state| state.count(ApiKey::Fetch) > 0);
-    mock.change(|state| {
+    mock.wait_until("the member reads", |state| state.count(ApiKey::Fetch) > 0);
+    mock.with_state(|state| {
         state.logs.push(Vec::new());
         state.append(1, b"of the new one");
     });
@@ -192,16 +196,16 @@ fn a_leader_of_a_group_divides_new_partitions() {
 }
 
 #[test]
-fn learned_brokers_are_asked_when_the_first_is_away() {
-    let mut mock = Mock::start(2, plain);
-    mock.change(|state| state.leader = 2);
+fn discovered_brokers_are_used_when_the_bootstrap_broker_is_down() {
+    let mut mock = MockCluster::start(2, no_script);
+    mock.with_state(|state| state.leader = 2);
     let mut writer = start(&mock, "produce t");
     let mut stdin = writer.0.stdin.take().unwrap();
     stdin.write_all(b"before\n").unwrap();
-    mock.until("the first record is there", |state| state.logs[0].len() == 1);
+    mock.wait_until("the first record is there", |state| state.logs[0].len() == 1);
     mock.stop(1);
     stdin.write_all(b"after\n").unwrap();
-    mock.until("the second one is, too", |state| state.logs[0].len() == 2);
+    mock.wait_until("the second one is, too", |state| state.logs[0].len() == 2);
     drop(stdin);
     let (code, _, err) = writer.output();
     assert_eq!(code, 0, "{err}");
@@ -209,35 +213,39 @@ fn learned_brokers_are_asked_when_the_first_is_away() {
 }
 
 #[test]
-fn a_leader_that_falls_silent_is_looked_for_again() {
-    let mock = Mock::start(2, |state, asked| {
-        if asked.is::<FetchRequest>() && asked.broker == 1 {
+fn an_unresponsive_leader_causes_a_metadata_refresh() {
+    let mock = MockCluster::start(2, |state, received| {
+        if received.is::<FetchRequest>() && received.broker == 1 {
             state.leader = 2;
-            return Some(Reply::Silence);
+            return Some(Reply::NoResponse);
         }
         None
     });
-    mock.change(|state| state.append(0, b"x"));
+    mock.with_state(|state| state.append(0, b"x"));
     let (code, out, err) = run(&mock, "consume t -e -X request.timeout.ms=200");
     assert_eq!((code, &*out), (0, "x\n"), "{err}");
 }
 
 /// The metadata with partition 1 leaderless on these replicas. The mock has no broker 9.
-fn without_leader(state: &small::State, asked: &mock::Asked, replicas: &[i32]) -> Reply {
-    let mut answer = metadata(state);
-    let partition = &mut answer.topics[0].partitions[1];
+fn without_leader(
+    state: &default_handlers::MockState,
+    received: &mock::ReceivedRequest,
+    replicas: &[i32],
+) -> Reply {
+    let mut response = metadata(state);
+    let partition = &mut response.topics[0].partitions[1];
     partition.leader_id = (-1).into();
     partition.replica_nodes = replicas.iter().map(|id| (*id).into()).collect();
-    asked.answer::<MetadataRequest>(&answer)
+    received.respond::<MetadataRequest>(&response)
 }
 
 #[test]
 fn an_election_is_waited_for() {
-    let mock = Mock::start(2, |state, asked| {
-        let is_electing = asked.is::<MetadataRequest>() && state.count(ApiKey::Metadata) < 6;
-        is_electing.then(|| without_leader(state, asked, &[1, 2, 9]))
+    let mock = MockCluster::start(2, |state, received| {
+        let is_electing = received.is::<MetadataRequest>() && state.count(ApiKey::Metadata) < 6;
+        is_electing.then(|| without_leader(state, received, &[1, 2, 9]))
     });
-    mock.change(|state| {
+    mock.with_state(|state| {
         state.logs.push(Vec::new());
         state.append(1, b"x");
     });
@@ -247,18 +255,18 @@ fn an_election_is_waited_for() {
 #[test]
 fn an_offline_partition_holds_up_no_other_and_is_read_when_it_is_back() {
     for line in ["consume t -o start -n 2", "consume t -o start -n 2 -g g"] {
-        let mock = Mock::start(1, |state, asked| {
-            let is_offline = asked.is::<MetadataRequest>() && state.logs[1].is_empty();
-            is_offline.then(|| without_leader(state, asked, &[9]))
+        let mock = MockCluster::start(1, |state, received| {
+            let is_offline = received.is::<MetadataRequest>() && state.logs[1].is_empty();
+            is_offline.then(|| without_leader(state, received, &[9]))
         });
-        mock.change(|state| {
+        mock.with_state(|state| {
             state.logs.push(Vec::new());
             state.append(0, b"t-0");
         });
         let mut reader = start(&mock, line);
         let mut lines = reader.lines().lines();
         assert_eq!(lines.next().unwrap().unwrap(), "t-0");
-        mock.change(|state| state.append(1, b"t-1"));
+        mock.with_state(|state| state.append(1, b"t-1"));
         assert_eq!(lines.next().unwrap().unwrap(), "t-1");
         let (code, _, err) = reader.output();
         assert!(code == 0 && err.contains("t-1: no leader: broker 9 is down"), "{err}");
@@ -267,10 +275,10 @@ fn an_offline_partition_holds_up_no_other_and_is_read_when_it_is_back() {
 
 #[test]
 fn records_without_a_key_avoid_an_offline_partition() {
-    let mock = Mock::start(1, |state, asked| {
-        asked.is::<MetadataRequest>().then(|| without_leader(state, asked, &[9]))
+    let mock = MockCluster::start(1, |state, received| {
+        received.is::<MetadataRequest>().then(|| without_leader(state, received, &[9]))
     });
-    mock.change(|state| state.logs.push(Vec::new()));
+    mock.with_state(|state| state.logs.push(Vec::new()));
     let produce = |options: &str| {
         let mut writer = start(&mock, &format!("produce t -X batch.size=1 {options}"));
         writer.0.stdin.take().unwrap().write_all(b"a\nb\nc\nd\n").unwrap();
@@ -286,13 +294,13 @@ fn records_without_a_key_avoid_an_offline_partition() {
 fn any_number_of_partitions_may_move_at_once() {
     const PARTITIONS: usize = 150;
     let mut moves = 2;
-    let mock = Mock::start(1, move |state, asked| {
-        (asked.is::<FetchRequest>() && moves > 0).then(|| {
+    let mock = MockCluster::start(1, move |state, received| {
+        (received.is::<FetchRequest>() && moves > 0).then(|| {
             moves -= 1;
-            asked.answer::<FetchRequest>(&fetched(state, asked, NOT_LEADER))
+            received.respond::<FetchRequest>(&fetch_response(state, received, NOT_LEADER))
         })
     });
-    mock.change(|state| {
+    mock.with_state(|state| {
         state.logs = vec![Vec::new(); PARTITIONS];
         (0..PARTITIONS).for_each(|index| state.append(index, b"x"));
     });
@@ -303,50 +311,53 @@ fn any_number_of_partitions_may_move_at_once() {
 }
 
 #[test]
-fn what_a_new_leader_lacks_is_told_and_read_from_there() {
-    let mock = Mock::start(1, |state, asked| {
-        if asked.is::<OffsetForLeaderEpochRequest>() {
+fn log_truncation_is_reported_and_consumption_resumes_there() {
+    let mock = MockCluster::start(1, |state, received| {
+        if received.is::<OffsetForLeaderEpochRequest>() {
             let end = EpochEndOffset::default().with_leader_epoch(0).with_end_offset(1);
             let topic = OffsetForLeaderTopicResult::default()
                 .with_topic(TopicName(string("t")))
                 .with_partitions(vec![end]);
-            let answer = OffsetForLeaderEpochResponse::default().with_topics(vec![topic]);
-            return Some(asked.answer::<OffsetForLeaderEpochRequest>(&answer));
+            let response = OffsetForLeaderEpochResponse::default().with_topics(vec![topic]);
+            return Some(received.respond::<OffsetForLeaderEpochRequest>(&response));
         }
-        if !asked.is::<FetchRequest>() {
+        if !received.is::<FetchRequest>() {
             return None;
         }
-        let request: FetchRequest = asked.read();
+        let request: FetchRequest = received.decode();
         let wanted = &request.topics[0].partitions[0];
         if wanted.fetch_offset == 2 && state.epoch == 0 {
-            // An unclean election: the second record is gone, another one takes its place.
+            // An unclean election: the second record is lost, and another record gets its offset.
             state.epoch = 1;
             state.logs[0].truncate(1);
             state.append(0, b"c");
         }
         let is_old = wanted.current_leader_epoch < state.epoch;
-        is_old.then(|| asked.answer::<FetchRequest>(&fetched(state, asked, FENCED_LEADER_EPOCH)))
+        is_old.then(|| {
+            received.respond::<FetchRequest>(&fetch_response(state, received, FENCED_LEADER_EPOCH))
+        })
     });
-    mock.change(|state| ["a", "b"].iter().for_each(|value| state.append(0, value.as_bytes())));
+    mock.with_state(|state| ["a", "b"].iter().for_each(|value| state.append(0, value.as_bytes())));
     let (code, out, err) = run(&mock, "consume t -o start -n 3");
     assert_eq!((code, &*out), (0, "a\nb\nc\n"), "{err}");
     assert!(err.contains("t-0: the records 1 to 1 were lost with a leader"), "{err}");
 }
 
 #[test]
-fn requests_to_write_have_a_size() {
-    const MOST: usize = 50_000;
-    let mock = Mock::start(1, |_, asked| {
-        if asked.is::<ProduceRequest>() {
-            let request: ProduceRequest = asked.read();
+fn produce_requests_respect_the_size_limit() {
+    const MAX_BYTES: usize = 50_000;
+    let mock = MockCluster::start(1, |_, received| {
+        if received.is::<ProduceRequest>() {
+            let request: ProduceRequest = received.decode();
             let data = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
             let bytes: usize = data.map(|data| data.records.as_ref().unwrap().len()).sum();
-            assert!(bytes <= MOST, "{bytes}");
+            assert!(bytes <= MAX_BYTES, "{bytes}");
         }
         None
     });
-    mock.change(|state| state.logs = vec![Vec::new(); 30]);
-    let mut writer = start(&mock, &format!("produce t --input json -X max.request.size={MOST}"));
+    mock.with_state(|state| state.logs = vec![Vec::new(); 30]);
+    let mut writer =
+        start(&mock, &format!("produce t --input json -X max.request.size={MAX_BYTES}"));
     let mut stdin = writer.0.stdin.take().unwrap();
     let value = "x".repeat(9_000);
     for partition in 0..30 {
@@ -355,41 +366,41 @@ fn requests_to_write_have_a_size() {
     drop(stdin);
     let (code, _, err) = writer.output();
     assert_eq!(code, 0, "{err}");
-    assert!(mock.change(|state| state.logs.iter().all(|log| log.len() == 1)));
+    assert!(mock.with_state(|state| state.logs.iter().all(|log| log.len() == 1)));
 }
 
 #[test]
 fn keys_follow_the_number_of_partitions() {
-    let mock = Mock::start(1, plain);
+    let mock = MockCluster::start(1, no_script);
     let mut writer = start(&mock, "produce t -k : -X metadata.max.age.ms=0");
     let mut stdin = writer.0.stdin.take().unwrap();
     stdin.write_all(b"foobar:1\n").unwrap();
-    mock.until("the first record is there", |state| state.logs[0].len() == 1);
-    mock.change(|state| state.logs.resize(4, Vec::new()));
+    mock.wait_until("the first record is there", |state| state.logs[0].len() == 1);
+    mock.with_state(|state| state.logs.resize(4, Vec::new()));
     stdin.write_all(b"foobar:2\n").unwrap();
     drop(stdin);
     assert_eq!(writer.output().0, 0);
     // murmur2("foobar") is -790332482; without its sign, that is 2 modulo 4.
-    assert_eq!(mock.change(|state| state.logs[2].len()), 1);
+    assert_eq!(mock.with_state(|state| state.logs[2].len()), 1);
 }
 
 #[test]
 fn a_group_is_found_while_its_coordinator_moves() {
-    let mut trouble = vec![LOADING, NOT_COORDINATOR];
-    let mock = Mock::start(2, move |state, asked| {
-        if asked.is::<DescribeGroupsRequest>() {
-            let code = trouble.pop()?;
+    let mut errors = vec![LOADING, NOT_COORDINATOR];
+    let mock = MockCluster::start(2, move |state, received| {
+        if received.is::<DescribeGroupsRequest>() {
+            let code = errors.pop()?;
             state.leader = 2;
             let group = DescribedGroup::default().with_error_code(code);
-            let answer = DescribeGroupsResponse::default().with_groups(vec![group]);
-            return Some(asked.answer::<DescribeGroupsRequest>(&answer));
+            let response = DescribeGroupsResponse::default().with_groups(vec![group]);
+            return Some(received.respond::<DescribeGroupsRequest>(&response));
         }
-        if asked.is::<DeleteGroupsRequest>() {
+        if received.is::<DeleteGroupsRequest>() {
             let is_first = state.count(ApiKey::DeleteGroups) == 1;
             let code = if is_first { NOT_COORDINATOR } else { 0 };
             let result = DeletableGroupResult::default().with_error_code(code);
-            let answer = DeleteGroupsResponse::default().with_results(vec![result]);
-            return Some(asked.answer::<DeleteGroupsRequest>(&answer));
+            let response = DeleteGroupsResponse::default().with_results(vec![result]);
+            return Some(received.respond::<DeleteGroupsRequest>(&response));
         }
         None
     });
@@ -397,42 +408,42 @@ fn a_group_is_found_while_its_coordinator_moves() {
     assert_eq!((code, out.starts_with("g\tEmpty\t")), (0, true), "{out}{err}");
     let (code, _, err) = run(&mock, "group delete g --yes");
     assert_eq!(code, 0, "{err}");
-    assert_eq!(mock.change(|state| state.count(ApiKey::DeleteGroups)), 2);
+    assert_eq!(mock.with_state(|state| state.count(ApiKey::DeleteGroups)), 2);
 }
 
 #[test]
-fn a_controller_is_followed() {
-    let mock = Mock::start(2, |state, asked| {
-        asked.is::<CreateTopicsRequest>().then(|| {
-            let code = if asked.broker == state.controller { 0 } else { NOT_CONTROLLER };
+fn a_controller_change_is_followed() {
+    let mock = MockCluster::start(2, |state, received| {
+        received.is::<CreateTopicsRequest>().then(|| {
+            let code = if received.broker == state.controller { 0 } else { NOT_CONTROLLER };
             let topic = CreatableTopicResult::default()
                 .with_name(TopicName(string("t")))
                 .with_error_code(code);
-            let answer = CreateTopicsResponse::default().with_topics(vec![topic]);
-            asked.answer::<CreateTopicsRequest>(&answer)
+            let response = CreateTopicsResponse::default().with_topics(vec![topic]);
+            received.respond::<CreateTopicsRequest>(&response)
         })
     });
-    mock.change(|state| state.controller = 2);
+    mock.with_state(|state| state.controller = 2);
     let (code, _, err) = run(&mock, "topic create t");
     assert_eq!(code, 0, "{err}");
-    let created = mock.change(|state| {
-        let asked = state.asked.iter().filter(|(_, api)| *api == ApiKey::CreateTopics);
-        asked.map(|(broker, _)| *broker).collect::<Vec<i32>>()
+    let created = mock.with_state(|state| {
+        let received = state.requests.iter().filter(|(_, api)| *api == ApiKey::CreateTopics);
+        received.map(|(broker, _)| *broker).collect::<Vec<i32>>()
     });
     assert_eq!(created, [1, 2]);
 }
 
 #[test]
 fn users_are_changed_by_the_controller() {
-    let mock = Mock::start(2, |state, asked| {
-        asked.is::<AlterUserScramCredentialsRequest>().then(|| {
-            let code = if asked.broker == state.controller { 0 } else { NOT_CONTROLLER };
+    let mock = MockCluster::start(2, |state, received| {
+        received.is::<AlterUserScramCredentialsRequest>().then(|| {
+            let code = if received.broker == state.controller { 0 } else { NOT_CONTROLLER };
             let user = AlterUserScramCredentialsResult::default().with_error_code(code);
-            let answer = AlterUserScramCredentialsResponse::default().with_results(vec![user]);
-            asked.answer::<AlterUserScramCredentialsRequest>(&answer)
+            let response = AlterUserScramCredentialsResponse::default().with_results(vec![user]);
+            received.respond::<AlterUserScramCredentialsRequest>(&response)
         })
     });
-    mock.change(|state| state.controller = 2);
+    mock.with_state(|state| state.controller = 2);
     let mut setting = start(&mock, "user set ann");
     setting.0.stdin.take().unwrap().write_all(b"geheim\n").unwrap();
     let (code, _, err) = setting.output();
@@ -440,21 +451,21 @@ fn users_are_changed_by_the_controller() {
 }
 
 #[test]
-fn a_broker_is_left_alone_as_long_as_it_asks_for() {
-    const QUIET: Duration = Duration::from_millis(200);
-    let mut answered: Option<Instant> = None;
-    let mock = Mock::start(1, move |state, asked| {
-        if !asked.is::<MetadataRequest>() {
+fn the_client_honours_the_throttle_time() {
+    const THROTTLE_TIME: Duration = Duration::from_millis(200);
+    let mut responded: Option<Instant> = None;
+    let mock = MockCluster::start(1, move |state, received| {
+        if !received.is::<MetadataRequest>() {
             return None;
         }
-        if let Some(answered) = answered {
-            assert!(asked.at.duration_since(answered) >= QUIET, "too soon");
+        if let Some(responded) = responded {
+            assert!(received.received_at.duration_since(responded) >= THROTTLE_TIME, "too soon");
         }
-        answered = Some(Instant::now());
-        let answer = metadata(state).with_throttle_time_ms(200);
-        Some(asked.answer::<MetadataRequest>(&answer))
+        responded = Some(Instant::now());
+        let response = metadata(state).with_throttle_time_ms(200);
+        Some(received.respond::<MetadataRequest>(&response))
     });
     let (code, _, err) = run(&mock, "topic list");
     assert_eq!(code, 0, "{err}");
-    assert!(mock.change(|state| state.count(ApiKey::Metadata)) > 1);
+    assert!(mock.with_state(|state| state.count(ApiKey::Metadata)) > 1);
 }

@@ -1,8 +1,8 @@
-//! Brokers that answer as a test says, and otherwise as small ones would.
+//! Mock brokers that respond as a test's script says, and otherwise with default handlers.
 //!
-//! Owns: sockets on free ports of 127.0.0.1, a log per partition, the offsets of one group, and what
-//! was asked in which order. Never: checks what a client sends; tests do. Invariant: a test waits for
-//! what the mock has seen, never for time to pass.
+//! They listen on free ports of 127.0.0.1, and keep a log per partition, the offsets of one group, and the
+//! request history. The tests validate requests; the mock does not.
+//! Invariant: a test waits for the mock's state, never for time to pass.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -14,53 +14,57 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 
-use super::small::{self, State};
+use super::default_handlers::{self, MockState};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A request as it came.
-pub(crate) struct Asked {
-    /// The id of the broker that was asked.
+/// A request that a mock broker received.
+pub(crate) struct ReceivedRequest {
+    /// The id of the broker that received the request.
     pub(crate) broker: i32,
     pub(crate) key: i16,
     pub(crate) version: i16,
-    pub(crate) at: Instant,
-    correlation: i32,
+    pub(crate) received_at: Instant,
+    correlation_id: i32,
     body: Bytes,
 }
 
 pub(crate) enum Reply {
     Frame(Bytes),
-    /// None, on a connection that stays open.
-    Silence,
+    /// Send no response, and keep the connection open.
+    NoResponse,
 }
 
-impl Asked {
+impl ReceivedRequest {
     fn parse(broker: i32, mut frame: Bytes) -> Self {
         let (key, version) = (frame.clone().get_i16(), frame.slice(2..).get_i16());
         let api = ApiKey::try_from(key).unwrap();
         let header = RequestHeader::decode(&mut frame, api.request_header_version(version));
-        let correlation = header.unwrap().correlation_id;
-        Self { broker, key, version, at: Instant::now(), correlation, body: frame }
+        let correlation_id = header.unwrap().correlation_id;
+        Self { broker, key, version, received_at: Instant::now(), correlation_id, body: frame }
     }
 
     pub(crate) fn is<R: Request>(&self) -> bool {
         self.key == R::KEY
     }
 
-    pub(crate) fn read<R: Request>(&self) -> R {
+    pub(crate) fn decode<R: Request>(&self) -> R {
         R::decode(&mut self.body.clone(), self.version).unwrap()
     }
 
-    pub(crate) fn answer<R: Request>(&self, response: &R::Response) -> Reply {
-        self.answer_in::<R>(self.version, response)
+    pub(crate) fn respond<R: Request>(&self, response: &R::Response) -> Reply {
+        self.respond_with_version::<R>(self.version, response)
     }
 
-    pub(crate) fn answer_in<R: Request>(&self, version: i16, response: &R::Response) -> Reply {
+    pub(crate) fn respond_with_version<R: Request>(
+        &self,
+        version: i16,
+        response: &R::Response,
+    ) -> Reply {
         let mut frame = BytesMut::new();
         frame.put_i32(0);
         ResponseHeader::default()
-            .with_correlation_id(self.correlation)
+            .with_correlation_id(self.correlation_id)
             .encode(&mut frame, R::Response::header_version(version))
             .unwrap();
         response.encode(&mut frame, version).unwrap();
@@ -70,38 +74,39 @@ impl Asked {
     }
 }
 
-/// What a test answers itself; `None` leaves a request to the small broker.
-type Script = Box<dyn FnMut(&mut State, &Asked) -> Option<Reply> + Send>;
+/// A test's request handler. Returning `None` leaves the request to the default handlers.
+type Script = Box<dyn FnMut(&mut MockState, &ReceivedRequest) -> Option<Reply> + Send>;
 
 struct Shared {
-    state: Mutex<(State, Script)>,
+    state: Mutex<(MockState, Script)>,
     changed: Condvar,
 }
 
-struct Broker {
+struct MockBroker {
     address: SocketAddr,
     stopped: Arc<AtomicBool>,
     streams: Arc<Mutex<Vec<TcpStream>>>,
-    accepting: Option<std::thread::JoinHandle<()>>,
+    accept_thread: Option<std::thread::JoinHandle<()>>,
 }
 
 /// Brokers with the ids 1, 2 and so on.
-pub(crate) struct Mock {
+pub(crate) struct MockCluster {
     shared: Arc<Shared>,
-    brokers: Vec<Broker>,
+    brokers: Vec<MockBroker>,
 }
 
-impl Mock {
+impl MockCluster {
     pub(crate) fn start(
         brokers: i32,
-        script: impl FnMut(&mut State, &Asked) -> Option<Reply> + Send + 'static,
+        script: impl FnMut(&mut MockState, &ReceivedRequest) -> Option<Reply> + Send + 'static,
     ) -> Self {
-        let state = Mutex::new((State::default(), Box::new(script) as Script));
+        let state = Mutex::new((MockState::default(), Box::new(script) as Script));
         let shared = Arc::new(Shared { state, changed: Condvar::new() });
-        let brokers: Vec<Broker> = (1..=brokers).map(|id| Broker::start(id, &shared)).collect();
+        let brokers: Vec<MockBroker> =
+            (1..=brokers).map(|id| MockBroker::start(id, &shared)).collect();
         let mock = Self { shared, brokers };
         let addresses = mock.brokers.iter().map(|broker| broker.address).collect();
-        mock.change(|state| state.brokers = addresses);
+        mock.with_state(|state| state.brokers = addresses);
         mock
     }
 
@@ -109,33 +114,33 @@ impl Mock {
         self.brokers[id - 1].address.to_string()
     }
 
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    pub(crate) fn with_state<T>(&self, change: impl FnOnce(&mut MockState) -> T) -> T {
         let changed = change(&mut self.shared.lock().0);
         self.shared.changed.notify_all();
         changed
     }
 
-    /// Waits until the mock has seen what is wanted.
-    pub(crate) fn until(&self, what: &str, mut wanted: impl FnMut(&State) -> bool) {
-        let waiting = |held: &mut (State, Script)| !wanted(&held.0);
-        let held = self.shared.changed.wait_timeout_while(self.shared.lock(), PATIENCE, waiting);
-        let (held, waited) = held.unwrap();
-        assert!(!waited.timed_out(), "{what}; asked: {:?}", held.0.asked);
+    /// Waits until the mock's state satisfies `wanted`.
+    pub(crate) fn wait_until(&self, what: &str, mut wanted: impl FnMut(&MockState) -> bool) {
+        let waiting = |guard: &mut (MockState, Script)| !wanted(&guard.0);
+        let guard = self.shared.changed.wait_timeout_while(self.shared.lock(), TIMEOUT, waiting);
+        let (guard, waited) = guard.unwrap();
+        assert!(!waited.timed_out(), "{what}; asked: {:?}", guard.0.requests);
     }
 
-    /// From now on nobody listens there.
+    /// Stops a broker, closing its listener and connections.
     pub(crate) fn stop(&mut self, id: usize) {
         self.brokers[id - 1].stop();
     }
 }
 
-impl Drop for Mock {
+impl Drop for MockCluster {
     fn drop(&mut self) {
-        self.brokers.iter_mut().for_each(Broker::stop);
+        self.brokers.iter_mut().for_each(MockBroker::stop);
     }
 }
 
-impl Broker {
+impl MockBroker {
     fn start(id: i32, shared: &Arc<Shared>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -151,46 +156,48 @@ impl Broker {
                     let stream = stream.unwrap();
                     streams.lock().unwrap().push(stream.try_clone().unwrap());
                     let shared = Arc::clone(&shared);
-                    // It ends with the connection.
+                    // The thread exits when the connection closes.
                     std::thread::spawn(move || serve(id, stream, &shared));
                 }
             })
         };
-        Self { address, stopped, streams, accepting: Some(accepting) }
+        Self { address, stopped, streams, accept_thread: Some(accepting) }
     }
 
     fn stop(&mut self) {
-        let Some(accepting) = self.accepting.take() else { return };
+        let Some(accepting) = self.accept_thread.take() else { return };
         self.stopped.store(true, Ordering::Release);
-        // Wakes the thread that accepts.
+        // Wake the accept thread.
         drop(TcpStream::connect(self.address));
         accepting.join().unwrap();
         for stream in self.streams.lock().unwrap().drain(..) {
-            // The client may have closed it.
+            // The client may have closed the connection already.
             stream.shutdown(Shutdown::Both).ok();
         }
     }
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, (State, Script)> {
+    fn lock(&self) -> MutexGuard<'_, (MockState, Script)> {
         self.state.lock().unwrap()
     }
 
-    fn reply(&self, asked: &Asked) -> Reply {
-        let mut held = self.lock();
-        held.0.note(asked);
+    fn reply(&self, received: &ReceivedRequest) -> Reply {
+        let mut guard = self.lock();
+        guard.0.record_request(received);
         self.changed.notify_all();
-        let (state, script) = &mut *held;
-        if let Some(reply) = script(state, asked) {
+        let (state, script) = &mut *guard;
+        if let Some(reply) = script(state, received) {
             return reply;
         }
-        // A reader at the end waits for records, though not for long.
-        if let Some(span) = small::patience(state, asked) {
-            let waiting = |held: &mut (State, Script)| small::patience(&held.0, asked).is_some();
-            held = self.changed.wait_timeout_while(held, span, waiting).unwrap().0;
+        // A fetch at the end of the log waits for records, up to its maximum wait time.
+        if let Some(max_wait) = default_handlers::fetch_wait(state, received) {
+            let waiting = |guard: &mut (MockState, Script)| {
+                default_handlers::fetch_wait(&guard.0, received).is_some()
+            };
+            guard = self.changed.wait_timeout_while(guard, max_wait, waiting).unwrap().0;
         }
-        let reply = small::reply(&mut held.0, asked);
+        let reply = default_handlers::reply(&mut guard.0, received);
         self.changed.notify_all();
         reply
     }
@@ -206,8 +213,8 @@ fn serve(id: i32, mut stream: TcpStream, shared: &Shared) {
         if stream.read_exact(&mut frame).is_err() {
             return;
         }
-        if let Reply::Frame(answer) = shared.reply(&Asked::parse(id, frame.into()))
-            && stream.write_all(&answer).is_err()
+        if let Reply::Frame(response) = shared.reply(&ReceivedRequest::parse(id, frame.into()))
+            && stream.write_all(&response).is_err()
         {
             return;
         }

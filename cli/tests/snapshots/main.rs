@@ -1,11 +1,11 @@
-//! What every command prints, against an embedded cluster, compared with the files beside.
+//! Snapshot tests: compare each command's output against an embedded cluster with the files in this
+//! directory.
 //!
-//! `OTTLA_UPDATE_SNAPSHOTS=1` rewrites the files. `OTTLA_TEST_BOOTSTRAP=HOST:PORT` runs the same
-//! commands against another cluster, such as a real Kafka started with the kit's profile: what is
-//! printed must be the same.
+//! `OTTLA_UPDATE_SNAPSHOTS=1` rewrites the files. `OTTLA_TEST_BOOTSTRAP=HOST:PORT` runs the same commands
+//! against another cluster, such as a real Kafka started with the kit's profile; the output must be the same.
 //!
-//! Owns: the command lines. Never: looks behind the binary. Invariant: ids, times and addresses are
-//! normalised, nothing else.
+//! This file has the command lines, and treats the binary as a black box.
+//! Invariant: only ids, times and addresses are normalised.
 
 mod session;
 
@@ -51,12 +51,13 @@ fn topics() {
 fn records() {
     let mut session = Session::start("records");
     session.run("topic create snap-r:1");
-    session.feed("produce snap-r -k : -H source=test", "k1:v1\nk2:v2\nk1:v3\n");
-    session.feed("produce snap-r -z zstd --format json", "{\"key\":null,\"value\":\"j\"}\n");
-    session.feed("produce snap-r --format json --input lines -p 0", "plain\n");
-    session.feed("produce snap-r -k :", "no separator\n");
-    session.feed("produce snap-r -p 7", "x\n");
-    session.feed("produce snap-r --format json", "not json\n");
+    session.run_with_input("produce snap-r -k : -H source=test", "k1:v1\nk2:v2\nk1:v3\n");
+    session
+        .run_with_input("produce snap-r -z zstd --format json", "{\"key\":null,\"value\":\"j\"}\n");
+    session.run_with_input("produce snap-r --format json --input lines -p 0", "plain\n");
+    session.run_with_input("produce snap-r -k :", "no separator\n");
+    session.run_with_input("produce snap-r -p 7", "x\n");
+    session.run_with_input("produce snap-r --format json", "not json\n");
     session.run("consume snap-r -e");
     session.run("consume snap-r -e -f '%t/%p/%o %k=%v %h %s\\n'");
     session.run("consume snap-r -e -f '%o%h{ [%k=%v{hex}]}\\n'");
@@ -92,11 +93,11 @@ fn records() {
 fn groups() {
     let mut session = Session::start("groups");
     session.run("topic create snap-g:2");
-    session.feed("produce snap-g -p 0", "1\n2\n3\n");
-    session.feed("produce snap-g -p 1", "4\n");
+    session.run_with_input("produce snap-g -p 0", "1\n2\n3\n");
+    session.run_with_input("produce snap-g -p 1", "4\n");
     session.run("consume snap-g:0 -g snap-group -e");
     session.run("consume snap-g -g snap-group -e -f %t\\n");
-    session.feed("produce snap-g -p 1", "5\n6\n");
+    session.run_with_input("produce snap-g -p 1", "5\n6\n");
     session.run("group list snap-*");
     session.run("group list snap-* --format json");
     session.run("group describe snap-group");
@@ -126,9 +127,10 @@ fn groups() {
 fn transactions() {
     let mut session = Session::start("transactions");
     session.run("topic create snap-t:1");
-    session.feed("produce snap-t --input json --transactional-id snap-id", "{}\nnot json\n");
-    session.feed("produce snap-t --transactional-id snap-id", "a\nb\n");
-    session.until("txn list snap-* --format tsv", "CompleteCommit");
+    session
+        .run_with_input("produce snap-t --input json --transactional-id snap-id", "{}\nnot json\n");
+    session.run_with_input("produce snap-t --transactional-id snap-id", "a\nb\n");
+    session.run_until("txn list snap-* --format tsv", "CompleteCommit");
     session.run("txn list snap-*");
     session.run("txn list snap-* --format wide");
     session.run("txn list snap-* --older-than 1h --format json");
@@ -152,8 +154,8 @@ fn settings() {
     session.run("topic create snap-s:1");
     session.run("config set --topic snap-s retention.ms=5000 --dry-run");
     session.run("config set --topic snap-s retention.ms=5000 --format json");
-    // A broker of Kafka shows a change only once the controller's log has reached it.
-    session.until("config get --topic snap-s retention.ms", "5000");
+    // A Kafka broker shows a change only after it has replicated the controller's log.
+    session.run_until("config get --topic snap-s retention.ms", "5000");
     session.run("config set --topic snap-s retention.ms=soon");
     session.run("config get --topic snap-s retention.* max.message.bytes");
     session.run("config get --topic snap-s retention.mss");
@@ -164,7 +166,7 @@ fn settings() {
     session.run("config list --topic snap-s --non-default --format json");
     session.run("config unset --topic snap-s retention.ms");
     session.run("config set --broker default log.retention.ms=7200000");
-    session.until("config get --broker default log.retention.ms", "7200000");
+    session.run_until("config get --broker default log.retention.ms", "7200000");
     session.run("config unset --broker default log.retention.ms");
     session.run("config set --broker 0 node.id=7");
     session.run("config get --topic snap-nothing retention.ms");
@@ -187,7 +189,7 @@ fn cluster() {
 
 #[test]
 fn ours() {
-    let mut session = Session::start_ours("ours");
+    let mut session = Session::start_embedded("ours");
     session.run("topic create snap-o:3 -c retention.ms=5000");
     session.run("cluster info");
     session.run("cluster info --format json");
@@ -203,11 +205,15 @@ fn ours() {
 fn bench() {
     let mut session = Session::start("bench");
     let short = "--duration 1s --warm-up 50ms --size 100 --format json";
-    session.measure(&format!("bench produce {short} --partitions 2 --clients 2 --in-flight 3"));
-    session.measure(&format!("bench produce {short} --rate 500 --batch 0 --acks 1 --rounds 2"));
-    session.measure(&format!("bench consume {short} --records 5000"));
-    session.measure(&format!("bench e2e {short} --rate 200 --partitions 2"));
-    session.measure(&format!("bench transactions {short} --partitions 2 --spread 2 --records 4"));
+    session
+        .run_benchmark(&format!("bench produce {short} --partitions 2 --clients 2 --in-flight 3"));
+    session
+        .run_benchmark(&format!("bench produce {short} --rate 500 --batch 0 --acks 1 --rounds 2"));
+    session.run_benchmark(&format!("bench consume {short} --records 5000"));
+    session.run_benchmark(&format!("bench e2e {short} --rate 200 --partitions 2"));
+    session.run_benchmark(&format!(
+        "bench transactions {short} --partitions 2 --spread 2 --records 4"
+    ));
     session.run("bench transactions --spread 2 --duration 1s --warm-up 50ms");
     session.run("bench produce --columns");
     session.run("bench produce --size 3");
@@ -245,16 +251,16 @@ fn usage() {
 
 #[test]
 fn replicas() {
-    let mut session = Session::start_three("replicas");
+    let mut session = Session::start_three_brokers("replicas");
     session.run("topic create snap-p:1:3");
-    // Where replicas begin is drawn at random.
-    session.until("partition move snap-p:0 --to 1,2,3 --wait", "exit 0");
+    // The initial replica assignment is random.
+    session.run_until("partition move snap-p:0 --to 1,2,3 --wait", "exit 0");
     session.run("partition move snap-p:0 --to 3,1,2 --dry-run");
     session.run("partition move snap-p:0 --to 3,1,2 --wait");
-    session.until("partition list snap-p --unhealthy --format tsv", "exit 0");
-    session.until("partition elect snap-p", "nothing to do");
-    session.until("partition list snap-p --format tsv", "snap-p\t0\t3\t");
-    session.until("partition list snap-p --format json", "\"in_sync\": \"1,2,3\"");
+    session.run_until("partition list snap-p --unhealthy --format tsv", "exit 0");
+    session.run_until("partition elect snap-p", "nothing to do");
+    session.run_until("partition list snap-p --format tsv", "snap-p\t0\t3\t");
+    session.run_until("partition list snap-p --format json", "\"in_sync\": \"1,2,3\"");
     session.run("partition list snap-p --columns");
     session.run("partition list --unhealthy");
     session.run("partition list snap-q");
@@ -267,9 +273,9 @@ fn replicas() {
     session.run("partition cancel");
     session.run("partition cancel --dry-run --format json");
     session.run("topic create snap-r:1:1");
-    session.until("partition move snap-r:0 --to 1 --wait", "exit 0");
+    session.run_until("partition move snap-r:0 --to 1 --wait", "exit 0");
     session.run("partition move snap-r:0 --to 2 --wait --format json");
-    session.until("partition list snap-r --format tsv", "snap-r\t0\t2\t");
+    session.run_until("partition list snap-r --format tsv", "snap-r\t0\t2\t");
     session.run("partition rebalance --exclude-broker 2 --format tsv");
     session.run("partition rebalance --exclude-broker 2 --max-moves 1");
     session.run("partition rebalance --exclude-broker 2 --apply --wait --format tsv");
@@ -285,16 +291,16 @@ fn replicas() {
 
 #[test]
 fn losses() {
-    let mut session = Session::start_three("losses");
+    let mut session = Session::start_three_brokers("losses");
     session.run("topic create snap-l:1:1");
-    session.until("partition move snap-l:0 --to 3 --wait", "exit 0");
-    session.until("partition list snap-l --format tsv", "snap-l\t0\t3\t");
+    session.run_until("partition move snap-l:0 --to 3 --wait", "exit 0");
+    session.run_until("partition list snap-l --format tsv", "snap-l\t0\t3\t");
     session.kill(3);
-    session.until("partition list snap-l --format tsv", "\t3\t3\tleaderless");
+    session.run_until("partition list snap-l --format tsv", "\t3\t3\tleaderless");
     session.run("partition move snap-l:0 --to 1 --wait --timeout 1s");
     session.run("partition cancel");
-    // It would go to either of the others.
-    session.until("broker remove 3 --dry-run", "[NO_COPY]");
+    // The replica could move to either of the other brokers, so the output is not compared.
+    session.run_until("broker remove 3 --dry-run", "[NO_COPY]");
     session.run("topic delete snap-l --yes --timeout 5s");
     session.run("topic list");
     session.finish();

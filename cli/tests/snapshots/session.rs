@@ -1,7 +1,8 @@
-//! Runs the binary, writes a transcript, normalises it and compares it with a file.
+//! Runs the binary against a cluster, records a transcript, normalises it and compares it with a snapshot
+//! file.
 //!
-//! Owns: the cluster, the process and the comparison. Never: knows commands. Invariant: a transcript
-//! differs between two runs only where the product does.
+//! This module knows no specific commands.
+//! Invariant: a transcript differs between two runs only if the product's behaviour does.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -13,22 +14,22 @@ pub(crate) struct Session {
     name: &'static str,
     bootstrap: String,
     transcript: String,
-    /// Lives as long as the session; `None` with a cluster of the caller's.
+    /// The embedded cluster, which lives as long as the session; `None` with an external cluster.
     cluster: Option<TestCluster>,
 }
 
 impl Session {
-    /// The caller's cluster, or one of ours.
+    /// Uses the cluster in `OTTLA_TEST_BOOTSTRAP`, or else starts an embedded one.
     pub(crate) fn start(name: &'static str) -> Self {
         match std::env::var("OTTLA_TEST_BOOTSTRAP") {
             Ok(bootstrap) => Self { name, bootstrap, transcript: String::new(), cluster: None },
-            Err(_) => Self::start_ours(name),
+            Err(_) => Self::start_embedded(name),
         }
     }
 
-    /// A cluster of ours, with the settings that the kit gives a real Kafka: for what tells of the
-    /// cluster itself, such as its APIs.
-    pub(crate) fn start_ours(name: &'static str) -> Self {
+    /// Starts an embedded cluster with the settings that the kit gives a real Kafka. Used directly for output
+    /// that describes the cluster itself, such as its APIs.
+    pub(crate) fn start_embedded(name: &'static str) -> Self {
         let cluster = TestCluster::builder()
             .config("node.id", "0")
             .config("num.partitions", "4")
@@ -41,7 +42,7 @@ impl Session {
     }
 
     /// Three brokers, with racks: ids 1 to 3.
-    pub(crate) fn start_three(name: &'static str) -> Self {
+    pub(crate) fn start_three_brokers(name: &'static str) -> Self {
         let mut builder = TestCluster::builder().brokers(3);
         for (node, rack) in [(1, "a"), (2, "b"), (3, "c")] {
             builder = builder.config_of(node, "broker.rack", rack);
@@ -51,13 +52,13 @@ impl Session {
         Self { name, bootstrap, transcript: String::new(), cluster: Some(cluster) }
     }
 
-    /// Ends a broker of our own cluster as kill -9 does.
+    /// Kills a broker of the embedded cluster, like `kill -9`.
     pub(crate) fn kill(&mut self, node: i32) {
         self.cluster.as_mut().expect("it is ours").kill(node);
     }
 
-    /// Runs `ottla LINE` until it prints `wanted`; what it prints is not compared.
-    pub(crate) fn until(&mut self, line: &str, wanted: &str) {
+    /// Runs `ottla LINE` until it prints `wanted`. The output is not added to the transcript.
+    pub(crate) fn run_until(&mut self, line: &str, wanted: &str) {
         let before = self.transcript.len();
         for _ in 0..600 {
             self.run(line);
@@ -72,13 +73,13 @@ impl Session {
     }
 
     pub(crate) fn run(&mut self, line: &str) {
-        self.feed(line, "");
+        self.run_with_input(line, "");
     }
 
     /// Runs `ottla LINE` with `input` on stdin.
-    pub(crate) fn feed(&mut self, line: &str, input: &str) {
+    pub(crate) fn run_with_input(&mut self, line: &str, input: &str) {
         let mut child = Command::new(env!("CARGO_BIN_EXE_ottla"))
-            .args(words(line))
+            .args(split_args(line))
             .env_clear()
             .env("OTTLA_BOOTSTRAP_SERVERS", &self.bootstrap)
             .env("TZ", "UTC")
@@ -87,7 +88,7 @@ impl Session {
             .stderr(Stdio::piped())
             .spawn()
             .expect("the binary");
-        // A command that does not read its input may be gone already.
+        // A command that does not read its input may have exited already.
         child.stdin.take().expect("piped").write_all(input.as_bytes()).ok();
         let output = child.wait_with_output().expect("it ends");
         let stdout = String::from_utf8(output.stdout).expect("text");
@@ -101,8 +102,8 @@ impl Session {
         self.transcript.push_str(&format!("--- exit {}\n\n", output.status.code().unwrap_or(-1)));
     }
 
-    /// Runs `ottla LINE`, whose document has measured numbers: only what has to be so stays.
-    pub(crate) fn measure(&mut self, line: &str) {
+    /// Runs `ottla LINE` and masks the measured numbers in its JSON output. Deterministic fields are kept.
+    pub(crate) fn run_benchmark(&mut self, line: &str) {
         let before = self.transcript.len();
         self.run(line);
         let measured = self.transcript.split_off(before);
@@ -154,8 +155,8 @@ impl Session {
     }
 }
 
-/// Splits a line at blanks, minding single quotes.
-fn words(line: &str) -> Vec<String> {
+/// Splits a command line at spaces, respecting single quotes.
+fn split_args(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     for (index, part) in line.split('\'').enumerate() {
         if index % 2 == 1 {
@@ -167,7 +168,7 @@ fn words(line: &str) -> Vec<String> {
     words
 }
 
-/// Replaces what differs from run to run.
+/// Replaces the values that differ between runs.
 fn normalise(text: &str) -> String {
     let mut out = String::new();
     for line in text.lines() {
@@ -176,21 +177,21 @@ fn normalise(text: &str) -> String {
         while !rest.is_empty() {
             let part = |c: char| c.is_ascii_alphanumeric() || "_.:+-".contains(c);
             let word = rest.find(|c: char| !part(c)).unwrap_or(rest.len());
-            normal.push_str(&normal_word(&rest[..word], &normal));
+            normal.push_str(&normalise_word(&rest[..word], &normal));
             rest = &rest[word..];
             let gap = rest.find(part).unwrap_or(rest.len());
             normal.push_str(&rest[..gap]);
             rest = &rest[gap..];
         }
         // YAML quotes an id that begins with a digit.
-        out.push_str(&collapse(&without_counts(&normal.replace("\"ID\"", "ID"))));
+        out.push_str(&collapse_spaces(&mask_counts(&normal.replace("\"ID\"", "ID"))));
         out.push('\n');
     }
-    without_producers(&out)
+    mask_producer_ids(&out)
 }
 
-/// Which ids producers get depends on who came before: the column of a table that has them.
-fn without_producers(text: &str) -> String {
+/// Masks the PRODUCER column of tables, because producer ids depend on earlier producers.
+fn mask_producer_ids(text: &str) -> String {
     let mut header = None;
     let mut out = String::new();
     for line in text.lines() {
@@ -206,8 +207,8 @@ fn without_producers(text: &str) -> String {
     out
 }
 
-/// What a cluster offers and holds besides the test's own: `46 APIs`, `2 topics`.
-fn without_counts(line: &str) -> String {
+/// Masks counts that depend on the cluster and not on the test, such as `46 APIs` and `2 topics`.
+fn mask_counts(line: &str) -> String {
     let mut line = line.to_owned();
     for unit in [" APIs", " topic"] {
         if let Some(at) = line.find(unit) {
@@ -224,11 +225,11 @@ fn without_counts(line: &str) -> String {
 }
 
 /// The only name that looks like an id.
-const API: &str = "ConsumerGroupHeartbeat";
+const ID_LIKE_API_NAME: &str = "ConsumerGroupHeartbeat";
 
-fn normal_word(word: &str, before: &str) -> String {
+fn normalise_word(word: &str, before: &str) -> String {
     if let Some(rest) = word.strip_prefix(':') {
-        return format!(":{}", normal_word(rest, before));
+        return format!(":{}", normalise_word(rest, before));
     }
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     let tenths = |text: &str| digits(&text.replacen('.', "", 1));
@@ -240,7 +241,11 @@ fn normal_word(word: &str, before: &str) -> String {
         "MILLIS".to_owned()
     } else if word.starts_with("127.0.0.1:") {
         "ADDRESS".to_owned()
-    } else if word.len() == 22 && mixed && !word.contains(['.', ':', '+']) && word != API {
+    } else if word.len() == 22
+        && mixed
+        && !word.contains(['.', ':', '+'])
+        && word != ID_LIKE_API_NAME
+    {
         "ID".to_owned()
     } else if word.strip_suffix("ms").is_some_and(digits)
         || word.strip_suffix('s').is_some_and(tenths)
@@ -255,8 +260,8 @@ fn normal_word(word: &str, before: &str) -> String {
     }
 }
 
-/// Columns are as wide as what was replaced: their gaps say nothing.
-fn collapse(line: &str) -> String {
+/// Collapses the padding between columns, because column widths depend on the masked values.
+fn collapse_spaces(line: &str) -> String {
     let indent = line.len() - line.trim_start_matches(' ').len();
     let mut out = line[..indent].to_owned();
     let mut blanks = 0;

@@ -1,9 +1,10 @@
-//! Patterns with `*` and `?`, for record filters and topic selections.
+//! Glob patterns with `*` and `?`, for record filters and topic selections.
 //!
-//! Owns: matching bytes. Never: regular expressions. Invariant: time is bounded by the product of
-//! both lengths.
+//! Patterns match bytes, and are not regular expressions. Invariant: matching time is bounded by the pattern
+//! length times the text length.
 
-/// A pattern: `*` is any run, `?` one byte, everything else itself.
+/// A glob pattern: `*` matches any sequence of bytes, `?` matches one byte, and every other byte matches
+/// itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Glob(Vec<u8>);
 
@@ -23,7 +24,7 @@ impl Glob {
     pub fn matches(&self, text: &[u8]) -> bool {
         let pattern = &self.0;
         let (mut p, mut t) = (0, 0);
-        // Where the last star stood, and up to where it has eaten.
+        // For backtracking: the position of the last `*`, and the end of the text that it has consumed.
         let mut star: Option<(usize, usize)> = None;
         while t < text.len() {
             match pattern.get(p) {
@@ -36,10 +37,10 @@ impl Glob {
                     t += 1;
                 }
                 _ => {
-                    let Some((at, eaten)) = star else { return false };
-                    star = Some((at, eaten + 1));
+                    let Some((at, consumed)) = star else { return false };
+                    star = Some((at, consumed + 1));
                     p = at + 1;
-                    t = eaten + 1;
+                    t = consumed + 1;
                 }
             }
         }

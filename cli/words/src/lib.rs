@@ -1,6 +1,6 @@
-//! What people type and read: sizes, times, patterns, and places in a log.
+//! Parses and formats command-line values: sizes, times, glob patterns and log positions.
 //!
-//! Owns: both directions of each. Never: asks a broker, or prints.
+//! The crate never contacts a broker or prints.
 
 pub mod glob;
 pub mod position;

@@ -1,34 +1,35 @@
-//! The language of places in a log: `start`, `end`, `N`, `+N`, `-N`, `@TIME`, and spans of them.
+//! Parses log positions (`start`, `end`, `N`, `+N`, `-N`, `@TIME`) and ranges of them, and resolves them to
+//! offsets.
 //!
-//! Owns: parsing and the resolution to offsets. Never: asks a broker (the bounds are arguments).
-//! Invariant: a resolved offset lies between the log's start and end.
+//! The caller supplies the log's bounds, so no broker is contacted. Invariant: a resolved offset lies between
+//! the log's start and end.
 
 use jiff::tz::TimeZone;
 
 use crate::units::{local_time, parse_time};
 
-/// A place in a partition.
+/// A position in a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Position {
     Start,
     End,
     Offset(i64),
-    /// `+N`: so many after the start.
+    /// `+N`: N offsets after the start.
     AfterStart(i64),
-    /// `-N`: so many before the end.
+    /// `-N`: N offsets before the end.
     BeforeEnd(i64),
-    /// `@TIME`: the first record at or after this moment, in epoch milliseconds.
+    /// `@TIME`: the first record at or after this timestamp, in epoch milliseconds.
     Time(i64),
 }
 
-/// From one place up to, and without, another.
+/// A range of positions with an exclusive end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Span {
+pub struct PositionRange {
     pub from: Option<Position>,
     pub to: Option<Position>,
 }
 
-/// The moment and zone that relative and civil times are read with.
+/// The current time and time zone, for parsing relative and local times.
 #[derive(Clone, Debug)]
 pub struct Clock {
     pub now_ms: i64,
@@ -39,28 +40,28 @@ impl Clock {
     #[must_use]
     pub fn system() -> Self {
         let zone = TimeZone::system();
-        // Where nothing is set, as in most containers, clocks show UTC. A name in TZ that nobody knows here
-        // is something else.
+        // Use UTC if no time zone is configured, as in most containers. An unrecognized name in TZ does not
+        // fall back to UTC.
         let is_set = std::env::var_os("TZ").is_some_and(|name| !name.is_empty());
         let zone = if zone.is_unknown() && !is_set { TimeZone::UTC } else { zone };
         Self { now_ms: jiff::Timestamp::now().as_millisecond(), zone }
     }
 }
 
-/// The bounds of a partition, and what its time index says for [`Position::Time`].
+/// A partition's start and end offsets, and the result of the timestamp lookup for [`Position::Time`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounds {
     pub start: i64,
     pub end: i64,
-    /// Offset at the asked time; `None`: no record is that new.
+    /// The offset at the requested time, or `None` if all records are older.
     pub at_time: Option<i64>,
 }
 
-/// Reads a time, by the clock's zone where it names none.
+/// Parses a time into epoch milliseconds. Uses the clock's time zone if the text has none.
 ///
 /// # Errors
-/// With what may stand there instead.
-pub fn parse_moment(text: &str, clock: &Clock) -> Result<i64, String> {
+/// Returns a message that lists the accepted formats.
+pub fn parse_timestamp(text: &str, clock: &Clock) -> Result<i64, String> {
     parse_time(text, clock.now_ms, &clock.zone).ok_or_else(|| {
         if parse_time(text, clock.now_ms, &TimeZone::UTC).is_some() {
             return format!(
@@ -76,12 +77,12 @@ pub fn parse_moment(text: &str, clock: &Clock) -> Result<i64, String> {
 }
 
 impl Position {
-    /// Reads one.
+    /// Parses a position.
     ///
     /// # Errors
-    /// With what may stand there instead.
+    /// Returns a message that lists the accepted formats.
     pub fn parse(text: &str, clock: &Clock) -> Result<Self, String> {
-        let wrong = || {
+        let invalid = || {
             format!(
                 "\"{text}\" is no place in a log: use start, end, an offset, +N (after the start), \
                  -N (before the end) or @TIME"
@@ -94,7 +95,7 @@ impl Position {
             _ => {}
         }
         if let Some(time) = text.strip_prefix('@') {
-            return parse_moment(time, clock).map(Self::Time);
+            return parse_timestamp(time, clock).map(Self::Time);
         }
         let position = if let Some(digits) = text.strip_prefix('+') {
             number(digits).map(Self::AfterStart)
@@ -103,7 +104,7 @@ impl Position {
         } else {
             number(text).map(Self::Offset)
         };
-        position.ok_or_else(wrong)
+        position.ok_or_else(invalid)
     }
 
     /// The offset in a partition with these bounds.
@@ -120,28 +121,29 @@ impl Position {
         offset.clamp(bounds.start, bounds.end.max(bounds.start))
     }
 
-    /// What a plan says of a time, so that nobody has to guess whose clock it was read by.
+    /// Describes a time position for a command's plan. The text includes the UTC offset, so that the user
+    /// sees which time zone was used.
     #[must_use]
-    pub fn moment(self, clock: &Clock) -> Option<String> {
-        let moment = local_time(self.time()?, &clock.zone);
-        Some(format!("the first records at or after {moment}"))
+    pub fn describe_time(self, clock: &Clock) -> Option<String> {
+        let timestamp = local_time(self.time()?, &clock.zone);
+        Some(format!("the first records at or after {timestamp}"))
     }
 
-    /// The time that must be asked for before this can be resolved.
+    /// The timestamp that must be looked up before this position can be resolved.
     #[must_use]
     pub const fn time(self) -> Option<i64> {
         match self {
-            Self::Time(moment) => Some(moment),
+            Self::Time(timestamp) => Some(timestamp),
             _ => None,
         }
     }
 }
 
-impl Span {
-    /// `A`, `A..`, `..B`, `A..B`, and rpk's `A:B`.
+impl PositionRange {
+    /// Parses `A`, `A..`, `..B`, `A..B`, or rpk's `A:B`.
     ///
     /// # Errors
-    /// With what may stand there instead.
+    /// Returns a message that lists the accepted formats.
     pub fn parse(text: &str, clock: &Clock) -> Result<Self, String> {
         let side = |part: &str| match part {
             "" => Ok(None),
@@ -150,16 +152,16 @@ impl Span {
         if let Some((from, to)) = text.split_once("..") {
             return Ok(Self { from: side(from)?, to: side(to)? });
         }
-        let whole = match Position::parse(text, clock) {
+        let error = match Position::parse(text, clock) {
             Ok(from) => return Ok(Self { from: Some(from), to: None }),
-            Err(whole) => whole,
+            Err(error) => error,
         };
-        // Times have colons of their own: the first split that makes two places wins.
+        // Times contain colons too, so use the first split that gives two valid positions.
         let splits = text.match_indices(':').filter_map(|(at, _)| {
             let (from, to) = (side(&text[..at]).ok()?, side(&text[at + 1..]).ok()?);
             (from.is_some() || to.is_some()).then_some(Self { from, to })
         });
-        splits.into_iter().next().ok_or(whole)
+        splits.into_iter().next().ok_or(error)
     }
 }
 
@@ -174,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn places_parse() {
+    fn positions_parse() {
         for (text, expected) in [
             ("start", Position::Start),
             ("latest", Position::End),
@@ -186,22 +188,22 @@ mod tests {
         ] {
             assert_eq!(Position::parse(text, &clock()), Ok(expected));
         }
-        for wrong in ["", "x", "--1", "+-1", "@tomorrow", "1.5"] {
-            assert!(Position::parse(wrong, &clock()).is_err(), "{wrong}");
+        for invalid in ["", "x", "--1", "+-1", "@tomorrow", "1.5"] {
+            assert!(Position::parse(invalid, &clock()).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn spans_parse() {
-        let span = |from, to| Ok(Span { from, to });
-        let parse = |text: &str| Span::parse(text, &clock());
-        assert_eq!(parse("5"), span(Some(Position::Offset(5)), None));
-        assert_eq!(parse("5..9"), span(Some(Position::Offset(5)), Some(Position::Offset(9))));
-        assert_eq!(parse("..9"), span(None, Some(Position::Offset(9))));
-        assert_eq!(parse("start:end"), span(Some(Position::Start), Some(Position::End)));
+    fn ranges_parse() {
+        let range = |from, to| Ok(PositionRange { from, to });
+        let parse = |text: &str| PositionRange::parse(text, &clock());
+        assert_eq!(parse("5"), range(Some(Position::Offset(5)), None));
+        assert_eq!(parse("5..9"), range(Some(Position::Offset(5)), Some(Position::Offset(9))));
+        assert_eq!(parse("..9"), range(None, Some(Position::Offset(9))));
+        assert_eq!(parse("start:end"), range(Some(Position::Start), Some(Position::End)));
         assert_eq!(
             parse("@2023-11-14T22:13:20Z:end"),
-            span(Some(Position::Time(NOW)), Some(Position::End))
+            range(Some(Position::Time(NOW)), Some(Position::End))
         );
         assert!(parse("a..b").is_err());
         assert!(parse(":").is_err());

@@ -1,7 +1,7 @@
-//! Numbers as people write and read them: bytes, spans of time, moments.
+//! Parses and formats byte sizes, durations and timestamps.
 //!
-//! Owns: both directions. Never: asks for the time (moments are arguments). Invariant: what is
-//! printed here can be read here.
+//! The current time is an argument; this module reads no clock. Invariant: formatted values can be parsed
+//! back, except sizes and durations with a decimal point.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 
 const BYTE_UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
-/// `1.2 GiB`; whole bytes below a KiB.
+/// Formats a size, such as `1.2 GiB`. Sizes below 1 KiB are whole bytes.
 #[must_use]
 pub fn bytes(count: i64) -> String {
     let mut value = count as f64;
@@ -25,13 +25,13 @@ pub fn bytes(count: i64) -> String {
     format!("{value:.1} {}", BYTE_UNITS[unit])
 }
 
-/// `1 topic`, `2 topics`.
+/// Formats a count with its noun: `1 topic`, `2 topics`.
 #[must_use]
 pub fn count(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
-/// `3m20s`, `1.5s`, `250ms`: the two largest units.
+/// Formats a duration with its two largest units: `3m20s`, `1.5s`, `250ms`.
 #[must_use]
 pub fn duration(span: Duration) -> String {
     let millis = span.as_millis();
@@ -59,7 +59,7 @@ pub fn duration(span: Duration) -> String {
     }
 }
 
-/// Reads `250ms`, `30s`, `3m20s`, `1h`, `7d`, `2w`.
+/// Parses a duration: `250ms`, `30s`, `3m20s`, `1h`, `7d`, `2w`.
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let mut rest = text.trim();
@@ -87,7 +87,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     Some(Duration::from_millis(total))
 }
 
-/// Reads `1048576`, `1MiB`, `1M`, `64k`: units are powers of 1024.
+/// Parses a size: `1048576`, `1MiB`, `1M`, `64k`. Units are powers of 1024.
 #[must_use]
 pub fn parse_bytes(text: &str) -> Option<i64> {
     let text = text.trim();
@@ -104,29 +104,31 @@ pub fn parse_bytes(text: &str) -> Option<i64> {
     number.checked_mul(1 << (10 * power))
 }
 
-/// A moment as RFC 3339 in UTC; `-` when there is none.
+/// Formats a timestamp as RFC 3339 in UTC, or as `-` if it is negative (absent).
 #[must_use]
 pub fn time(epoch_ms: i64) -> String {
     if epoch_ms < 0 {
         return "-".to_owned();
     }
     match Timestamp::from_millisecond(epoch_ms) {
-        Ok(moment) => format!("{moment:.3}"),
+        Ok(timestamp) => format!("{timestamp:.3}"),
         Err(_) => epoch_ms.to_string(),
     }
 }
 
-/// A moment as its zone's clocks show it, with what they are ahead: `2026-12-20T09:00:00+05:30`.
+/// Formats a timestamp in `zone`, with the UTC offset: `2026-12-20T09:00:00+05:30`.
 #[must_use]
 pub fn local_time(epoch_ms: i64, zone: &TimeZone) -> String {
     match Timestamp::from_millisecond(epoch_ms) {
-        Ok(moment) => moment.to_zoned(zone.clone()).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string(),
+        Ok(timestamp) => {
+            timestamp.to_zoned(zone.clone()).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string()
+        }
         Err(_) => epoch_ms.to_string(),
     }
 }
 
-/// Reads a moment: RFC 3339, a date or a date and time (in `zone`), epoch seconds or milliseconds,
-/// or a span before `now_ms` (`-1h`).
+/// Parses a timestamp: RFC 3339, a date or a date and time (in `zone`), epoch seconds or milliseconds, or a
+/// duration before `now_ms` (`-1h`).
 #[must_use]
 pub fn parse_time(text: &str, now_ms: i64, zone: &TimeZone) -> Option<i64> {
     if let Some(span) = text.strip_prefix('-') {
@@ -134,14 +136,15 @@ pub fn parse_time(text: &str, now_ms: i64, zone: &TimeZone) -> Option<i64> {
         return now_ms.checked_sub(i64::try_from(span.as_millis()).ok()?);
     }
     if let Ok(number) = text.parse::<i64>() {
-        // Seconds until the year 5138; smaller milliseconds would lie in 1973.
+        // Numbers below this limit are seconds, up to the year 5138. As milliseconds they would be in 1973 or
+        // earlier.
         return if number < 100_000_000_000 { number.checked_mul(1000) } else { Some(number) };
     }
     if text == "now" {
         return Some(now_ms);
     }
-    if let Ok(moment) = text.parse::<Timestamp>() {
-        return Some(moment.as_millisecond());
+    if let Ok(timestamp) = text.parse::<Timestamp>() {
+        return Some(timestamp.as_millisecond());
     }
     let civil = text.parse::<jiff::civil::DateTime>().ok().filter(|_| !zone.is_unknown())?;
     let zoned = zone.to_zoned(civil).ok()?;
@@ -153,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_read_what_they_print() {
+    fn durations_are_formatted_and_parsed() {
         for (millis, expected) in [
             (0, "0ms"),
             (250, "250ms"),
@@ -187,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_have_many_forms() {
+    fn timestamps_parse_in_every_format() {
         let now = 1_700_000_000_000;
         let read = |text: &str| parse_time(text, now, &TimeZone::UTC);
         assert_eq!(read("2023-11-14T22:13:20Z"), Some(now));

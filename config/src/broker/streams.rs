@@ -1,19 +1,18 @@
-//! What the broker's keys say of streams groups.
+//! Broker-wide settings of streams groups: [`StreamsProtocolConfig`].
 //!
-//! Owns: [`StreamsProtocolConfig`]. Never: the settings of single groups, which are in the cluster's
-//! metadata.
+//! Per-group overrides are stored in the cluster metadata, not here.
 
 use std::time::Duration;
 
 use crate::error::ConfigError;
-use crate::typed::Typed;
+use crate::typed::TypedValues;
 
 /// Groups of the streams protocol (KIP-1071).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StreamsProtocolConfig {
     pub enabled: bool,
     pub size_max: u32,
-    /// Names, the default first.
+    /// Assignor names; the first is the default.
     pub assignors: Vec<String>,
     pub session_timeout: Duration,
     pub heartbeat_interval: Duration,
@@ -26,7 +25,7 @@ pub struct StreamsProtocolConfig {
 }
 
 impl StreamsProtocolConfig {
-    pub(super) fn from_typed(typed: Typed<'_>) -> Result<Self, ConfigError> {
+    pub(super) fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let protocols = typed.list("group.coordinator.rebalance.protocols")?;
         Ok(Self {
             enabled: protocols.iter().any(|protocol| protocol == "streams"),

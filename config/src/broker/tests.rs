@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::console::ConsoleMode;
-use crate::security::{ClientAuth, StoreConfig};
+use crate::security::{ClientAuth, KeyStoreConfig};
 
 fn check(pairs: &[(&str, &str)]) -> Result<BrokerConfig, String> {
     let values: Values = pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
@@ -43,7 +43,7 @@ fn the_http_port_is_an_address_or_off() {
 }
 
 #[test]
-fn the_console_is_off_and_its_address_is_one() {
+fn the_console_is_off_by_default_and_its_url_is_validated() {
     let console = |pairs: &[(&str, &str)]| check(pairs).map(|config| config.console);
     let off = ConsoleConfig { mode: ConsoleMode::Off, url: None, proxies: Vec::new() };
     assert_eq!(console(&[]), Ok(off));
@@ -66,7 +66,7 @@ fn the_console_is_off_and_its_address_is_one() {
 }
 
 #[test]
-fn the_http_port_has_tls_of_the_listeners_settings() {
+fn the_http_listener_uses_the_brokers_tls_settings() {
     let security = |pairs: &[(&str, &str)]| check(pairs).unwrap().security;
     assert!(security(&[("ottla.http.listener", "h:1")]).listener("HTTP").is_none());
     let asked = security(&[
@@ -77,12 +77,12 @@ fn the_http_port_has_tls_of_the_listeners_settings() {
     ]);
     let tls = asked.listener("HTTP").and_then(|asked| asked.tls.clone()).unwrap();
     assert_eq!(tls.client_auth, ClientAuth::None);
-    let Some(StoreConfig::File { path, .. }) = tls.key_store else { panic!("{tls:?}") };
+    let Some(KeyStoreConfig::File { path, .. }) = tls.key_store else { panic!("{tls:?}") };
     assert_eq!(path, PathBuf::from("/own"));
 }
 
 #[test]
-fn a_listener_takes_what_the_broker_does_unless_it_has_limits_of_its_own() {
+fn a_listener_inherits_connection_limits_unless_it_overrides_them() {
     let config = check(&[
         ("listeners", "PLAINTEXT://:1,Inside://:2"),
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,Inside:PLAINTEXT"),
@@ -100,7 +100,7 @@ fn a_listener_takes_what_the_broker_does_unless_it_has_limits_of_its_own() {
 }
 
 #[test]
-fn limits_per_address_have_exceptions() {
+fn per_ip_limits_can_be_overridden() {
     let config = check(&[
         ("max.connections.per.ip", "0"),
         ("max.connections.per.ip.overrides", "127.0.0.1:200, [::1]:5"),

@@ -1,14 +1,13 @@
-//! Keys of client metrics subscriptions (KIP-714), by name.
+//! Config keys of client metrics subscriptions (KIP-714), sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, client_metrics};
 use crate::value::Kind::{Int, List};
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    client_metrics("interval.ms", Int).default("300000").accepted(reason::CLIENT_METRICS),
-    client_metrics("match", List).default("").distinct().accepted(reason::CLIENT_METRICS),
-    client_metrics("metrics", List).default("").distinct().accepted(reason::CLIENT_METRICS),
+    client_metrics("interval.ms", Int).default("300000").ignored(reason::CLIENT_METRICS),
+    client_metrics("match", List).default("").distinct().ignored(reason::CLIENT_METRICS),
+    client_metrics("metrics", List).default("").distinct().ignored(reason::CLIENT_METRICS),
 ];

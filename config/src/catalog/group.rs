@@ -1,7 +1,6 @@
-//! Keys of single groups (DescribeConfigs type GROUP), by name.
+//! Per-group config keys (DescribeConfigs resource type GROUP), sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, group};
@@ -15,7 +14,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     group("consumer.assignor.offload.enable", Boolean)
         .default("true")
         .internal()
-        .accepted(reason::THREADS),
+        .ignored(reason::THREADS),
     group("consumer.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
@@ -37,7 +36,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     group("share.assignor.offload.enable", Boolean)
         .default("true")
         .internal()
-        .accepted(reason::THREADS),
+        .ignored(reason::THREADS),
     group("share.auto.offset.reset", String)
         .default("latest")
         .offset_reset()
@@ -82,7 +81,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     group("streams.assignor.offload.enable", Boolean)
         .default("true")
         .internal()
-        .accepted(reason::THREADS),
+        .ignored(reason::THREADS),
     group("streams.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
@@ -99,7 +98,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("2")
         .at_least(0)
         .internal()
-        .accepted(reason::WARMUP),
+        .ignored(reason::WARMUP),
     group("streams.rack.aware.assignment.tags", List)
         .default("")
         .distinct()

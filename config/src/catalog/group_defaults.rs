@@ -1,7 +1,7 @@
-//! Broker-wide defaults for those settings of share groups that Apache Kafka has only per group.
+//! Broker-wide defaults for the share group settings that Apache Kafka has only per group.
 //!
-//! They are named like Kafka's other group defaults, with `group.` before the group's key. DescribeConfigs
-//! lists them only when they are set, so an unconfigured broker answers as Kafka does.
+//! They are named like Kafka's other group defaults: `group.` followed by the group key. DescribeConfigs
+//! lists them only when they are set, so an unconfigured broker responds as Kafka does.
 
 use crate::key::{ConfigKey, broker};
 use crate::value::Kind::{Boolean, String};
@@ -37,6 +37,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
 ];
 
 /// The key of this name, if it is one of these defaults.
-pub(crate) fn own_group_default(name: &str) -> Option<&'static ConfigKey> {
+pub(crate) fn ottla_group_default(name: &str) -> Option<&'static ConfigKey> {
     KEYS.iter().find(|key| key.name == name)
 }

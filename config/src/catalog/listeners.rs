@@ -1,7 +1,6 @@
-//! Keys of sockets, connections, request sizes and the threads behind them, by name.
+//! Broker config keys for listeners, connections, request sizes and thread pools, sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, broker};
@@ -17,7 +16,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .high()
         .cluster_wide()
-        .accepted(reason::THREADS),
+        .ignored(reason::THREADS),
     broker("connections.max.idle.ms", Long)
         .default("600000")
         .used("A connection that carried nothing for this long is closed."),
@@ -27,15 +26,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     broker("delete.records.purgatory.purge.interval.requests", Int)
         .default("1")
-        .accepted(reason::PURGATORY),
-    broker("early.start.listeners", List).distinct().high().accepted(reason::START),
+        .ignored(reason::PURGATORY),
+    broker("early.start.listeners", List).distinct().high().ignored(reason::STARTUP),
     broker("fetch.max.bytes", Int)
         .default("57671680")
         .at_least(1_024)
         .used("Most bytes that one fetch answers with, whatever the client asked for."),
     broker("fetch.purgatory.purge.interval.requests", Int)
         .default("1000")
-        .accepted(reason::PURGATORY),
+        .ignored(reason::PURGATORY),
     broker("inter.broker.listener.name", String)
         .used("Name of the listener that brokers use among themselves."),
     broker("listener.security.protocol.map", String)
@@ -51,7 +50,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("1")
         .at_least(0)
         .cluster_wide()
-        .accepted(reason::THREADS),
+        .ignored(reason::THREADS),
     broker("max.connection.creation.rate", Int)
         .default("2147483647")
         .at_least(0)
@@ -86,23 +85,23 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .high()
         .cluster_wide()
-        .accepted(reason::THREADS),
+        .ignored(reason::THREADS),
     broker("num.network.threads", Int)
         .default("3")
         .at_least(1)
         .high()
         .cluster_wide()
-        .accepted(reason::THREADS),
-    broker("num.replica.alter.log.dirs.threads", Int).high().accepted(reason::THREADS),
+        .ignored(reason::THREADS),
+    broker("num.replica.alter.log.dirs.threads", Int).high().ignored(reason::THREADS),
     broker("producer.purgatory.purge.interval.requests", Int)
         .default("1000")
-        .accepted(reason::PURGATORY),
+        .ignored(reason::PURGATORY),
     broker("queued.max.request.bytes", Long).default("-1").used(
         "Memory that requests may take between the socket and their answer; -1 lets the \
          broker choose.",
     ),
-    broker("queued.max.requests", Int).default("500").at_least(1).high().accepted(reason::THREADS),
-    broker("request.timeout.ms", Int).default("30000").high().accepted(reason::PEERS),
+    broker("queued.max.requests", Int).default("500").at_least(1).high().ignored(reason::THREADS),
+    broker("request.timeout.ms", Int).default("30000").high().ignored(reason::PEERS),
     broker("security.inter.broker.protocol", String)
         .default("PLAINTEXT")
         .one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
@@ -110,8 +109,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
             "Security protocol among brokers; the listener of that name is used when \
          `inter.broker.listener.name` is unset.",
         ),
-    broker("socket.connection.setup.timeout.max.ms", Long).default("30000").accepted(reason::PEERS),
-    broker("socket.connection.setup.timeout.ms", Long).default("10000").accepted(reason::PEERS),
+    broker("socket.connection.setup.timeout.max.ms", Long).default("30000").ignored(reason::PEERS),
+    broker("socket.connection.setup.timeout.ms", Long).default("10000").ignored(reason::PEERS),
     broker("socket.listen.backlog.size", Int)
         .default("50")
         .at_least(1)

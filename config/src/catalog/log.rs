@@ -1,7 +1,6 @@
-//! Keys of logs on disk and the defaults of topics, by name.
+//! Broker config keys for log storage and topic defaults, sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, broker};
@@ -33,7 +32,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("")
         .distinct()
         .per_broker()
-        .accepted(reason::CORDON),
+        .ignored(reason::CORDON),
     broker("log.cleaner.backoff.ms", Long)
         .default("15000")
         .at_least(0)
@@ -54,12 +53,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("log.cleaner.io.buffer.load.factor", Double)
         .default("0.9")
         .cluster_wide()
-        .accepted(reason::CLEANER_BUFFERS),
+        .ignored(reason::CLEANER_BUFFERS),
     broker("log.cleaner.io.buffer.size", Int)
         .default("524288")
         .at_least(0)
         .cluster_wide()
-        .accepted(reason::CLEANER_BUFFERS),
+        .ignored(reason::CLEANER_BUFFERS),
     broker("log.cleaner.io.max.bytes.per.second", Double)
         .default("1.7976931348623157E308")
         .cluster_wide()
@@ -93,7 +92,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("30000")
         .at_least(1)
         .low()
-        .accepted(reason::LOG_DIR_HANDLING),
+        .ignored(reason::LOG_DIR_HANDLING),
     broker("log.dirs", List)
         .distinct()
         .high()
@@ -178,7 +177,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("log.preallocate", Boolean)
         .default("false")
         .cluster_wide()
-        .accepted(reason::PREALLOCATE),
+        .ignored(reason::PREALLOCATE),
     broker("log.remote.copy.lag.bytes", Long)
         .default("-1")
         .at_least(-1)

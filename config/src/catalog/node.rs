@@ -1,7 +1,6 @@
-//! Keys of the identity of a node and its part in the metadata quorum, by name.
+//! Broker config keys for node identity and the metadata quorum, sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, broker};
@@ -23,20 +22,20 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("2000")
         .at_least(0)
         .internal()
-        .accepted(reason::METADATA_LOG),
+        .ignored(reason::METADATA_LOG),
     broker("controller.performance.sample.period.ms", Long)
         .default("60000")
         .at_least(100)
         .internal()
-        .accepted(reason::METADATA_LOG),
+        .ignored(reason::METADATA_LOG),
     broker("controller.quorum.append.linger.ms", Int)
         .default("25")
         .at_least(0)
-        .accepted(reason::COORDINATOR_BATCHING),
+        .ignored(reason::COORDINATOR_BATCHING),
     broker("controller.quorum.auto.join.enable", Boolean)
         .default("false")
         .low()
-        .accepted(reason::VOTERS),
+        .ignored(reason::VOTERS),
     broker("controller.quorum.bootstrap.servers", List)
         .default("")
         .non_empty_list()
@@ -46,90 +45,90 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("1000")
         .at_least(0)
         .high()
-        .accepted(reason::PEERS),
+        .ignored(reason::PEERS),
     broker("controller.quorum.election.timeout.ms", Int)
         .default("1000")
         .at_least(0)
         .high()
-        .accepted(reason::PEERS),
+        .ignored(reason::PEERS),
     broker("controller.quorum.fetch.max.bytes", Int)
         .default("1048576")
         .at_least(1)
         .low()
-        .accepted(reason::PEERS),
+        .ignored(reason::PEERS),
     broker("controller.quorum.fetch.snapshot.max.bytes", Int)
         .default("1048576")
         .at_least(1)
         .low()
-        .accepted(reason::PEERS),
+        .ignored(reason::PEERS),
     broker("controller.quorum.fetch.timeout.ms", Int)
         .default("2000")
         .at_least(0)
         .high()
-        .accepted(reason::PEERS),
+        .ignored(reason::PEERS),
     broker("controller.quorum.request.timeout.ms", Int)
         .default("2000")
         .at_least(0)
-        .accepted(reason::PEERS),
+        .ignored(reason::PEERS),
     broker("controller.quorum.retry.backoff.ms", Int)
         .default("20")
         .at_least(0)
         .low()
-        .accepted(reason::PEERS),
+        .ignored(reason::PEERS),
     broker("controller.quorum.voters", List)
         .default("")
         .non_empty_list()
         .high()
         .used("Nodes that vote on the cluster metadata, as `id@host:port`."),
-    broker("controller.socket.timeout.ms", Int).default("30000").accepted(reason::PEERS),
-    broker("initial.broker.registration.timeout.ms", Int).default("60000").accepted(reason::START),
+    broker("controller.socket.timeout.ms", Int).default("30000").ignored(reason::PEERS),
+    broker("initial.broker.registration.timeout.ms", Int).default("60000").ignored(reason::STARTUP),
     broker("internal.metadata.delete.delay.millis", Long)
         .default("60000")
         .low()
         .internal()
-        .accepted(reason::METADATA_LOG),
+        .ignored(reason::METADATA_LOG),
     broker("internal.metadata.log.segment.bytes", Int)
         .low()
         .internal()
-        .accepted(reason::METADATA_LOG),
+        .ignored(reason::METADATA_LOG),
     broker("internal.metadata.max.batch.size.in.bytes", Int)
         .default("8388608")
         .low()
         .internal()
-        .accepted(reason::METADATA_LOG),
-    broker("metadata.log.dir", String).high().accepted(reason::METADATA_DIR),
+        .ignored(reason::METADATA_LOG),
+    broker("metadata.log.dir", String).high().ignored(reason::METADATA_DIR),
     broker("metadata.log.max.record.bytes.between.snapshots", Long)
         .default("20971520")
         .at_least(1)
         .high()
-        .accepted(reason::METADATA_LOG),
+        .ignored(reason::METADATA_LOG),
     broker("metadata.log.max.snapshot.interval.ms", Long)
         .default("3600000")
         .at_least(0)
         .high()
-        .accepted(reason::METADATA_LOG),
+        .ignored(reason::METADATA_LOG),
     broker("metadata.log.segment.bytes", Int)
         .default("1073741824")
         .at_least(8_388_608)
         .high()
-        .accepted(reason::METADATA_LOG),
+        .ignored(reason::METADATA_LOG),
     broker("metadata.log.segment.ms", Long)
         .default("604800000")
         .high()
-        .accepted(reason::METADATA_LOG),
+        .ignored(reason::METADATA_LOG),
     broker("metadata.max.idle.interval.ms", Int)
         .default("500")
         .at_least(0)
         .low()
-        .accepted(reason::METADATA_LOG),
+        .ignored(reason::METADATA_LOG),
     broker("metadata.max.retention.bytes", Long)
         .default("104857600")
         .high()
-        .accepted(reason::METADATA_LOG),
+        .ignored(reason::METADATA_LOG),
     broker("metadata.max.retention.ms", Long)
         .default("604800000")
         .high()
-        .accepted(reason::METADATA_LOG),
+        .ignored(reason::METADATA_LOG),
     broker("node.id", Int)
         .default("1")
         .at_least(0)
@@ -140,13 +139,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .high()
         .cluster_wide()
-        .accepted(reason::THREADS),
+        .ignored(reason::THREADS),
     broker("num.replica.fetchers", Int)
         .default("1")
         .at_least(1)
         .high()
         .cluster_wide()
-        .accepted(reason::THREADS),
+        .ignored(reason::THREADS),
     broker("process.roles", List)
         .default("broker,controller")
         .each_of(&["broker", "controller"])
@@ -156,15 +155,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("9223372036854775807")
         .at_least(0)
         .internal()
-        .accepted(reason::START),
+        .ignored(reason::STARTUP),
     broker("unstable.api.versions.enable", Boolean)
         .default("false")
         .high()
         .internal()
-        .accepted(reason::UNSTABLE),
+        .ignored(reason::UNSTABLE),
     broker("unstable.feature.versions.enable", Boolean)
         .default("false")
         .high()
         .internal()
-        .accepted(reason::UNSTABLE),
+        .ignored(reason::UNSTABLE),
 ];

@@ -1,11 +1,11 @@
-//! Keys of our own, under one prefix.
+//! Ottla-specific config keys, all under the prefix `ottla.`.
 //!
-//! What Kafka has a key for is never declared here a second time.
+//! A setting that Kafka already has a key for never gets a second key here.
 
 use crate::key::{ConfigKey, broker, topic};
 use crate::value::Kind::{Boolean, Int, List, Long, String};
 
-/// Words of [`crate::topic::Durability`].
+/// The config values of [`crate::topic::Durability`].
 const DURABILITY: &[&str] = &["fsync", "page-cache"];
 
 pub(super) const KEYS: &[ConfigKey] = &[

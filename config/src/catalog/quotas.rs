@@ -1,7 +1,6 @@
-//! Keys of quotas and metrics, by name.
+//! Broker config keys for quotas and metrics, sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, broker};
@@ -12,46 +11,46 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("11")
         .at_least(1)
         .low()
-        .accepted(reason::QUOTA_WINDOWS),
+        .ignored(reason::QUOTA_WINDOWS),
     broker("alter.log.dirs.replication.quota.window.size.seconds", Int)
         .default("1")
         .at_least(1)
         .low()
-        .accepted(reason::QUOTA_WINDOWS),
-    broker("client.quota.callback.class", Class).low().accepted(reason::JAVA_SECURITY),
+        .ignored(reason::QUOTA_WINDOWS),
+    broker("client.quota.callback.class", Class).low().ignored(reason::JAVA_SECURITY),
     broker("controller.quota.window.num", Int)
         .default("11")
         .at_least(1)
         .low()
-        .accepted(reason::MUTATION_WINDOWS),
+        .ignored(reason::MUTATION_WINDOWS),
     broker("controller.quota.window.size.seconds", Int)
         .default("1")
         .at_least(1)
         .low()
-        .accepted(reason::MUTATION_WINDOWS),
+        .ignored(reason::MUTATION_WINDOWS),
     broker("kafka.metrics.polling.interval.secs", Int)
         .default("10")
         .at_least(1)
         .low()
-        .accepted(reason::METRICS),
+        .ignored(reason::METRICS),
     broker("kafka.metrics.reporters", List)
         .default("")
         .distinct()
         .low()
-        .accepted(reason::JAVA_CLASSES),
+        .ignored(reason::JAVA_CLASSES),
     broker("metric.reporters", List)
         .default("org.apache.kafka.common.metrics.JmxReporter")
         .distinct()
         .low()
         .cluster_wide()
-        .accepted(reason::JAVA_CLASSES),
-    broker("metrics.num.samples", Int).default("2").at_least(1).low().accepted(reason::METRICS),
-    broker("metrics.recording.level", String).default("INFO").low().accepted(reason::METRICS),
+        .ignored(reason::JAVA_CLASSES),
+    broker("metrics.num.samples", Int).default("2").at_least(1).low().ignored(reason::METRICS),
+    broker("metrics.recording.level", String).default("INFO").low().ignored(reason::METRICS),
     broker("metrics.sample.window.ms", Long)
         .default("30000")
         .at_least(1)
         .low()
-        .accepted(reason::METRICS),
+        .ignored(reason::METRICS),
     broker("quota.window.num", Int)
         .default("11")
         .at_least(1)
@@ -66,15 +65,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("11")
         .at_least(1)
         .low()
-        .accepted(reason::QUOTA_WINDOWS),
+        .ignored(reason::QUOTA_WINDOWS),
     broker("replication.quota.window.size.seconds", Int)
         .default("1")
         .at_least(1)
         .low()
-        .accepted(reason::QUOTA_WINDOWS),
+        .ignored(reason::QUOTA_WINDOWS),
     broker("telemetry.max.bytes", Int)
         .default("1048576")
         .at_least(1)
         .low()
-        .accepted(reason::CLIENT_METRICS),
+        .ignored(reason::CLIENT_METRICS),
 ];

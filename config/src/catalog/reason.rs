@@ -1,7 +1,7 @@
-//! Why a key that Kafka knows has no effect here: one sentence for each kind of reason.
+//! The reasons why some Kafka config keys have no effect in Ottla.
 //!
-//! Owns: these sentences, and whether ignoring such a key affects security or data. Never: decides which key
-//! has which (the tables do).
+//! Each reason has a message, and states whether ignoring the key affects security or data. The key tables
+//! assign the reasons to keys.
 
 use crate::key::Reason;
 
@@ -17,7 +17,7 @@ pub(super) const CORDON: Reason = Reason::data(
     "single log directories cannot be cordoned; only `*`, set on a running broker, keeps new partitions \
      away.",
 );
-pub(super) const EXPRESSIONS: Reason = Reason::harmless(
+pub(super) const REGEX_REFRESH: Reason = Reason::harmless(
     "topics are matched with a group's regular expressions as soon as they change.",
 );
 pub(crate) const JAVA_CLASSES: Reason = Reason::harmless("Ottla runs no Java classes.");
@@ -63,7 +63,7 @@ pub(super) const SHARE_CODEC: Reason =
     Reason::harmless("the state of share groups is stored uncompressed.");
 pub(super) const SHARE_SNAPSHOTS: Reason =
     Reason::harmless("the state of all partitions is written again before old records go.");
-pub(super) const START: Reason = Reason::harmless(
+pub(super) const STARTUP: Reason = Reason::harmless(
     "listeners for clients accept once the broker is ready, which has no deadline.",
 );
 pub(super) const THREADS: Reason = Reason::harmless("the work is spread over all cores by itself.");

@@ -1,7 +1,6 @@
-//! Keys of replication and the life of topics in the cluster, by name.
+//! Broker config keys for replication and for topic creation and deletion, sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, broker};
@@ -34,21 +33,21 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("replica.fetch.backoff.ms", Int)
         .default("1000")
         .at_least(0)
-        .accepted(reason::PEERS),
+        .ignored(reason::PEERS),
     broker("replica.fetch.max.bytes", Int)
         .default("1048576")
         .at_least(0)
-        .accepted(reason::PEERS),
-    broker("replica.fetch.min.bytes", Int).default("1").high().accepted(reason::PEERS),
+        .ignored(reason::PEERS),
+    broker("replica.fetch.min.bytes", Int).default("1").high().ignored(reason::PEERS),
     broker("replica.fetch.response.max.bytes", Int)
         .default("10485760")
         .at_least(0)
-        .accepted(reason::PEERS),
-    broker("replica.fetch.wait.max.ms", Int).default("500").high().accepted(reason::PEERS),
+        .ignored(reason::PEERS),
+    broker("replica.fetch.wait.max.ms", Int).default("500").high().ignored(reason::PEERS),
     broker("replica.high.watermark.checkpoint.interval.ms", Long)
         .default("5000")
         .high()
-        .accepted(reason::PEERS),
+        .ignored(reason::PEERS),
     broker("replica.lag.time.max.ms", Long)
         .default("30000")
         .high()
@@ -61,16 +60,16 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("replica.socket.receive.buffer.bytes", Int)
         .default("65536")
         .high()
-        .accepted(reason::PEERS),
-    broker("replica.socket.timeout.ms", Int).default("30000").high().accepted(reason::PEERS),
+        .ignored(reason::PEERS),
+    broker("replica.socket.timeout.ms", Int).default("30000").high().ignored(reason::PEERS),
     broker("unclean.leader.election.enable", Boolean)
         .default("false")
         .high()
         .cluster_wide()
-        .accepted(reason::UNCLEAN_ELECTION),
+        .ignored(reason::UNCLEAN_ELECTION),
     broker("unclean.leader.election.interval.ms", Long)
         .default("300000")
         .at_least(1)
         .internal()
-        .accepted(reason::UNCLEAN_ELECTION),
+        .ignored(reason::UNCLEAN_ELECTION),
 ];

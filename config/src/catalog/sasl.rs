@@ -1,14 +1,13 @@
-//! Keys of SASL, by name.
+//! Broker config keys for SASL authentication, sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, broker};
 use crate::value::Kind::{Boolean, Class, Double, Int, List, Long, Password, Short, String};
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    broker("sasl.client.callback.handler.class", Class).accepted(reason::LOGIN),
+    broker("sasl.client.callback.handler.class", Class).ignored(reason::LOGIN),
     broker("sasl.enabled.mechanisms", List)
         .default("GSSAPI")
         .distinct()
@@ -18,50 +17,50 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("sasl.kerberos.kinit.cmd", String)
         .default("/usr/bin/kinit")
         .per_broker()
-        .accepted(reason::KERBEROS),
+        .ignored(reason::KERBEROS),
     broker("sasl.kerberos.min.time.before.relogin", Long)
         .default("60000")
         .per_broker()
-        .accepted(reason::KERBEROS),
+        .ignored(reason::KERBEROS),
     broker("sasl.kerberos.principal.to.local.rules", List)
         .default("DEFAULT")
         .distinct()
         .per_broker()
-        .accepted(reason::KERBEROS),
-    broker("sasl.kerberos.service.name", String).per_broker().accepted(reason::KERBEROS),
+        .ignored(reason::KERBEROS),
+    broker("sasl.kerberos.service.name", String).per_broker().ignored(reason::KERBEROS),
     broker("sasl.kerberos.ticket.renew.jitter", Double)
         .default("0.05")
         .per_broker()
-        .accepted(reason::KERBEROS),
+        .ignored(reason::KERBEROS),
     broker("sasl.kerberos.ticket.renew.window.factor", Double)
         .default("0.8")
         .per_broker()
-        .accepted(reason::KERBEROS),
-    broker("sasl.login.callback.handler.class", Class).accepted(reason::LOGIN),
-    broker("sasl.login.class", Class).accepted(reason::LOGIN),
-    broker("sasl.login.connect.timeout.ms", Int).low().accepted(reason::LOGIN),
-    broker("sasl.login.read.timeout.ms", Int).low().accepted(reason::LOGIN),
+        .ignored(reason::KERBEROS),
+    broker("sasl.login.callback.handler.class", Class).ignored(reason::LOGIN),
+    broker("sasl.login.class", Class).ignored(reason::LOGIN),
+    broker("sasl.login.connect.timeout.ms", Int).low().ignored(reason::LOGIN),
+    broker("sasl.login.read.timeout.ms", Int).low().ignored(reason::LOGIN),
     broker("sasl.login.refresh.buffer.seconds", Short)
         .default("300")
         .per_broker()
-        .accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
     broker("sasl.login.refresh.min.period.seconds", Short)
         .default("60")
         .per_broker()
-        .accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
     broker("sasl.login.refresh.window.factor", Double)
         .default("0.8")
         .per_broker()
-        .accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
     broker("sasl.login.refresh.window.jitter", Double)
         .default("0.05")
         .per_broker()
-        .accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
     broker("sasl.login.retry.backoff.max.ms", Long)
         .default("10000")
         .low()
-        .accepted(reason::LOGIN),
-    broker("sasl.login.retry.backoff.ms", Long).default("100").low().accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
+    broker("sasl.login.retry.backoff.ms", Long).default("100").low().ignored(reason::LOGIN),
     broker("sasl.mechanism.controller.protocol", String)
         .default("GSSAPI")
         .high()
@@ -69,7 +68,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("sasl.mechanism.inter.broker.protocol", String)
         .default("GSSAPI")
         .per_broker()
-        .accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
     broker("sasl.oauthbearer.allow.unverified.audience", Boolean)
         .default("false")
         .used("Whether tokens are taken that were made for others. Otherwise `sasl.oauthbearer.expected.audience` names who is meant."),
@@ -79,31 +78,31 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("sasl.oauthbearer.assertion.algorithm", String)
         .default("RS256")
         .one_of_ignore_case(&["ES256", "RS256"])
-        .accepted(reason::LOGIN),
-    broker("sasl.oauthbearer.assertion.claim.aud", String).accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
+    broker("sasl.oauthbearer.assertion.claim.aud", String).ignored(reason::LOGIN),
     broker("sasl.oauthbearer.assertion.claim.exp.seconds", Int)
         .default("300")
         .between(0, 86_400)
         .low()
-        .accepted(reason::LOGIN),
-    broker("sasl.oauthbearer.assertion.claim.iss", String).accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
+    broker("sasl.oauthbearer.assertion.claim.iss", String).ignored(reason::LOGIN),
     broker("sasl.oauthbearer.assertion.claim.jti.include", Boolean)
         .default("false")
-        .accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
     broker("sasl.oauthbearer.assertion.claim.nbf.seconds", Int)
         .default("60")
         .between(0, 3_600)
         .low()
-        .accepted(reason::LOGIN),
-    broker("sasl.oauthbearer.assertion.claim.sub", String).accepted(reason::LOGIN),
-    broker("sasl.oauthbearer.assertion.file", String).accepted(reason::LOGIN),
-    broker("sasl.oauthbearer.assertion.private.key.file", String).accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
+    broker("sasl.oauthbearer.assertion.claim.sub", String).ignored(reason::LOGIN),
+    broker("sasl.oauthbearer.assertion.file", String).ignored(reason::LOGIN),
+    broker("sasl.oauthbearer.assertion.private.key.file", String).ignored(reason::LOGIN),
     broker("sasl.oauthbearer.assertion.private.key.passphrase", Password)
-        .accepted(reason::LOGIN),
-    broker("sasl.oauthbearer.assertion.template.file", String).accepted(reason::LOGIN),
-    broker("sasl.oauthbearer.client.credentials.client.id", String).accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
+    broker("sasl.oauthbearer.assertion.template.file", String).ignored(reason::LOGIN),
+    broker("sasl.oauthbearer.client.credentials.client.id", String).ignored(reason::LOGIN),
     broker("sasl.oauthbearer.client.credentials.client.secret", Password)
-        .accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
     broker("sasl.oauthbearer.clock.skew.seconds", Int)
         .default("30")
         .low()
@@ -129,20 +128,20 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("sasl.oauthbearer.jwks.endpoint.url", String).used("The keys that sign tokens: `https://…` or `http://…`, or `file:///PATH`, read again when the file changes; without them no token is taken."),
     broker("sasl.oauthbearer.jwt.retriever.class", Class)
         .default("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever")
-        .accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
     broker("sasl.oauthbearer.jwt.validator.class", Class)
         .default("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator")
-        .accepted(reason::JWT_VALIDATOR),
-    broker("sasl.oauthbearer.scope", String).accepted(reason::LOGIN),
+        .ignored(reason::JWT_VALIDATOR),
+    broker("sasl.oauthbearer.scope", String).ignored(reason::LOGIN),
     broker("sasl.oauthbearer.scope.claim.name", String)
         .default("scope")
         .low()
-        .accepted(reason::LOGIN),
+        .ignored(reason::LOGIN),
     broker("sasl.oauthbearer.sub.claim.name", String)
         .default("sub")
         .low()
         .used("The claim of a token that is the user's name."),
-    broker("sasl.oauthbearer.token.endpoint.url", String).accepted(reason::LOGIN),
-    broker("sasl.server.callback.handler.class", Class).accepted(reason::SERVER_CALLBACK),
+    broker("sasl.oauthbearer.token.endpoint.url", String).ignored(reason::LOGIN),
+    broker("sasl.server.callback.handler.class", Class).ignored(reason::SERVER_CALLBACK),
     broker("sasl.server.max.receive.size", Int).default("524288").used("Longest message of a client that is not authenticated yet."),
 ];

@@ -1,7 +1,6 @@
-//! Keys of TLS, authorisation, tokens and policies, by name.
+//! Broker config keys for TLS, authorization, delegation tokens and policies, sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, broker};
@@ -9,7 +8,7 @@ use crate::value::Kind::{Boolean, Class, Int, List, Long, Password, String, Unkn
 
 pub(super) const KEYS: &[ConfigKey] = &[
     broker("allow.everyone.if.no.acl.found", Unknown).used("Whether everybody may do everything with a resource that has no ACL."),
-    broker("alter.config.policy.class.name", Class).low().accepted(reason::JAVA_SECURITY),
+    broker("alter.config.policy.class.name", Class).low().ignored(reason::JAVA_SECURITY),
     broker("authorizer.class.name", String).default("").non_null().low().used("Who decides about rights: `org.apache.kafka.metadata.authorizer.StandardAuthorizer`, which is built in, or nobody."),
     broker("config.providers", List)
         .default("")
@@ -23,7 +22,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .low()
         .used("How long somebody waits for the answer who could not be authenticated."),
     broker("connections.max.reauth.ms", Long).default("0").used("After this long a client of SASL has to authenticate again; 0 is never."),
-    broker("create.topic.policy.class.name", Class).low().accepted(reason::JAVA_SECURITY),
+    broker("create.topic.policy.class.name", Class).low().ignored(reason::JAVA_SECURITY),
     broker("delegation.token.expiry.check.interval.ms", Long)
         .default("3600000")
         .at_least(1)
@@ -41,10 +40,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("principal.builder.class", Class)
         .default("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder")
         .per_broker()
-        .accepted(reason::JAVA_SECURITY),
-    broker("security.providers", String).low().accepted(reason::JAVA_SECURITY),
-    broker("ssl.allow.dn.changes", Boolean).default("false").low().accepted(reason::CERTIFICATE_CHANGES),
-    broker("ssl.allow.san.changes", Boolean).default("false").low().accepted(reason::CERTIFICATE_CHANGES),
+        .ignored(reason::JAVA_SECURITY),
+    broker("security.providers", String).low().ignored(reason::JAVA_SECURITY),
+    broker("ssl.allow.dn.changes", Boolean).default("false").low().ignored(reason::CERTIFICATE_CHANGES),
+    broker("ssl.allow.san.changes", Boolean).default("false").low().ignored(reason::CERTIFICATE_CHANGES),
     broker("ssl.cipher.suites", List).default("").distinct().per_broker().used("Cipher suites of TLS by Java's names; empty is all that are served."),
     broker("ssl.client.auth", String)
         .default("none")
@@ -61,22 +60,22 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .low()
         .per_broker()
         .used("Whether the certificate of another broker has to be for its host; empty asks for no name."),
-    broker("ssl.engine.factory.class", Class).low().per_broker().accepted(reason::TLS),
+    broker("ssl.engine.factory.class", Class).low().per_broker().ignored(reason::TLS),
     broker("ssl.key.password", Password).per_broker().used("Password of the key, where it is not that of its store."),
     broker("ssl.keymanager.algorithm", String)
         .default("SunX509")
         .per_broker()
-        .accepted(reason::TLS),
+        .ignored(reason::TLS),
     broker("ssl.keystore.certificate.chain", Password).per_broker().used("The broker's certificate with those that signed it, as PEM, for `ssl.keystore.type=PEM`."),
     broker("ssl.keystore.key", Password).per_broker().used("The key of `ssl.keystore.certificate.chain`, as PEM."),
     broker("ssl.keystore.location", String).per_broker().used("File with the broker's key and certificates; it is read again when it changes."),
     broker("ssl.keystore.password", Password).per_broker().used("Password of the key store."),
     broker("ssl.keystore.type", String).default("JKS").per_broker().used("JKS, PKCS12 or PEM; the first two are taken for each other, as in Java."),
     broker("ssl.principal.mapping.rules", String).default("DEFAULT").low().used("From the name in a client's certificate to the name of a user."),
-    broker("ssl.protocol", String).default("TLSv1.3").per_broker().accepted(reason::TLS),
-    broker("ssl.provider", String).per_broker().accepted(reason::TLS),
-    broker("ssl.secure.random.implementation", String).low().per_broker().accepted(reason::TLS),
-    broker("ssl.trustmanager.algorithm", String).default("PKIX").per_broker().accepted(reason::TLS),
+    broker("ssl.protocol", String).default("TLSv1.3").per_broker().ignored(reason::TLS),
+    broker("ssl.provider", String).per_broker().ignored(reason::TLS),
+    broker("ssl.secure.random.implementation", String).low().per_broker().ignored(reason::TLS),
+    broker("ssl.trustmanager.algorithm", String).default("PKIX").per_broker().ignored(reason::TLS),
     broker("ssl.truststore.certificates", Password).per_broker().used("Certificates that are trusted, as PEM, for `ssl.truststore.type=PEM`."),
     broker("ssl.truststore.location", String).per_broker().used("File with the certificates that are trusted; it is read again when it changes."),
     broker("ssl.truststore.password", Password).per_broker().used("Password of the trust store."),

@@ -1,7 +1,6 @@
-//! Keys of share groups, by name.
+//! Broker config keys for share groups, sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, broker};
@@ -27,11 +26,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("true")
         .internal()
         .cluster_wide()
-        .accepted(reason::THREADS),
+        .ignored(reason::THREADS),
     broker("group.share.assignors", List)
         .default("simple")
         .distinct()
-        .accepted(reason::SHARE_ASSIGNOR),
+        .ignored(reason::SHARE_ASSIGNOR),
     broker("group.share.delivery.count.limit", Int)
         .default("5")
         .between(2, 10)
@@ -39,7 +38,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("group.share.dlq.manager.class.name", String)
         .default("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager")
         .internal()
-        .accepted(reason::JAVA_STORAGE),
+        .ignored(reason::JAVA_STORAGE),
     broker("group.share.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
@@ -113,7 +112,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("group.share.persister.class.name", String)
         .default("org.apache.kafka.server.share.persister.DefaultStatePersister")
         .internal()
-        .accepted(reason::JAVA_STORAGE),
+        .ignored(reason::JAVA_STORAGE),
     broker("group.share.record.lock.duration.ms", Int)
         .default("30000")
         .between(1_000, 3_600_000)
@@ -125,23 +124,23 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("share.coordinator.append.linger.ms", Int)
         .default("-1")
         .at_least(-1)
-        .accepted(reason::COORDINATOR_BATCHING),
+        .ignored(reason::COORDINATOR_BATCHING),
     broker("share.coordinator.cached.buffer.max.bytes", Int)
         .default("1048588")
         .at_least(524_288)
         .cluster_wide()
-        .accepted(reason::COORDINATOR_BATCHING),
+        .ignored(reason::COORDINATOR_BATCHING),
     broker("share.coordinator.cold.partition.snapshot.interval.ms", Int)
         .default("300000")
         .at_least(1)
         .low()
         .internal()
-        .accepted(reason::SHARE_SNAPSHOTS),
+        .ignored(reason::SHARE_SNAPSHOTS),
     broker("share.coordinator.load.buffer.size", Int)
         .default("5242880")
         .at_least(1)
         .high()
-        .accepted(reason::COORDINATOR_BATCHING),
+        .ignored(reason::COORDINATOR_BATCHING),
     broker("share.coordinator.snapshot.update.records.per.snapshot", Int)
         .default("500")
         .between(0, 500)
@@ -149,7 +148,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("share.coordinator.state.topic.compression.codec", Int)
         .default("0")
         .high()
-        .accepted(reason::SHARE_CODEC),
+        .ignored(reason::SHARE_CODEC),
     broker("share.coordinator.state.topic.min.isr", Short)
         .default("2")
         .at_least(1)
@@ -179,7 +178,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .high()
         .used("Segment size of `__share_group_state`."),
-    broker("share.coordinator.threads", Int).default("1").at_least(1).accepted(reason::THREADS),
+    broker("share.coordinator.threads", Int).default("1").at_least(1).ignored(reason::THREADS),
     broker("share.coordinator.write.timeout.ms", Int)
         .default("5000")
         .at_least(1)
@@ -187,5 +186,5 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .used("How long the state of a share group may take to be committed."),
     broker("share.fetch.purgatory.purge.interval.requests", Int)
         .default("1000")
-        .accepted(reason::PURGATORY),
+        .ignored(reason::PURGATORY),
 ];

@@ -1,7 +1,6 @@
-//! Keys of streams groups, by name.
+//! Broker config keys for streams groups, sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, broker};
@@ -22,7 +21,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("true")
         .internal()
         .cluster_wide()
-        .accepted(reason::THREADS),
+        .ignored(reason::THREADS),
     broker("group.streams.assignors", List)
         .default("sticky")
         .distinct()
@@ -59,7 +58,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("20")
         .at_least(0)
         .internal()
-        .accepted(reason::WARMUP),
+        .ignored(reason::WARMUP),
     broker("group.streams.min.assignment.interval.ms", Int)
         .default("0")
         .at_least(0)
@@ -85,7 +84,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("2")
         .at_least(0)
         .internal()
-        .accepted(reason::WARMUP),
+        .ignored(reason::WARMUP),
     broker("group.streams.rack.aware.assignment.tags", List).default("").distinct().low().used(
         "Client tags that members of streams groups have to have; those without are told so.",
     ),
@@ -99,5 +98,5 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .internal()
         .used("How often members tell how far they have copied the state of tasks."),
     broker("group.streams.topology.description.plugin.class", Class)
-        .accepted(reason::TOPOLOGY_PLUGIN),
+        .ignored(reason::TOPOLOGY_PLUGIN),
 ];

@@ -1,10 +1,11 @@
-//! Which names stand for the same thing, and where a topic or group key takes its default from.
+//! Config synonyms, and the broker keys that supply the defaults of topic and group keys.
 //!
-//! Owns: the chains of Kafka's `ServerTopicConfigSynonyms`, `GroupConfig` and
-//! `DynamicBrokerConfig.brokerConfigSynonyms`. Never: resolves values.
-//! Invariant: the first name of a chain wins when several are set.
+//! Mirrors Kafka's `ServerTopicConfigSynonyms`, `GroupConfig` and `DynamicBrokerConfig.brokerConfigSynonyms`.
+//! It maps names only and resolves no values.
+//!
+//! Invariant: if several names of a chain are set, the first takes precedence.
 
-/// Broker keys that mean the same in other units, the winner first.
+/// Broker keys for the same setting in different units, in order of precedence.
 const CHAINS: &[&[&str]] = &[
     &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
     &["log.roll.ms", "log.roll.hours"],
@@ -12,7 +13,7 @@ const CHAINS: &[&[&str]] = &[
     &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"],
 ];
 
-/// Topic keys and the broker keys behind them, where the names differ.
+/// Topic keys whose default comes from a broker key with a different name.
 const TOPIC_DEFAULTS: &[(&str, &str)] = &[
     ("cleanup.policy", "log.cleanup.policy"),
     ("delete.retention.ms", "log.cleaner.delete.retention.ms"),
@@ -53,7 +54,7 @@ const TOPIC_DEFAULTS_SAME_NAME: &[&str] = &[
     "unclean.leader.election.enable",
 ];
 
-/// All names that mean the same as this broker key, the one that wins first.
+/// This broker key and its synonyms, in order of precedence.
 pub fn synonyms(name: &str) -> Vec<&str> {
     let chain = CHAINS.iter().find(|chain| chain.contains(&name));
     chain.map_or_else(|| vec![name], |chain| chain.to_vec())
@@ -67,8 +68,8 @@ pub fn broker_default_of_topic_key(name: &str) -> Option<&'static str> {
         .or_else(|| TOPIC_DEFAULTS_SAME_NAME.iter().copied().find(|same| *same == name))
 }
 
-/// The broker key that gives a group key its default; Kafka puts `group.` before the name. Of a list the
-/// first one is the default.
+/// The broker key that supplies a group key's default; Kafka prefixes the name with `group.`. If only the
+/// broker key is a list, its first item is the default.
 pub fn broker_default_of_group_key(name: &str) -> String {
     match name {
         "streams.assignor.name" => "group.streams.assignors".to_owned(),

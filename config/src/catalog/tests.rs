@@ -1,16 +1,16 @@
-//! The catalog against an extract of what a real Kafka 4.4 answers (`kafka-4.4.tsv`).
+//! Compares the catalog with responses recorded from a real Kafka 4.4 broker (`kafka-4.4.tsv`).
 
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::key::{Check, Effect, Importance, Visibility};
+use crate::key::{Effect, Importance, Validator, Visibility};
 use crate::value::Kind;
 
-/// Keys whose default is ours on purpose.
-const OWN_DEFAULTS: &[&str] = &["log.dir", "node.id", "process.roles"];
+/// Keys whose default deliberately differs from Kafka's.
+const OTTLA_DEFAULTS: &[&str] = &["log.dir", "node.id", "process.roles"];
 
-/// One line of the extract; `None` is null.
-struct Fact {
+/// One line of `kafka-4.4.tsv`; `None` is null.
+struct KafkaKey {
     scope: Scope,
     name: String,
     kind: Option<String>,
@@ -21,11 +21,11 @@ struct Fact {
     update: Option<String>,
 }
 
-fn facts() -> Vec<Fact> {
-    include_str!("kafka-4.4.tsv").lines().map(fact).collect()
+fn kafka_keys() -> Vec<KafkaKey> {
+    include_str!("kafka-4.4.tsv").lines().map(parse_line).collect()
 }
 
-fn fact(line: &str) -> Fact {
+fn parse_line(line: &str) -> KafkaKey {
     let mut columns = line.split('\t').map(|text| (text != "\\N").then(|| text.to_owned()));
     let mut next = || columns.next().unwrap();
     let scope = match next().unwrap().as_str() {
@@ -34,7 +34,7 @@ fn fact(line: &str) -> Fact {
         "group" => Scope::Group,
         _ => Scope::ClientMetrics,
     };
-    Fact {
+    KafkaKey {
         scope,
         name: next().unwrap(),
         kind: next(),
@@ -50,13 +50,13 @@ fn fact(line: &str) -> Fact {
 }
 
 #[test]
-fn names_are_kafkas_and_ours() {
+fn key_names_are_kafkas_plus_ottlas() {
     for scope in [Scope::Broker, Scope::Topic, Scope::Group, Scope::ClientMetrics] {
         let kafka: BTreeSet<String> =
-            facts().into_iter().filter(|f| f.scope == scope).map(|f| f.name).collect();
+            kafka_keys().into_iter().filter(|f| f.scope == scope).map(|f| f.name).collect();
         let here: BTreeSet<String> = keys(scope)
             .map(|key| key.name.to_owned())
-            .filter(|name| !name.starts_with(OTTLA_PREFIX) && own_group_default(name).is_none())
+            .filter(|name| !name.starts_with(OTTLA_PREFIX) && ottla_group_default(name).is_none())
             .collect();
         assert_eq!(here, kafka, "{scope:?}");
     }
@@ -77,47 +77,52 @@ fn each_key_is_declared_once_and_sorted() {
 }
 
 #[test]
-fn facts_are_kafkas() {
-    for fact in facts() {
-        let key = lookup(fact.scope, &fact.name).unwrap();
-        let kind = fact.kind.as_deref().unwrap_or("UNKNOWN");
-        assert_eq!(key.kind.name(), kind, "{}", fact.name);
-        if !OWN_DEFAULTS.contains(&key.name) {
-            assert_eq!(key.default, fact.default.as_deref(), "{}", fact.name);
+fn key_definitions_match_kafka() {
+    for kafka_key in kafka_keys() {
+        let key = lookup(kafka_key.scope, &kafka_key.name).unwrap();
+        let kind = kafka_key.kind.as_deref().unwrap_or("UNKNOWN");
+        assert_eq!(key.kind.name(), kind, "{}", kafka_key.name);
+        if !OTTLA_DEFAULTS.contains(&key.name) {
+            assert_eq!(key.default, kafka_key.default.as_deref(), "{}", kafka_key.name);
         }
-        assert_eq!(key.visibility, fact.visibility, "{}", fact.name);
-        if let Some(update) = fact.update {
-            assert_eq!(key.update.name(), update, "{}", fact.name);
+        assert_eq!(key.visibility, kafka_key.visibility, "{}", kafka_key.name);
+        if let Some(update) = kafka_key.update {
+            assert_eq!(key.update.name(), update, "{}", kafka_key.name);
         }
-        if let Some(importance) = fact.importance {
+        if let Some(importance) = kafka_key.importance {
             let here = match key.importance {
                 Importance::High => "HIGH",
                 Importance::Medium => "MEDIUM",
                 Importance::Low => "LOW",
             };
-            assert_eq!(here, importance, "{}", fact.name);
+            assert_eq!(here, importance, "{}", kafka_key.name);
         }
-        assert_eq!(valid_text(key.check), fact.valid.unwrap_or_default(), "{}", fact.name);
+        assert_eq!(
+            valid_values_text(key.check),
+            kafka_key.valid.unwrap_or_default(),
+            "{}",
+            kafka_key.name
+        );
     }
 }
 
-/// Kafka's text of the same rule, where it has one.
-fn valid_text(check: Check) -> String {
+/// Kafka's "valid values" text for the same rule, if it has one.
+fn valid_values_text(check: Validator) -> String {
     match check {
-        Check::Any | Check::Distinct => String::new(),
-        Check::AtLeast(minimum) => format!("[{minimum},...]"),
-        Check::Between(minimum, maximum) => format!("[{minimum},...,{maximum}]"),
-        Check::UpToHalf => "[0,...,0.5]".to_owned(),
-        Check::GzipLevel => "[1,...,9] or -1".to_owned(),
-        Check::OneOf(words) | Check::EachOf(words) => format!("[{}]", words.join(", ")),
-        Check::OneOfIgnoreCase(words) => format!("(case insensitive) [{}]", words.join(", ")),
-        Check::NonEmpty => "non-empty string".to_owned(),
-        Check::NonNull => "non-null string".to_owned(),
-        Check::NonEmptyList => "non-empty list".to_owned(),
-        Check::ThrottledReplicas => {
+        Validator::Any | Validator::Distinct => String::new(),
+        Validator::AtLeast(minimum) => format!("[{minimum},...]"),
+        Validator::Between(minimum, maximum) => format!("[{minimum},...,{maximum}]"),
+        Validator::UpToHalf => "[0,...,0.5]".to_owned(),
+        Validator::GzipLevel => "[1,...,9] or -1".to_owned(),
+        Validator::OneOf(words) | Validator::EachOf(words) => format!("[{}]", words.join(", ")),
+        Validator::OneOfIgnoreCase(words) => format!("(case insensitive) [{}]", words.join(", ")),
+        Validator::NonEmpty => "non-empty string".to_owned(),
+        Validator::NonNull => "non-null string".to_owned(),
+        Validator::NonEmptyList => "non-empty list".to_owned(),
+        Validator::ThrottledReplicas => {
             "[partitionId]:[brokerId],[partitionId]:[brokerId],...".to_owned()
         }
-        Check::OffsetReset => "[latest, earliest, by_duration:PnDTnHnMn.nS]".to_owned(),
+        Validator::OffsetReset => "[latest, earliest, by_duration:PnDTnHnMn.nS]".to_owned(),
     }
 }
 
@@ -136,18 +141,18 @@ fn defaults_pass_their_own_checks() {
 }
 
 #[test]
-fn every_key_has_a_sentence() {
+fn every_key_is_documented() {
     for key in areas().flat_map(|(_, keys)| keys) {
         let doc = key.documentation();
         assert!(doc.ends_with('.') && doc.len() > 10 && !doc.contains("  "), "{}: {doc}", key.name);
-        if let Effect::Accepted { reason } = key.effect {
+        if let Effect::Ignored { reason } = key.effect {
             assert!(doc.ends_with(reason.text));
         }
     }
 }
 
 #[test]
-fn topic_and_group_keys_stand_on_broker_keys_of_the_same_type() {
+fn topic_and_group_keys_default_to_broker_keys_of_the_same_type() {
     let pairs = keys(Scope::Topic)
         .filter_map(|key| Some((key, broker_default_of_topic_key(key.name)?.to_owned())))
         .chain(keys(Scope::Group).map(|key| (key, broker_default_of_group_key(key.name))));

@@ -1,7 +1,6 @@
-//! Keys of topics, by name.
+//! Topic config keys, sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, topic};
@@ -107,7 +106,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("1")
         .at_least(1)
         .used("Replicas that must hold a write with acks=all before it is acknowledged."),
-    topic("preallocate", Boolean).default("false").accepted(reason::PREALLOCATE),
+    topic("preallocate", Boolean).default("false").ignored(reason::PREALLOCATE),
     topic("remote.copy.lag.bytes", Long).default("-1").at_least(-1).used(
         "A closed segment is copied once so many bytes follow it; 0 is at once, -1 as \
              `local.retention.bytes`.",
@@ -152,5 +151,5 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .used("Longest record time that one segment spans."),
     topic("unclean.leader.election.enable", Boolean)
         .default("false")
-        .accepted(reason::UNCLEAN_ELECTION),
+        .ignored(reason::UNCLEAN_ELECTION),
 ];

@@ -1,7 +1,6 @@
-//! Keys of transactions and idempotent producers, by name.
+//! Broker config keys for transactions and idempotent producers, sorted by name.
 //!
-//! Facts (names, types, defaults, bounds, update modes) are Apache Kafka 4.4's; the sentences are
-//! ours.
+//! Names, types, defaults, bounds and update modes follow Apache Kafka 4.4; the descriptions are Ottla's.
 
 use crate::catalog::reason;
 use crate::key::{ConfigKey, broker};
@@ -57,7 +56,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("5242880")
         .at_least(1)
         .high()
-        .accepted(reason::COORDINATOR_BATCHING),
+        .ignored(reason::COORDINATOR_BATCHING),
     broker("transaction.state.log.min.isr", Int)
         .default("2")
         .at_least(1)
@@ -80,7 +79,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("transaction.two.phase.commit.enable", Boolean)
         .default("false")
         .low()
-        .accepted(reason::TWO_PHASE_COMMIT),
+        .ignored(reason::TWO_PHASE_COMMIT),
     broker("transactional.id.expiration.ms", Int)
         .default("604800000")
         .at_least(1)

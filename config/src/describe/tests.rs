@@ -1,9 +1,9 @@
-//! Describe against what a real Kafka 4.4 answered in the kit's suite profile
-//! (`catalog/kafka-4.4.tsv`).
+//! Compares DescribeConfigs entries with responses recorded from a real Kafka 4.4 broker that ran the test
+//! kit's suite profile (`catalog/kafka-4.4.tsv`).
 
 use super::*;
 
-/// What the profile set in its file.
+/// The static configuration of the recorded broker.
 const PROFILE: &[(&str, &str)] = &[
     ("advertised.listeners", "PLAINTEXT://127.0.0.1:9092"),
     ("allow.everyone.if.no.acl.found", "true"),
@@ -34,8 +34,8 @@ const PROFILE: &[(&str, &str)] = &[
     ("transaction.state.log.replication.factor", "1"),
 ];
 
-/// Keys with a default of our own: Kafka's synonyms end before it.
-const OWN_DEFAULTS: &[&str] = &["log.dir", "node.id", "process.roles"];
+/// Keys with an Ottla-specific default, which Kafka's synonyms do not include.
+const OTTLA_DEFAULTS: &[&str] = &["log.dir", "node.id", "process.roles"];
 
 fn values(pairs: &[(&str, &str)]) -> Values {
     pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect()
@@ -47,7 +47,7 @@ fn profile() -> ConfigLayers {
     layers
 }
 
-/// An entry as the extract writes it: source, value, sensitivity, mode, synonyms.
+/// Formats an entry like the TSV file: source, value, sensitivity, mode, synonyms.
 fn line(entry: &DescribedConfig) -> String {
     let null = || "\\N".to_owned();
     let synonyms: Vec<String> = entry
@@ -68,13 +68,13 @@ fn line(entry: &DescribedConfig) -> String {
     .join("\t")
 }
 
-/// Compares with the extract's lines of one scope; returns how many were compared.
+/// Compares the entries with the TSV lines of one scope, and returns the number compared.
 fn compare(scope: &str, entries: &[DescribedConfig]) -> usize {
     let mut compared = 0;
     for fact in include_str!("../catalog/kafka-4.4.tsv").lines() {
         let columns: Vec<&str> = fact.split('\t').collect();
         let name = columns[1];
-        if columns[0] != scope || OWN_DEFAULTS.contains(&name) {
+        if columns[0] != scope || OTTLA_DEFAULTS.contains(&name) {
             continue;
         }
         let here = entries.iter().find(|entry| entry.name == name).map(line);

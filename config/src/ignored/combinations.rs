@@ -1,13 +1,14 @@
-//! Security and data settings that Ottla supports, but that the other settings leave without effect.
+//! Warns about supported security and data settings that have no effect in combination with the other
+//! settings.
 //!
-//! Owns: these rules and their messages. Never: reads a secret; a secret counts as set or not set.
+//! The rules never read a secret's value; they only check whether it is set.
 
 use super::Warning;
 use crate::catalog;
 use crate::key::{ConfigKey, Impact, Scope};
 use crate::layers::Values;
 use crate::listener::{Listener, ListenerRole, Listeners, SecurityProtocol};
-use crate::typed::Typed;
+use crate::typed::TypedValues;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const JAAS: &str = "sasl.jaas.config";
@@ -35,12 +36,13 @@ pub(super) fn warnings(values: &Values) -> Vec<Warning> {
             warn(name, Impact::Data, format!("nothing is uploaded without {TIERING}=true."));
         }
     }
-    // Invalid listeners are refused elsewhere.
-    let Ok(listeners) = Listeners::from_typed(Typed::new(Scope::Broker, values)) else {
+    // Invalid listeners are rejected elsewhere.
+    let Ok(listeners) = Listeners::from_typed(TypedValues::new(Scope::Broker, values)) else {
         return found;
     };
-    let has_ssl = listeners.listeners.iter().any(|of| of.protocol == SecurityProtocol::Ssl);
-    if matches!(text(CLIENT_AUTH), "required" | "requested") && !has_ssl {
+    let has_ssl_listener =
+        listeners.listeners.iter().any(|of| of.protocol == SecurityProtocol::Ssl);
+    if matches!(text(CLIENT_AUTH), "required" | "requested") && !has_ssl_listener {
         let reason = format!(
             "it applies to SSL listeners, and there is none; for a SASL_SSL listener write \
              listener.name.LISTENER.{CLIENT_AUTH}."
@@ -67,10 +69,10 @@ pub(super) fn warnings(values: &Values) -> Vec<Warning> {
 /// The warning for a key that is set as a dynamic config. Listeners for clients apply dynamic TLS and SASL
 /// settings, but a cluster's controller listener and the HTTP port read theirs before the metadata.
 #[must_use]
-pub fn of_dynamic(name: &str, values: &Values) -> Option<Warning> {
+pub fn warning_for_dynamic(name: &str, values: &Values) -> Option<Warning> {
     let key = catalog::listener_override(name)?;
     let (written, _) = name.strip_prefix("listener.name.")?.split_once('.')?;
-    let listeners = Listeners::from_typed(Typed::new(Scope::Broker, values)).ok()?;
+    let listeners = Listeners::from_typed(TypedValues::new(Scope::Broker, values)).ok()?;
     let is_static = match listeners.listeners.iter().find(|of| of.name.to_lowercase() == written) {
         Some(listener) => listener.role == ListenerRole::Controller && is_cluster(values),
         None => written == "http",
@@ -107,7 +109,7 @@ fn is_https(values: &Values) -> bool {
     values.get("ottla.http.listener").is_some_and(|it| it.starts_with("https://"))
 }
 
-/// The keys that ask for encryption or authentication which no listener applies, with the reason.
+/// The encryption and authentication keys that are set but that no listener uses, each with the reason.
 fn unused_protections(listeners: &Listeners, values: &Values) -> Vec<(&'static str, &'static str)> {
     const KEY_STORE: &str = "ssl.keystore.location";
     const SECRET_REQUIRED: &str = "ottla.cluster.secret.required";
@@ -135,7 +137,7 @@ fn unused_protections(listeners: &Listeners, values: &Values) -> Vec<(&'static s
 
 /// Kafka replicates over the inter-broker listener; Ottla replicates over the controller listener.
 fn unencrypted_replication(listeners: &Listeners) -> Option<String> {
-    listeners.of_brokers().find(|of| of.name == listeners.inter_broker && has_tls(of))?;
+    listeners.broker_listeners().find(|of| of.name == listeners.inter_broker && has_tls(of))?;
     let controller = listeners.listeners.iter().find(|of| of.role == ListenerRole::Controller)?;
     let name = &controller.name;
     (!has_tls(controller)).then(|| {

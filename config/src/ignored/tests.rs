@@ -11,7 +11,7 @@ fn parsed(settings: &str) -> Values {
     pairs.map(|(name, text)| (name.to_owned(), text.to_owned())).collect()
 }
 
-fn warned(settings: &str) -> Vec<String> {
+fn warning_messages(settings: &str) -> Vec<String> {
     warnings(&parsed(settings)).iter().map(ToString::to_string).collect()
 }
 
@@ -57,13 +57,13 @@ fn ignored_security_and_data_settings_are_warnings() {
         ("controller.quorum.voters=1@a:9093", "over the controller listener CONTROLLER"),
         ("ottla.remote.store=s3://b", "remote.log.storage.system.enable=true"),
     ] {
-        let found = warned(&format!("{SASL_SSL} {setting}"));
+        let found = warning_messages(&format!("{SASL_SSL} {setting}"));
         assert!(found.len() == 1 && found[0].contains(part), "{setting}: {found:?}");
     }
 }
 
 #[test]
-fn tuning_and_values_that_ask_for_what_ottla_does_are_no_warnings() {
+fn tuning_keys_and_values_that_match_ottlas_behavior_cause_no_warning() {
     let harmless = "num.io.threads=16 unclean.leader.election.enable=false ssl.allow.dn.changes=true \
         rsm.config.chunk.size=1 rlmm.config.remote.log.metadata.topic.replication.factor=1 \
         confluent.license.topic.replication.factor=1 zookeeper.set.acl=true \
@@ -71,13 +71,13 @@ fn tuning_and_values_that_ask_for_what_ottla_does_are_no_warnings() {
         listener.name.sasl_ssl.plain.sasl.jaas.config=x ottla.cluster.secret.required=true \
         ssl.keystore.location=a.p12 remote.log.storage.system.enable=true \
         remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager";
-    assert_eq!(warned(&format!("{SASL_SSL} {harmless}")), Vec::<String>::new());
+    assert_eq!(warning_messages(&format!("{SASL_SSL} {harmless}")), Vec::<String>::new());
 }
 
 #[test]
 fn tls_and_sasl_settings_without_their_listener_are_warnings() {
     for setting in ["ssl.keystore.location=a.p12", "sasl.enabled.mechanisms=PLAIN"] {
-        let found = warned(&format!("listeners=PLAINTEXT://:9092 {setting}"));
+        let found = warning_messages(&format!("listeners=PLAINTEXT://:9092 {setting}"));
         assert!(found.len() == 1 && found[0].contains("no listener uses"), "{setting}: {found:?}");
     }
 }
@@ -87,15 +87,15 @@ fn dynamic_tls_settings_of_the_controller_and_http_listeners_are_warnings() {
     let values = parsed(&format!("{SASL_SSL} controller.quorum.voters=1@a:9093"));
     for (listener, is_ignored) in [("controller", true), ("http", true), ("sasl_ssl", false)] {
         let name = format!("listener.name.{listener}.ssl.truststore.location");
-        assert_eq!(of_dynamic(&name, &values).is_some(), is_ignored, "{name}");
+        assert_eq!(warning_for_dynamic(&name, &values).is_some(), is_ignored, "{name}");
     }
 }
 
-/// A reason that is declared harmless must not hide a key whose name says otherwise.
+/// An ignored key whose name suggests security must not have a reason that is marked harmless.
 #[test]
 fn no_security_key_is_declared_harmless() {
     for key in catalog::areas().flat_map(|(_, keys)| keys) {
-        if let Effect::Accepted { reason } = key.effect
+        if let Effect::Ignored { reason } = key.effect
             && unknown::impact(key.name) == Impact::Security
         {
             assert_eq!(reason.impact, Impact::Security, "{}", key.name);

@@ -1,6 +1,7 @@
-//! Names that are not in the catalog: keys of vendors and plugins, removed keys, and misspellings.
+//! Classifies config names that are not in the catalog: vendor and plugin keys, removed keys, and
+//! misspellings.
 //!
-//! Owns: estimating from the words of such a name whether ignoring it matters. Never: refuses a name.
+//! Estimates from the words in a name whether ignoring it affects security or data. It never rejects a name.
 
 use super::Warning;
 use crate::catalog;
@@ -73,7 +74,7 @@ fn words(name: &str) -> Vec<&str> {
     name.split(['.', '_', '-']).filter(|word| !word.is_empty()).collect()
 }
 
-/// What a name suggests that it affects.
+/// Estimates the impact of ignoring a setting from its name.
 pub(super) fn impact(name: &str) -> Impact {
     let name = name.to_ascii_lowercase();
     let words = words(&name);

@@ -1,4 +1,4 @@
-//! Tests of listeners.
+//! Tests of listener parsing and validation.
 
 use super::*;
 use crate::key::Scope;
@@ -6,7 +6,8 @@ use crate::layers::Values;
 
 fn check(pairs: &[(&str, &str)]) -> Result<Listeners, String> {
     let values: Values = pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
-    Listeners::from_typed(Typed::new(Scope::Broker, &values)).map_err(|error| error.to_string())
+    Listeners::from_typed(TypedValues::new(Scope::Broker, &values))
+        .map_err(|error| error.to_string())
 }
 
 fn advertised(pairs: &[(&str, &str)]) -> Vec<(String, Option<String>, u16)> {
@@ -34,7 +35,7 @@ fn the_default_is_every_interface_at_9092() {
 }
 
 #[test]
-fn names_hosts_and_ports_are_taken_apart() {
+fn names_hosts_and_ports_are_parsed() {
     let listeners = check(&[
         ("listeners", "PLAINTEXT://127.0.0.1:0, ext://[::1]:9093 ,CONTROLLER://h-1.x:0"),
         (
@@ -55,7 +56,7 @@ fn names_hosts_and_ports_are_taken_apart() {
         ("CONTROLLER", "h-1.x", 0, ListenerRole::Controller),
     ];
     assert_eq!(seen, expected);
-    assert_eq!(listeners.of_brokers().count(), 2);
+    assert_eq!(listeners.broker_listeners().count(), 2);
 }
 
 #[test]
@@ -69,7 +70,7 @@ fn controllers_are_plain_text_without_a_map_and_never_advertised() {
 }
 
 #[test]
-fn advertised_ports_may_repeat_and_auto_is_a_word() {
+fn advertised_ports_may_repeat_and_auto_is_accepted() {
     let pairs = [
         ("listeners", "PLAINTEXT://:1,B://:2"),
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,B:PLAINTEXT"),
@@ -99,7 +100,7 @@ fn one_port_serves_one_ipv4_and_one_ipv6_address() {
 }
 
 #[test]
-fn what_kafka_refuses_is_refused_with_a_cure() {
+fn invalid_listeners_are_rejected_with_a_suggested_fix() {
     for (pairs, part) in [
         (&[("listeners", "127.0.0.1:9092")][..], "the listener has no name; write it as"),
         (&[("listeners", "PLAINTEXT://h")], "the port is missing"),

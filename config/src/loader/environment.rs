@@ -1,17 +1,20 @@
-//! Environment variables to keys.
+//! Maps environment variables to config keys.
 //!
-//! Owns: `KAFKA_…` as Apache's image spells it, `KAFKA_CFG_…` as Bitnami's did, `OTTLA_…` of ours, and which
-//! of them a person's shell holds for applications. Never: reads the environment itself.
+//! Supports `KAFKA_…` as in Apache's image, `KAFKA_CFG_…` as in Bitnami's, and `OTTLA_…`. In a user's shell,
+//! variables that may be meant for client applications are skipped. The caller reads the environment and
+//! passes it in.
 //!
-//! The environment is shared with strangers (Kubernetes puts `KAFKA_PORT` into every pod beside a
-//! service called kafka): an unknown `KAFKA_` name is an error only when it is a misspelt key.
+//! Other software shares the environment: Kubernetes sets `KAFKA_PORT` in every pod beside a service called
+//! kafka. So an unknown `KAFKA_` name is an error only if it is a misspelt key.
 
-use super::{EnvironmentOf, LoadProblem, OTTLA_PREFIX, Origin, Setting, catalog, key_of, names};
+use super::{
+    EnvironmentKind, LoadProblem, OTTLA_PREFIX, Origin, Setting, catalog, resolve_key, unknown_keys,
+};
 use crate::key::Scope;
-use crate::properties::Slip;
+use crate::properties::ValueMistake;
 
-/// Ours for the command line, which reads them itself.
-const COMMAND_LINE: &[&str] = &[
+/// Variables that the CLI reads itself; they are not broker settings.
+const CLI_VARIABLES: &[&str] = &[
     "OTTLA_BOOTSTRAP_SERVERS",
     "OTTLA_BROKERS",
     "OTTLA_CLIENT_ID",
@@ -20,19 +23,19 @@ const COMMAND_LINE: &[&str] = &[
     "OTTLA_LOG",
 ];
 
-/// Weakest first: our own names win over Kafka's.
+/// Lowest precedence first: `OTTLA_` overrides the Kafka prefixes.
 const PREFIXES: &[&str] = &["KAFKA_", "KAFKA_CFG_", "OTTLA_"];
 
-/// Variables of Bitnami's image that are none of Kafka's names, with the keys that it makes of them.
-const OF_BITNAMI: &[(&str, &str)] = &[
+/// Variables of Bitnami's image that do not follow Kafka's key names, and the keys that they set.
+const BITNAMI_ALIASES: &[(&str, &str)] = &[
     ("KAFKA_LOGS_DIRS", "log.dirs"),
     ("KAFKA_LOG_RETENTION_CHECK_INTERVALS_MS", "log.retention.check.interval.ms"),
     ("KAFKA_MAX_MESSAGE_BYTES", "message.max.bytes"),
     ("KAFKA_SEGMENT_BYTES", "log.segment.bytes"),
 ];
 
-/// How keys of brokers begin that Kafka's clients have as well.
-const ALSO_OF_CLIENTS: &[&str] = &[
+/// Prefixes of broker keys that are also Kafka client keys.
+const CLIENT_KEY_PREFIXES: &[&str] = &[
     "compression.",
     "connections.max.idle.ms",
     "fetch.max.bytes",
@@ -46,30 +49,30 @@ const ALSO_OF_CLIENTS: &[&str] = &[
     "ssl.",
 ];
 
-/// What the environment says.
+/// The settings and problems found in the environment.
 #[derive(Debug, Default)]
 pub(super) struct Environment {
     pub(super) settings: Vec<Setting>,
     pub(super) problems: Vec<LoadProblem>,
     /// Unknown names that look like security or data settings.
     pub(super) unknown: Vec<(String, Origin)>,
-    /// Variables that are none of a broker's.
-    strangers: Vec<String>,
+    /// Variables that are not broker settings.
+    foreign_variables: Vec<String>,
 }
 
-pub(super) fn read(variables: &[(String, String)], of: EnvironmentOf) -> Environment {
+pub(super) fn read(variables: &[(String, String)], kind: EnvironmentKind) -> Environment {
     let mut environment = Environment::default();
     let mut sorted: Vec<&(String, String)> = variables.iter().collect();
-    sorted.sort_by_key(|(name, _)| (prefix_of(name), name.clone()));
+    sorted.sort_by_key(|(name, _)| (prefix_rank(name), name.clone()));
     for (variable, text) in sorted {
-        let Some(rank) = prefix_of(variable) else { continue };
-        environment.add(variable, PREFIXES[rank], text, of);
+        let Some(rank) = prefix_rank(variable) else { continue };
+        environment.add(variable, PREFIXES[rank], text, kind);
     }
     environment
 }
 
 /// The index of the longest prefix that the variable has.
-fn prefix_of(variable: &str) -> Option<usize> {
+fn prefix_rank(variable: &str) -> Option<usize> {
     PREFIXES
         .iter()
         .enumerate()
@@ -79,58 +82,58 @@ fn prefix_of(variable: &str) -> Option<usize> {
 }
 
 impl Environment {
-    /// One line about all that is ignored.
+    /// A single note that lists all ignored variables.
     pub(super) fn note(&self) -> Option<String> {
-        (!self.strangers.is_empty()).then(|| {
+        (!self.foreign_variables.is_empty()).then(|| {
             format!(
                 "environment: ignored, as no settings of a broker: {}",
-                self.strangers.join(", ")
+                self.foreign_variables.join(", ")
             )
         })
     }
 
-    fn add(&mut self, variable: &str, prefix: &str, text: &str, of: EnvironmentOf) {
+    fn add(&mut self, variable: &str, prefix: &str, text: &str, kind: EnvironmentKind) {
         let name = key_name(&variable[prefix.len()..]);
-        let is_ours = prefix == "OTTLA_";
-        let own = format!("{OTTLA_PREFIX}{name}");
-        let name = if is_ours && key_of(&own).is_some() { own } else { name };
-        let of_bitnami = OF_BITNAMI.iter().find(|(known, _)| *known == variable);
-        let name = of_bitnami.map_or(name, |(_, key)| (*key).to_owned());
-        let is_clients = || ALSO_OF_CLIENTS.iter().any(|key| name.starts_with(key));
-        let of_application = prefix == "KAFKA_"
-            && of == EnvironmentOf::Person
-            && (of_bitnami.is_some() || is_clients());
+        let is_ottla = prefix == "OTTLA_";
+        let ottla_name = format!("{OTTLA_PREFIX}{name}");
+        let name = if is_ottla && resolve_key(&ottla_name).is_some() { ottla_name } else { name };
+        let bitnami_alias = BITNAMI_ALIASES.iter().find(|(known, _)| *known == variable);
+        let name = bitnami_alias.map_or(name, |(_, key)| (*key).to_owned());
+        let is_client_key = || CLIENT_KEY_PREFIXES.iter().any(|key| name.starts_with(key));
+        let is_for_client = prefix == "KAFKA_"
+            && kind == EnvironmentKind::UserShell
+            && (bitnami_alias.is_some() || is_client_key());
         let origin = Origin::Environment { variable: variable.to_owned() };
-        if key_of(&name).is_some() && !of_application {
-            let slip = Slip::find(text);
-            self.settings.push(Setting { name, text: text.to_owned(), origin, slip });
+        if resolve_key(&name).is_some() && !is_for_client {
+            let mistake = ValueMistake::find(text);
+            self.settings.push(Setting { name, text: text.to_owned(), origin, mistake });
             return;
         }
-        if of == EnvironmentOf::Broker && text.contains(catalog::JAAS_FILE_PROPERTY) {
+        if kind == EnvironmentKind::Broker && text.contains(catalog::JAAS_FILE_PROPERTY) {
             self.unknown.push((catalog::JAAS_FILE_PROPERTY.to_owned(), origin));
             return;
         }
-        let refusal = match is_ours {
-            true if COMMAND_LINE.contains(&variable) => return,
-            true => refusal_of_ours(&name),
-            false if of_application => None,
-            false => names::refusal(&name, &origin),
+        let rejection = match is_ottla {
+            true if CLI_VARIABLES.contains(&variable) => return,
+            true => ottla_variable_error(&name),
+            false if is_for_client => None,
+            false => unknown_keys::rejection_reason(&name, &origin),
         };
-        match refusal {
+        match rejection {
             Some(sentence) => self.problems.push(LoadProblem { origin, sentence }),
-            None if of == EnvironmentOf::Broker && names::is_suspicious(&name) => {
+            None if kind == EnvironmentKind::Broker && unknown_keys::is_suspicious(&name) => {
                 self.unknown.push((name, origin))
             }
-            None => self.strangers.push(variable.to_owned()),
+            None => self.foreign_variables.push(variable.to_owned()),
         }
     }
 }
 
-/// Nobody else uses that prefix: what resembles a key was meant to be one.
-fn refusal_of_ours(name: &str) -> Option<String> {
-    let own = format!("{OTTLA_PREFIX}{name}");
+/// Only Ottla uses the `OTTLA_` prefix, so a name that resembles a key is treated as a typo.
+fn ottla_variable_error(name: &str) -> Option<String> {
+    let ottla_name = format!("{OTTLA_PREFIX}{name}");
     let resembles = |name: &&str| catalog::nearest_name(Scope::Broker, name).is_some();
-    [name, own.as_str()].into_iter().find(resembles).map(names::unknown)
+    [name, ottla_name.as_str()].into_iter().find(resembles).map(unknown_keys::error_message)
 }
 
 /// `_` is a dot, `__` an underscore, `___` a dash.
@@ -146,10 +149,10 @@ fn key_name(rest: &str) -> String {
 mod tests {
     use super::*;
 
-    fn check(pairs: &[(&str, &str)], of: EnvironmentOf) -> Environment {
+    fn check(pairs: &[(&str, &str)], kind: EnvironmentKind) -> Environment {
         let variables: Vec<(String, String)> =
             pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
-        read(&variables, of)
+        read(&variables, kind)
     }
 
     #[test]
@@ -159,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn ours_win_over_kafkas() {
+    fn ottla_variables_override_kafka_variables() {
         let variables = [
             ("OTTLA_NUM_PARTITIONS", "3"),
             ("KAFKA_CFG_NUM_PARTITIONS", "2"),
@@ -167,7 +170,7 @@ mod tests {
             ("OTTLA_HTTP_LISTENER", ""),
             ("PATH", "/bin"),
         ];
-        let settings = check(&variables, EnvironmentOf::Broker).settings;
+        let settings = check(&variables, EnvironmentKind::Broker).settings;
         let names: Vec<(&str, &str)> =
             settings.iter().map(|s| (s.name.as_str(), s.text.as_str())).collect();
         let expected = [
@@ -186,17 +189,17 @@ mod tests {
             ("KAFKA_LOG_RETENTION_CHECK_INTERVALS_MS", "300000"),
             ("KAFKA_CFG_LOG_RETENTION_CHECK_INTERVAL_MS", "1"),
         ];
-        let read = check(&variables, EnvironmentOf::Broker);
+        let read = check(&variables, EnvironmentKind::Broker);
         assert!(read.problems.is_empty(), "{:?}", read.problems);
         let names: Vec<&str> = read.settings.iter().map(|s| s.name.as_str()).collect();
         let interval = "log.retention.check.interval.ms";
         assert_eq!(names, ["log.dirs", interval, interval], "the name of today wins");
-        let read = check(&variables[..2], EnvironmentOf::Person);
+        let read = check(&variables[..2], EnvironmentKind::UserShell);
         assert_eq!((read.settings.len(), read.problems.len()), (0, 0));
     }
 
     #[test]
-    fn strangers_are_noted_once_and_typos_refused() {
+    fn foreign_variables_are_noted_once_and_typos_rejected() {
         let variables = [
             ("KAFKA_HEAP_OPTS", "-Xmx1g"),
             ("KAFKA_PORT_9092_TCP_ADDR", "10.0.0.1"),
@@ -212,7 +215,7 @@ mod tests {
             ("OTTLA_BROKERS", "x"),
             ("OTTLA_CLIENT_ID", "x"),
         ];
-        let read = check(&variables, EnvironmentOf::Broker);
+        let read = check(&variables, EnvironmentKind::Broker);
         assert!(read.settings.is_empty());
         assert_eq!(
             read.note().unwrap(),
@@ -233,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_persons_shell_has_settings_of_applications() {
+    fn client_settings_in_a_user_shell_are_ignored() {
         let variables = [
             ("KAFKA_BROKER_URL", "localhost:9092"),
             ("KAFKA_COMPRESSION_TYPE", "none"),
@@ -243,13 +246,13 @@ mod tests {
             ("KAFKA_CFG_COMPRESSION_TYPE", "zstd"),
             ("OTTLA_COMPRESSION_TYPE", "lz4"),
         ];
-        let read = check(&variables, EnvironmentOf::Person);
+        let read = check(&variables, EnvironmentKind::UserShell);
         assert!(read.problems.is_empty(), "{:?}", read.problems);
         let taken: Vec<&str> = read.settings.iter().map(|s| s.text.as_str()).collect();
         assert_eq!(taken, ["3", "zstd", "lz4"], "what nobody sets for a client");
         assert!(read.note().unwrap().ends_with(
             ": KAFKA_BROKER_URL, KAFKA_COMPRESSION_TYPE, KAFKA_FETCH_MIN_BYTES, KAFKA_SSL_KEY_LOCATION"
         ));
-        assert_eq!(check(&variables, EnvironmentOf::Broker).settings.len(), 4);
+        assert_eq!(check(&variables, EnvironmentKind::Broker).settings.len(), 4);
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of loading.
+//! Tests of the configuration loader.
 
 use proptest::prelude::*;
 
@@ -10,7 +10,7 @@ fn sources(path: &str, text: &str) -> Sources {
     Sources { file: Some(file), ..Sources::default() }
 }
 
-fn refused(path: &str, text: &str) -> String {
+fn load_error(path: &str, text: &str) -> String {
     load(&sources(path, text)).unwrap_err().to_string()
 }
 
@@ -26,7 +26,7 @@ fn an_invalid_value_of_a_key_that_earlier_releases_ignored_is_a_warning() {
 }
 
 #[test]
-fn toml_and_properties_say_the_same() {
+fn toml_and_properties_load_the_same_values() {
     let toml = load(&sources(
         "a.toml",
         "num.partitions = 3\nlog.dirs = [\"/a\", \"/b\"]\n[log.retention]\nms = \"7d\"\n\
@@ -63,21 +63,22 @@ fn later_sources_win_and_origins_name_the_winner() {
 }
 
 #[test]
-fn unknown_names_are_refused_with_place_and_nearest_name() {
+fn unknown_names_are_rejected_with_origin_and_suggestion() {
     assert_eq!(
-        refused("x/s.properties", "\nnum.partition=1\n"),
+        load_error("x/s.properties", "\nnum.partition=1\n"),
         "x/s.properties:2: no key is named num.partition; did you mean num.partitions?"
     );
     assert_eq!(
-        refused("s.toml", "[log]\nretnetion.ms = 1\n"),
+        load_error("s.toml", "[log]\nretnetion.ms = 1\n"),
         "s.toml:2: no key is named log.retnetion.ms; did you mean log.retention.ms?"
     );
     assert_eq!(
-        refused("s.properties", "retention.ms=1\n"),
+        load_error("s.properties", "retention.ms=1\n"),
         "s.properties:1: retention.ms is a key of topics; its default for all topics is the \
          broker key log.retention.ms"
     );
-    let old = refused("s.properties", "zookeeper.session.timeout.ms=1\nzookeeper.connect=z:2181\n");
+    let old =
+        load_error("s.properties", "zookeeper.session.timeout.ms=1\nzookeeper.connect=z:2181\n");
     assert!(old.starts_with("s.properties:2: zookeeper.connect went with Kafka 4"), "{old}");
     let settings = vec!["zzz=1".to_owned(), "zookeeper.session.timeout.ms=1".to_owned()];
     let typed = load(&Sources { settings, ..Sources::default() }).unwrap_err().to_string();
@@ -85,7 +86,7 @@ fn unknown_names_are_refused_with_place_and_nearest_name() {
 }
 
 #[test]
-fn keys_of_strangers_are_told_of_once_and_ignored() {
+fn foreign_keys_are_reported_once_and_ignored() {
     let text = "node.id=1\ninter.broker.protocol.version=3.9\n\
                 confluent.license.topic.replication.factor=1\nzookeeper.session.timeout.ms=1\n";
     let loaded = load(&sources("s.properties", text)).unwrap();
@@ -97,7 +98,7 @@ fn keys_of_strangers_are_told_of_once_and_ignored() {
 }
 
 #[test]
-fn files_are_read_as_editors_save_them() {
+fn files_in_common_encodings_are_read() {
     let text = "# Zweigstelle Köln\r\nnode.id=7\r\nlog.dirs=./daten-köln\r\n";
     let toml = "# Zweigstelle Köln\r\nnode.id = 7\r\nlog.dirs = './daten-köln'\r\n";
     for (path, text) in [("s.properties", text), ("s.toml", toml)] {
@@ -116,23 +117,23 @@ fn files_are_read_as_editors_save_them() {
 }
 
 #[test]
-fn what_is_no_part_of_a_value_is_named() {
-    let sentence = refused("s.properties", "num.partitions=1   # for now\nlog.dirs=\"/data\"\n");
+fn trailing_comments_and_quotes_in_values_are_reported() {
+    let message = load_error("s.properties", "num.partitions=1   # for now\nlog.dirs=\"/data\"\n");
     assert_eq!(
-        sentence,
+        message,
         "s.properties:1: num.partitions: values have no comments, and `# for now` would be a part of \
          this one: put it on a line of its own\ns.properties:2: log.dirs: the quotes would be a part of \
          the value: leave them out"
     );
     let environment = vec![("KAFKA_NODE_ID".to_owned(), "\"1\"".to_owned())];
-    let refused = load(&Sources { environment, ..Sources::default() }).unwrap_err().to_string();
-    assert!(refused.contains("KAFKA_NODE_ID: node.id: the quotes"), "{refused}");
+    let rejected = load(&Sources { environment, ..Sources::default() }).unwrap_err().to_string();
+    assert!(rejected.contains("KAFKA_NODE_ID: node.id: the quotes"), "{rejected}");
     let secret = "ssl.keystore.password=a #b\nsasl.jaas.config=x #y;\n";
     assert_eq!(load(&sources("s.properties", secret)).unwrap().values.len(), 2);
 }
 
 #[test]
-fn listeners_are_made_of_advertised_ones_where_kafka_would_not_start() {
+fn listeners_are_derived_from_advertised_ones_if_kafka_would_not_start() {
     let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,HOST:PLAINTEXT\n";
     let with = |advertised: &str| {
         let text = format!("{map}advertised.listeners={advertised}\n");
@@ -147,26 +148,26 @@ fn listeners_are_made_of_advertised_ones_where_kafka_would_not_start() {
 }
 
 #[test]
-fn all_problems_are_told_at_once() {
-    let sentence = refused("s.properties", "num.partitions=x\nlog.roll.ms=1y\n");
+fn all_problems_are_reported_together() {
+    let message = load_error("s.properties", "num.partitions=x\nlog.roll.ms=1y\n");
     assert_eq!(
-        sentence,
+        message,
         "s.properties:1: Invalid value x for configuration num.partitions: Not a number of type \
          INT\ns.properties:2: `y` is not a unit of log.roll.ms; use ms, s, m, h, d or w"
     );
 }
 
 #[test]
-fn toml_that_is_none_names_its_line_and_the_way_out() {
-    assert!(refused("s.toml", "a = 1\nb = = 2\n").starts_with("s.toml:2: "));
-    let sentence = refused("s.toml", "max.connections = 1\nmax.connections.per.ip = 2\n");
-    assert!(sentence.contains("must be quoted"), "{sentence}");
+fn invalid_toml_is_reported_with_its_line_and_a_fix() {
+    assert!(load_error("s.toml", "a = 1\nb = = 2\n").starts_with("s.toml:2: "));
+    let message = load_error("s.toml", "max.connections = 1\nmax.connections.per.ip = 2\n");
+    assert!(message.contains("must be quoted"), "{message}");
     let quoted = "\"max.connections\" = 1\n\"max.connections.per.ip\" = 2\n";
     assert_eq!(load(&sources("s.toml", quoted)).unwrap().values.len(), 2);
-    assert!(refused("s.toml", "log.dirs = [[1]]").contains("may only hold strings and numbers"));
-    assert!(refused("s.toml", "log.dirs = 2020-01-01").contains("is a date"));
-    let sentence = refused("s.toml", "a = 1\nnum.partitions\u{a0}= 2\n");
-    assert!(sentence.starts_with("s.toml:2: \\u{a0} is there"), "{sentence}");
+    assert!(load_error("s.toml", "log.dirs = [[1]]").contains("may only hold strings and numbers"));
+    assert!(load_error("s.toml", "log.dirs = 2020-01-01").contains("is a date"));
+    let message = load_error("s.toml", "a = 1\nnum.partitions\u{a0}= 2\n");
+    assert!(message.starts_with("s.toml:2: \\u{a0} is there"), "{message}");
     assert_eq!(
         load(&sources("s.toml", "node.id = 1\rnum.partitions = 2\r")).unwrap().values.len(),
         2
@@ -183,19 +184,19 @@ fn set_needs_a_value() {
 }
 
 #[test]
-fn values_that_do_not_go_together_say_where_they_were_set() {
+fn conflicting_values_are_reported_with_their_origins() {
     let text = "log.cleaner.threads=200\nlog.cleaner.dedupe.buffer.size=1MiB\nnode.id=1\n";
-    let refused = load(&sources("s.properties", text)).unwrap().broker_config().unwrap_err();
+    let rejected = load(&sources("s.properties", text)).unwrap().broker_config().unwrap_err();
     assert_eq!(
-        refused.to_string(),
+        rejected.to_string(),
         "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.\n  \
          log.cleaner.dedupe.buffer.size is set at s.properties:2"
     );
     let text = "listeners=SASL_SSL://:1\nsecurity.inter.broker.protocol=SASL_SSL\n\
                 sasl.enabled.mechanisms=GSSAPI\n";
-    let refused = load(&sources("s.properties", text)).unwrap().broker_config().unwrap_err();
-    let set_at: Vec<&str> = refused.set_at.iter().map(|(name, _)| name.as_str()).collect();
-    assert_eq!(set_at, ["sasl.enabled.mechanisms"], "{refused}");
+    let rejected = load(&sources("s.properties", text)).unwrap().broker_config().unwrap_err();
+    let set_at: Vec<&str> = rejected.set_at.iter().map(|(name, _)| name.as_str()).collect();
+    assert_eq!(set_at, ["sasl.enabled.mechanisms"], "{rejected}");
 }
 
 #[test]
@@ -207,7 +208,7 @@ fn keys_without_effect_are_noted() {
 }
 
 #[test]
-fn keys_of_plugins_and_single_listeners_are_taken() {
+fn plugin_keys_and_listener_overrides_are_accepted() {
     let text = "listener.name.client.ssl.keystore.location=/x\nrsm.config.a=b\n";
     assert_eq!(load(&sources("s.properties", text)).unwrap().notes.len(), 1);
 }
@@ -239,7 +240,7 @@ fn placeholders_are_resolved_in_every_source() {
 }
 
 #[test]
-fn an_unresolved_placeholder_is_refused_without_showing_a_secret() {
+fn an_unresolved_placeholder_is_rejected_without_showing_a_secret() {
     let text = "delegation.token.secret.key=${env:UNSET}\nnum.partitions=${env:APP_PASSWORD}\n";
     assert_eq!(
         load(&with_provider(text)).unwrap_err().to_string(),
@@ -248,7 +249,7 @@ fn an_unresolved_placeholder_is_refused_without_showing_a_secret() {
          resolves to is not valid for this key"
     );
     assert!(
-        refused("s.properties", "ssl.key.password=${env:A}")
+        load_error("s.properties", "ssl.key.password=${env:A}")
             .contains("add env to config.providers")
     );
 }
@@ -284,8 +285,8 @@ fn a_malformed_set_argument_is_not_repeated() {
     assert!(error.problems.len() == 2 && !error.to_string().contains("s3cret"), "{error}");
 }
 
-/// What the file that comes with Apache Kafka sets.
-const KAFKAS_OWN_FILE: &str = "\
+/// The settings of the `server.properties` that ships with Apache Kafka.
+const KAFKA_SERVER_PROPERTIES: &str = "\
 process.roles=broker,controller
 node.id=1
 controller.quorum.bootstrap.servers=localhost:9093
@@ -305,13 +306,13 @@ log.segment.bytes=1073741824
 
 #[test]
 fn the_file_that_comes_with_kafka_starts_a_broker() {
-    let loaded = load(&sources("server.properties", KAFKAS_OWN_FILE)).unwrap();
+    let loaded = load(&sources("server.properties", KAFKA_SERVER_PROPERTIES)).unwrap();
     let config = loaded.broker_config().unwrap();
-    assert_eq!(config.listeners.of_brokers().count(), 1);
+    assert_eq!(config.listeners.broker_listeners().count(), 1);
     assert_eq!(loaded.notes.len(), 2, "{:?}", loaded.notes);
 }
 
-/// What Testcontainers' Java module sets for Apache's image.
+/// The variables that Testcontainers' Java module sets for Apache's image.
 const TESTCONTAINERS: &[(&str, &str)] = &[
     ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw"),
     ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://localhost:32768,BROKER://c0ffee:9093"),
@@ -371,7 +372,7 @@ proptest! {
     }
 
     #[test]
-    fn any_value_of_any_key_is_taken_or_refused(index in 0usize..362, value in "\\PC{0,24}") {
+    fn no_value_of_any_key_causes_a_panic(index in 0usize..362, value in "\\PC{0,24}") {
         let key = catalog::keys(Scope::Broker).nth(index).unwrap();
         let settings = vec![format!("{}={value}", key.name)];
         if let Ok(loaded) = load(&Sources { settings, ..Sources::default() }) {

@@ -1,44 +1,44 @@
-//! TOML files: dotted keys are Kafka's names, tables are prefixes.
+//! Reads TOML config files: dotted keys are Kafka key names, and tables are prefixes.
 //!
-//! Owns: flattening with the line of every value. Never: knows which keys there are.
+//! Flattens a file into settings with line numbers. It does not know which keys exist.
 
 use ::toml::Spanned;
 use ::toml::de::{DeTable, DeValue};
 
 use super::{LoadProblem, Setting, SourceFile, file_origin};
-use crate::text::{self, TextError};
+use crate::encoding::{self, TextError};
 
-/// Tables deeper than any key are refused before they are walked.
+/// Tables nested deeper than any key are rejected before they are traversed.
 const DEPTH_MAX: usize = 24;
 
 pub(super) fn read(file: &SourceFile) -> Result<Vec<Setting>, LoadProblem> {
     let problem =
         |line, sentence: String| LoadProblem { origin: file_origin(&file.path, line), sentence };
-    let text = text::decode(&file.bytes).map_err(|error| {
+    let text = encoding::decode(&file.bytes).map_err(|error| {
         let valid = if let TextError::NotUtf8 { valid } = error { valid } else { 0 };
         problem(line_of(&file.bytes, valid), error.to_string())
     })?;
-    // Files of very old editors have no other line end.
+    // Very old editors end lines with a carriage return only.
     let text = if text.contains('\n') { text } else { text.replace('\r', "\n").into() };
     let table = DeTable::parse(&text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
         let line = line_of(text.as_bytes(), offset);
         let written = text.lines().nth(line - 1).unwrap_or_default();
-        if let Some(c) = written.chars().find(|c| text::is_invisible(*c)) {
+        if let Some(c) = written.chars().find(|c| encoding::is_invisible(*c)) {
             return problem(
                 line,
                 format!("{} is there, which nobody sees: type the line anew", c.escape_unicode()),
             );
         }
-        problem(line, syntax(error.message()))
+        problem(line, syntax_error_message(error.message()))
     })?;
-    let mut flat = Flat { file, text: &text, settings: Vec::new() };
-    flat.table("", table.get_ref(), 0)?;
-    Ok(flat.settings)
+    let mut flattener = Flattener { file, text: &text, settings: Vec::new() };
+    flattener.flatten_table("", table.get_ref(), 0)?;
+    Ok(flattener.settings)
 }
 
-/// `a = 1` and `a.b = 2` are both Kafka names but no TOML; say how to write them.
-fn syntax(message: &str) -> String {
+/// `a = 1` and `a.b = 2` are valid together in Kafka but not in TOML, so this adds a hint to quote the key.
+fn syntax_error_message(message: &str) -> String {
     let hint = if message.contains("duplicate") || message.contains("extend") {
         "; a key that is also the beginning of another one must be quoted, as in \
          \"max.connections\" = 10"
@@ -48,14 +48,14 @@ fn syntax(message: &str) -> String {
     format!("{}{hint}", message.trim().replace('\n', " "))
 }
 
-struct Flat<'a> {
+struct Flattener<'a> {
     file: &'a SourceFile,
     text: &'a str,
     settings: Vec<Setting>,
 }
 
-impl Flat<'_> {
-    fn table(
+impl Flattener<'_> {
+    fn flatten_table(
         &mut self,
         prefix: &str,
         table: &DeTable<'_>,
@@ -71,11 +71,11 @@ impl Flat<'_> {
                 DeValue::Table(_) if depth >= DEPTH_MAX => {
                     return Err(self.problem(value, &name, "is nested too deeply"));
                 }
-                DeValue::Table(inner) => self.table(&name, inner, depth + 1)?,
+                DeValue::Table(inner) => self.flatten_table(&name, inner, depth + 1)?,
                 _ => {
                     let text = self.text(&name, value)?;
                     let origin = file_origin(&self.file.path, self.line(value));
-                    self.settings.push(Setting { name, text, origin, slip: None });
+                    self.settings.push(Setting { name, text, origin, mistake: None });
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Keys of one listener, of one mechanism, and of all; what is refused.
+//! Tests of security settings: per-listener and per-mechanism overrides, and validation.
 
 use super::*;
 use crate::key::Scope;
@@ -15,12 +15,12 @@ fn check(protocol: SecurityProtocol, pairs: &[(&str, &str)]) -> Result<SecurityC
         role: ListenerRole::Broker,
     };
     let listeners = [listener("OUT"), listener("IN")];
-    SecurityConfig::from_typed(Typed::new(Scope::Broker, &values), &listeners)
+    SecurityConfig::from_typed(TypedValues::new(Scope::Broker, &values), &listeners)
         .map_err(|error| error.to_string())
 }
 
 #[test]
-fn the_more_particular_key_wins() {
+fn the_most_specific_key_wins() {
     let pairs = [
         ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512"),
         ("connections.max.reauth.ms", "5000"),
@@ -48,7 +48,7 @@ fn the_more_particular_key_wins() {
 }
 
 #[test]
-fn stores_are_files_or_text() {
+fn keystores_are_files_or_inline_pem() {
     let pairs = [
         ("ssl.keystore.location", "/k.jks"),
         ("ssl.keystore.password", "geheim"),
@@ -59,14 +59,14 @@ fn stores_are_files_or_text() {
     ];
     let config = check(SecurityProtocol::Ssl, &pairs).unwrap();
     let tls = |name: &str| config.listener(name).unwrap().tls.clone().unwrap();
-    let key_store = StoreConfig::File {
+    let key_store = KeyStoreConfig::File {
         path: "/k.jks".into(),
-        format: StoreFormat::Java,
+        format: KeyStoreFormat::Java,
         password: Some(Secret::new("geheim")),
     };
     assert_eq!(tls("IN").key_store, Some(key_store));
     let certificates = Secret::new("-----BEGIN");
-    assert_eq!(tls("IN").trust_store, Some(StoreConfig::Inline { certificates, key: None }));
+    assert_eq!(tls("IN").trust_store, Some(KeyStoreConfig::Inline { certificates, key: None }));
     assert_eq!(tls("IN").client_auth, ClientAuth::Required);
     assert_eq!(tls("OUT").client_auth, ClientAuth::None);
     assert!(!format!("{config:?}").contains("geheim"));
@@ -87,7 +87,7 @@ fn the_authorizer_is_kafkas_standard_one_or_none() {
 }
 
 #[test]
-fn what_cannot_be_served_is_refused_with_a_cure() {
+fn unsupported_settings_are_rejected_with_a_suggested_fix() {
     let (ssl, sasl) = (SecurityProtocol::Ssl, SecurityProtocol::SaslSsl);
     let inline = ("ssl.keystore.certificate.chain", "-----BEGIN");
     for (protocol, pairs, part) in [
@@ -137,21 +137,24 @@ fn the_secret_of_a_cluster_is_for_its_controller_listeners() {
             pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
         let (name, protocol) = ("PEERS".to_owned(), SecurityProtocol::Plaintext);
         let listener = Listener { name, protocol, host: None, port: 0, role };
-        SecurityConfig::from_typed(Typed::new(Scope::Broker, &values), &[listener])
+        SecurityConfig::from_typed(TypedValues::new(Scope::Broker, &values), &[listener])
             .map_err(|error| error.to_string())
     };
     let secret = ("ottla.cluster.secret.file", "/s");
     let config = of(ListenerRole::Controller, &[secret]).unwrap();
-    assert_eq!(config.peers.secret, Some(SecretConfig { path: "/s".into(), is_required: true }));
+    assert_eq!(
+        config.peers.secret,
+        Some(ClusterSecretConfig { path: "/s".into(), is_required: true })
+    );
     let mechanisms = &config.listener("PEERS").unwrap().sasl.as_ref().unwrap().mechanisms;
     assert_eq!(mechanisms[0].name, "SCRAM-SHA-512");
     let without = of(ListenerRole::Controller, &[]).unwrap();
-    assert!(without.listener("PEERS").unwrap().is_open());
-    assert_eq!(without.peers.is_proof_required, None, "the cluster knows");
+    assert!(without.listener("PEERS").unwrap().is_plaintext());
+    assert_eq!(without.peers.is_auth_required, None, "the cluster knows");
     let closing = of(ListenerRole::Controller, &[("ottla.cluster.secret.required", "true")]);
-    assert_eq!(closing.unwrap().peers.is_proof_required, Some(true));
-    let proving = without.listener("PEERS").unwrap().asking_for(Secret::new("geheim"));
-    assert!(proving.asks_who() && !format!("{proving:?}").contains("geheim"));
+    assert_eq!(closing.unwrap().peers.is_auth_required, Some(true));
+    let proving = without.listener("PEERS").unwrap().with_peer_auth(Secret::new("geheim"));
+    assert!(proving.requires_auth() && !format!("{proving:?}").contains("geheim"));
     let alone = of(ListenerRole::Broker, &[secret]).unwrap_err();
     assert!(alone.contains("controller.listener.names"), "{alone}");
     let line = ("listener.name.peers.plain.sasl.jaas.config", "x required password=\"geheim\";");

@@ -79,8 +79,8 @@ fn empty_and_repeated_cleanup_policies_are_valid() {
 }
 
 #[test]
-fn refusals_are_in_kafkas_words() {
-    for (name, text, sentence) in [
+fn errors_use_kafkas_messages() {
+    for (name, text, message) in [
         ("no.such", "1", "Unknown topic config name: no.such"),
         (
             "retention.ms",
@@ -102,7 +102,7 @@ fn refusals_are_in_kafkas_words() {
     ] {
         let outcome = resolve(&[], &[(name, text)]);
         let text = outcome.map_or_else(|error| error.to_string(), |_| "ok".to_owned());
-        assert_eq!(text, sentence);
+        assert_eq!(text, message);
     }
     let lag = [("min.compaction.lag.ms", "5"), ("max.compaction.lag.ms", "4")];
     assert_eq!(

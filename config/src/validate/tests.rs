@@ -1,15 +1,15 @@
-//! One case for each relation.
+//! Tests of the config rules that involve several keys, with one case per rule.
 
 use crate::broker::BrokerConfig;
 use crate::layers::{ConfigLayers, Values};
 
-fn refused(pairs: &[(&str, &str)]) -> String {
+fn error_for(pairs: &[(&str, &str)]) -> String {
     let values: Values = pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
     BrokerConfig::from_layers(&ConfigLayers::from_static(values)).unwrap_err().to_string()
 }
 
 #[test]
-fn each_relation_says_its_sentence() {
+fn each_cross_key_rule_has_its_error_message() {
     for (pairs, part) in [
         (&[("process.roles", "controller")][..], "take PLAINTEXT out of listeners"),
         (&[("max.connections.per.ip", "0")], "can be set to zero only if"),
@@ -31,7 +31,7 @@ fn each_relation_says_its_sentence() {
             "listeners has no address for clients",
         ),
     ] {
-        let sentence = refused(pairs);
+        let sentence = error_for(pairs);
         assert!(sentence.contains(part), "{pairs:?}: {sentence}");
     }
 }

@@ -1,8 +1,8 @@
-//! Creation and deletion of ACLs.
+//! Creates and deletes ACLs.
 //!
-//! Owns: [`CreateAcls`] and [`DeleteAcls`] with the rules of Kafka's `AclApis` and `AclControlManager`.
-//! Never: decides by ACLs (`ottla_security::acl` does). Invariant: one that is there already is created
-//! again without a record.
+//! [`CreateAcls`] and [`DeleteAcls`] follow Kafka's `AclApis` and `AclControlManager`. Authorization itself
+//! is in `ottla_security::acl`.
+//! Invariant: creating an existing ACL succeeds without a record.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::error::ControllerError;
 use super::image::MetadataImage;
 use super::record::MetadataRecord;
 
-/// An ACL as a request names it, in the numbers of the wire.
+/// An ACL from a request, with the wire protocol's numeric codes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclBinding {
     pub resource: i8,
@@ -31,11 +31,11 @@ pub struct AclBinding {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateAcls(pub Vec<AclBinding>);
 
-/// Takes away the ACLs that filters take (DeleteAcls).
+/// Deletes the ACLs that match the filters (DeleteAcls).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteAcls(pub Vec<AclFilter>);
 
-/// What each filter took.
+/// The ACLs that each filter matched.
 pub type DeleteAclsReply = Vec<Result<Vec<Acl>, ControllerError>>;
 
 impl Command for CreateAcls {
@@ -52,8 +52,8 @@ impl Command for CreateAcls {
         let new: BTreeSet<&Acl> =
             acls.iter().flatten().filter(|acl| !known.contains(acl)).collect();
         if new.len() > RECORDS_PER_COMMAND_MAX {
-            let refused = acls.iter().map(|_| Err(ControllerError::BatchTooLarge)).collect();
-            return Decision::answer(refused);
+            let rejected = acls.iter().map(|_| Err(ControllerError::BatchTooLarge)).collect();
+            return Decision::reply_only(rejected);
         }
         let records = new.into_iter().cloned().map(MetadataRecord::Acl).collect();
         Decision { records, reply: acls.into_iter().map(|acl| acl.map(|_| ())).collect() }
@@ -62,7 +62,7 @@ impl Command for CreateAcls {
 
 impl AclBinding {
     fn check(self) -> Result<Acl, ControllerError> {
-        let invalid = |sentence: String| ControllerError::InvalidRequest(sentence);
+        let invalid = |message: String| ControllerError::InvalidRequest(message);
         let resource = ResourceKind::from_id(self.resource);
         if resource == Some(ResourceKind::Cluster) && self.name != CLUSTER_NAME {
             return Err(invalid(format!(
@@ -72,7 +72,8 @@ impl AclBinding {
         if self.name.is_empty() {
             return Err(invalid("Invalid empty resource name".to_owned()));
         }
-        let unusable = |what: &str, id: i8| invalid(format!("Invalid {what} {}", wide(id)));
+        let unusable =
+            |what: &str, id: i8| invalid(format!("Invalid {what} {}", filter_only_name(id)));
         let acl = Acl {
             resource: resource.ok_or_else(|| unusable("resourceType", self.resource))?,
             pattern: PatternKind::from_id(self.pattern)
@@ -85,13 +86,13 @@ impl AclBinding {
             principal: self.principal,
             host: self.host,
         };
-        acl.check().map_err(invalid)?;
+        acl.validate().map_err(invalid)?;
         Ok(acl)
     }
 }
 
-/// Kafka's names of the numbers that only filters may have.
-const fn wide(id: i8) -> &'static str {
+/// Kafka's names for the codes that only filters may use.
+const fn filter_only_name(id: i8) -> &'static str {
     match id {
         1 => "ANY",
         2 => "MATCH",
@@ -111,7 +112,7 @@ impl Command for DeleteAcls {
         let mut reply = Vec::with_capacity(self.0.len());
         for filter in &self.0 {
             let found: Vec<&Acl> =
-                image.security().acls().iter().filter(|acl| filter.takes(acl)).collect();
+                image.security().acls().iter().filter(|acl| filter.matches(acl)).collect();
             let more = found.iter().filter(|acl| !removed.contains(*acl)).count();
             if removed.len() + more > RECORDS_PER_COMMAND_MAX {
                 reply.push(Err(ControllerError::UnexpectedlyLarge));
@@ -130,7 +131,7 @@ mod tests {
     use ottla_protocol::error_code::ErrorCode;
     use ottla_security::acl::PatternFilter;
 
-    use super::super::testing::{Cluster, seen};
+    use super::super::testing::{Cluster, code_and_message};
     use super::*;
 
     fn binding(name: &str, operation: i8) -> AclBinding {
@@ -158,8 +159,8 @@ mod tests {
     }
 
     #[test]
-    fn acls_come_once_and_go_by_filters() {
-        let mut cluster = Cluster::of(1);
+    fn acls_are_created_once_and_deleted_by_filters() {
+        let mut cluster = Cluster::new(1);
         let (read, write) = (Operation::Read.id(), Operation::Write.id());
         let create = CreateAcls(vec![binding("a", read), binding("a", write), binding("a", read)]);
         assert_eq!(cluster.run(create.clone()), [Ok(()), Ok(()), Ok(())]);
@@ -176,8 +177,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_acl_is_refused_alone() {
-        let mut cluster = Cluster::of(1);
+    fn an_invalid_acl_is_rejected_individually() {
+        let mut cluster = Cluster::new(1);
         let read = Operation::Read.id();
         let cluster_acl = AclBinding { resource: 4, ..binding("x", read) };
         let any_resource = AclBinding { resource: 1, ..binding("x", read) };
@@ -206,7 +207,7 @@ mod tests {
         let mut reply = cluster.run(CreateAcls(asked));
         assert_eq!(reply.split_off(wrong.len()), [Ok(()), Ok(()), Ok(())]);
         for (result, (_, message)) in reply.into_iter().zip(wrong) {
-            assert_eq!(seen(result), (ErrorCode::InvalidRequest, message.to_owned()));
+            assert_eq!(code_and_message(result), (ErrorCode::InvalidRequest, message.to_owned()));
         }
         assert_eq!(cluster.image.security().acls().len(), 3);
     }

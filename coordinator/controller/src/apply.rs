@@ -1,9 +1,9 @@
-//! Records turn one image into the next.
+//! Applies metadata records to an image, and converts an image back to records for snapshots.
 //!
-//! Owns: [`MetadataImage::apply`] and [`MetadataImage::to_records`], its inverse for snapshots.
-//! Never: decides; a record that contradicts the image is damage, not a case. Invariants: the same
-//! records in the same order give equal images; an image that others hold is copied where it
-//! changes, never changed under them.
+//! See [`MetadataImage::apply`] and [`MetadataImage::to_records`]. Applying makes no decisions: a record that
+//! contradicts the image means corruption.
+//! Invariants: the same records in the same order give equal images. A shared image is copied on write, never
+//! changed in place.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
 
 use super::delta::MetadataDelta;
 use super::image::{
-    BrokerImage, ConfigResource, MetadataImage, PartitionImage, TierLeft, TopicImage,
+    BrokerImage, ConfigResource, MetadataImage, PartitionImage, RemoteDeletion, TopicImage,
 };
 use super::record::{BrokerRecord, MetadataRecord, PartitionChange};
 
-/// A record that contradicts what the log said before it.
+/// A record that contradicts the earlier records of the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     #[error("the metadata log names topic id {0}, which it never created: the log is damaged")]
@@ -33,16 +33,16 @@ pub enum ApplyError {
     )]
     PartitionOutOfOrder { topic: TopicName, partition: PartitionId, partitions: usize },
     #[error("the metadata log creates topic '{0}' twice: the log is damaged")]
-    TopicTwice(TopicName),
+    DuplicateTopic(TopicName),
     #[error("the metadata log takes away {0} that is not there: the log is damaged")]
     NothingToRemove(&'static str),
 }
 
 impl MetadataImage {
-    /// Applies one record and notes in `delta` what it changed.
+    /// Applies one record and adds its changes to `delta`.
     ///
     /// # Errors
-    /// When the record contradicts the image; the image is then as it was.
+    /// The record contradicts the image, which is then unchanged.
     pub fn apply(
         &mut self,
         record: &MetadataRecord,
@@ -104,23 +104,26 @@ impl MetadataImage {
                 delta.security = true;
             }
             MetadataRecord::TierLeft { .. } | MetadataRecord::TierCleared { .. } => {
-                self.apply_tier(record)?;
+                self.apply_remote_deletion(record)?;
             }
-            MetadataRecord::PartitionBegins { .. } => self.apply_beginning(record, delta)?,
+            MetadataRecord::PartitionBegins { .. } => self.apply_restore_point(record, delta)?,
         }
         self.end = self.end.next();
         delta.records += 1;
         Ok(())
     }
 
-    /// What is left of deleted topics in the second tier.
-    fn apply_tier(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
-        let left = Arc::make_mut(&mut self.tiers_left);
+    /// Tracks the deleted topics that still have objects in tiered storage.
+    fn apply_remote_deletion(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
+        let pending = Arc::make_mut(&mut self.remote_deletions);
         match record {
             MetadataRecord::TierLeft { topic_id, name, partitions } => {
-                left.insert(*topic_id, TierLeft { name: name.clone(), partitions: *partitions });
+                pending.insert(
+                    *topic_id,
+                    RemoteDeletion { name: name.clone(), partitions: *partitions },
+                );
             }
-            MetadataRecord::TierCleared { topic_id } if left.remove(topic_id).is_none() => {
+            MetadataRecord::TierCleared { topic_id } if pending.remove(topic_id).is_none() => {
                 return Err(ApplyError::NothingToRemove("a topic's objects"));
             }
             _ => {}
@@ -154,7 +157,7 @@ impl MetadataImage {
 
     fn apply_topic(&mut self, name: &TopicName, id: Uuid) -> Result<(), ApplyError> {
         if self.topics.contains_key(name) || self.names.contains_key(&id) {
-            return Err(ApplyError::TopicTwice(name.clone()));
+            return Err(ApplyError::DuplicateTopic(name.clone()));
         }
         Arc::make_mut(&mut self.names).insert(id, name.clone());
         let topic = TopicImage { name: name.clone(), id, partitions: Vec::new() };
@@ -215,7 +218,7 @@ impl MetadataImage {
         Ok(())
     }
 
-    fn apply_beginning(
+    fn apply_restore_point(
         &mut self,
         record: &MetadataRecord,
         delta: &mut MetadataDelta,
@@ -228,7 +231,7 @@ impl MetadataImage {
             let (topic, partition) = (topic.name.clone(), *partition);
             return Err(ApplyError::UnknownPartition { topic, partition });
         }
-        Arc::make_mut(&mut self.beginnings).insert((*topic_id, *partition), at.clone());
+        Arc::make_mut(&mut self.restore_points).insert((*topic_id, *partition), at.clone());
         delta.partition_changed(*topic_id, *partition);
         Ok(())
     }
@@ -285,9 +288,9 @@ impl MetadataImage {
         if self.configs.contains_key(&configs) {
             Arc::make_mut(&mut self.configs).remove(&configs);
         }
-        let first = self.beginnings.range((id, PartitionId(i32::MIN))..).next();
-        if first.is_some_and(|((of, _), _)| *of == id) {
-            Arc::make_mut(&mut self.beginnings).retain(|(of, _), _| *of != id);
+        let first = self.restore_points.range((id, PartitionId(i32::MIN))..).next();
+        if first.is_some_and(|((topic_id, _), _)| *topic_id == id) {
+            Arc::make_mut(&mut self.restore_points).retain(|(topic_id, _), _| *topic_id != id);
         }
         delta.configs.remove(&configs);
         delta.partitions.remove(&id);
@@ -299,14 +302,14 @@ impl MetadataImage {
         let configs = Arc::make_mut(&mut self.configs);
         match value {
             Some(value) => {
-                let of = configs.entry(resource.clone()).or_default();
-                Arc::make_mut(of).insert(key.to_owned(), value.to_owned());
+                let values = configs.entry(resource.clone()).or_default();
+                Arc::make_mut(values).insert(key.to_owned(), value.to_owned());
             }
             None => {
-                let Some(of) = configs.get_mut(resource) else { return };
-                let of = Arc::make_mut(of);
-                of.remove(key);
-                if of.is_empty() {
+                let Some(values) = configs.get_mut(resource) else { return };
+                let values = Arc::make_mut(values);
+                values.remove(key);
+                if values.is_empty() {
                     configs.remove(resource);
                 }
             }
@@ -322,8 +325,8 @@ impl MetadataImage {
         Arc::make_mut(&mut self.brokers).insert(registration.id, Arc::new(broker));
     }
 
-    /// The records of a snapshot: applied to any image they give this one, but for
-    /// [`end`](Self::end). To be appended as one batch, after which the log may begin with it.
+    /// The records of a snapshot. Applied to any image they give this one, except for [`end`](Self::end).
+    /// They must be appended as one batch; the log before it can then be deleted.
     #[must_use]
     pub fn snapshot(&self) -> Vec<MetadataRecord> {
         let mut records = vec![MetadataRecord::Snapshot];
@@ -331,8 +334,7 @@ impl MetadataImage {
         records
     }
 
-    /// Records that give this image when they are applied to an empty one, but for
-    /// [`end`](Self::end).
+    /// The records that rebuild this image from an empty one, except for [`end`](Self::end).
     #[must_use]
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         let mut records = vec![MetadataRecord::Cluster { id: self.cluster_id().to_owned() }];
@@ -364,12 +366,14 @@ impl MetadataImage {
                 value: Some(value.clone()),
             }));
         }
-        records.extend(self.tiers_left.iter().map(|(id, left)| MetadataRecord::TierLeft {
-            topic_id: *id,
-            name: left.name.clone(),
-            partitions: left.partitions,
+        records.extend(self.remote_deletions.iter().map(|(id, pending)| {
+            MetadataRecord::TierLeft {
+                topic_id: *id,
+                name: pending.name.clone(),
+                partitions: pending.partitions,
+            }
         }));
-        let beginnings = self.beginnings.iter().map(|((topic_id, partition), at)| {
+        let beginnings = self.restore_points.iter().map(|((topic_id, partition), at)| {
             let (topic_id, partition, at) = (*topic_id, *partition, at.clone());
             MetadataRecord::PartitionBegins { topic_id, partition, at }
         });

@@ -1,7 +1,8 @@
-//! Replicas of partitions: checking a client's list, choosing one, and the records of new partitions.
+//! Replica assignment: validates manual assignments, places replicas and builds the records of new
+//! partitions.
 //!
-//! Owns: Kafka's `validateManualPartitionAssignment` and `buildPartitionRegistration`. Never: knows
-//! which request asked.
+//! Follows Kafka's `validateManualPartitionAssignment` and `buildPartitionRegistration`, independently of the
+//! request type.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use super::placement::{self, PlacementError, UsableBroker};
 use super::random::Random;
 use super::record::MetadataRecord;
 
-/// Checks a client's list of replicas. `factor` is what earlier partitions of the topic have.
+/// Validates a manual assignment. `factor` is the replication factor of the topic's earlier partitions.
 pub(super) fn check(
     image: &MetadataImage,
     replicas: &[NodeId],
@@ -42,7 +43,7 @@ pub(super) fn check(
     }
 }
 
-/// Refuses a list on which nobody could lead.
+/// Rejects an assignment without an active broker that could lead.
 pub(super) fn require_active(
     image: &MetadataImage,
     partition: PartitionId,
@@ -79,9 +80,9 @@ pub(super) fn place(
     placement::place(brokers, partitions, factor, random)
 }
 
-/// The record of a new partition: active replicas are in sync, the first of them leads. A partition's
-/// only replica goes where its broker likes; of several, each gets a directory here, because the
-/// directory is part of who votes.
+/// The record of a new partition: the active replicas form the ISR, and the first of them leads. The broker
+/// chooses the directory of a single replica. With several replicas the controller assigns the directories,
+/// because the directory is part of a voter's identity.
 pub(super) fn new_partition(
     image: &MetadataImage,
     context: &mut DecideContext<'_>,
@@ -91,7 +92,7 @@ pub(super) fn new_partition(
 ) -> MetadataRecord {
     let directories = match replicas.as_slice() {
         [only] => vec![default_directory(image, *only)],
-        several => several.iter().map(|node| context.directory_on(image, *node)).collect(),
+        several => several.iter().map(|node| context.choose_directory(image, *node)).collect(),
     };
     let isr: Vec<NodeId> = replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
     let leader = isr.first().copied().unwrap_or(NO_LEADER);

@@ -1,9 +1,9 @@
-//! The cluster's metadata as a text that is kept outside of it.
+//! The text format of a cluster metadata backup.
 //!
-//! Owns: [`Backup`]: a line that says whose it is, of when and in which format, then records of the metadata
-//! log as they are written there. Never: where it is kept, or secrets in plain text: passwords in the
-//! settings of brokers are left out, those of users are as the log has them. Invariants: what one release
-//! wrote every later one reads; `decode` is total.
+//! A [`Backup`] is a header line with the cluster id, time and format, followed by metadata records encoded
+//! as in the log. Storing it is done elsewhere. It has no plaintext secrets: passwords in broker configs are
+//! omitted, and user credentials are stored as in the log.
+//! Invariants: every release reads the backups of all earlier ones; `decode` handles any input.
 
 use ottla_config::secret::is_sensitive;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Timestamp, Uuid};
@@ -13,25 +13,25 @@ use super::apply::ApplyError;
 use super::image::MetadataImage;
 use super::record::{MetadataRecord, RecordError, ResourceType};
 
-/// The newest version that this code reads and writes. What records may be after the first line says the
-/// version of each.
+/// The newest backup version that this code reads and writes. Each record after the header has its own
+/// version.
 const BACKUP_VERSION: u32 = 1;
 const FORMAT: &str = "ottla-cluster-backup";
-/// Leader epochs are rounded up: most elections make no other backup.
-const EPOCHS_ALIKE: i32 = 1_000;
+/// Leader epochs are rounded up to a multiple of this, so that most elections do not change the backup.
+const EPOCH_ROUNDING: i32 = 1_000;
 
-/// What a cluster had decided at some moment, but for its brokers.
+/// A cluster's metadata at one point in time, without its brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
     pub taken: Timestamp,
     /// The release of Ottla that wrote it.
     pub release: String,
-    /// Its `cluster_id` says whose it is.
+    /// Its `cluster_id` identifies the cluster that was backed up.
     pub image: MetadataImage,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Head {
+struct Header {
     format: String,
     v: u32,
     cluster: String,
@@ -41,18 +41,18 @@ struct Head {
     records: usize,
 }
 
-/// Why a text is no backup.
+/// Why a backup cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     #[error("it is no backup of a cluster")]
-    Foreign,
+    NotABackup,
     #[error(
         "the backup has version {found} and this program reads up to {BACKUP_VERSION}: use the version of \
          ottla that wrote it ({release}), or a newer one"
     )]
     Newer { found: u32, release: String },
     #[error("it has {found} records of {said}: the rest is missing")]
-    Cut { found: usize, said: usize },
+    Truncated { found: usize, said: usize },
     #[error("line {line}: {error}")]
     Record { line: usize, error: RecordError },
     #[error("line {line}: {error}")]
@@ -60,18 +60,18 @@ pub enum BackupError {
 }
 
 impl Backup {
-    /// The text of an image, a line for each record.
+    /// Encodes an image, one line per record.
     ///
     /// # Errors
-    /// A record that the log could not have either.
+    /// A record cannot be encoded; the log could not hold it either.
     pub fn encode(
         image: &MetadataImage,
         taken: Timestamp,
         release: &str,
     ) -> Result<Vec<u8>, RecordError> {
         let records: Vec<MetadataRecord> =
-            image.to_records().into_iter().filter_map(kept).collect();
-        let head = Head {
+            image.to_records().into_iter().filter_map(for_backup).collect();
+        let header = Header {
             format: FORMAT.to_owned(),
             v: BACKUP_VERSION,
             cluster: image.cluster_id().to_owned(),
@@ -81,7 +81,7 @@ impl Backup {
         };
         let malformed =
             |error: serde_json::Error| RecordError::Malformed { cause: error.to_string() };
-        let mut text = serde_json::to_vec(&head).map_err(malformed)?;
+        let mut text = serde_json::to_vec(&header).map_err(malformed)?;
         text.push(b'\n');
         for record in records {
             text.extend_from_slice(&record.encode()?);
@@ -90,20 +90,21 @@ impl Backup {
         Ok(text)
     }
 
-    /// Reads what [`encode`](Self::encode) writes.
+    /// Decodes the output of [`encode`](Self::encode).
     ///
     /// # Errors
-    /// For anything else.
+    /// Any other input.
     pub fn decode(text: &[u8]) -> Result<Self, BackupError> {
         let mut lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-        let head = lines.next().and_then(|line| serde_json::from_slice::<Head>(line).ok());
-        let head = head.filter(|head| head.format == FORMAT).ok_or(BackupError::Foreign)?;
-        if head.v > BACKUP_VERSION {
-            return Err(BackupError::Newer { found: head.v, release: head.release });
+        let header = lines.next().and_then(|line| serde_json::from_slice::<Header>(line).ok());
+        let header =
+            header.filter(|header| header.format == FORMAT).ok_or(BackupError::NotABackup)?;
+        if header.v > BACKUP_VERSION {
+            return Err(BackupError::Newer { found: header.v, release: header.release });
         }
         let lines: Vec<&[u8]> = lines.collect();
-        if lines.len() != head.records {
-            return Err(BackupError::Cut { found: lines.len(), said: head.records });
+        if lines.len() != header.records {
+            return Err(BackupError::Truncated { found: lines.len(), said: header.records });
         }
         let mut image = MetadataImage::default();
         for (line, text) in (2..).zip(lines) {
@@ -112,13 +113,13 @@ impl Backup {
             let applied = image.apply_all([&record]);
             applied.map_err(|error| BackupError::Apply { line, error })?;
         }
-        Ok(Self { taken: Timestamp(head.taken), release: head.release, image })
+        Ok(Self { taken: Timestamp(header.taken), release: header.release, image })
     }
 }
 
-/// Brokers, and what is set for a single one, say nothing to other machines. Who leads a partition does not,
-/// either, and would make another backup of every restart.
-fn kept(mut record: MetadataRecord) -> Option<MetadataRecord> {
+/// Drops or normalizes a record for the backup. Brokers and per-broker configs mean nothing on other
+/// machines. Neither do partition leaders, which would also change the backup at every restart.
+fn for_backup(mut record: MetadataRecord) -> Option<MetadataRecord> {
     match &mut record {
         MetadataRecord::Partition {
             replicas,
@@ -139,9 +140,9 @@ fn kept(mut record: MetadataRecord) -> Option<MetadataRecord> {
             *replicas = (0..).map(NodeId).take(count).collect();
             *directories = vec![Uuid::nil(); count];
             (*isr, *leader) = (replicas.clone(), NodeId(0));
-            let above = (leader_epoch.0.max(0) / EPOCHS_ALIKE).saturating_add(1);
+            let above = (leader_epoch.0.max(0) / EPOCH_ROUNDING).saturating_add(1);
             (*leader_epoch, *partition_epoch) =
-                (LeaderEpoch(above.saturating_mul(EPOCHS_ALIKE)), 0);
+                (LeaderEpoch(above.saturating_mul(EPOCH_ROUNDING)), 0);
             (*adding, *removing, *keys) = (Vec::new(), Vec::new(), Vec::new());
             (*formation, *founders, *founded_in) = (None, Vec::new(), Vec::new());
             Some(record)
@@ -149,7 +150,7 @@ fn kept(mut record: MetadataRecord) -> Option<MetadataRecord> {
         MetadataRecord::Config { resource: ResourceType::Broker, name, key, .. } => {
             (name.is_empty() && !is_sensitive(key)).then_some(record)
         }
-        // The store says by then where partitions begin.
+        // A restore takes the partitions' restore points from the object store.
         MetadataRecord::Broker(_)
         | MetadataRecord::BrokerState { .. }
         | MetadataRecord::PartitionBegins { .. }
@@ -165,7 +166,7 @@ mod tests {
     use crate::{ConfigResource, CreateTopics, NewTopic};
 
     fn cluster() -> Cluster {
-        let mut cluster = Cluster::of(3);
+        let mut cluster = Cluster::new(3);
         let topics = vec![NewTopic {
             configs: vec![("retention.ms".to_owned(), Some("-1".to_owned()))],
             partitions: 2,
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_the_metadata_without_machines_and_their_secrets() {
+    fn a_backup_omits_brokers_and_their_secrets() {
         let cluster = cluster();
         let text = Backup::encode(&cluster.image, Timestamp(7), "1.2").unwrap();
         let read = Backup::decode(&text).unwrap();
@@ -213,20 +214,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_backup_says_so() {
+    fn an_invalid_backup_is_rejected_with_the_cause() {
         let text = Backup::encode(&cluster().image, Timestamp(7), "1.2").unwrap();
         let text = String::from_utf8(text).unwrap();
         let decode = |text: &str| Backup::decode(text.as_bytes()).unwrap_err();
         for other in ["", "{}", "{\"v\":1}", &text[1..]] {
-            assert_eq!(decode(other), BackupError::Foreign);
+            assert_eq!(decode(other), BackupError::NotABackup);
         }
         let newer = decode(&text.replacen("\"v\":1", "\"v\":2", 1));
         assert!(newer.to_string().contains("(1.2), or a newer one"), "{newer}");
         let cut = decode(&text[..text.len() - 5]);
         assert!(matches!(cut, BackupError::Record { .. }), "{cut}");
         let short = decode(&text[..=text.trim_end().rfind('\n').unwrap()]);
-        assert!(matches!(short, BackupError::Cut { .. }), "{short}");
-        // A partition of a topic that it does not have.
+        assert!(matches!(short, BackupError::Truncated { .. }), "{short}");
+        // A partition whose topic record is missing.
         let lines: Vec<&str> = text.lines().collect();
         let is_topic = |line: &&&str| line.contains("\"type\":\"topic\"");
         let without: Vec<&str> = lines.iter().filter(|line| !is_topic(line)).copied().collect();

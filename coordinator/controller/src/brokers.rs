@@ -1,9 +1,8 @@
-//! Brokers come, take part, leave.
+//! Broker registration, fencing, controlled shutdown and removal, and the first records of a new cluster.
 //!
-//! Owns: registration, fencing, controlled shutdown and removal of brokers with the rules of Kafka's
-//! `ClusterControlManager`, and a new cluster's first records. Never: measures liveness; who does
-//! sends these commands. Invariant: an epoch belongs to one start of one broker, and commands of an
-//! earlier start are refused.
+//! Follows Kafka's `ClusterControlManager`. The caller tracks liveness and submits these commands.
+//! Invariant: a broker epoch belongs to one start of one broker, and commands from an earlier start are
+//! rejected.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use super::capacity::is_limit;
 use super::decide::{Command, DecideContext, Decision};
 use super::elections::changes_for_broker;
 use super::error::ControllerError;
-use super::features::{self, SUPPORTED_FEATURES, TIERS};
+use super::features::{self, SUPPORTED_FEATURES, TIERING_FEATURE};
 use super::identity_records::{self, INCARNATION};
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, ResourceType};
@@ -21,10 +20,11 @@ use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, Res
 /// KIP-1066; `ottla broker remove` sets it to `*`.
 pub(super) const CORDONED: &str = "cordoned.log.dirs";
 
-/// Starts a cluster: its id, its features, and what they need. Gives nothing where a cluster exists.
+/// Initializes a cluster: its id, its features and the configs they need. Writes nothing if the cluster
+/// exists.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct FormCluster {
-    /// A new one is drawn where none is given.
+    /// `None` generates a random id.
     pub cluster_id: Option<String>,
 }
 
@@ -34,7 +34,7 @@ impl Command for FormCluster {
 
     fn decide(self, image: &MetadataImage, context: &mut DecideContext<'_>) -> Decision<String> {
         if !image.cluster_id().is_empty() {
-            return Decision::answer(image.cluster_id().to_owned());
+            return Decision::reply_only(image.cluster_id().to_owned());
         }
         let id = self
             .cluster_id
@@ -42,10 +42,10 @@ impl Command for FormCluster {
         let mut records = vec![MetadataRecord::Cluster { id: id.clone() }];
         records.extend(SUPPORTED_FEATURES.iter().map(|feature| MetadataRecord::Feature {
             name: feature.name.to_owned(),
-            level: feature.greatest,
+            level: feature.max_level,
         }));
-        // With eligible leader replicas the value has to be the same for everybody (KIP-966), so
-        // the one that this node was started with becomes the cluster's.
+        // With eligible leader replicas the value must be the same on all brokers (KIP-966), so this node's
+        // static value becomes the cluster default.
         let key = "min.insync.replicas";
         let value = context.settings.static_values().get(key).map_or("1", String::as_str);
         records.push(MetadataRecord::Config {
@@ -59,21 +59,21 @@ impl Command for FormCluster {
     }
 }
 
-/// A broker's process started and says what it is.
+/// Registers a broker process that has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegisterBroker {
     pub id: NodeId,
     pub incarnation: Uuid,
     pub rack: Option<String>,
     pub endpoints: Vec<Endpoint>,
-    /// What its release knows beside Kafka's features: [`own_features`](features::own_features); and its
-    /// [`BrokerLimits`](crate::BrokerLimits).
+    /// The Ottla features that the broker's release supports ([`ottla_features`](features::ottla_features)),
+    /// and its [`BrokerLimits`](crate::BrokerLimits).
     pub features: BTreeMap<String, (i16, i16)>,
     pub directories: Vec<Uuid>,
 }
 
 impl Command for RegisterBroker {
-    /// The epoch of this start.
+    /// The new broker epoch.
     type Reply = Result<i64, ControllerError>;
 
     fn decide(
@@ -83,17 +83,18 @@ impl Command for RegisterBroker {
     ) -> Decision<Self::Reply> {
         let before = image.broker(self.id);
         if before.is_some_and(|b| !b.fenced && b.registration.incarnation != self.incarnation) {
-            return Decision::answer(Err(ControllerError::DuplicateBrokerRegistration));
+            return Decision::reply_only(Err(ControllerError::DuplicateBrokerRegistration));
         }
-        if let Err(error) = features::admit(image, &self.features) {
-            return Decision::answer(Err(error));
+        if let Err(error) = features::check_broker_support(image, &self.features) {
+            return Decision::reply_only(Err(error));
         }
         let epoch = image.end().0;
-        let of_kafka = SUPPORTED_FEATURES
+        let kafka_features = SUPPORTED_FEATURES
             .iter()
-            .map(|feature| (feature.name.to_owned(), (feature.least, feature.greatest)));
-        let own = self.features.into_iter().filter(|(name, _)| name == TIERS || is_limit(name));
-        let features = of_kafka.chain(own).collect();
+            .map(|feature| (feature.name.to_owned(), (feature.min_level, feature.max_level)));
+        let own =
+            self.features.into_iter().filter(|(name, _)| name == TIERING_FEATURE || is_limit(name));
+        let features = kafka_features.chain(own).collect();
         let registration = BrokerRecord {
             id: self.id,
             epoch,
@@ -110,46 +111,49 @@ impl Command for RegisterBroker {
     }
 }
 
-/// What an older release never heard of begins as in a new cluster. What a person has set stays.
+/// Features that an older release did not know start at the same level as in a new cluster. Levels that an
+/// operator set are kept.
 fn new_features(image: &MetadataImage) -> impl Iterator<Item = MetadataRecord> {
     let is_new = |name: &str| !image.features().contains_key(name);
-    // A log without any is one that is yet to be formed.
-    let added = SUPPORTED_FEATURES.iter().filter(move |of| is_new(of.name));
+    // A log without features belongs to a cluster that is not formed yet.
+    let added = SUPPORTED_FEATURES.iter().filter(move |feature| is_new(feature.name));
     let added = added.filter(|_| !image.features().is_empty());
-    added.map(|of| MetadataRecord::Feature { name: of.name.to_owned(), level: of.greatest })
+    added.map(|feature| MetadataRecord::Feature {
+        name: feature.name.to_owned(),
+        level: feature.max_level,
+    })
 }
 
-/// A disk that came back empty is another one: replicas of partitions that have others move from
-/// directories that are gone to those that are new, and are built up again from their peers. A
-/// partition's only replica stays where it was: what it held is not elsewhere.
-fn replaced_directories(image: &MetadataImage, now: &BrokerRecord) -> Vec<MetadataRecord> {
-    let Some(before) = image.broker(now.id) else { return Vec::new() };
+/// A disk that comes back empty is a new directory. Replicas of replicated partitions are reassigned from the
+/// lost directories to the new ones, and rebuilt from their peers. A partition's only replica keeps its
+/// assignment, because its data exists nowhere else.
+fn replaced_directories(image: &MetadataImage, current: &BrokerRecord) -> Vec<MetadataRecord> {
+    let Some(before) = image.broker(current.id) else { return Vec::new() };
     let before = &before.registration.directories;
     let fresh: Vec<Uuid> =
-        now.directories.iter().copied().filter(|id| !before.contains(id)).collect();
-    let gone = |id: &Uuid| before.contains(id) && !now.directories.contains(id);
-    if fresh.is_empty() || !before.iter().any(gone) {
+        current.directories.iter().copied().filter(|id| !before.contains(id)).collect();
+    let is_lost = |id: &Uuid| before.contains(id) && !current.directories.contains(id);
+    if fresh.is_empty() || !before.iter().any(is_lost) {
         return Vec::new();
     }
-    let mut turn = fresh.iter().copied().cycle();
+    let mut round_robin = fresh.iter().copied().cycle();
     let mut records = Vec::new();
     for topic in image.topics() {
         for (partition, state) in topic.iter().filter(|(_, state)| state.replicas.len() > 1) {
-            if !state.directory_of(now.id).is_some_and(|id| gone(&id)) {
+            if !state.directory_of(current.id).is_some_and(|id| is_lost(&id)) {
                 continue;
             }
-            let directories =
-                state.replicas.iter().zip(&state.directories).map(|(node, id)| {
-                    if *node == now.id { turn.next().unwrap_or(*id) } else { *id }
-                });
-            let mut change = PartitionChange::of(topic.id, partition);
+            let directories = state.replicas.iter().zip(&state.directories).map(|(node, id)| {
+                if *node == current.id { round_robin.next().unwrap_or(*id) } else { *id }
+            });
+            let mut change = PartitionChange::new(topic.id, partition);
             change.directories = Some(directories.collect());
-            // What it went by is lost with its votes.
+            // The replica's key is lost together with its votes.
             let keys =
                 state.keys_for(
                     &state.replicas,
                     |node, key| {
-                        if node == now.id { Uuid::nil() } else { key }
+                        if node == current.id { Uuid::nil() } else { key }
                     },
                 );
             change.keys = (keys != state.keys).then_some(keys);
@@ -159,18 +163,18 @@ fn replaced_directories(image: &MetadataImage, now: &BrokerRecord) -> Vec<Metada
     records
 }
 
-/// How a registered broker takes part.
+/// The state of a registered broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerState {
-    /// It may lead.
+    /// The broker may lead.
     Active,
-    /// It is about to stop and hands over first.
+    /// The broker transfers its leaderships and then stops.
     ControlledShutdown,
-    /// It is not heard of.
+    /// The broker has no session with the controller.
     Fenced,
 }
 
-/// Changes how a broker takes part, and the leadership that follows from it.
+/// Changes a broker's state, and the partition leaders that depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeBrokerState {
     pub id: NodeId,
@@ -188,22 +192,22 @@ impl Command for ChangeBrokerState {
     ) -> Decision<Self::Reply> {
         let broker = match registered(image, self.id) {
             Ok(broker) => broker,
-            Err(error) => return Decision::answer(Err(error)),
+            Err(error) => return Decision::reply_only(Err(error)),
         };
         let expected = broker.registration.epoch;
         if expected != self.epoch {
             let error = ControllerError::StaleBrokerEpoch { expected, found: self.epoch };
-            return Decision::answer(Err(error));
+            return Decision::reply_only(Err(error));
         }
         let fenced = self.state == BrokerState::Fenced;
-        // Who was about to stop, and has, is known to have left; a registration begins anew.
+        // Fencing keeps the flag, which then marks a clean shutdown. A new registration resets it.
         let in_controlled_shutdown = match self.state {
             BrokerState::Active => false,
             BrokerState::ControlledShutdown => true,
             BrokerState::Fenced => broker.in_controlled_shutdown,
         };
         if (broker.fenced, broker.in_controlled_shutdown) == (fenced, in_controlled_shutdown) {
-            return Decision::answer(Ok(()));
+            return Decision::reply_only(Ok(()));
         }
         let mut records = vec![MetadataRecord::BrokerState {
             id: self.id,
@@ -216,7 +220,7 @@ impl Command for ChangeBrokerState {
     }
 }
 
-/// Takes a broker out of the cluster for good (UnregisterBroker, KIP-631).
+/// Removes a broker from the cluster permanently (UnregisterBroker, KIP-631).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnregisterBroker {
     pub id: NodeId,
@@ -231,7 +235,7 @@ impl Command for UnregisterBroker {
         _context: &mut DecideContext<'_>,
     ) -> Decision<Self::Reply> {
         if let Err(error) = registered(image, self.id) {
-            return Decision::answer(Err(error));
+            return Decision::reply_only(Err(error));
         }
         let mut records = changes_for_broker(image, self.id, false);
         // A later broker with this id must not inherit the cordon.
@@ -246,10 +250,10 @@ impl Command for UnregisterBroker {
     }
 }
 
-/// A broker that has registered.
+/// Looks up a registered broker.
 ///
 /// # Errors
-/// It has not.
+/// The broker is not registered.
 pub(super) fn registered(
     image: &MetadataImage,
     id: NodeId,

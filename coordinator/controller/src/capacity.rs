@@ -1,9 +1,9 @@
-//! How many replicas a broker can hold.
+//! Limits how many replicas a broker can hold.
 //!
-//! Owns: [`BrokerLimits`], their place in a broker's registration, what a replica is estimated to cost, and
-//! the refusal of new partitions beyond that. Never: measures a machine, or touches existing replicas.
+//! Estimates the cost of a replica and rejects new partitions beyond the [`BrokerLimits`]. It does not
+//! measure the machine or affect existing replicas.
 //!
-//! The limits travel in the registration's feature map, its only field in which earlier releases accept
+//! The limits are sent in the registration's feature map, the only field in which earlier releases accept
 //! unknown names. A broker that registered without them is not checked.
 
 use std::collections::BTreeMap;
@@ -24,12 +24,12 @@ const BASE: u64 = 10_000;
 
 type Features = BTreeMap<String, (i16, i16)>;
 
-/// What bounds the replicas of one broker.
+/// The limits on one broker's replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BrokerLimits {
     /// `ottla.max.partitions.per.broker`
     pub replicas: Option<u64>,
-    /// Of the machine or the control group. Replicas may take half.
+    /// The memory of the machine or cgroup. Replicas may use half.
     pub memory_mib: Option<u64>,
     /// `vm.max_map_count`
     pub memory_maps: Option<u64>,
@@ -48,7 +48,7 @@ pub enum ExceededLimit {
     MemoryMaps { needed: u64, max: u64 },
 }
 
-/// A broker has no room for new partitions.
+/// A broker has no capacity for new partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "Broker {broker} would hold {replicas} partitions, and {limit} and restart that broker, or delete topics, or move partitions to other brokers."
@@ -101,7 +101,7 @@ impl BrokerLimits {
 
 /// The replicas that one command has admitted so far, and those that existed before.
 #[derive(Debug, Default)]
-pub(super) struct Admitted {
+pub(super) struct CapacityTracker {
     added: BTreeMap<NodeId, Load>,
     partitions_before: Option<u64>,
     /// Counted only near a limit, because that visits every partition.
@@ -127,8 +127,8 @@ impl Load {
     }
 }
 
-impl Admitted {
-    /// Counts new partitions in, all or none. `topics` gives the replicas of existing partitions.
+impl CapacityTracker {
+    /// Admits all of the new partitions or none. `topics` gives the replicas of existing partitions.
     pub(super) fn admit<'a>(
         &mut self,
         partitions: &[Vec<NodeId>],
@@ -164,14 +164,14 @@ mod tests {
     use ottla_protocol::model::Uuid;
 
     use super::*;
-    use crate::testing::{Cluster, seen};
+    use crate::testing::{Cluster, code_and_message};
     use crate::{
-        BrokerState, CreatePartitions, CreateTopics, GrownTopic, NewTopic, RegisterBroker,
+        BrokerState, CreatePartitions, CreateTopics, NewPartitions, NewTopic, RegisterBroker,
     };
 
     /// Broker 0 without limits, and broker 1 with these.
     fn cluster(limits: BrokerLimits) -> Cluster {
-        let mut cluster = Cluster::of(1);
+        let mut cluster = Cluster::new(1);
         let registration = RegisterBroker {
             id: NodeId(1),
             incarnation: Uuid::from_u128(7),
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_beyond_a_brokers_limit_are_refused_with_its_name() {
+    fn partitions_beyond_a_brokers_limit_are_rejected_with_its_name() {
         let none = BrokerLimits::default();
         for (limits, named) in [
             (
@@ -209,9 +209,9 @@ mod tests {
         ] {
             let mut cluster = cluster(limits);
             assert_eq!(create(&mut cluster, &[("a", 6), ("b", 5), ("c", 4)]), [true, false, true]);
-            let topics = vec![GrownTopic { name: "a".to_owned(), count: 7, assignments: None }];
+            let topics = vec![NewPartitions { name: "a".to_owned(), count: 7, assignments: None }];
             let mut reply = cluster.run(CreatePartitions { topics, ..CreatePartitions::default() });
-            let (code, message) = seen(reply.remove(0).1);
+            let (code, message) = code_and_message(reply.remove(0).1);
             assert_eq!(code, ErrorCode::PolicyViolation);
             assert!(
                 message.starts_with("Broker 1 would hold 11") && message.contains(named),

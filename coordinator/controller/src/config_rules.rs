@@ -1,8 +1,8 @@
-//! Which dynamic configs are accepted, and what holds for a topic.
+//! Validates dynamic configs, and computes a topic's effective configs.
 //!
-//! Owns: Kafka's `ControllerConfigurationValidator` and the broker's part of `ConfigAdminManager`,
-//! on top of the keys of `ottla_config`. Never: changes anything. Invariant: what these accept can be
-//! resolved into typed configs later without an error.
+//! Implements Kafka's `ControllerConfigurationValidator` and the broker's part of `ConfigAdminManager` on the
+//! keys of `ottla_config`. It changes nothing.
+//! Invariant: accepted values later resolve into typed configs without an error.
 
 use ottla_config::describe::{self, ConfigSource};
 use ottla_config::key::{Scope, UpdateMode};
@@ -15,24 +15,24 @@ use super::error::ControllerError;
 use super::image::{ConfigResource, MetadataImage};
 use super::settings::ControllerSettings;
 
-/// One config that holds for a new topic, and where it comes from.
+/// One effective config of a new topic, and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EffectiveConfig {
     pub name: String,
-    /// `None` is null, or withheld.
+    /// `None` if the value is null or hidden.
     pub value: Option<String>,
     pub source: ConfigSource,
     pub sensitive: bool,
 }
 
-/// What holds for a topic with these overrides, by name.
+/// The effective configs of a topic with these overrides, sorted by name.
 pub(super) fn effective_topic_configs(
     image: &MetadataImage,
     settings: &ControllerSettings,
     overrides: &Values,
 ) -> Vec<EffectiveConfig> {
     let layers = settings.layers(image, settings.node_id);
-    // Stored values were checked when they came.
+    // Stored values were validated when they were set.
     describe::topic(&layers, overrides)
         .unwrap_or_default()
         .into_iter()
@@ -53,11 +53,11 @@ fn invalid_request(error: &ConfigError) -> ControllerError {
     ControllerError::InvalidRequest(error.to_string())
 }
 
-/// The longest value of a config. Kafka's clients in Java read no longer text, and would fail on every
+/// The longest config value. Kafka's Java clients cannot read a longer string, and would fail on every
 /// description of the resource.
 const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Refuses new values that clients could not read back.
+/// Rejects new values that clients could not read back.
 pub(super) fn check_lengths<'a>(
     values: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Result<(), ControllerError> {
@@ -84,16 +84,19 @@ pub(super) fn check_topic(
     TopicConfig::resolve(overrides, &broker).map(drop).map_err(|e| invalid_config(&e))
 }
 
-/// Checks that a topic does not lose its second tier by mistake.
-pub(super) fn check_disabled_tier(before: &Values, after: &Values) -> Result<(), ControllerError> {
+/// Checks that a topic's tiered storage is not disabled by mistake.
+pub(super) fn check_tiering_disable(
+    before: &Values,
+    after: &Values,
+) -> Result<(), ControllerError> {
     check_disabling(before, after).map_err(|e| invalid_config(&e))
 }
 
 /// Checks all values of a client metrics subscription (Kafka's `ClientMetricsConfigs.validate`).
 pub(super) fn check_client_metrics(name: &str, values: &Values) -> Result<(), ControllerError> {
-    let refuse = |text: String| Err(ControllerError::InvalidRequest(text));
+    let reject = |text: String| Err(ControllerError::InvalidRequest(text));
     if name.is_empty() {
-        return refuse("Subscription name can't be empty".to_owned());
+        return reject("Subscription name can't be empty".to_owned());
     }
     alter::check_client_metrics(values).map_err(|error| match error {
         ConfigError::UnknownClientMetricsKey(_) => invalid_request(&error),
@@ -101,7 +104,7 @@ pub(super) fn check_client_metrics(name: &str, values: &Values) -> Result<(), Co
     })?;
     let interval = values.get("interval.ms").and_then(|text| text.trim().parse::<i64>().ok());
     if let Some(interval) = interval.filter(|ms| !(100..=3_600_000).contains(ms)) {
-        return refuse(format!(
+        return reject(format!(
             "Invalid value {interval} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
         ));
     }
@@ -114,7 +117,7 @@ pub(super) fn check_client_metrics(name: &str, values: &Values) -> Result<(), Co
     }
 }
 
-/// `attribute=pattern`, where the pattern is a regular expression with closed brackets.
+/// Whether the text is `attribute=pattern`, with balanced parentheses in the regular expression.
 fn is_client_match(text: &str) -> bool {
     const ATTRIBUTES: [&str; 6] = [
         "client_instance_id",
@@ -160,13 +163,13 @@ pub(super) fn check_group(
         check_group_bounds(&broker, key, text)?;
     }
     for kind in ["consumer", "share", "streams"] {
-        let in_force = |suffix: &str| {
+        let effective = |suffix: &str| {
             let key = format!("{kind}.{suffix}");
             let own = values.get(&key).and_then(|text| text.trim().parse().ok());
             own.or_else(|| broker_number(&broker, &format!("group.{key}")))
         };
-        let session: Option<i64> = in_force("session.timeout.ms");
-        if session.is_some() && session <= in_force("heartbeat.interval.ms") {
+        let session: Option<i64> = effective("session.timeout.ms");
+        if session.is_some() && session <= effective("heartbeat.interval.ms") {
             return Err(ControllerError::InvalidConfig(format!(
                 "{kind}.session.timeout.ms must be greater than {kind}.heartbeat.interval.ms"
             )));
@@ -198,7 +201,7 @@ fn check_group_bounds(broker: &Values, key: &str, text: &str) -> Result<(), Cont
     Ok(())
 }
 
-/// The number that a broker key has, by its default where nobody set it.
+/// The numeric value of a broker config, or its default if it is not set.
 fn broker_number(broker: &Values, name: &str) -> Option<i64> {
     let key = catalog::lookup(Scope::Broker, name)?;
     match key.parse(broker.get(name).map(String::as_str).or(key.default)?).ok()? {
@@ -209,9 +212,9 @@ fn broker_number(broker: &Values, name: &str) -> Option<i64> {
     }
 }
 
-/// What Apache Kafka lets an administrator change while a broker runs, in vain: it opens a new
-/// listener, but tells its clients of no broker there until the next start.
-const AT_START: [&str; 2] = ["listeners", "listener.security.protocol.map"];
+/// Configs that Apache Kafka lets an administrator change at runtime, to no use: it opens the new listener,
+/// but advertises no broker on it until the next start.
+const RESTART_REQUIRED: [&str; 2] = ["listeners", "listener.security.protocol.map"];
 
 /// Checks the dynamic configs that a broker, or all of them, would have (Kafka's
 /// `DynamicBrokerConfig.validate`). `named` are the keys that the request sets, in its order.
@@ -222,7 +225,7 @@ pub(super) fn check_broker(
     values: &Values,
     named: &[&str],
 ) -> Result<(), ControllerError> {
-    let refuse = |what: &str, is_wrong: &dyn Fn(&str) -> bool| {
+    let reject = |what: &str, is_wrong: &dyn Fn(&str) -> bool| {
         let wrong: Vec<&str> = named.iter().copied().filter(|name| is_wrong(name)).collect();
         if wrong.is_empty() {
             return Ok(());
@@ -230,15 +233,15 @@ pub(super) fn check_broker(
         Err(ControllerError::InvalidRequest(format!("{what}: [{}]", wrong.join(", "))))
     };
     let mode = |name: &str| catalog::lookup(Scope::Broker, name).map(|key| key.update);
-    refuse("Cannot update these configs dynamically", &|name| {
+    reject("Cannot update these configs dynamically", &|name| {
         mode(name) == Some(UpdateMode::ReadOnly)
     })?;
-    refuse(
+    reject(
         "These security configs can be dynamically updated only per-listener using the listener prefix",
         &|name| name.starts_with("ssl.") && mode(name) == Some(UpdateMode::PerBroker),
     )?;
     // Resolving them would let an administrator read the broker's files and environment remotely.
-    refuse(
+    reject(
         "Config providers and their placeholders work only in the broker's own file, environment and \
          command line; set the value itself, or set these there and restart the broker",
         &|name| {
@@ -254,16 +257,16 @@ pub(super) fn check_broker(
     }
     let mut layers = settings.layers(image, settings.node_id);
     if resource.name.is_empty() {
-        refuse(
+        reject(
             "Cannot update these configs at default cluster level, broker id must be specified",
             &|name| mode(name) == Some(UpdateMode::PerBroker),
         )?;
         layers.dynamic_default.clone_from(values);
     } else {
-        refuse(
+        reject(
             "Listeners are opened when the broker starts: change these in its own configuration and \
              restart it",
-            &|name| AT_START.contains(&name),
+            &|name| RESTART_REQUIRED.contains(&name),
         )?;
         layers.dynamic_broker.clone_from(values);
     }

@@ -1,9 +1,8 @@
-//! Changing dynamic configs.
+//! Alters dynamic configs.
 //!
-//! Owns: [`AlterConfigs`] and [`IncrementalAlterConfigs`] (KIP-339) with the rules of Kafka's
-//! `ConfigAdminManager` and `ConfigurationControlManager`. Never: broker loggers, which are no
-//! metadata and which the broker answers itself. Invariants: one result for every resource of the
-//! request, in its order; a resource changes in all of its keys or in none.
+//! [`AlterConfigs`] and [`IncrementalAlterConfigs`] (KIP-339) follow Kafka's `ConfigAdminManager` and
+//! `ConfigurationControlManager`. Broker loggers are not metadata; the broker handles them itself.
+//! Invariants: there is one result per resource, in request order. All keys of a resource change, or none.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +22,8 @@ use super::{features, topic_name};
 /// Changes single keys (IncrementalAlterConfigs).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IncrementalAlterConfigs {
-    /// The broker that got the request: only its own configs can be changed through it.
-    pub through: NodeId,
+    /// The broker that received the request. No other broker's configs can be changed through it.
+    pub receiver: NodeId,
     pub resources: Vec<ResourceAlterations>,
     pub validation: Validation,
 }
@@ -48,22 +47,22 @@ pub struct ConfigChange {
 /// Replaces all dynamic configs of resources (AlterConfigs, KIP-133).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterConfigs {
-    pub through: NodeId,
+    pub receiver: NodeId,
     pub resources: Vec<ResourceValues>,
     pub validation: Validation,
 }
 
-/// All dynamic configs that a resource shall have.
+/// The complete new dynamic configs of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResourceValues {
     pub target: AlterTarget,
     pub values: Vec<(String, Option<String>)>,
 }
 
-/// What a request wants to change, as it names it.
+/// The resource to alter, as named in the request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AlterTarget {
-    /// The number of a [`ResourceType`], or anything.
+    /// The id of a [`ResourceType`], not yet validated.
     pub kind: i8,
     pub name: String,
 }
@@ -79,9 +78,10 @@ impl Command for IncrementalAlterConfigs {
         image: &MetadataImage,
         context: &mut DecideContext<'_>,
     ) -> Decision<AlterConfigsReply> {
-        let resources = self.resources.into_iter().map(|of| (of.target, of.changes)).collect();
-        decide_each(resources, self.through, |resource, changes| {
-            alter_some(image, context, resource, changes)
+        let resources =
+            self.resources.into_iter().map(|entry| (entry.target, entry.changes)).collect();
+        decide_each(resources, self.receiver, |resource, changes| {
+            alter_incremental(image, context, resource, changes)
         })
         .validated(self.validation)
     }
@@ -100,32 +100,32 @@ impl Command for AlterConfigs {
         let resources = self
             .resources
             .into_iter()
-            .map(|of| (of.target, of.values.into_iter().map(set).collect()))
+            .map(|entry| (entry.target, entry.values.into_iter().map(set).collect()))
             .collect();
-        decide_each(resources, self.through, |resource, changes| {
+        decide_each(resources, self.receiver, |resource, changes| {
             alter_all(image, context, resource, changes)
         })
         .validated(self.validation)
     }
 }
 
-/// What both commands do alike: each resource by itself, in the request's order, after the checks that
-/// do not depend on what is altered.
+/// The shared part of both commands: runs the common checks and then alters each resource independently, in
+/// request order.
 fn decide_each(
     resources: Vec<(AlterTarget, Vec<ConfigChange>)>,
-    through: NodeId,
+    receiver: NodeId,
     mut alter: impl FnMut(
         &ConfigResource,
         &[ConfigChange],
     ) -> Result<Vec<MetadataRecord>, ControllerError>,
 ) -> Decision<AlterConfigsReply> {
-    let twice = Repeated::of(resources.iter().map(|(target, _)| target));
-    let mut decision = Decision::answer(AlterConfigsReply::new());
+    let duplicates = Duplicates::find(resources.iter().map(|(target, _)| target));
+    let mut decision = Decision::reply_only(AlterConfigsReply::new());
     for (target, changes) in resources {
-        let altered = twice
-            .refuse(&target)
-            .and_then(|()| refuse_malformed(&changes))
-            .and_then(|()| resource_of(&target, through))
+        let altered = duplicates
+            .check(&target)
+            .and_then(|()| reject_malformed(&changes))
+            .and_then(|()| resource_of(&target, receiver))
             .and_then(|resource| alter(&resource, &changes));
         decision.add(target, altered);
     }
@@ -140,10 +140,10 @@ impl Decision<AlterConfigsReply> {
 }
 
 /// Resources that a request names more than once.
-struct Repeated(Vec<AlterTarget>);
+struct Duplicates(Vec<AlterTarget>);
 
-impl Repeated {
-    fn of<'a>(targets: impl Iterator<Item = &'a AlterTarget>) -> Self {
+impl Duplicates {
+    fn find<'a>(targets: impl Iterator<Item = &'a AlterTarget>) -> Self {
         let mut counts: BTreeMap<&AlterTarget, usize> = BTreeMap::new();
         for target in targets {
             *counts.entry(target).or_default() += 1;
@@ -151,7 +151,7 @@ impl Repeated {
         Self(counts.into_iter().filter(|(_, count)| *count > 1).map(|(t, _)| t.clone()).collect())
     }
 
-    fn refuse(&self, target: &AlterTarget) -> Result<(), ControllerError> {
+    fn check(&self, target: &AlterTarget) -> Result<(), ControllerError> {
         if self.0.contains(target) {
             let text = "Each resource must appear at most once.".to_owned();
             return Err(ControllerError::InvalidRequest(text));
@@ -160,7 +160,7 @@ impl Repeated {
     }
 }
 
-fn refuse_malformed(changes: &[ConfigChange]) -> Result<(), ControllerError> {
+fn reject_malformed(changes: &[ConfigChange]) -> Result<(), ControllerError> {
     let mut keys: Vec<&str> = changes.iter().map(|change| change.key.as_str()).collect();
     keys.sort_unstable();
     if keys.windows(2).any(|pair| pair[0] == pair[1]) {
@@ -179,22 +179,22 @@ fn refuse_malformed(changes: &[ConfigChange]) -> Result<(), ControllerError> {
     Ok(())
 }
 
-fn resource_of(target: &AlterTarget, through: NodeId) -> Result<ConfigResource, ControllerError> {
-    let refuse = |text: String| Err(ControllerError::InvalidRequest(text));
+fn resource_of(target: &AlterTarget, receiver: NodeId) -> Result<ConfigResource, ControllerError> {
+    let reject = |text: String| Err(ControllerError::InvalidRequest(text));
     let kind = match ResourceType::from_id(target.kind) {
         None | Some(ResourceType::BrokerLogger) => {
-            return refuse(format!("Unknown resource type {}", target.kind));
+            return reject(format!("Unknown resource type {}", target.kind));
         }
         Some(kind) => kind,
     };
     if kind == ResourceType::Broker && !target.name.is_empty() {
         match target.name.parse::<i32>() {
             Err(_) => {
-                return refuse(format!("Node id must be an integer, but it is: {}", target.name));
+                return reject(format!("Node id must be an integer, but it is: {}", target.name));
             }
-            Ok(id) if id != through.0 => {
-                return refuse(format!(
-                    "Unexpected broker id, expected {through}, but received {}",
+            Ok(id) if id != receiver.0 => {
+                return reject(format!(
+                    "Unexpected broker id, expected {receiver}, but received {}",
                     target.name
                 ));
             }
@@ -204,7 +204,7 @@ fn resource_of(target: &AlterTarget, through: NodeId) -> Result<ConfigResource, 
     Ok(ConfigResource::new(kind, target.name.as_str()))
 }
 
-fn alter_some(
+fn alter_incremental(
     image: &MetadataImage,
     context: &DecideContext<'_>,
     resource: &ConfigResource,
@@ -213,7 +213,7 @@ fn alter_some(
     let before = current(image, resource);
     let mut after = before.clone();
     for change in changes {
-        let Some(operation) = AlterOperation::of_code(change.operation) else {
+        let Some(operation) = AlterOperation::from_code(change.operation) else {
             return Err(unknown_operation(resource, change.operation));
         };
         let value = change.value.as_deref().unwrap_or_default();
@@ -242,7 +242,7 @@ fn alter_all(
     decide(image, context, resource, (&before, &after), &named)
 }
 
-/// The records that make of a resource's values others, if they may.
+/// Validates a resource's new values and returns the records that set them.
 fn decide(
     image: &MetadataImage,
     context: &DecideContext<'_>,
@@ -254,8 +254,8 @@ fn decide(
     check_eligible_leaders(image, resource, before, after)?;
     let mut records = Vec::new();
     if resource.kind == ResourceType::Topic {
-        config_rules::check_disabled_tier(before, after)?;
-        records.extend(features::require_tiers(image, after)?);
+        config_rules::check_tiering_disable(before, after)?;
+        records.extend(features::require_tiering(image, after)?);
     }
     records.extend(difference(resource, before, after));
     Ok(records)
@@ -274,7 +274,7 @@ fn unknown_operation(resource: &ConfigResource, operation: i8) -> ControllerErro
     }
 }
 
-/// One change. Appending to a list that is not set starts from the key's default.
+/// Applies one change. Appending to a list that is not set starts from the key's default.
 fn apply(
     values: &mut Values,
     resource: &ConfigResource,
@@ -343,8 +343,8 @@ fn check(
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// With eligible leader replicas (KIP-966) the cluster's `min.insync.replicas` has one value that
-/// everybody knows: it stays set, and no broker has its own.
+/// With eligible leader replicas (KIP-966), `min.insync.replicas` has one cluster-wide value: it cannot be
+/// removed or overridden per broker.
 fn check_eligible_leaders(
     image: &MetadataImage,
     resource: &ConfigResource,
@@ -357,14 +357,14 @@ fn check_eligible_leaders(
         return Ok(());
     }
     let (old, new) = (before.get(MIN_INSYNC_REPLICAS), after.get(MIN_INSYNC_REPLICAS));
-    let refused = if resource.name.is_empty() {
+    let rejection = if resource.name.is_empty() {
         (old.is_some() && new.is_none())
             .then_some("Cluster-level min.insync.replicas cannot be removed while ELR is enabled.")
     } else {
         new.is_some()
             .then_some("Broker-level min.insync.replicas cannot be altered while ELR is enabled.")
     };
-    refused.map_or(Ok(()), |text| Err(ControllerError::InvalidConfig(text.to_owned())))
+    rejection.map_or(Ok(()), |text| Err(ControllerError::InvalidConfig(text.to_owned())))
 }
 
 fn difference(resource: &ConfigResource, before: &Values, after: &Values) -> Vec<MetadataRecord> {

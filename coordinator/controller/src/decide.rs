@@ -1,40 +1,45 @@
-//! The shape of every decision of the controller.
+//! The interface of all controller commands: [`Command`], [`Decision`] and [`DecideContext`].
 //!
-//! Owns: [`Command`], [`Decision`] and [`DecideContext`]. Never: appends, waits or asks anybody.
-//! Invariant: a decision depends on the image, the command and the context alone; applying its
-//! records to the image it was made for succeeds and keeps the image valid.
+//! A command does not append, wait or send requests.
+//! Invariant: a decision depends only on the image, the command and the context. Applying its records to that
+//! image succeeds and keeps the image valid.
 
 use std::collections::BTreeMap;
 
 use ottla_protocol::model::{NodeId, Uuid};
 
-use super::capacity::{Admitted, BrokerFull};
+use super::capacity::{BrokerFull, CapacityTracker};
 use super::image::MetadataImage;
 use super::random::Random;
 use super::record::MetadataRecord;
 use super::settings::ControllerSettings;
 
-/// Most records that one command of a client may give (Kafka's `MAX_RECORDS_PER_USER_OP`).
+/// The maximum number of records from one client command (Kafka's `MAX_RECORDS_PER_USER_OP`).
 pub const RECORDS_PER_COMMAND_MAX: usize = 10_000;
 
-/// What a decision may use besides the image and the command.
+/// The inputs of a decision besides the image and the command.
 #[derive(Debug)]
 pub struct DecideContext<'a> {
     pub settings: &'a ControllerSettings,
-    /// Draws from a fresh seed for every command.
+    /// Has a fresh seed for every command.
     pub random: Random,
-    /// Replicas by node and log directory, counted once something has to be placed.
+    /// Replica counts by node and log directory, computed at the first placement.
     load: Option<BTreeMap<(NodeId, Uuid), usize>>,
-    admitted: Admitted,
+    capacity: CapacityTracker,
 }
 
 impl<'a> DecideContext<'a> {
     #[must_use]
     pub fn new(settings: &'a ControllerSettings, seed: u128) -> Self {
-        Self { settings, random: Random::new(seed), load: None, admitted: Admitted::default() }
+        Self {
+            settings,
+            random: Random::new(seed),
+            load: None,
+            capacity: CapacityTracker::default(),
+        }
     }
 
-    /// Checks that the brokers of new partitions have room for them, beside this command's earlier ones.
+    /// Checks that the brokers have capacity for new partitions, in addition to this command's earlier ones.
     pub(super) fn admit(
         &mut self,
         image: &MetadataImage,
@@ -43,11 +48,11 @@ impl<'a> DecideContext<'a> {
         let topics =
             image.topics.values().map(|topic| topic.partitions.iter().map(|it| &it.replicas));
         let features_of = |node| image.broker(node).map(|broker| &broker.registration.features);
-        self.admitted.admit(partitions, topics, features_of)
+        self.capacity.admit(partitions, topics, features_of)
     }
 
-    /// The log directory of a node that a new replica goes to: the one with the fewest.
-    pub(super) fn directory_on(&mut self, image: &MetadataImage, node: NodeId) -> Uuid {
+    /// Picks the node's log directory with the fewest replicas for a new replica.
+    pub(super) fn choose_directory(&mut self, image: &MetadataImage, node: NodeId) -> Uuid {
         let known = image.broker(node).map(|broker| broker.registration.directories.as_slice());
         let directories = match known {
             Some([only]) => return *only,
@@ -64,28 +69,28 @@ impl<'a> DecideContext<'a> {
             }
             load
         });
-        let of = |id: &Uuid| load.get(&(node, *id)).copied().unwrap_or_default();
-        let chosen = directories.iter().copied().min_by_key(of).unwrap_or_default();
+        let load_of = |id: &Uuid| load.get(&(node, *id)).copied().unwrap_or_default();
+        let chosen = directories.iter().copied().min_by_key(load_of).unwrap_or_default();
         *load.entry((node, chosen)).or_default() += 1;
         chosen
     }
 }
 
-/// What to append, and what to answer once that is durable.
+/// The records to append, and the reply to send once they are durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision<R> {
-    /// All of them or none: one batch of the log.
+    /// Appended atomically, as one batch.
     pub records: Vec<MetadataRecord>,
     pub reply: R,
 }
 
 impl<R> Decision<R> {
-    /// Nothing changes.
-    pub const fn answer(reply: R) -> Self {
+    /// A decision without records.
+    pub const fn reply_only(reply: R) -> Self {
         Self { records: Vec::new(), reply }
     }
 
-    /// Drops the records when the client only wants to know what would happen.
+    /// Drops the records if the request is validate-only.
     #[must_use]
     pub fn validated(mut self, mode: Validation) -> Self {
         if mode == Validation::Only {
@@ -95,7 +100,7 @@ impl<R> Decision<R> {
     }
 }
 
-/// Whether a command is carried out or only checked (`validate_only` of several requests).
+/// Whether a command is applied or only validated (`validate_only` of several requests).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Validation {
     #[default]
@@ -111,11 +116,11 @@ impl Validation {
     }
 }
 
-/// Something that changes the cluster's metadata, or says why not.
+/// A requested change of the cluster's metadata, which may be rejected.
 pub trait Command {
     type Reply;
 
-    /// Decides, without doing.
+    /// Computes the records and the reply, without applying anything.
     fn decide(
         self,
         image: &MetadataImage,

@@ -1,8 +1,8 @@
-//! What a run of records changed, for those who act on it.
+//! [`MetadataDelta`]: the changes that a sequence of records made, for listeners to act on.
 //!
-//! Owns: [`MetadataDelta`]. Never: holds values that the new image holds as well, except topics that
-//! are gone from it. Invariant: everything that differs between two images is named in the delta of
-//! the records between them.
+//! It names the changed items without copying their values from the new image. Only deleted topics are
+//! included in full.
+//! Invariant: the delta of the records between two images names everything that differs between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,30 +11,30 @@ use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 
 use super::image::{ConfigResource, MetadataImage, TopicImage};
 
-/// The difference between an image and the one that the records before it gave.
+/// The difference between an image and an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct MetadataDelta {
     /// Partitions that are new or differ in assignment or leadership, by topic id.
     pub partitions: BTreeMap<Uuid, BTreeSet<PartitionId>>,
-    /// Topics that are gone, as they were; also those that came within the same records.
+    /// Deleted topics in their last state, including those that the same records created.
     pub deleted_topics: Vec<Arc<TopicImage>>,
     /// Resources whose dynamic configs changed. Those of deleted topics are not among them.
     pub configs: BTreeSet<ConfigResource>,
-    /// Brokers that came, changed or left.
+    /// Brokers that were registered, changed or removed.
     pub brokers: BTreeSet<NodeId>,
     /// Features whose level changed.
     pub features: BTreeSet<String>,
-    /// Whether ACLs, credentials, quotas or delegation tokens changed: few ask, and they compare what they
-    /// hold.
+    /// Whether ACLs, credentials, quotas or delegation tokens changed. The few readers compare the details
+    /// themselves.
     pub security: bool,
     /// How many records were applied.
     pub records: u64,
 }
 
 impl MetadataDelta {
-    /// The delta from nothing to `image`: what a broker acts on that starts.
+    /// The delta from an empty image to `image`, which a broker applies at startup.
     #[must_use]
-    pub fn everything(image: &MetadataImage) -> Self {
+    pub fn full(image: &MetadataImage) -> Self {
         Self {
             partitions: image
                 .topics()
@@ -49,7 +49,7 @@ impl MetadataDelta {
         }
     }
 
-    /// What differs between two images of one cluster, whatever records lie between them.
+    /// The difference between two images of one cluster, regardless of the records between them.
     #[must_use]
     pub fn between(before: &MetadataImage, after: &MetadataImage) -> Self {
         let mut delta = Self { records: after.end.0.abs_diff(before.end.0), ..Self::default() };
@@ -65,8 +65,8 @@ impl MetadataDelta {
                     }
                 }
             }
-            let gone = before.topics().filter(|topic| after.topic_name(topic.id).is_none());
-            delta.deleted_topics = gone.cloned().collect();
+            let removed = before.topics().filter(|topic| after.topic_name(topic.id).is_none());
+            delta.deleted_topics = removed.cloned().collect();
         }
         let same =
             |resource: &ConfigResource| match (before.configs(resource), after.configs(resource)) {
@@ -96,7 +96,7 @@ impl MetadataDelta {
         delta
     }
 
-    /// Whether nothing changed that anybody acts on.
+    /// Whether nothing changed that a listener acts on.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty()

@@ -1,9 +1,9 @@
-//! Which log directory holds which replica, and what follows when one fails.
+//! Tracks the log directory of each replica, and handles directory failures (KIP-858).
 //!
-//! Owns: the rules of KIP-858: a replica in a directory that its broker does not have any more leads
-//! nothing and is offline; brokers say where replicas are and which directories they lost. Never:
-//! touches a disk or chooses a directory (the broker does). Invariant: a directory that was taken
-//! offline comes back with a registration of its broker only.
+//! Brokers report their replicas' directories and their failed directories. A replica in a directory that its
+//! broker no longer has is offline and cannot lead. Disk access and the choice of a directory are left to the
+//! broker.
+//! Invariant: an offline directory comes back only with a new registration of its broker.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +16,9 @@ use super::error::ControllerError;
 use super::image::{BrokerImage, MetadataImage, PartitionImage};
 use super::record::{MetadataRecord, PartitionChange};
 
-/// "In a directory that is lost" (Kafka's `DirectoryId.LOST`).
+/// The replica's directory is lost (Kafka's `DirectoryId.LOST`).
 pub const LOST_DIRECTORY: Uuid = Uuid::from_u128(1);
-/// "Where the broker put it" (Kafka's `DirectoryId.UNASSIGNED`).
+/// The broker chooses the directory (Kafka's `DirectoryId.UNASSIGNED`).
 pub const UNASSIGNED_DIRECTORY: Uuid = Uuid::nil();
 /// Kafka's `DirectoryId.MIGRATING`: somewhere on the broker, from before directories had ids.
 const MIGRATING_DIRECTORY: Uuid = Uuid::from_u128(2);
@@ -26,7 +26,7 @@ const MIGRATING_DIRECTORY: Uuid = Uuid::from_u128(2);
 impl BrokerImage {
     /// Whether a replica in this directory can be served (Kafka's `BrokerRegistration.hasOnlineDir`).
     #[must_use]
-    pub fn has_directory(&self, directory: Uuid) -> bool {
+    pub fn has_online_directory(&self, directory: Uuid) -> bool {
         let known = &self.registration.directories;
         match directory {
             UNASSIGNED_DIRECTORY | MIGRATING_DIRECTORY => true,
@@ -37,30 +37,30 @@ impl BrokerImage {
 }
 
 impl MetadataImage {
-    /// Whether a replica's directory is in use on its broker.
+    /// Whether a replica's directory is online on its broker.
     #[must_use]
-    pub fn has_directory_of(&self, partition: &PartitionImage, node: NodeId) -> bool {
+    pub fn is_directory_online(&self, partition: &PartitionImage, node: NodeId) -> bool {
         let directory = partition.directory_of(node).unwrap_or(UNASSIGNED_DIRECTORY);
-        self.broker(node).is_some_and(|broker| broker.has_directory(directory))
+        self.broker(node).is_some_and(|broker| broker.has_online_directory(directory))
     }
 
-    /// Whether a replica may lead: its broker is active and its directory in use.
+    /// Whether a replica may lead: its broker is active and its directory is online.
     #[must_use]
     pub fn may_lead(&self, partition: &PartitionImage, node: NodeId) -> bool {
-        self.is_active(node) && self.has_directory_of(partition, node)
+        self.is_active(node) && self.is_directory_online(partition, node)
     }
 
-    /// Replicas that clients are told are offline (Kafka's `KRaftMetadataCache.getOfflineReplicas`).
+    /// The offline replicas reported to clients (Kafka's `KRaftMetadataCache.getOfflineReplicas`).
     #[must_use]
     pub fn offline_replicas(&self, partition: &PartitionImage) -> Vec<NodeId> {
         let offline = |node: &NodeId| {
             self.broker(*node).is_none_or(|broker| broker.fenced)
-                || !self.has_directory_of(partition, *node)
+                || !self.is_directory_online(partition, *node)
         };
         partition.replicas.iter().copied().filter(offline).collect()
     }
 
-    /// Half of a group's replicas are gone: a leader that is left can acknowledge nothing.
+    /// Whether at least half of a group's replicas are offline, so that a remaining leader cannot commit.
     #[must_use]
     pub fn lacks_majority(&self, partition: &PartitionImage) -> bool {
         let count = partition.replicas.len();
@@ -68,23 +68,23 @@ impl MetadataImage {
     }
 }
 
-/// A broker says in which of its directories replicas are (AssignReplicasToDirs).
+/// Records the directories of a broker's replicas (AssignReplicasToDirs).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AssignDirectories {
     pub broker: NodeId,
     pub assignments: Vec<DirectoryAssignment>,
 }
 
-/// Where a replica is.
+/// The directory and key of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectoryAssignment {
     pub topic: Uuid,
     pub partition: PartitionId,
-    /// [`LOST_DIRECTORY`] where it cannot be read.
+    /// [`LOST_DIRECTORY`] if the replica cannot be read.
     pub directory: Uuid,
-    /// What it goes by in its group; `None` where that cannot be read, and stays what it was.
+    /// The replica's key in its Raft group. `None` if it cannot be read; the recorded key is then kept.
     pub key: Option<Uuid>,
-    /// Of how many formations of the group it knows. What it goes by counts only if there are no more.
+    /// How many formations of the group the replica knows. Its key is ignored if there is a later formation.
     pub formation: u32,
 }
 
@@ -100,20 +100,20 @@ impl Command for AssignDirectories {
             let state = image.topic_by_id(topic_id).and_then(|topic| topic.partition(partition));
             let Some(state) = state else { continue };
             let Some(known) = state.directory_of(self.broker) else { continue };
-            let keys = state.keys_for(&state.replicas, |node, key| match assignment.key {
-                Some(said) if node == self.broker && assignment.formation >= state.formations() => {
-                    if said == directory {
-                        Uuid::nil()
-                    } else {
-                        said
+            let keys =
+                state.keys_for(&state.replicas, |node, key| match assignment.key {
+                    Some(reported)
+                        if node == self.broker
+                            && assignment.formation >= state.formation_count() =>
+                    {
+                        if reported == directory { Uuid::nil() } else { reported }
                     }
-                }
-                _ => key,
-            });
+                    _ => key,
+                });
             if known == directory && keys == state.keys {
                 continue;
             }
-            let mut change = PartitionChange::of(topic_id, partition);
+            let mut change = PartitionChange::new(topic_id, partition);
             let at =
                 |node: &NodeId, known: Uuid| if *node == self.broker { directory } else { known };
             let directories = state.replicas.iter().zip(&state.directories);
@@ -123,7 +123,7 @@ impl Command for AssignDirectories {
                 records.push(MetadataRecord::PartitionChange(change));
             }
         }
-        // Leadership follows from where replicas are by then.
+        // Leader changes are computed from the new assignments.
         if moved.apply_all(&records).is_ok() {
             let follow = changes_for_broker(&moved, self.broker, moved.is_active(self.broker));
             records.extend(follow.into_iter().filter(|record| match record {
@@ -137,8 +137,8 @@ impl Command for AssignDirectories {
     }
 }
 
-/// A broker's log directories failed: what they hold leads nothing until the broker registers again
-/// with them.
+/// Marks a broker's log directories as failed. Their replicas cannot lead until the broker registers with
+/// these directories again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TakeDirectoriesOffline {
     pub broker: NodeId,
@@ -155,13 +155,13 @@ impl Command for TakeDirectoriesOffline {
     ) -> Decision<Self::Reply> {
         let broker = match registered(image, self.broker) {
             Ok(broker) => broker,
-            Err(error) => return Decision::answer(Err(error)),
+            Err(error) => return Decision::reply_only(Err(error)),
         };
         let before = &broker.registration.directories;
         let left: Vec<Uuid> =
             before.iter().copied().filter(|id| !self.directories.contains(id)).collect();
         if left.len() == before.len() {
-            return Decision::answer(Ok(()));
+            return Decision::reply_only(Ok(()));
         }
         let mut records =
             vec![MetadataRecord::BrokerDirectories { id: self.broker, directories: left }];
@@ -194,7 +194,7 @@ mod tests {
             incarnation,
             rack: None,
             endpoints: Vec::new(),
-            features: crate::own_features(),
+            features: crate::ottla_features(),
             directories,
         };
         let epoch = cluster.run(command).unwrap();
@@ -203,7 +203,7 @@ mod tests {
 
     /// One broker with two directories, a topic with a partition in each.
     fn cluster() -> (Cluster, Uuid) {
-        let mut cluster = Cluster::of(0);
+        let mut cluster = Cluster::new(0);
         register(&mut cluster, vec![A, B]);
         let topics = vec![NewTopic {
             assignments: vec![(PartitionId(0), nodes(&[0])), (PartitionId(1), nodes(&[0]))],
@@ -239,22 +239,22 @@ mod tests {
     #[test]
     fn a_failed_directory_takes_its_partitions_offline_until_it_is_back() {
         let (mut cluster, _) = cluster();
-        let well = (NodeId(0), nodes(&[0]), nodes(&[]));
+        let healthy = (NodeId(0), nodes(&[0]), nodes(&[]));
         let lost = (NO_LEADER, nodes(&[0]), nodes(&[0]));
-        assert_eq!(seen(&cluster), [well.clone(), well.clone()]);
+        assert_eq!(seen(&cluster), [healthy.clone(), healthy.clone()]);
 
         let offline = TakeDirectoriesOffline { broker: NodeId(0), directories: vec![B] };
         cluster.run(offline.clone()).unwrap();
         cluster.check_replay();
-        assert_eq!(seen(&cluster), [well.clone(), lost.clone()]);
+        assert_eq!(seen(&cluster), [healthy.clone(), lost.clone()]);
         let end = cluster.image.end();
         cluster.run(offline).unwrap();
         assert_eq!(cluster.image.end(), end, "said twice, it changes nothing");
 
         register(&mut cluster, vec![A]);
-        assert_eq!(seen(&cluster), [well.clone(), lost]);
+        assert_eq!(seen(&cluster), [healthy.clone(), lost]);
         register(&mut cluster, vec![A, B]);
-        assert_eq!(seen(&cluster), [well.clone(), well]);
+        assert_eq!(seen(&cluster), [healthy.clone(), healthy]);
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! Choosing leaders among replicas that are in sync.
+//! Elects partition leaders from the ISR.
 //!
-//! Owns: [`ElectLeaders`] with the rules of Kafka's `ReplicationControlManager.electLeaders`, and the
-//! choice itself, which reassignments and broker changes use too. Never: makes a replica that is not
-//! in sync the leader unless a person asked for exactly that (KIP-460). Invariant: a leader is in
-//! the in-sync set of the same record.
+//! [`ElectLeaders`] follows Kafka's `ReplicationControlManager.electLeaders`. Reassignments and broker state
+//! changes use the same choice of leader. A replica outside the ISR is elected only on an operator's explicit
+//! request (KIP-460).
+//! Invariant: a leader is in the ISR of the same record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +14,14 @@ use super::error::ControllerError;
 use super::image::{MetadataImage, PartitionImage};
 use super::record::{MetadataRecord, PartitionChange};
 
-/// Which leader is wanted.
+/// The type of election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionType {
     /// The first replica of the list.
     Preferred,
-    /// Any living replica, at the price of what it lacks.
+    /// Any live replica, accepting the loss of the records that it lacks.
     Unclean,
-    /// What a request said that no version of Kafka knows.
+    /// An election type that no Kafka version defines.
     Unknown(i8),
 }
 
@@ -43,8 +43,8 @@ pub struct ElectLeaders {
     pub partitions: Option<Vec<(String, Vec<PartitionId>)>>,
 }
 
-/// Results by topic and partition. Of all partitions, those that need no election are left out; an
-/// unknown election type is one refusal for everything.
+/// Results by topic and partition. A request for all partitions omits those that need no election. An unknown
+/// election type fails the whole request.
 pub type ElectLeadersReply = Result<Vec<TopicElections>, ControllerError>;
 
 /// Results of one topic's partitions.
@@ -63,7 +63,7 @@ impl Command for ElectLeaders {
         _context: &mut DecideContext<'_>,
     ) -> Decision<ElectLeadersReply> {
         if let ElectionType::Unknown(code) = self.election {
-            return Decision::answer(Err(ControllerError::UnknownElectionType(code)));
+            return Decision::reply_only(Err(ControllerError::UnknownElectionType(code)));
         }
         let mut changes = BTreeMap::new();
         let mut elect = |topic: &str, partition: PartitionId| {
@@ -120,8 +120,8 @@ fn elect(
             let goal =
                 if election == ElectionType::Unclean { Goal::AnyReplica } else { Goal::Preferred };
             let active = |node| image.may_lead(state, node);
-            let mut change = PartitionChange::of(known.id, partition);
-            match choose(state, &state.replicas, &state.isr, goal, active) {
+            let mut change = PartitionChange::new(known.id, partition);
+            match choose_leader(state, &state.replicas, &state.isr, goal, active) {
                 Some(leader) if leader != state.leader => {
                     change.leader = Some(leader);
                     if !state.isr.contains(&leader) {
@@ -136,19 +136,19 @@ fn elect(
     }
 }
 
-/// What a choice of leader is for.
+/// The policy for choosing a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
     /// The first replica, if it may lead.
     Preferred,
-    /// The present leader, if it still may.
+    /// The current leader, if it may still lead.
     Keep,
-    /// As `Keep`, and one that is not in sync rather than none.
+    /// Like `Keep`, but falls back to a replica outside the ISR.
     AnyReplica,
 }
 
-/// The leader among `replicas` of which `isr` are in sync; `None` when nobody may lead.
-pub(super) fn choose(
+/// Chooses the leader among `replicas`, given the `isr`. Returns `None` if no replica may lead.
+pub(super) fn choose_leader(
     state: &PartitionImage,
     replicas: &[NodeId],
     isr: &[NodeId],
@@ -167,10 +167,9 @@ pub(super) fn choose(
         })
 }
 
-/// Changes that a broker's coming or going makes to the partitions that it alone holds: one that may
-/// not lead any more leaves them without a leader, one that may takes them again. Partitions with
-/// several replicas elect their leaders by themselves: of them the log says nothing, so that a failover
-/// writes nothing.
+/// The leader changes of a broker's single-replica partitions when its state changes: they lose their leader
+/// if the broker may no longer lead, and regain it otherwise. Replicated partitions elect leaders through
+/// Raft, so their failover writes no metadata.
 pub(super) fn changes_for_broker(
     image: &MetadataImage,
     broker: NodeId,
@@ -182,15 +181,15 @@ pub(super) fn changes_for_broker(
             if state.replicas != [broker] {
                 continue;
             }
-            let mut change = PartitionChange::of(topic.id, partition);
-            let stays = active_after && image.has_directory_of(state, broker);
+            let mut change = PartitionChange::new(topic.id, partition);
+            let stays = active_after && image.is_directory_online(state, broker);
             let active = |node| if node == broker { stays } else { image.may_lead(state, node) };
             let mut isr = state.isr.clone();
             if !stays && isr.len() > 1 && isr.contains(&broker) {
                 isr.retain(|node| *node != broker);
                 change.isr = Some(isr.clone());
             }
-            let leader = choose(state, &state.replicas, &isr, Goal::Keep, active)
+            let leader = choose_leader(state, &state.replicas, &isr, Goal::Keep, active)
                 .unwrap_or(super::image::NO_LEADER);
             if leader != state.leader {
                 change.leader = Some(leader);

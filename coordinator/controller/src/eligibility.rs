@@ -1,7 +1,7 @@
-//! Brokers that should get no new partitions: cordoned ones, and those with a full disk.
+//! Tracks brokers that should get no new partitions: cordoned ones, and those with a full disk.
 //!
-//! Owns: both marks in the metadata. They are config records, which earlier releases keep and ignore. Never:
-//! measures a disk, or places replicas.
+//! Both flags are config records, which earlier releases keep and ignore. This module does not measure disks
+//! or place replicas.
 
 use ottla_protocol::model::NodeId;
 
@@ -30,7 +30,7 @@ impl MetadataImage {
         self.config(&ConfigResource::broker(broker), CORDONED) == Some("*")
     }
 
-    /// Whether the broker's last heartbeat reported a log directory that refuses producers.
+    /// Whether the broker's last heartbeat reported a log directory that rejects producers.
     #[must_use]
     pub fn has_full_disk(&self, broker: NodeId) -> bool {
         self.config(&ConfigResource::new(ResourceType::Broker, RESOURCE), &full_key(broker))
@@ -50,7 +50,7 @@ impl Command for SetDiskFull {
 
     fn decide(self, image: &MetadataImage, _context: &mut DecideContext<'_>) -> Decision<()> {
         if image.has_full_disk(self.broker) == self.is_full {
-            return Decision::answer(());
+            return Decision::reply_only(());
         }
         let record =
             config(RESOURCE.to_owned(), full_key(self.broker), self.is_full.then_some("true"));

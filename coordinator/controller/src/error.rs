@@ -1,8 +1,8 @@
-//! Why the controller refuses a command, or a part of one.
+//! [`ControllerError`]: why the controller rejects a command or a part of one, with the code and message for clients.
 //!
-//! Owns: [`ControllerError`], its error code and the message clients see. Never: anything about
-//! transport. Invariant: codes and messages are Apache Kafka 4.3's, because tools and people match
-//! them; where Kafka sends no message, [`ControllerError::message`] is `None`.
+//! Transport errors are elsewhere.
+//! Invariant: codes and messages are Apache Kafka 4.3's, because tools and people match on them. If Kafka
+//! sends no message, [`ControllerError::message`] is `None`.
 
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId, TopicName};
@@ -11,7 +11,7 @@ use super::capacity::BrokerFull;
 use super::placement::PlacementError;
 use super::topic_name::InvalidTopicName;
 
-/// A refusal.
+/// A rejection by the controller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerError {
     #[error(transparent)]
@@ -94,7 +94,7 @@ pub enum ControllerError {
         "Attempted to add {additional} additional partition(s), but only {assignments} assignment(s) were specified."
     )]
     AssignmentCount { additional: usize, assignments: usize },
-    /// Kafka meets its own limit here without a sentence for it.
+    /// Kafka hits its own record limit here and sends no message.
     #[error("")]
     UnexpectedlyLarge,
     #[error(transparent)]
@@ -127,13 +127,13 @@ pub enum ControllerError {
     )]
     RevertIsUnclean(String, PartitionId),
 
-    /// A config value or name is refused, with the sentence of its rule.
+    /// An invalid config name or value, with the message of the violated rule.
     #[error("{0}")]
     InvalidConfig(String),
-    /// A config request is refused, with the sentence of its rule.
+    /// An invalid config request, with the message of the violated rule.
     #[error("{0}")]
     InvalidRequest(String),
-    /// A config request that Kafka fails on without a sentence.
+    /// A config request on which Kafka fails without a message.
     #[error("")]
     Unexpected,
     #[error("The topic '{0}' does not exist.")]
@@ -172,7 +172,7 @@ pub enum ControllerError {
 }
 
 impl ControllerError {
-    /// What the client is told in numbers.
+    /// The error code for the client.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
         match self {
@@ -241,7 +241,7 @@ impl ControllerError {
         }
     }
 
-    /// What the client is told in words; `None` where Kafka says nothing.
+    /// The error message for the client; `None` if Kafka sends none.
     #[must_use]
     pub fn message(&self) -> Option<String> {
         let message = self.to_string();

@@ -1,8 +1,8 @@
 //! Finalized feature levels (KIP-584).
 //!
-//! Owns: the features of this release with their ranges, and [`UpdateFeatures`] with the rules of
-//! Kafka's `FeatureControlManager`. Never: says what a level changes. Invariant: a finalized level is
-//! within the range of every registered broker.
+//! Lists this release's features and their ranges. [`UpdateFeatures`] follows Kafka's
+//! `FeatureControlManager`. The effects of a level are implemented elsewhere.
+//! Invariant: a finalized level is within the range of every registered broker.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +19,12 @@ use super::voters::KRAFT_VERSION;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SupportedFeature {
     pub name: &'static str,
-    pub least: i16,
-    pub greatest: i16,
+    pub min_level: i16,
+    pub max_level: i16,
 }
 
-const fn feature(name: &'static str, least: i16, greatest: i16) -> SupportedFeature {
-    SupportedFeature { name, least, greatest }
+const fn feature(name: &'static str, min_level: i16, max_level: i16) -> SupportedFeature {
+    SupportedFeature { name, min_level, max_level }
 }
 
 /// `metadata.version`, the level of everything that has no feature of its own.
@@ -42,9 +42,10 @@ pub const SHARE_VERSION: &str = "share.version";
 /// Whether groups of the streams protocol are served (1, KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
 
-/// The features of Kafka 4.4. A new cluster starts with the greatest level of each.
-/// Some are each the sign of a protocol, and clients go by it (a producer with `transaction.version` 2 sends
-/// other requests), so a feature comes with its protocol.
+/// The features of Kafka 4.4. A new cluster starts with the highest level of each.
+///
+/// Some features advertise a protocol that clients then use (with `transaction.version` 2 a producer sends
+/// different requests), so a feature is added only together with its protocol.
 pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
     feature("eligible.leader.replicas.version", 0, 1),
     feature(GROUP_VERSION, 0, 1),
@@ -56,20 +57,21 @@ pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
     feature(TRANSACTION_VERSION, 0, 2),
 ];
 
-/// Whether partitions may have a second tier (1). It is no feature of Kafka's and no client is told of it; it
-/// stays at 0 until a topic needs it, so that older releases may take part until then.
-pub const TIERS: &str = "ottla.tiers";
+/// Whether partitions may use tiered storage (1). It is not a Kafka feature, and clients do not see it. It
+/// stays at 0 until a topic needs it, so that older releases can join until then.
+pub const TIERING_FEATURE: &str = "ottla.tiers";
 
-/// The level of [`TIERS`] once a topic has a second tier, and ever after: logs tell of it.
-const TIERS_IN_USE: i16 = 1;
+/// The level of [`TIERING_FEATURE`] once a topic uses tiered storage. It is permanent, because the logs then
+/// refer to tiered storage.
+const TIERING_IN_USE: i16 = 1;
 
-/// What this release knows beside Kafka's features, as a broker says it that registers.
+/// The features that this release supports besides Kafka's, as sent in a broker registration.
 #[must_use]
-pub fn own_features() -> BTreeMap<String, (i16, i16)> {
-    [(TIERS.to_owned(), (0, TIERS_IN_USE))].into()
+pub fn ottla_features() -> BTreeMap<String, (i16, i16)> {
+    [(TIERING_FEATURE.to_owned(), (0, TIERING_IN_USE))].into()
 }
 
-/// How far an update may go.
+/// The kind of level change that an update allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeType {
     Upgrade,
@@ -119,7 +121,7 @@ impl Command for UpdateFeatures {
         let mut updated = Vec::new();
         for update in self.updates {
             if let Err(error) = check(image, context, &update) {
-                return Decision::answer(Err(error));
+                return Decision::reply_only(Err(error));
             }
             if image.feature_level(&update.feature) != update.level {
                 records.push(MetadataRecord::Feature {
@@ -133,22 +135,25 @@ impl Command for UpdateFeatures {
     }
 }
 
-/// What has to be noted before a topic gets these overrides.
+/// The feature record, if any, to write before a topic gets these overrides.
 ///
 /// # Errors
-/// It would have a second tier, and a member does not know of that.
-pub(super) fn require_tiers(
+/// The overrides enable tiered storage, and a registered broker does not support it.
+pub(super) fn require_tiering(
     image: &MetadataImage,
     overrides: &Values,
 ) -> Result<Option<MetadataRecord>, ControllerError> {
-    if !has_tier(overrides) || image.feature_level(TIERS) >= TIERS_IN_USE {
+    if !has_tier(overrides) || image.feature_level(TIERING_FEATURE) >= TIERING_IN_USE {
         return Ok(None);
     }
-    let knows = |features: &BTreeMap<String, (i16, i16)>| {
-        features.get(TIERS).is_some_and(|(_, greatest)| *greatest >= TIERS_IN_USE)
+    let supports = |features: &BTreeMap<String, (i16, i16)>| {
+        features.get(TIERING_FEATURE).is_some_and(|(_, greatest)| *greatest >= TIERING_IN_USE)
     };
-    match image.brokers().find(|broker| !knows(&broker.registration.features)) {
-        None => Ok(Some(MetadataRecord::Feature { name: TIERS.to_owned(), level: TIERS_IN_USE })),
+    match image.brokers().find(|broker| !supports(&broker.registration.features)) {
+        None => Ok(Some(MetadataRecord::Feature {
+            name: TIERING_FEATURE.to_owned(),
+            level: TIERING_IN_USE,
+        })),
         Some(broker) => Err(ControllerError::InvalidConfig(format!(
             "Broker {} runs a release that does not know tiered storage: start it with this release, or \
              take it out of the cluster, before a topic has remote.storage.enable=true.",
@@ -157,17 +162,17 @@ pub(super) fn require_tiers(
     }
 }
 
-/// Keeps out a broker that could not read what partitions with a second tier have in their logs.
-pub(super) fn admit(
+/// Rejects a broker that could not read the logs of tiered partitions.
+pub(super) fn check_broker_support(
     image: &MetadataImage,
     features: &BTreeMap<String, (i16, i16)>,
 ) -> Result<(), ControllerError> {
-    let level = image.feature_level(TIERS);
-    let greatest = features.get(TIERS).map_or(0, |(_, greatest)| *greatest);
+    let level = image.feature_level(TIERING_FEATURE);
+    let greatest = features.get(TIERING_FEATURE).map_or(0, |(_, greatest)| *greatest);
     if level <= greatest {
         return Ok(());
     }
-    Err(ControllerError::FeatureNotSupported { feature: TIERS, level })
+    Err(ControllerError::FeatureNotSupported { feature: TIERING_FEATURE, level })
 }
 
 fn check(
@@ -176,7 +181,7 @@ fn check(
     update: &FeatureUpdate,
 ) -> Result<(), ControllerError> {
     let FeatureUpdate { feature, level, upgrade } = update;
-    let refuse = |cause: String| {
+    let reject = |cause: String| {
         Err(ControllerError::InvalidUpdateVersion {
             feature: feature.clone(),
             level: *level,
@@ -184,31 +189,31 @@ fn check(
         })
     };
     if *upgrade == UpgradeType::Unknown {
-        return refuse("The controller does not support the given upgrade type.".to_owned());
+        return reject("The controller does not support the given upgrade type.".to_owned());
     }
     if *level < 0 {
-        return refuse("A feature version cannot be less than 0.".to_owned());
+        return reject("A feature version cannot be less than 0.".to_owned());
     }
-    if let Some(cause) = unsupported(image, context, feature, *level) {
-        return refuse(cause);
+    if let Some(cause) = unsupported_reason(image, context, feature, *level) {
+        return reject(cause);
     }
     let current = image.feature_level(feature);
     if *level > current && *upgrade != UpgradeType::Upgrade {
-        return refuse("Can't downgrade to a newer version.".to_owned());
+        return reject("Can't downgrade to a newer version.".to_owned());
     }
     if !SUPPORTED_FEATURES.iter().any(|supported| supported.name == feature) {
-        return refuse(format!("Feature {feature} not found."));
+        return reject(format!("Feature {feature} not found."));
     }
     if *level >= current {
         return Ok(());
     }
     if *upgrade == UpgradeType::Upgrade {
-        return refuse(
+        return reject(
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.".to_owned(),
         );
     }
     if feature == KRAFT_VERSION {
-        return refuse(format!("Can't downgrade {feature} from {current} to {level}."));
+        return reject(format!("Can't downgrade {feature} from {current} to {level}."));
     }
     if feature == METADATA_VERSION {
         let cause = if *upgrade == UpgradeType::UnsafeDowngrade {
@@ -223,8 +228,8 @@ fn check(
     Ok(())
 }
 
-/// Why a level is not within reach of everybody, if so.
-fn unsupported(
+/// The reason, if the controller or a broker does not support the level.
+fn unsupported_reason(
     image: &MetadataImage,
     context: &DecideContext<'_>,
     feature: &str,
@@ -238,7 +243,7 @@ fn unsupported(
         Some((least, greatest)) => Some(format!("{who} only supports versions {least}-{greatest}")),
     };
     let local = format!("Local controller {}", context.settings.node_id);
-    reason(local, own.map(|known| (known.least, known.greatest))).or_else(|| {
+    reason(local, own.map(|known| (known.min_level, known.max_level))).or_else(|| {
         image.brokers().find_map(|broker| {
             let registration = &broker.registration;
             let range = registration.features.get(feature).copied();

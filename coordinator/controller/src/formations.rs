@@ -1,9 +1,9 @@
-//! Groups that are formed anew, because a majority of their replicas is given up.
+//! Starts a new formation of a Raft group that has lost its majority.
 //!
-//! Owns: [`FormAnew`], an unclean election (KIP-460) as a Raft group can have it. Never: chooses the replica
-//! (whoever asked the replicas does), or does it without being asked: `unclean.leader.election.enable` has
-//! no effect. Invariant: every replica gets a new key, so that none of the former group is one of the new
-//! group, speaks with one of it, or votes in it; what comes back of it has to begin anew.
+//! [`StartFormation`] is the Raft form of an unclean election (KIP-460). The caller queries the replicas and
+//! chooses one. It runs only on request: `unclean.leader.election.enable` has no effect.
+//! Invariant: every replica gets a new key, so no member of the old group belongs to the new group,
+//! communicates with it or votes in it. A returning member starts with an empty log.
 
 use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
 
@@ -12,20 +12,20 @@ use super::error::ControllerError;
 use super::image::MetadataImage;
 use super::record::{Formation, MetadataRecord, PartitionChange};
 
-/// Makes one replica the whole of a partition's group; the others are let in again with nothing.
+/// Makes one replica the only member of a partition's group. The others rejoin with empty logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FormAnew {
+pub struct StartFormation {
     pub topic_id: Uuid,
     pub partition: PartitionId,
-    /// What the choice was made on: of a partition that has changed since nothing is changed.
+    /// The partition epoch on which the choice was based. The command is rejected if it has changed.
     pub partition_epoch: i32,
-    /// The node whose replica has the most.
+    /// The node with the most complete replica.
     pub leader: NodeId,
-    /// The latest leader epoch that is known of.
+    /// The latest known leader epoch.
     pub epoch: LeaderEpoch,
 }
 
-impl Command for FormAnew {
+impl Command for StartFormation {
     type Reply = Result<Formation, ControllerError>;
 
     fn decide(
@@ -33,7 +33,8 @@ impl Command for FormAnew {
         image: &MetadataImage,
         context: &mut DecideContext<'_>,
     ) -> Decision<Self::Reply> {
-        let state = image.topic_by_id(self.topic_id).and_then(|of| of.partition(self.partition));
+        let state =
+            image.topic_by_id(self.topic_id).and_then(|topic| topic.partition(self.partition));
         let state = state.filter(|state| {
             state.partition_epoch == self.partition_epoch
                 && state.replicas.len() > 1
@@ -41,11 +42,11 @@ impl Command for FormAnew {
                 && image.may_lead(state, self.leader)
         });
         let Some(state) = state else {
-            return Decision::answer(Err(ControllerError::EligibleLeadersNotAvailable));
+            return Decision::reply_only(Err(ControllerError::EligibleLeadersNotAvailable));
         };
-        let number = state.formations().saturating_add(1);
+        let number = state.formation_count().saturating_add(1);
         let formation = Formation { number, leader: self.leader, epoch: self.epoch };
-        let mut change = PartitionChange::of(self.topic_id, self.partition);
+        let mut change = PartitionChange::new(self.topic_id, self.partition);
         change.keys = Some(state.replicas.iter().map(|_| context.random.id()).collect());
         change.formation = Some(formation);
         change.leader = Some(self.leader);
@@ -63,7 +64,7 @@ mod tests {
     use crate::{AssignDirectories, CreateTopics, DirectoryAssignment, NewTopic, PartitionImage};
 
     fn cluster() -> (Cluster, Uuid) {
-        let mut cluster = Cluster::of(3);
+        let mut cluster = Cluster::new(3);
         let topics = vec![NewTopic {
             assignments: vec![(PartitionId(0), nodes(&[0, 1, 2]))],
             ..NewTopic::with_defaults("t")
@@ -77,8 +78,8 @@ mod tests {
         cluster.image.topic("t").unwrap().partitions[0].clone()
     }
 
-    fn anew(cluster: &Cluster, topic_id: Uuid, leader: i32) -> FormAnew {
-        FormAnew {
+    fn start_formation(cluster: &Cluster, topic_id: Uuid, leader: i32) -> StartFormation {
+        StartFormation {
             topic_id,
             partition: PartitionId(0),
             partition_epoch: state(cluster).partition_epoch,
@@ -88,63 +89,69 @@ mod tests {
     }
 
     #[test]
-    fn every_replica_of_the_new_group_is_another_one() {
+    fn every_replica_gets_a_new_key() {
         let (mut cluster, id) = cluster();
         let before = state(&cluster);
-        let formation = cluster.run(anew(&cluster, id, 1)).unwrap();
+        let formation = cluster.run(start_formation(&cluster, id, 1)).unwrap();
         cluster.check_replay();
         let after = state(&cluster);
         let wanted = Formation { number: 1, leader: NodeId(1), epoch: LeaderEpoch(7) };
         assert_eq!((formation, after.formation), (wanted, Some(wanted)));
-        let keys = |of: &PartitionImage| of.replicas.iter().map(|node| of.key_of(*node)).collect();
+        let keys = |topic: &PartitionImage| {
+            topic.replicas.iter().map(|node| topic.key_of(*node)).collect()
+        };
         let (old, new): (BTreeSet<_>, BTreeSet<_>) = (keys(&before), keys(&after));
         assert_eq!((new.len(), old.intersection(&new).count()), (3, 0));
         assert_eq!((after.leader, after.isr), (NodeId(1), nodes(&[1])));
 
-        let again = cluster.run(anew(&cluster, id, 2)).unwrap();
+        let again = cluster.run(start_formation(&cluster, id, 2)).unwrap();
         assert_eq!(again.number, 2);
         assert!(keys(&state(&cluster)).is_disjoint(&new));
     }
 
     #[test]
-    fn what_was_chosen_of_another_state_or_cannot_lead_is_refused() {
+    fn a_stale_choice_or_an_ineligible_leader_is_rejected() {
         let (mut cluster, id) = cluster();
-        let late = anew(&cluster, id, 1);
+        let late = start_formation(&cluster, id, 1);
         cluster.run(late).unwrap();
-        for wrong in [late, anew(&cluster, id, 9), anew(&cluster, Uuid::from_u128(5), 1)] {
-            let refused = Err(ControllerError::EligibleLeadersNotAvailable);
-            assert_eq!(cluster.run(wrong), refused);
+        for wrong in [
+            late,
+            start_formation(&cluster, id, 9),
+            start_formation(&cluster, Uuid::from_u128(5), 1),
+        ] {
+            let rejected = Err(ControllerError::EligibleLeadersNotAvailable);
+            assert_eq!(cluster.run(wrong), rejected);
         }
     }
 
     #[test]
-    fn a_replica_says_what_it_goes_by_but_not_of_a_former_group() {
+    fn a_reported_key_is_ignored_if_it_is_from_an_earlier_formation() {
         let (mut cluster, id) = cluster();
         let (here, key) = (Uuid::from_u128(1 << 90), Uuid::from_u128(2 << 90));
-        let say = |cluster: &mut Cluster, directory, key, formation| {
+        let report = |cluster: &mut Cluster, directory, key, formation| {
             let partition = PartitionId(0);
             let at = DirectoryAssignment { topic: id, partition, directory, key, formation };
             cluster.run(AssignDirectories { broker: NodeId(2), assignments: vec![at] });
             cluster.check_replay();
         };
-        say(&mut cluster, here, Some(key), 0);
+        report(&mut cluster, here, Some(key), 0);
         let known = |cluster: &Cluster| {
             let state = state(cluster);
             (state.directory_of(NodeId(2)), state.key_of(NodeId(2)))
         };
         assert_eq!(known(&cluster), (Some(here), Some(key)));
-        say(&mut cluster, here, Some(here), 0);
+        report(&mut cluster, here, Some(here), 0);
         assert_eq!(known(&cluster), (Some(here), Some(here)));
         assert!(state(&cluster).keys.is_empty(), "nothing is left to be said");
 
-        cluster.run(anew(&cluster, id, 1)).unwrap();
+        cluster.run(start_formation(&cluster, id, 1)).unwrap();
         let given = state(&cluster).key_of(NodeId(2));
-        say(&mut cluster, here, Some(key), 0);
+        report(&mut cluster, here, Some(key), 0);
         assert_eq!(known(&cluster), (Some(here), given), "it does not know yet");
-        say(&mut cluster, key, None, 0);
+        report(&mut cluster, key, None, 0);
         assert_eq!(known(&cluster), (Some(key), given), "only where it is");
         let end = cluster.image.end();
-        say(&mut cluster, key, given, 1);
+        report(&mut cluster, key, given, 1);
         assert_eq!(cluster.image.end(), end, "it says what is known");
     }
 }

@@ -1,10 +1,10 @@
-//! How a cluster's incarnation, its store's marker and similar facts are kept in the metadata log.
+//! The metadata records for a cluster's incarnation, its store marker and similar facts.
 //!
-//! Owns: their records. Never: what they mean (`store_identity` does).
+//! `store_identity` defines their meaning.
 //!
-//! All are config records of a broker resource whose name is no node id. No request can read or change such
-//! a resource, backups leave it out, and older releases keep it without looking at it, so it needs no new
-//! format version.
+//! All are config records of a broker resource whose name is not a node id. No request can read or change
+//! such a resource, backups omit it, and older releases keep and ignore it, so it needs no new format
+//! version.
 
 use super::record::{MetadataRecord, ResourceType};
 

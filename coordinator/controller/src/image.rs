@@ -1,28 +1,28 @@
-//! The state of the cluster at one point of the metadata log.
+//! [`MetadataImage`]: the state of the cluster at one offset of the metadata log.
 //!
-//! Owns: [`MetadataImage`] and its parts, reading them, and their invariants ([`MetadataImage::validate`]).
-//! Never: changes by anything but [`MetadataImage::apply`](super::MetadataImage::apply) of a record.
-//! Invariants: a clone costs a few reference counts; topics by name and by id agree; partitions of a
-//! topic are dense from 0.
+//! An image changes only through [`MetadataImage::apply`](super::MetadataImage::apply), and
+//! [`MetadataImage::validate`] checks it.
+//! Invariants: a clone costs a few reference counts; the topic indexes by name and by id agree; a topic's
+//! partitions are numbered from 0 without gaps.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use ottla_config::secret::Shown;
+use ottla_config::secret::RedactedValues;
 use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerId, TopicName, TopicPartition, Uuid,
 };
 
-use super::beginnings::Beginning;
 use super::directories::{LOST_DIRECTORY, UNASSIGNED_DIRECTORY};
 use super::record::{BrokerRecord, Formation, ResourceType};
+use super::restore_point::RestorePoint;
 use super::security::SecurityImage;
 
 /// "No leader" where a leader's id is expected.
 pub const NO_LEADER: NodeId = NodeId(-1);
 
-/// Everything the metadata log says, up to and without [`end`](Self::end).
+/// The result of applying all metadata records below [`end`](Self::end).
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct MetadataImage {
     pub(super) end: Offset,
@@ -34,9 +34,9 @@ pub struct MetadataImage {
     pub(super) features: Arc<BTreeMap<String, i16>>,
     pub(super) next_producer_id: ProducerId,
     pub(super) security: SecurityImage,
-    pub(super) tiers_left: Arc<BTreeMap<Uuid, TierLeft>>,
-    /// Of partitions that were restored.
-    pub(super) beginnings: Arc<BTreeMap<(Uuid, PartitionId), Beginning>>,
+    pub(super) remote_deletions: Arc<BTreeMap<Uuid, RemoteDeletion>>,
+    /// The restore points of restored partitions.
+    pub(super) restore_points: Arc<BTreeMap<(Uuid, PartitionId), RestorePoint>>,
 }
 
 impl fmt::Debug for MetadataImage {
@@ -45,30 +45,30 @@ impl fmt::Debug for MetadataImage {
             .field("end", &self.end)
             .field("cluster_id", &self.cluster_id)
             .field("topics", &self.topics)
-            .field("configs", &ShownConfigs(&self.configs))
+            .field("configs", &RedactedConfigs(&self.configs))
             .field("brokers", &self.brokers)
             .field("features", &self.features)
             .field("next_producer_id", &self.next_producer_id)
             .field("security", &self.security)
-            .field("tiers_left", &self.tiers_left)
-            .field("beginnings", &self.beginnings)
+            .field("tiers_left", &self.remote_deletions)
+            .field("beginnings", &self.restore_points)
             .finish_non_exhaustive()
     }
 }
 
-/// The topics of an image, with their partitions as they are there: to see whether a later one has others.
+/// Identifies the state of an image's topics and partitions, to detect whether a later image differs.
 #[derive(Clone, Debug)]
-pub struct TopicsMark(Weak<BTreeMap<TopicName, Arc<TopicImage>>>);
+pub struct TopicsVersion(Weak<BTreeMap<TopicName, Arc<TopicImage>>>);
 
-/// Configs without the passwords of brokers; other resources have none.
-struct ShownConfigs<'a>(&'a BTreeMap<ConfigResource, Arc<ConfigMap>>);
+/// Formats configs with broker passwords hidden. Other resources have no passwords.
+struct RedactedConfigs<'a>(&'a BTreeMap<ConfigResource, Arc<ConfigMap>>);
 
-impl fmt::Debug for ShownConfigs<'_> {
+impl fmt::Debug for RedactedConfigs<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut map = f.debug_map();
         for (resource, configs) in self.0 {
             match resource.kind {
-                ResourceType::Broker => map.entry(resource, &Shown(configs)),
+                ResourceType::Broker => map.entry(resource, &RedactedValues(configs)),
                 _ => map.entry(resource, configs),
             };
         }
@@ -79,7 +79,7 @@ impl fmt::Debug for ShownConfigs<'_> {
 /// The dynamic configs of one resource, by key.
 pub type ConfigMap = BTreeMap<String, String>;
 
-/// What a config belongs to, by type and name.
+/// The resource that a config belongs to, by type and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
     pub kind: ResourceType,
@@ -100,7 +100,7 @@ impl ConfigResource {
         Self::new(ResourceType::Broker, id.to_string())
     }
 
-    /// What holds for every broker that has no value of its own.
+    /// The resource with the defaults for all brokers.
     #[must_use]
     pub fn cluster_default() -> Self {
         Self::new(ResourceType::Broker, "")
@@ -127,7 +127,7 @@ impl TopicImage {
         (0..).map(PartitionId).zip(&self.partitions)
     }
 
-    /// How many replicas the first partition has, which is Kafka's idea of a topic's factor.
+    /// The replica count of the first partition, which Kafka treats as the topic's replication factor.
     #[must_use]
     pub fn replication_factor(&self) -> usize {
         self.partitions.first().map_or(0, |partition| partition.replicas.len())
@@ -141,18 +141,18 @@ pub struct PartitionImage {
     pub replicas: Vec<NodeId>,
     /// The log directory of each replica, in the order of `replicas`.
     pub directories: Vec<Uuid>,
-    /// The replicas of the beginning, and their directories, once they are not the present ones any more. A
-    /// group begins with them, however much was decided before it could.
+    /// The original replicas and their directories, set once the assignment changes. The Raft group is
+    /// initialized with them, even if it starts after later changes.
     pub founders: Vec<(NodeId, Uuid)>,
-    /// What replicas go by in their group that do not go by their directory's id, in the order of
-    /// `replicas`; nil for one that does. Empty where all do.
+    /// The replicas' keys in their Raft group, in the order of `replicas`. Nil means that the key is the
+    /// directory id. Empty if all are nil.
     pub keys: Vec<Uuid>,
-    /// Who the group was formed anew from, where an unclean election did that.
+    /// The group's latest formation, if there was an unclean election.
     pub formation: Option<Formation>,
     pub isr: Vec<NodeId>,
-    /// Replicas that a reassignment brings; they stand in `replicas` too.
+    /// Replicas that a reassignment adds. They are also in `replicas`.
     pub adding: Vec<NodeId>,
-    /// Replicas that a reassignment takes away when the new ones are in sync.
+    /// Replicas that a reassignment removes once the new ones are in sync.
     pub removing: Vec<NodeId>,
     /// [`NO_LEADER`] while no in-sync replica is up.
     pub leader: NodeId,
@@ -167,7 +167,7 @@ impl PartitionImage {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// The first replica, which leads when nothing is in its way.
+    /// The first replica, which leads whenever it can.
     #[must_use]
     pub fn preferred_leader(&self) -> Option<NodeId> {
         self.replicas.first().copied()
@@ -176,36 +176,36 @@ impl PartitionImage {
     /// The log directory of a replica.
     #[must_use]
     pub fn directory_of(&self, node: NodeId) -> Option<Uuid> {
-        let at = self.replicas.iter().position(|replica| *replica == node)?;
-        self.directories.get(at).copied()
+        let index = self.replicas.iter().position(|replica| *replica == node)?;
+        self.directories.get(index).copied()
     }
 
-    /// What a replica goes by in its group: the id of the directory it began in, or one that it got
-    /// since. `None` while neither is known.
+    /// A replica's key in its Raft group: the id of its original directory, or a key assigned later. `None`
+    /// while neither is known.
     #[must_use]
     pub fn key_of(&self, node: NodeId) -> Option<Uuid> {
-        let at = self.replicas.iter().position(|replica| *replica == node)?;
-        let key = self.keys.get(at).copied().filter(|key| !key.is_nil());
+        let index = self.replicas.iter().position(|replica| *replica == node)?;
+        let key = self.keys.get(index).copied().filter(|key| !key.is_nil());
         let known = |id: &Uuid| *id != UNASSIGNED_DIRECTORY && *id != LOST_DIRECTORY;
-        key.or_else(|| self.directories.get(at).copied().filter(known))
+        key.or_else(|| self.directories.get(index).copied().filter(known))
     }
 
-    /// The keys of `replicas`, each as `choose` has it from what it is now; nil is the directory's id.
-    /// Empty where none is another.
+    /// The keys of `replicas`, each mapped from its current key by the callback. Nil means the directory id.
+    /// Empty if all are nil.
     pub(super) fn keys_for(
         &self,
         replicas: &[NodeId],
         choose: impl Fn(NodeId, Uuid) -> Uuid,
     ) -> Vec<Uuid> {
-        let now = |node: &NodeId| {
-            let at = self.replicas.iter().position(|replica| replica == node);
-            at.and_then(|at| self.keys.get(at).copied()).unwrap_or_default()
+        let current = |node: &NodeId| {
+            let index = self.replicas.iter().position(|replica| replica == node);
+            index.and_then(|index| self.keys.get(index).copied()).unwrap_or_default()
         };
-        let keys: Vec<Uuid> = replicas.iter().map(|node| choose(*node, now(node))).collect();
+        let keys: Vec<Uuid> = replicas.iter().map(|node| choose(*node, current(node))).collect();
         if keys.iter().all(Uuid::is_nil) { Vec::new() } else { keys }
     }
 
-    /// The replicas that the group begins with, each with its directory.
+    /// The group's initial replicas, each with its directory.
     #[must_use]
     pub fn founders(&self) -> Vec<(NodeId, Uuid)> {
         if !self.founders.is_empty() {
@@ -214,33 +214,33 @@ impl PartitionImage {
         self.replicas.iter().copied().zip(self.directories.iter().copied()).collect()
     }
 
-    /// How often the group was formed anew.
+    /// The number of the group's latest formation; 0 for the original one.
     #[must_use]
-    pub fn formations(&self) -> u32 {
+    pub fn formation_count(&self) -> u32 {
         self.formation.map_or(0, |formation| formation.number)
     }
 }
 
-/// A topic that is gone, and whose objects are to be deleted.
+/// A deleted topic whose objects still have to be deleted from tiered storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TierLeft {
+pub struct RemoteDeletion {
     pub name: TopicName,
-    /// How many there were.
+    /// The topic's partition count.
     pub partitions: i32,
 }
 
-/// A registered broker and whether it takes part.
+/// A registered broker and its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerImage {
     pub registration: BrokerRecord,
     /// A fenced broker leads nothing and is shown to no client.
     pub fenced: bool,
-    /// It is about to stop; one that is fenced, too, has stopped.
+    /// The broker is about to stop. If it is also fenced, it has stopped.
     pub in_controlled_shutdown: bool,
 }
 
 impl BrokerImage {
-    /// Whether the broker may lead partitions and join in-sync sets.
+    /// Whether the broker may lead partitions and join ISRs.
     #[must_use]
     pub const fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
@@ -248,17 +248,17 @@ impl BrokerImage {
 }
 
 impl MetadataImage {
-    /// Nothing, for a log whose first record has this offset.
+    /// An empty image, for a log whose first record has this offset.
     #[must_use]
     pub fn starting_at(first: Offset) -> Self {
         Self { end: first, ..Self::default() }
     }
 
-    /// About how many records a snapshot has: enough to see whether one is worth it.
+    /// The approximate number of records in a snapshot, to decide whether to write one.
     #[must_use]
     pub fn snapshot_len(&self) -> usize {
         let partitions: usize = self.topics().map(|topic| topic.partitions.len() + 1).sum();
-        let tiers = self.tiers_left.len() + self.beginnings.len();
+        let tiers = self.remote_deletions.len() + self.restore_points.len();
         let configs = self.configs.len() + self.security.len();
         partitions + tiers + configs + 2 * self.brokers.len() + self.features.len()
     }
@@ -293,22 +293,22 @@ impl MetadataImage {
         self.names.get(&id)
     }
 
-    /// The names of all topics by id: the same ones as long as no topic comes or goes.
+    /// All topic names by id. The `Arc` stays the same until a topic is created or deleted.
     #[must_use]
     pub fn names(&self) -> &Arc<BTreeMap<Uuid, TopicName>> {
         &self.names
     }
 
-    /// See [`TopicsMark`].
+    /// See [`TopicsVersion`].
     #[must_use]
-    pub fn topics_mark(&self) -> TopicsMark {
-        TopicsMark(Arc::downgrade(&self.topics))
+    pub fn topics_version(&self) -> TopicsVersion {
+        TopicsVersion(Arc::downgrade(&self.topics))
     }
 
-    /// Whether the topics are those of the image that the mark was taken of.
+    /// Whether the topics are unchanged since the version was taken.
     #[must_use]
-    pub fn has_topics_of(&self, mark: &TopicsMark) -> bool {
-        std::ptr::eq(mark.0.as_ptr(), Arc::as_ptr(&self.topics))
+    pub fn has_topics_version(&self, version: &TopicsVersion) -> bool {
+        std::ptr::eq(version.0.as_ptr(), Arc::as_ptr(&self.topics))
     }
 
     /// Topics by name, in order.
@@ -329,17 +329,17 @@ impl MetadataImage {
     }
 
     #[must_use]
-    pub fn partition(&self, of: &TopicPartition) -> Option<&PartitionImage> {
-        self.topics.get(&of.topic)?.partition(of.partition)
+    pub fn partition(&self, name: &TopicPartition) -> Option<&PartitionImage> {
+        self.topics.get(&name.topic)?.partition(name.partition)
     }
 
-    /// Where the log of a partition begins that was restored.
+    /// The point at which a restored partition's log starts.
     #[must_use]
-    pub fn beginning(&self, topic: Uuid, partition: PartitionId) -> Option<&Beginning> {
-        self.beginnings.get(&(topic, partition))
+    pub fn restore_point(&self, topic: Uuid, partition: PartitionId) -> Option<&RestorePoint> {
+        self.restore_points.get(&(topic, partition))
     }
 
-    /// Every broker that ever registered and was not taken out.
+    /// All registered brokers, including fenced ones.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         self.brokers.values()
     }
@@ -357,8 +357,8 @@ impl MetadataImage {
 
     /// The dynamic configs of a resource; `None` where it has none.
     #[must_use]
-    pub fn configs(&self, of: &ConfigResource) -> Option<&Arc<ConfigMap>> {
-        self.configs.get(of)
+    pub fn configs(&self, resource: &ConfigResource) -> Option<&Arc<ConfigMap>> {
+        self.configs.get(resource)
     }
 
     /// The dynamic configs of a topic; `None` where it has none.
@@ -369,8 +369,8 @@ impl MetadataImage {
 
     /// One dynamic config.
     #[must_use]
-    pub fn config(&self, of: &ConfigResource, key: &str) -> Option<&str> {
-        self.configs.get(of)?.get(key).map(String::as_str)
+    pub fn config(&self, resource: &ConfigResource, key: &str) -> Option<&str> {
+        self.configs.get(resource)?.get(key).map(String::as_str)
     }
 
     /// Resources of a type that have dynamic configs, in the order of their names.
@@ -386,7 +386,7 @@ impl MetadataImage {
         self.configs.keys()
     }
 
-    /// Finalized features and their levels; 0 is one that somebody has switched off.
+    /// Finalized features and their levels. Level 0 means that the feature was disabled.
     #[must_use]
     pub fn features(&self) -> &BTreeMap<String, i16> {
         &self.features
@@ -398,19 +398,19 @@ impl MetadataImage {
         self.features.get(name).copied().unwrap_or(0)
     }
 
-    /// The first producer id that no block has been given of.
+    /// The first producer id that is not in an allocated block.
     #[must_use]
     pub const fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
     }
 
-    /// Topics that are gone, and whose objects in the second tier are to be deleted.
+    /// Deleted topics whose objects still have to be deleted from tiered storage.
     #[must_use]
-    pub fn tiers_left(&self) -> &BTreeMap<Uuid, TierLeft> {
-        &self.tiers_left
+    pub fn remote_deletions(&self) -> &BTreeMap<Uuid, RemoteDeletion> {
+        &self.remote_deletions
     }
 
-    /// Who may do what, how users prove who they are, and how much they get.
+    /// ACLs, credentials, quotas and delegation tokens.
     #[must_use]
     pub const fn security(&self) -> &SecurityImage {
         &self.security

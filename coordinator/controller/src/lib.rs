@@ -1,28 +1,28 @@
-//! The cluster controller: what the metadata log says, and what may be appended to it.
+//! The cluster controller's state machine: metadata records, the image they build, and the commands that
+//! append them.
 //!
 //! ```text
 //!   command ──decide(image)──> records + reply         (pure: no clock, no disk, no randomness of its own)
-//!                                │       └ leaves once the records are durable
+//!                                │       └ sent once the records are durable
 //!                    log append ─┤
-//!                                └─apply──> the next MetadataImage + MetadataDelta for who acts on it
+//!                                └─apply──> the next MetadataImage + MetadataDelta for listeners
 //! ```
 //!
-//! Owns: [`MetadataImage`], [`MetadataRecord`], [`MetadataDelta`] and every decision as a [`Command`].
-//! Never: appends, waits, or knows whether one node or a quorum keeps the log. Invariants: replaying
-//! the records gives the same image; [`MetadataImage::validate`] holds after every command; refusals
-//! have Kafka's codes and messages.
+//! This crate defines [`MetadataImage`], [`MetadataRecord`], [`MetadataDelta`] and every decision as a
+//! [`Command`]. It does not append or wait, and does not know whether the log is replicated.
+//! Invariants: replaying the records gives the same image; [`MetadataImage::validate`] holds after every
+//! command; rejections have Kafka's codes and messages.
 
 mod acls;
 mod apply;
 mod assignment;
 mod backup;
-mod beginnings;
 mod brokers;
 mod capacity;
 mod config_rules;
 mod configs;
 mod decide;
-mod delegation;
+mod delegation_tokens;
 mod delta;
 mod directories;
 mod elections;
@@ -40,7 +40,9 @@ mod random;
 mod reassignments;
 mod record;
 mod recovery;
-mod restoration;
+mod remote_deletion;
+mod restore;
+mod restore_point;
 mod scram;
 mod security;
 mod sessions;
@@ -49,7 +51,6 @@ mod store_identity;
 #[cfg(test)]
 mod testing;
 mod text;
-mod tiers;
 mod topic_deletion;
 pub mod topic_name;
 mod topics;
@@ -59,7 +60,6 @@ mod voters;
 pub use acls::{AclBinding, CreateAcls, DeleteAcls, DeleteAclsReply};
 pub use apply::ApplyError;
 pub use backup::{Backup, BackupError};
-pub use beginnings::{Beginning, EpochBegan, Note};
 pub use brokers::{BrokerState, ChangeBrokerState, FormCluster, RegisterBroker, UnregisterBroker};
 pub use capacity::{BrokerFull, BrokerLimits, ExceededLimit};
 pub use config_rules::EffectiveConfig;
@@ -68,7 +68,9 @@ pub use configs::{
     ResourceAlterations, ResourceValues,
 };
 pub use decide::{Command, DecideContext, Decision, RECORDS_PER_COMMAND_MAX, Validation};
-pub use delegation::{CreateToken, ExpireToken, RemoveEndedTokens, RenewToken, TokenError};
+pub use delegation_tokens::{
+    CreateToken, ExpireToken, RemoveExpiredTokens, RenewToken, TokenError,
+};
 pub use delta::MetadataDelta;
 pub use directories::{
     AssignDirectories, DirectoryAssignment, LOST_DIRECTORY, TakeDirectoriesOffline,
@@ -79,15 +81,15 @@ pub use eligibility::SetDiskFull;
 pub use error::ControllerError;
 pub use features::{
     FeatureUpdate, GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION,
-    SUPPORTED_FEATURES, SupportedFeature, TIERS, TRANSACTION_VERSION, UpdateFeatures,
-    UpdateFeaturesReply, UpgradeType, own_features,
+    SUPPORTED_FEATURES, SupportedFeature, TIERING_FEATURE, TRANSACTION_VERSION, UpdateFeatures,
+    UpdateFeaturesReply, UpgradeType, ottla_features,
 };
-pub use formations::FormAnew;
+pub use formations::StartFormation;
 pub use image::{
-    BrokerImage, ConfigMap, ConfigResource, MetadataImage, NO_LEADER, PartitionImage, TierLeft,
-    TopicImage, TopicsMark,
+    BrokerImage, ConfigMap, ConfigResource, MetadataImage, NO_LEADER, PartitionImage,
+    RemoteDeletion, TopicImage, TopicsVersion,
 };
-pub use partitions::{CreatePartitions, CreatePartitionsReply, GrownTopic};
+pub use partitions::{CreatePartitions, CreatePartitionsReply, NewPartitions};
 pub use placement::{PlacementError, UsableBroker, place};
 pub use producer_ids::{AllocateProducerIds, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
 pub use quotas::{
@@ -103,16 +105,17 @@ pub use record::{
     RECORD_BYTES_MAX, RECORD_VERSION, RecordError, ResourceType,
 };
 pub use recovery::{PartitionRecovery, RecoverCluster, recovery_epoch};
-pub use restoration::{LostPartition, LostTopic, RestoreCluster, Restored};
+pub use remote_deletion::CompleteRemoteDeletion;
+pub use restore::{LostPartition, LostTopic, RestoreCluster, RestoreSummary};
+pub use restore_point::{EncodedUploadState, RestorePoint, RestoredEpoch};
 pub use scram::{AlterScramCredentials, AlterScramCredentialsReply, ScramDeletion, ScramUpsertion};
 pub use security::SecurityImage;
 pub use sessions::{BrokerSessions, Heartbeat, Intent};
 pub use settings::ControllerSettings;
 pub use store_identity::SetStoreMarker;
-pub use tiers::ForgetTiers;
-pub use topic_deletion::{DeleteTopics, DeleteTopicsReply, DeletedTopic, DoomedTopic};
+pub use topic_deletion::{DeleteTopics, DeleteTopicsReply, DeletedTopic, TopicToDelete};
 pub use topics::{CreateTopics, CreateTopicsReply, CreatedTopic, NewTopic};
-pub use validate::Broken;
+pub use validate::InvalidImage;
 pub use voters::{KRAFT_VERSION, Quorum, VoterError, VoterKey};
 
 #[cfg(test)]

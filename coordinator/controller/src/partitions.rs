@@ -1,8 +1,8 @@
-//! Adding partitions to topics.
+//! Adds partitions to topics.
 //!
-//! Owns: [`CreatePartitions`] with the rules of Kafka's `ReplicationControlManager.createPartitions`.
-//! Never: takes partitions away; Kafka can't either. Invariant: new partitions go on densely where
-//! the topic ends.
+//! [`CreatePartitions`] follows Kafka's `ReplicationControlManager.createPartitions`. As in Kafka, partitions
+//! cannot be removed.
+//! Invariant: new partition ids follow the existing ones without gaps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,13 +17,13 @@ use super::record::MetadataRecord;
 /// Adds partitions (CreatePartitions).
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct CreatePartitions {
-    pub topics: Vec<GrownTopic>,
+    pub topics: Vec<NewPartitions>,
     pub validation: Validation,
 }
 
-/// A topic and how many partitions it shall have.
+/// A topic and its new partition count.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GrownTopic {
+pub struct NewPartitions {
     pub name: String,
     /// All partitions, old and new.
     pub count: i32,
@@ -31,7 +31,7 @@ pub struct GrownTopic {
     pub assignments: Option<Vec<Vec<NodeId>>>,
 }
 
-/// What became of each topic: duplicates first, then in the request's order.
+/// The result for each topic: duplicates first, then in request order.
 pub type CreatePartitionsReply = Vec<(String, Result<(), ControllerError>)>;
 
 impl Command for CreatePartitions {
@@ -46,14 +46,14 @@ impl Command for CreatePartitions {
         for topic in &self.topics {
             *counts.entry(topic.name.clone()).or_default() += 1;
         }
-        let twice: BTreeSet<&String> =
+        let duplicates: BTreeSet<&String> =
             counts.iter().filter(|(_, count)| **count > 1).map(|(name, _)| name).collect();
-        let mut reply: CreatePartitionsReply = twice
+        let mut reply: CreatePartitionsReply = duplicates
             .iter()
             .map(|name| ((*name).clone(), Err(ControllerError::DuplicateTopicName)))
             .collect();
         let mut records = Vec::new();
-        for topic in self.topics.iter().filter(|topic| !twice.contains(&topic.name)) {
+        for topic in self.topics.iter().filter(|topic| !duplicates.contains(&topic.name)) {
             let result = grow(image, context, topic).and_then(|new| {
                 if records.len() + new.len() > RECORDS_PER_COMMAND_MAX {
                     return Err(ControllerError::UnexpectedlyLarge);
@@ -70,24 +70,24 @@ impl Command for CreatePartitions {
 fn grow(
     image: &MetadataImage,
     context: &mut DecideContext<'_>,
-    wanted: &GrownTopic,
+    request: &NewPartitions,
 ) -> Result<Vec<MetadataRecord>, ControllerError> {
-    let topic = image.topic(&wanted.name).ok_or(ControllerError::UnknownTopicSilent)?;
+    let topic = image.topic(&request.name).ok_or(ControllerError::UnknownTopicSilent)?;
     let partitions = topic.partitions.len();
-    let count = usize::try_from(wanted.count).unwrap_or(0);
+    let count = usize::try_from(request.count).unwrap_or(0);
     if count == partitions {
         return Err(ControllerError::PartitionsUnchanged(partitions));
     }
     if count < partitions {
         return Err(ControllerError::PartitionsNotIncreased {
-            name: wanted.name.clone(),
+            name: request.name.clone(),
             partitions,
-            count: wanted.count,
+            count: request.count,
         });
     }
     let additional = count - partitions;
-    let replicas = match &wanted.assignments {
-        Some(assignments) => assigned(image, topic, assignments, additional)?,
+    let replicas = match &request.assignments {
+        Some(assignments) => manual_assignments(image, topic, assignments, additional)?,
         None if additional > RECORDS_PER_COMMAND_MAX => {
             return Err(ControllerError::UnexpectedlyLarge);
         }
@@ -112,7 +112,7 @@ fn grow(
         .collect())
 }
 
-fn assigned(
+fn manual_assignments(
     image: &MetadataImage,
     topic: &TopicImage,
     assignments: &[Vec<NodeId>],

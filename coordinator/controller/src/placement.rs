@@ -1,12 +1,12 @@
-//! Which brokers get the replicas of new partitions.
+//! Rack-aware replica placement for new partitions.
 //!
-//! Owns: [`place`], with the goals of Kafka's `StripedReplicaPlacer`: leaders spread evenly over
-//! brokers and racks, replicas of one partition over racks, fenced brokers last and never first.
-//! Never: knows the image, or keeps state between topics; the randomness is an argument, so that
-//! two topics do not pile up on the same brokers.
+//! [`place`] has the goals of Kafka's `StripedReplicaPlacer`: leaders spread evenly over brokers and racks, a
+//! partition's replicas spread over racks, and fenced brokers come last and never lead. It does not read the
+//! image or keep state between topics. The caller's randomness keeps two topics from piling up on the same
+//! brokers.
 //!
 //! ```text
-//!   racks   a: 0 1   b: 2 3   c: 4          each list starts at a random place; a partition
+//!   racks   a: 0 1   b: 2 3   c: 4          each list starts at a random position; a partition
 //!   p0      0 2 4    p1  3 4 1   p2 ...     takes one broker of each rack in turn, and the next
 //!                                           partition starts one rack further
 //! ```
@@ -63,9 +63,9 @@ pub fn place(
     Ok((0..partitions).map(|_| racks.next(replicas, random)).collect())
 }
 
-/// Brokers of one kind in one rack, walked around from a start that moves with every partition.
-/// Leaders have a start of their own: with as many racks as brokers in each, a common one would
-/// come back to the same leaders for ever.
+/// The fenced or unfenced brokers of one rack, taken round-robin from a start that advances with every
+/// partition. Leaders have their own cursor: with as many racks as brokers per rack, a shared one would
+/// always pick the same leaders.
 #[derive(Debug, Default)]
 struct Ring {
     brokers: Vec<NodeId>,
@@ -94,7 +94,7 @@ impl Ring {
         None
     }
 
-    fn turn(&mut self) {
+    fn rotate(&mut self) {
         self.start = (self.start + 1).checked_rem(self.brokers.len()).unwrap_or(0);
         self.taken = 0;
         self.leader = None;
@@ -143,11 +143,11 @@ impl Racks {
         Self { racks, first, brokers: all, unfenced, placed: 0 }
     }
 
-    /// The replicas of the next partition. There is an unfenced broker, and there are at least
-    /// `replicas` brokers: the loops end.
+    /// The replicas of the next partition. The loops terminate because there is an unfenced broker, and at
+    /// least `replicas` brokers.
     fn next(&mut self, replicas: usize, random: &mut Random) -> Vec<NodeId> {
         if self.placed == self.unfenced && self.unfenced > 1 {
-            // Every unfenced broker led once: go on in another order, not in the same circle.
+            // Every unfenced broker has led once. Shuffle, so that the pattern does not repeat.
             random.shuffle(&mut self.racks);
             for ring in self.racks.iter_mut().flat_map(Rack::rings) {
                 random.shuffle(&mut ring.brokers);
@@ -178,7 +178,7 @@ impl Racks {
             rack = (rack + 1) % count;
         }
         for ring in self.racks.iter_mut().flat_map(Rack::rings) {
-            ring.turn();
+            ring.rotate();
         }
         self.first += 1;
         self.placed += 1;

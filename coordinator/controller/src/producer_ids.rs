@@ -1,9 +1,10 @@
-//! Blocks of producer ids (KIP-730).
+//! Allocates blocks of producer ids (KIP-730).
 //!
-//! Owns: [`AllocateProducerIds`]. Never: gives out single ids; a broker does, from its block.
-//! Invariant: no id is in two blocks, across restarts: the log says what was given before the block
-//! is used. A cluster starts at a random id, because producers outlive clusters: if a replacement also
-//! counted from 0, two producers would share an id and their batches would be dropped as duplicates.
+//! [`AllocateProducerIds`] gives a block to a broker, which hands out the single ids.
+//! Invariant: no id is in two blocks, even across restarts, because a block is in the log before it is used.
+//!
+//! A cluster starts at a random id, because producers outlive clusters. If a replacement cluster also counted
+//! from 0, two producers would share an id and their batches would be dropped as duplicates.
 
 use std::ops::Range;
 
@@ -31,7 +32,7 @@ pub(super) fn next_block(image: &MetadataImage, random: &mut Random) -> Producer
     ProducerId(START.start.saturating_add_unsigned(drawn))
 }
 
-/// Takes the next block for a broker.
+/// Allocates the next block for a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct AllocateProducerIds;
 
@@ -43,7 +44,7 @@ pub struct ProducerIdBlock {
 }
 
 impl Command for AllocateProducerIds {
-    /// `None` when all ids were given, after nine quintillions of them.
+    /// `None` once all nine quintillion ids are allocated.
     type Reply = Option<ProducerIdBlock>;
 
     fn decide(
@@ -53,7 +54,7 @@ impl Command for AllocateProducerIds {
     ) -> Decision<Self::Reply> {
         let first = next_block(image, &mut context.random);
         match first.0.checked_add(PRODUCER_ID_BLOCK_SIZE) {
-            None => Decision::answer(None),
+            None => Decision::reply_only(None),
             Some(next) => Decision {
                 records: vec![MetadataRecord::ProducerIds { next: ProducerId(next) }],
                 reply: Some(ProducerIdBlock { first, size: PRODUCER_ID_BLOCK_SIZE }),

@@ -1,7 +1,8 @@
-//! Changes of client quotas, and finding them.
+//! Alters and filters client quotas (KIP-546).
 //!
-//! Owns: [`AlterClientQuotas`] with the rules of Kafka's `ClientQuotaControlManager`, and [`QuotaFilter`]
-//! (KIP-546). Never: counts what clients use. Invariant: an entity changes in all of its keys or in none.
+//! [`AlterClientQuotas`] follows Kafka's `ClientQuotaControlManager`, and [`QuotaFilter`] selects entities.
+//! Quota accounting is elsewhere.
+//! Invariant: all keys of an entity change, or none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,7 +14,7 @@ use super::error::ControllerError;
 use super::image::MetadataImage;
 use super::record::MetadataRecord;
 
-/// Sets quotas and takes them away.
+/// Sets and removes quotas.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterClientQuotas {
     pub alterations: Vec<QuotaAlteration>,
@@ -23,9 +24,9 @@ pub struct AlterClientQuotas {
 /// The changes of one entity.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuotaAlteration {
-    /// Types with names, as the request has them; no name is the default.
+    /// Entity types and names from the request. `None` names the default entity.
     pub entity: Vec<(String, Option<String>)>,
-    /// No value takes the key away.
+    /// `None` removes the key.
     pub changes: Vec<(String, Option<f64>)>,
 }
 
@@ -47,11 +48,11 @@ impl Command for AlterClientQuotas {
             let known = reply.iter().position(|(entity, _)| *entity == alteration.entity);
             let keys: BTreeSet<&String> = alteration.changes.iter().map(|(key, _)| key).collect();
             if known.is_some() || keys.len() < alteration.changes.len() {
-                let text = shown(&alteration.entity);
-                let twice = invalid(format!("Ignoring duplicate entity {text}"));
+                let text = format_entity(&alteration.entity);
+                let duplicate = invalid(format!("Ignoring duplicate entity {text}"));
                 match known {
-                    Some(at) => reply[at].1 = twice,
-                    None => reply.push((alteration.entity, twice)),
+                    Some(at) => reply[at].1 = duplicate,
+                    None => reply.push((alteration.entity, duplicate)),
                 }
                 continue;
             }
@@ -63,11 +64,11 @@ impl Command for AlterClientQuotas {
     }
 }
 
-fn invalid<T>(sentence: impl Into<String>) -> Result<T, ControllerError> {
-    Err(ControllerError::InvalidRequest(sentence.into()))
+fn invalid<T>(message: impl Into<String>) -> Result<T, ControllerError> {
+    Err(ControllerError::InvalidRequest(message.into()))
 }
 
-fn shown(entity: &[(String, Option<String>)]) -> String {
+fn format_entity(entity: &[(String, Option<String>)]) -> String {
     let parts: Vec<String> = entity
         .iter()
         .map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or("null")))
@@ -99,7 +100,7 @@ fn decide_entity(
 fn check_entity(parts: &[(String, Option<String>)]) -> Result<QuotaEntity, ControllerError> {
     let mut entity = QuotaEntity::default();
     for (kind, name) in parts {
-        let Some(known) = EntityKind::of_name(kind) else {
+        let Some(known) = EntityKind::from_name(kind) else {
             return invalid(format!("Unhandled client quota entity type: {kind}"));
         };
         if entity.part(known).is_some() {
@@ -108,14 +109,14 @@ fn check_entity(parts: &[(String, Option<String>)]) -> Result<QuotaEntity, Contr
         if name.as_deref() == Some("") {
             return invalid(format!("Empty {kind} not supported"));
         }
-        entity.set(known, EntityName::of(name.clone()));
+        entity.set(known, EntityName::from_wire(name.clone()));
     }
     match (&entity.ip, entity.user.is_some() || entity.client_id.is_some()) {
         (None, false) => invalid("Invalid empty client quota entity"),
         (Some(_), true) => invalid(
             "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId",
         ),
-        // Kafka asks the name service too; here nothing is decided by what others answer.
+        // Kafka also resolves host names. Here no decision depends on an external service.
         (Some(EntityName::Named(ip)), false) if ip.parse::<IpAddr>().is_err() => {
             invalid(format!("{ip} is not a valid IP or resolvable host."))
         }
@@ -130,16 +131,16 @@ fn check_value(entity: &QuotaEntity, key: &str, value: f64) -> Result<(), Contro
     else {
         return invalid(format!("Invalid configuration key {key}"));
     };
-    // What is no number is not above 0 either.
+    // NaN is not greater than 0 either.
     if value.is_nan() || value <= 0.0 {
         return invalid(format!("Quota {key} must be greater than 0"));
     }
-    let (most, name) = match kind {
+    let (max, name) = match kind {
         QuotaKind::Request | QuotaKind::ControllerMutation => return Ok(()),
         QuotaKind::Connection => (f64::from(i32::MAX), "an INT"),
         QuotaKind::Produce | QuotaKind::Fetch => (i64::MAX as f64, "a LONG"),
     };
-    if value > most {
+    if value > max {
         return invalid(format!("Proposed value for {key} is too large for {name}."));
     }
     if value % 1.0 > 1e-6 {
@@ -148,25 +149,25 @@ fn check_value(entity: &QuotaEntity, key: &str, value: f64) -> Result<(), Contro
     Ok(())
 }
 
-/// How a part of an entity is looked for.
+/// How a filter matches one component of an entity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuotaMatch {
     Is(EntityName),
-    /// It has this part.
+    /// The entity has this component, with any name.
     Any,
 }
 
-/// Which quotas somebody wants to see (DescribeClientQuotas).
+/// The filter of a DescribeClientQuotas request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaFilter {
     pub parts: Vec<(EntityKind, QuotaMatch)>,
-    /// Only entities that have no other parts.
+    /// Matches only entities without other components.
     pub strict: bool,
 }
 
 impl QuotaFilter {
     #[must_use]
-    pub fn takes(&self, entity: &QuotaEntity) -> bool {
+    pub fn matches(&self, entity: &QuotaEntity) -> bool {
         let is_met = |(kind, wanted): &(EntityKind, QuotaMatch)| match (entity.part(*kind), wanted)
         {
             (Some(name), QuotaMatch::Is(wanted)) => name == wanted,
@@ -182,7 +183,7 @@ impl QuotaFilter {
 mod tests {
     use ottla_protocol::error_code::ErrorCode;
 
-    use super::super::testing::{Cluster, seen};
+    use super::super::testing::{Cluster, code_and_message};
     use super::*;
 
     fn alteration(
@@ -197,12 +198,12 @@ mod tests {
     fn run(cluster: &mut Cluster, alterations: Vec<QuotaAlteration>) -> Vec<(ErrorCode, String)> {
         let validation = Validation::AndApply;
         let reply = cluster.run(AlterClientQuotas { alterations, validation });
-        reply.into_iter().map(|(_, result)| seen(result)).collect()
+        reply.into_iter().map(|(_, result)| code_and_message(result)).collect()
     }
 
     #[test]
-    fn quotas_come_change_and_go() {
-        let mut cluster = Cluster::of(1);
+    fn quotas_are_set_changed_and_removed() {
+        let mut cluster = Cluster::new(1);
         let ann = [("user", Some("ann")), ("client-id", None)];
         let set = alteration(&ann, &[("producer_byte_rate", Some(1024.0))]);
         run(&mut cluster, vec![set.clone()]);
@@ -220,8 +221,8 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_kafkas() {
-        let mut cluster = Cluster::of(1);
+    fn rejections_match_kafka() {
+        let mut cluster = Cluster::new(1);
         let (ann, rate) = ([("user", Some("ann"))], "producer_byte_rate");
         let ip = [("ip", Some("10.0.0.1"))];
         for (entity, changes, message) in [
@@ -242,13 +243,13 @@ mod tests {
             let told = run(&mut cluster, vec![alteration(entity, changes)]);
             assert_eq!(told, [(ErrorCode::InvalidRequest, message.to_owned())]);
         }
-        let twice = vec![alteration(&ann, &[(rate, Some(1.0))]), alteration(&ann, &[])];
+        let duplicate = vec![alteration(&ann, &[(rate, Some(1.0))]), alteration(&ann, &[])];
         let message = "Ignoring duplicate entity ClientQuotaEntity(entries={user=ann})".to_owned();
-        assert_eq!(run(&mut cluster, twice), [(ErrorCode::InvalidRequest, message)]);
+        assert_eq!(run(&mut cluster, duplicate), [(ErrorCode::InvalidRequest, message)]);
     }
 
     #[test]
-    fn filters_take_entities_by_their_parts() {
+    fn filters_match_entities_by_their_components() {
         let named = |name: &str| Some(EntityName::Named(name.to_owned()));
         let ann = QuotaEntity { user: named("ann"), ..QuotaEntity::default() };
         let both = QuotaEntity { client_id: Some(EntityName::Default), ..ann.clone() };
@@ -266,7 +267,7 @@ mod tests {
             (vec![(EntityKind::User, QuotaMatch::Is(EntityName::Default))], false, (false, false)),
         ] {
             let filter = QuotaFilter { parts, strict };
-            assert_eq!((filter.takes(&ann), filter.takes(&both)), taken, "{filter:?}");
+            assert_eq!((filter.matches(&ann), filter.matches(&both)), taken, "{filter:?}");
         }
     }
 }

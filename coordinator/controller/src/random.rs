@@ -1,7 +1,7 @@
-//! Random numbers and ids from a seed that is an argument.
+//! [`Random`]: a small seeded generator of numbers and topic ids.
 //!
-//! Owns: [`Random`], a small generator, and new topic ids. Never: a source of entropy; who decides
-//! passes a fresh seed with every command. Invariant: the same seed gives the same numbers.
+//! It has no entropy source; the caller passes a fresh seed with every command.
+//! Invariant: the same seed gives the same numbers.
 
 use ottla_protocol::model::{Uuid, kafka_uuid_text};
 
@@ -28,7 +28,7 @@ impl Random {
         z ^ (z >> 31) ^ self.stream
     }
 
-    /// A number below `bound`; 0 where that is 0.
+    /// A number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: usize) -> usize {
         // The bias of a 64-bit multiply over a number of brokers can't be measured.
         let wide = u128::from(self.next_u64()) * (bound as u128);
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn ids_never_begin_with_a_dash() {
         let mut random = Random::new(1);
-        // One in 64 would.
+        // One in 64 unfiltered ids would begin with a dash.
         assert!((0..5_000).all(|_| !kafka_uuid_text(random.id()).starts_with('-')));
     }
 

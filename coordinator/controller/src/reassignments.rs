@@ -1,9 +1,9 @@
-//! Moving replicas to other brokers (KIP-455).
+//! Partition reassignment: moves replicas to other brokers (KIP-455).
 //!
-//! Owns: [`AlterPartitionReassignments`] and what is under way, with the rules of Kafka's
-//! `ReplicationControlManager.alterPartitionReassignment`. Never: copies data; replicas report when
-//! they are in sync. Invariant: while a reassignment is under way, `replicas` holds old and new
-//! ones, and completing or cancelling it never leaves a partition without an in-sync replica.
+//! [`AlterPartitionReassignments`] follows Kafka's `ReplicationControlManager.alterPartitionReassignment`.
+//! The controller copies no data; the partition's leader reports when the new replicas are in sync.
+//! Invariant: during a reassignment, `replicas` holds both old and new replicas. Completing or cancelling it
+//! never leaves a partition with an empty ISR.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 
 use super::assignment;
 use super::decide::{Command, DecideContext, Decision};
-use super::elections::{Goal, as_set, choose};
+use super::elections::{Goal, as_set, choose_leader};
 use super::error::ControllerError;
 use super::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use super::record::{MetadataRecord, PartitionChange};
@@ -23,19 +23,19 @@ pub struct AlterPartitionReassignments {
     pub factor_change: FactorChange,
 }
 
-/// Whether a reassignment may change how many replicas there are (KIP-860).
+/// Whether a reassignment may change the replication factor (KIP-860).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum FactorChange {
     #[default]
     Allowed,
-    Refused,
+    Forbidden,
 }
 
 /// New replicas of one topic's partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicReassignments {
     pub topic: String,
-    /// `None` cancels what is under way.
+    /// `None` cancels the ongoing reassignment.
     pub partitions: Vec<(PartitionId, Option<Vec<NodeId>>)>,
 }
 
@@ -43,7 +43,7 @@ pub struct TopicReassignments {
 pub type AlterPartitionReassignmentsReply =
     Vec<(String, Vec<(PartitionId, Result<(), ControllerError>)>)>;
 
-/// A reassignment that is under way.
+/// A reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OngoingReassignment {
     pub partition: PartitionId,
@@ -53,11 +53,11 @@ pub struct OngoingReassignment {
 }
 
 impl MetadataImage {
-    /// Reassignments under way: of all topics, or of the named partitions (ListPartitionReassignments).
+    /// The ongoing reassignments of all topics, or of the named partitions (ListPartitionReassignments).
     #[must_use]
     pub fn reassignments(
         &self,
-        of: Option<&[(String, Vec<PartitionId>)]>,
+        filter: Option<&[(String, Vec<PartitionId>)]>,
     ) -> Vec<(String, Vec<OngoingReassignment>)> {
         let ongoing = |topic: &TopicImage, partition: PartitionId| {
             let state = topic.partition(partition).filter(|state| state.is_reassigning())?;
@@ -68,7 +68,7 @@ impl MetadataImage {
                 removing: state.removing.clone(),
             })
         };
-        let all: Vec<(String, Vec<OngoingReassignment>)> = match of {
+        let all: Vec<(String, Vec<OngoingReassignment>)> = match filter {
             None => self
                 .topics()
                 .map(|topic| {
@@ -104,9 +104,9 @@ impl Command for AlterPartitionReassignments {
             for (partition, target) in partitions {
                 let wanted = alter(image, &topic, partition, target.as_deref(), self.factor_change);
                 let result = wanted.map(|(id, state, wanted)| {
-                    let change = PartitionChange::of(id, partition);
+                    let change = PartitionChange::new(id, partition);
                     let change = wanted.change(image, context, state, change);
-                    // Named twice, the last one counts: each is decided on the same image.
+                    // If a partition is named twice, the last entry wins: each is decided on the same image.
                     changes.insert((change.topic_id, partition), change);
                 });
                 results.push((partition, result));
@@ -142,17 +142,17 @@ fn alter<'a>(
     Ok((known.id, state, wanted))
 }
 
-/// The leader of a partition says that its group consists of the wanted replicas by now.
+/// Completes a reassignment once the leader reports that its group has the target replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompleteReassignment {
     pub topic_id: Uuid,
     pub partition: PartitionId,
-    /// What the leader acted on; a reassignment that was changed since is not complete.
+    /// The partition epoch that the leader acted on. A reassignment that changed since is not complete.
     pub partition_epoch: i32,
 }
 
 impl Command for CompleteReassignment {
-    /// Whether it was still wanted.
+    /// Whether the reassignment was still current.
     type Reply = bool;
 
     fn decide(self, image: &MetadataImage, context: &mut DecideContext<'_>) -> Decision<bool> {
@@ -162,19 +162,19 @@ impl Command for CompleteReassignment {
             .filter(|state| {
                 state.is_reassigning() && state.partition_epoch == self.partition_epoch
             });
-        let Some(state) = state else { return Decision::answer(false) };
+        let Some(state) = state else { return Decision::reply_only(false) };
         let stays = |node: &&NodeId| !state.removing.contains(node);
         let replicas: Vec<NodeId> = state.replicas.iter().filter(stays).copied().collect();
         let isr = replicas.clone();
         let target = Target { replicas, isr, adding: Vec::new(), removing: Vec::new() };
-        let change = PartitionChange::of(self.topic_id, self.partition);
+        let change = PartitionChange::new(self.topic_id, self.partition);
         let records =
             vec![MetadataRecord::PartitionChange(target.change(image, context, state, change))];
         Decision { records, reply: true }
     }
 }
 
-/// Where a partition shall get to.
+/// The target state of a partition.
 struct Target {
     replicas: Vec<NodeId>,
     isr: Vec<NodeId>,
@@ -190,12 +190,12 @@ fn start(
 ) -> Result<Target, ControllerError> {
     assignment::check(image, target, None)?;
     let original = state.replicas.iter().filter(|node| !state.adding.contains(node)).count();
-    if factor_change == FactorChange::Refused && original != target.len() {
+    if factor_change == FactorChange::Forbidden && original != target.len() {
         return Err(ControllerError::ReplicationFactorChanged { from: original, to: target.len() });
     }
-    let (now, then) = (as_set(&state.replicas), as_set(target));
-    let removing: Vec<NodeId> = now.difference(&then).copied().collect();
-    let adding: Vec<NodeId> = then.difference(&now).copied().collect();
+    let (current, desired) = (as_set(&state.replicas), as_set(target));
+    let removing: Vec<NodeId> = current.difference(&desired).copied().collect();
+    let adding: Vec<NodeId> = desired.difference(&current).copied().collect();
     let replicas = target.iter().chain(&removing).copied().collect();
     Ok(Target { replicas, isr: state.isr.clone(), adding, removing })
 }
@@ -229,12 +229,12 @@ impl Target {
         state: &PartitionImage,
         mut change: PartitionChange,
     ) -> PartitionChange {
-        let leader = choose(state, &self.replicas, &self.isr, Goal::Keep, |node| {
+        let leader = choose_leader(state, &self.replicas, &self.isr, Goal::Keep, |node| {
             image.may_lead(state, node)
         })
         .unwrap_or(NO_LEADER);
-        let gone = state.replicas.iter().any(|node| !self.replicas.contains(node));
-        if leader != state.leader || gone {
+        let removes_replicas = state.replicas.iter().any(|node| !self.replicas.contains(node));
+        if leader != state.leader || removes_replicas {
             // Replicas that leave are fenced by a new leader epoch.
             change.leader = Some(leader);
         }
@@ -242,7 +242,7 @@ impl Target {
             .replicas
             .iter()
             .map(|node| {
-                state.directory_of(*node).unwrap_or_else(|| context.directory_on(image, *node))
+                state.directory_of(*node).unwrap_or_else(|| context.choose_directory(image, *node))
             })
             .collect();
         change.directories = (directories != state.directories).then_some(directories);

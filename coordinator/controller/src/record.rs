@@ -1,8 +1,9 @@
-//! The records of the metadata log: what was decided, in the order it was decided.
+//! The records of the metadata log, their encoding and their size limit.
 //!
-//! Owns: [`MetadataRecord`], its text on disk (one JSON object per record value, `v` first) and its
-//! bounds. Never: decides anything, or knows where the bytes are kept. Invariants: `decode` is total,
-//! refuses what a newer version wrote, and `decode(encode(r)) == r`; numbers are Kafka's.
+//! A [`MetadataRecord`] is stored as one JSON object per record value, with the version `v` first. This
+//! module makes no decisions and does no I/O.
+//! Invariants: `decode` handles any input and rejects newer versions; `decode(encode(r)) == r`; numeric codes
+//! are Kafka's.
 
 use std::collections::BTreeMap;
 
@@ -16,26 +17,25 @@ use ottla_security::quota::{QuotaEntity, QuotaValue};
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 use serde::{Deserialize, Serialize};
 
-use super::beginnings::Beginning;
+use super::restore_point::RestorePoint;
 use super::text;
 
-/// The newest version that this code reads and writes. A record has the oldest one that knows it, so that a
-/// log in which nobody used anything new is still read by those who do not know that.
+/// The newest version that this code reads and writes. Each record is written with the oldest version that
+/// supports it, so older releases can read a log in which no new feature was used.
 pub const RECORD_VERSION: u32 = 4;
 
 /// The longest record value that is read or written, in bytes. A config value of a megabyte is far
 /// above anything Kafka's clients send; a registration with thousands of endpoints as well.
 pub const RECORD_BYTES_MAX: usize = 4 << 20;
 
-/// One decided fact. Applying all records of the log in order gives the
+/// One metadata change. Applying all records of the log in order gives the
 /// [`MetadataImage`](super::MetadataImage).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum MetadataRecord {
-    /// Everything before is forgotten: the records after this one, of the same batch, are all there
-    /// is. It lets the log begin here.
+    /// Resets the image: the rest of this batch is the complete state. The log before it can be deleted.
     Snapshot,
-    /// The cluster's identity, first of every log.
+    /// The cluster id; the first record of every log.
     Cluster { id: String },
     /// A new topic without partitions yet.
     Topic {
@@ -66,30 +66,29 @@ pub enum MetadataRecord {
         adding: Vec<NodeId>,
         #[serde(with = "text", default, skip_serializing_if = "Vec::is_empty")]
         removing: Vec<NodeId>,
-        /// The same, for one whose replicas do not all go by their directories' ids.
+        /// Not empty only in a snapshot, if a replica's key differs from its directory id.
         #[serde(with = "text", default, skip_serializing_if = "Vec::is_empty")]
         keys: Vec<Uuid>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         formation: Option<Formation>,
-        /// Only in a snapshot, for one whose replicas changed since it was made: those of the beginning, and
-        /// their directories.
+        /// The original replicas and their directories. Only in a snapshot, if the assignment has changed.
         #[serde(with = "text", default, skip_serializing_if = "Vec::is_empty")]
         founders: Vec<NodeId>,
         #[serde(with = "text", default, skip_serializing_if = "Vec::is_empty")]
         founded_in: Vec<Uuid>,
     },
-    /// What changed of a partition; the partition epoch grows by one with each.
+    /// Changes a partition and increments its partition epoch.
     PartitionChange(PartitionChange),
-    /// The topic with its partitions and its configs is gone.
+    /// Deletes a topic with its partitions and configs.
     TopicRemoved {
         #[serde(with = "text")]
         id: Uuid,
     },
-    /// One dynamic config; no value takes it away.
+    /// Sets a dynamic config, or removes it if there is no value.
     Config { resource: ResourceType, name: String, key: String, value: Option<String> },
-    /// A broker came with these properties and is fenced until it is told otherwise.
+    /// Registers a broker, which is fenced until a later record unfences it.
     Broker(BrokerRecord),
-    /// A registered broker may lead partitions or not.
+    /// Sets whether a registered broker is fenced or in controlled shutdown.
     BrokerState {
         #[serde(with = "text")]
         id: NodeId,
@@ -97,14 +96,14 @@ pub enum MetadataRecord {
         fenced: bool,
         in_controlled_shutdown: bool,
     },
-    /// The log directories of a registered broker that are in use now.
+    /// Sets a registered broker's online log directories.
     BrokerDirectories {
         #[serde(with = "text")]
         id: NodeId,
         #[serde(with = "text")]
         directories: Vec<Uuid>,
     },
-    /// The broker was taken out of the cluster.
+    /// Unregisters a broker.
     BrokerRemoved {
         #[serde(with = "text")]
         id: NodeId,
@@ -114,23 +113,23 @@ pub enum MetadataRecord {
         #[serde(with = "text")]
         next: ProducerId,
     },
-    /// The finalized level of a feature; 0 takes it away.
+    /// The finalized level of a feature; 0 disables it.
     Feature { name: String, level: i16 },
-    /// Somebody may do something, or may not.
+    /// Creates an ACL.
     Acl(Acl),
-    /// That ACL holds no more.
+    /// Deletes an ACL.
     AclRemoved(Acl),
-    /// What is kept of a user's password for one mechanism; it takes the place of what was kept before.
+    /// Sets or replaces a user's SCRAM credential for one mechanism.
     ScramCredential { user: String, mechanism: ScramHash, credential: ScramCredential },
-    /// The user has no such password any more.
+    /// Deletes a user's SCRAM credential for one mechanism.
     ScramCredentialRemoved { user: String, mechanism: ScramHash },
-    /// One quota; no value takes it away.
+    /// Sets a quota, or removes it if there is no value.
     ClientQuota { entity: QuotaEntity, key: String, value: Option<QuotaValue> },
-    /// A delegation token that is new, or ends at another time.
+    /// Creates a delegation token or changes its expiry time.
     DelegationToken(DelegationToken),
-    /// There is no such token any more.
+    /// Deletes a delegation token.
     DelegationTokenRemoved { token_id: String },
-    /// The topic is gone, and its objects in the second tier are to be deleted.
+    /// A deleted topic's objects have to be deleted from tiered storage.
     TierLeft {
         #[serde(with = "text")]
         topic_id: Uuid,
@@ -138,46 +137,45 @@ pub enum MetadataRecord {
         name: TopicName,
         partitions: i32,
     },
-    /// They are.
+    /// A deleted topic's objects have been deleted from tiered storage.
     TierCleared {
         #[serde(with = "text")]
         topic_id: Uuid,
     },
-    /// The partition is one of a cluster that was lost: its log begins behind what the object store has.
+    /// The partition was restored from a lost cluster: its log starts after the records in the object store.
     PartitionBegins {
         #[serde(with = "text")]
         topic_id: Uuid,
         #[serde(with = "text")]
         partition: PartitionId,
-        at: Beginning,
+        at: RestorePoint,
     },
 }
 
-/// A delegation token (KIP-48), with the fields of Kafka's `DelegationTokenRecord`. What proves it stands
-/// nowhere.
+/// A delegation token (KIP-48), with the fields of Kafka's `DelegationTokenRecord`. Its HMAC is not stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DelegationToken {
     pub token_id: String,
-    /// Who somebody is that comes by it.
+    /// The principal of a client that authenticates with the token.
     #[serde(with = "text")]
     pub owner: Principal,
-    /// Who had it made.
+    /// The principal that requested the token.
     #[serde(with = "text")]
     pub requester: Principal,
     #[serde(with = "text")]
     pub renewers: Vec<Principal>,
     #[serde(with = "text")]
     pub issue_timestamp: Timestamp,
-    /// No renewal has it hold longer.
+    /// No renewal extends the token beyond this time.
     #[serde(with = "text")]
     pub max_timestamp: Timestamp,
-    /// Until when it holds unless it is renewed.
+    /// The token expires at this time unless it is renewed.
     #[serde(with = "text")]
     pub expiration_timestamp: Timestamp,
 }
 
-/// What changed of one partition. Fields that are `None` stay.
+/// The changes to one partition. Fields that are `None` are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PartitionChange {
@@ -198,18 +196,18 @@ pub struct PartitionChange {
     /// A new leader, or the same one in a new epoch: the leader epoch grows whenever this is set.
     #[serde(with = "text", default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<NodeId>,
-    /// What replicas go by, in their order; nil for one that goes by its directory's id.
+    /// The replicas' keys, in replica order. Nil means that the key is the directory id.
     #[serde(with = "text", default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<Vec<Uuid>>,
-    /// The group is formed anew.
+    /// Starts a new formation of the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub formation: Option<Formation>,
 }
 
 impl PartitionChange {
-    /// A change of nothing yet.
+    /// An empty change.
     #[must_use]
-    pub fn of(topic_id: Uuid, partition: PartitionId) -> Self {
+    pub fn new(topic_id: Uuid, partition: PartitionId) -> Self {
         Self {
             topic_id,
             partition,
@@ -227,38 +225,38 @@ impl PartitionChange {
     /// Whether applying this would change nothing but the epoch.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        *self == Self::of(self.topic_id, self.partition)
+        *self == Self::new(self.topic_id, self.partition)
     }
 }
 
-/// A group that was formed anew from one replica, because a majority of the former one was given up.
+/// A restart of a Raft group from one replica, after its majority was given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Formation {
     /// Counts the formations of the partition, from 1.
     pub number: u32,
-    /// The node whose replica it began with.
+    /// The node whose replica the group restarted from.
     #[serde(with = "text")]
     pub leader: NodeId,
-    /// No leader before had a later epoch, as far as was known.
+    /// The latest leader epoch known before the restart.
     #[serde(with = "text")]
     pub epoch: LeaderEpoch,
 }
 
-/// What a broker says of itself when it registers.
+/// A broker's registration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BrokerRecord {
     #[serde(with = "text")]
     pub id: NodeId,
-    /// Grows with every registration; commands of an older incarnation are refused by it.
+    /// Grows with every registration, so that commands from an older incarnation can be rejected.
     pub epoch: i64,
     /// A random id of this start of the process.
     #[serde(with = "text")]
     pub incarnation: Uuid,
     pub rack: Option<String>,
     pub endpoints: Vec<Endpoint>,
-    /// Supported (least, greatest) level by feature.
+    /// The supported (minimum, maximum) level by feature.
     pub features: BTreeMap<String, (i16, i16)>,
     /// Ids of its log directories.
     #[serde(with = "text")]
@@ -276,7 +274,7 @@ pub struct Endpoint {
     pub protocol: String,
 }
 
-/// What a config belongs to. The numbers are those of the wire (`ConfigResource.Type`).
+/// The type of a config resource. The ids are those of the wire protocol (`ConfigResource.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ResourceType {
@@ -310,7 +308,7 @@ impl ResourceType {
     }
 }
 
-/// Why bytes are not a metadata record, or a record has no bytes.
+/// Why a metadata record cannot be decoded or encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     #[error(
@@ -340,7 +338,7 @@ struct Version {
 }
 
 impl MetadataRecord {
-    /// A partition without a past.
+    /// The record of a newly created partition.
     #[must_use]
     pub fn new_partition(
         (topic_id, partition): (Uuid, PartitionId),
@@ -366,7 +364,7 @@ impl MetadataRecord {
         }
     }
 
-    /// The oldest version that knows such records (see docs/formats.md).
+    /// The oldest version that supports this record type (see docs/formats.md).
     const fn version(&self) -> u32 {
         match self {
             Self::Acl(_)
@@ -393,10 +391,10 @@ impl MetadataRecord {
         Ok(text.into())
     }
 
-    /// Reads what [`encode`](Self::encode) writes.
+    /// Decodes the output of [`encode`](Self::encode).
     ///
     /// # Errors
-    /// For anything else; never panics, and allocates no more than a small multiple of the input.
+    /// Any other input. It never panics, and allocates no more than a small multiple of the input.
     pub fn decode(value: &[u8]) -> Result<Self, RecordError> {
         if value.len() > RECORD_BYTES_MAX {
             return Err(RecordError::TooLong { bytes: value.len() });

@@ -1,6 +1,6 @@
-//! The first metadata change after a recovery from a lost majority.
+//! [`RecoverCluster`]: the first metadata change after a recovery from a lost majority.
 //!
-//! Owns: what becomes of each partition, and [`RecoverCluster`]. Never: restarts the metadata quorum.
+//! It decides the outcome for each partition. The metadata quorum is restarted elsewhere.
 //! Invariant: the lost nodes may have used epochs and ids that the survivor never saw, so every counter that
 //! must not repeat skips far ahead.
 
@@ -16,13 +16,13 @@ use super::record::{Formation, MetadataRecord, PartitionChange};
 const EPOCH_GAP: u32 = 1_000_000;
 const PRODUCER_ID_GAP: i64 = 1_000_000_000;
 
-/// The leader epoch after which groups continue that the recovery of this number restarts.
+/// Groups that the recovery with this number restarts continue after this leader epoch.
 #[must_use]
 pub fn recovery_epoch(number: u32) -> LeaderEpoch {
     LeaderEpoch(number.saturating_mul(EPOCH_GAP).min(1 << 30).cast_signed())
 }
 
-/// What a recovery does with a partition.
+/// The outcome of a recovery for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionRecovery {
     /// A majority of its replicas is left.
@@ -39,7 +39,7 @@ impl PartitionImage {
     /// How many unclean elections the partition had, recoveries included.
     #[must_use]
     pub fn unclean_elections(&self) -> u32 {
-        self.formations() % EPOCH_GAP
+        self.formation_count() % EPOCH_GAP
     }
 }
 
@@ -50,7 +50,7 @@ impl MetadataImage {
         self.identity(RECOVERY) >= Some(number.into())
     }
 
-    /// What giving up the `lost` nodes does with a partition.
+    /// The outcome for a partition if the `lost` nodes are given up.
     #[must_use]
     pub fn recovery_of(&self, state: &PartitionImage, lost: &[NodeId]) -> PartitionRecovery {
         let votes = |node: &&NodeId| !state.adding.contains(node);
@@ -61,7 +61,7 @@ impl MetadataImage {
         }
         match left.as_slice() {
             [] => PartitionRecovery::Offline,
-            [only] if votes(&only) && self.has_directory_of(state, *only) => {
+            [only] if votes(&only) && self.is_directory_online(state, *only) => {
                 PartitionRecovery::From(*only)
             }
             _ => PartitionRecovery::NeedsElection,
@@ -82,7 +82,7 @@ impl Command for RecoverCluster {
 
     fn decide(self, image: &MetadataImage, context: &mut DecideContext<'_>) -> Decision<()> {
         if image.has_recovery(self.number) {
-            return Decision::answer(());
+            return Decision::reply_only(());
         }
         let next = ProducerId(image.next_producer_id().0.saturating_add(PRODUCER_ID_GAP));
         let mut records =
@@ -97,8 +97,8 @@ impl Command for RecoverCluster {
                 let PartitionRecovery::From(leader) = image.recovery_of(state, &self.lost) else {
                     continue;
                 };
-                let number = state.formations().saturating_add(EPOCH_GAP + 1);
-                let mut change = PartitionChange::of(topic.id, partition);
+                let number = state.formation_count().saturating_add(EPOCH_GAP + 1);
+                let mut change = PartitionChange::new(topic.id, partition);
                 change.keys = Some(state.replicas.iter().map(|_| context.random.id()).collect());
                 change.formation =
                     Some(Formation { number, leader, epoch: recovery_epoch(self.number) });
@@ -118,8 +118,8 @@ mod tests {
     use crate::{AllocateProducerIds, CreateTopics, NewTopic};
 
     #[test]
-    fn a_recovery_restarts_what_lost_its_majority_once() {
-        let mut cluster = Cluster::of(5);
+    fn a_recovery_restarts_partitions_without_a_majority_once() {
+        let mut cluster = Cluster::new(5);
         let topic = NewTopic {
             name: "t".to_owned(),
             partitions: 1,

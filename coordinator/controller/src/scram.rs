@@ -1,7 +1,7 @@
-//! Passwords of users, as SCRAM keeps them.
+//! Alters the users' SCRAM credentials (KIP-554).
 //!
-//! Owns: [`AlterScramCredentials`] with the rules of Kafka's `ScramControlManager` (KIP-554). Never: sees a
-//! password: clients send it salted and hashed, and only what proves it is kept.
+//! [`AlterScramCredentials`] follows Kafka's `ScramControlManager`. The controller never sees a password:
+//! clients send it salted and hashed, and only the data that verifies it is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,22 +13,22 @@ use super::error::ControllerError;
 use super::image::MetadataImage;
 use super::record::MetadataRecord;
 
-/// Sets and takes away passwords (AlterUserScramCredentials).
+/// Sets and deletes credentials (AlterUserScramCredentials).
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct AlterScramCredentials {
     pub deletions: Vec<ScramDeletion>,
     pub upsertions: Vec<ScramUpsertion>,
 }
 
-/// A user's password for one mechanism is to go.
+/// Deletes a user's credential for one mechanism.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScramDeletion {
     pub user: String,
-    /// The number of the wire.
+    /// The mechanism's id in the wire protocol.
     pub mechanism: i8,
 }
 
-/// A new password.
+/// Sets a user's credential for one mechanism.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramUpsertion {
     pub user: String,
@@ -57,20 +57,20 @@ impl Command for AlterScramCredentials {
     ) -> Decision<AlterScramCredentialsReply> {
         let mut reply = AlterScramCredentialsReply::new();
         let mut records = BTreeMap::new();
-        let twice = self.named_twice();
+        let duplicates = self.duplicate_users();
         for ScramDeletion { user, mechanism } in self.deletions {
             let decided = check(&user, mechanism).and_then(|mechanism| {
                 let known = image.security().credential(&user, mechanism);
                 known.ok_or(ControllerError::NoSuchCredential)?;
                 Ok(MetadataRecord::ScramCredentialRemoved { user: user.clone(), mechanism })
             });
-            note(&mut reply, &mut records, user, decided);
+            record_result(&mut reply, &mut records, user, decided);
         }
         for upsertion in self.upsertions {
             let (user, decided) = (upsertion.user.clone(), upsertion.decide());
-            note(&mut reply, &mut records, user, decided);
+            record_result(&mut reply, &mut records, user, decided);
         }
-        for user in twice {
+        for user in duplicates {
             // An error that was found before the second mention stays.
             if reply.get(&user).is_none_or(Result::is_ok) {
                 reply.insert(user.clone(), Err(ControllerError::CredentialTwice));
@@ -82,16 +82,16 @@ impl Command for AlterScramCredentials {
 }
 
 impl AlterScramCredentials {
-    fn named_twice(&self) -> BTreeSet<String> {
+    fn duplicate_users(&self) -> BTreeSet<String> {
         let mut seen = BTreeSet::new();
-        let users = self.deletions.iter().map(|of| &of.user);
-        let users = users.chain(self.upsertions.iter().map(|of| &of.user));
+        let users = self.deletions.iter().map(|entry| &entry.user);
+        let users = users.chain(self.upsertions.iter().map(|entry| &entry.user));
         users.filter(|user| !seen.insert(*user)).cloned().collect()
     }
 }
 
-/// The first thing that is wrong with a user counts.
-fn note(
+/// Records a user's result. The first result wins.
+fn record_result(
     reply: &mut AlterScramCredentialsReply,
     records: &mut BTreeMap<String, MetadataRecord>,
     user: String,
@@ -119,7 +119,8 @@ impl ScramUpsertion {
             return Err(ControllerError::UnacceptableCredential("Password must not be empty"));
         }
         let (salted, salt) = (&self.salted_password, self.salt);
-        let credential = ScramCredential::of_salted(mechanism, salted, salt, self.iterations);
+        let credential =
+            ScramCredential::from_salted_password(mechanism, salted, salt, self.iterations);
         Ok(MetadataRecord::ScramCredential { user: self.user, mechanism, credential })
     }
 }
@@ -135,7 +136,7 @@ fn check(user: &str, mechanism: i8) -> Result<ScramHash, ControllerError> {
 mod tests {
     use ottla_protocol::error_code::ErrorCode;
 
-    use super::super::testing::{Cluster, seen};
+    use super::super::testing::{Cluster, code_and_message};
     use super::*;
 
     fn set(user: &str, mechanism: i8, iterations: i32) -> ScramUpsertion {
@@ -148,8 +149,8 @@ mod tests {
     }
 
     #[test]
-    fn a_password_comes_changes_and_goes() {
-        let mut cluster = Cluster::of(1);
+    fn a_credential_is_created_changed_and_deleted() {
+        let mut cluster = Cluster::new(1);
         let alter = |upsertions, deletions| AlterScramCredentials { upsertions, deletions };
         let reply = cluster.run(alter(vec![set("ann", 1, 4096), set("bob", 2, 8192)], vec![]));
         assert_eq!(reply.into_values().collect::<Vec<_>>(), [Ok(()), Ok(())]);
@@ -164,8 +165,8 @@ mod tests {
     }
 
     #[test]
-    fn each_user_has_one_answer_and_an_error_changes_nothing() {
-        let mut cluster = Cluster::of(1);
+    fn each_user_has_one_result_and_an_error_changes_nothing() {
+        let mut cluster = Cluster::new(1);
         let reply = cluster.run(AlterScramCredentials {
             deletions: vec![delete("gone", 1), delete("", 1), delete("both", 9)],
             upsertions: vec![
@@ -196,13 +197,16 @@ mod tests {
         ];
         assert_eq!(reply.len(), expected.len());
         for ((user, result), (name, code, message)) in reply.into_iter().zip(expected) {
-            assert_eq!((user.as_str(), seen(result)), (name, (code, message.to_owned())));
+            assert_eq!(
+                (user.as_str(), code_and_message(result)),
+                (name, (code, message.to_owned()))
+            );
         }
         assert_eq!(cluster.image.security().credentials().count(), 0);
     }
 
     #[test]
-    fn nobody_sees_a_salted_password() {
+    fn debug_output_hides_the_salted_password() {
         let text = format!("{:?}", set("ann", 1, 4096));
         assert!(text.contains("ann") && !text.contains('7'), "{text}");
     }

@@ -1,8 +1,8 @@
-//! The part of the image that says who is who, who may do what, and how much they get.
+//! [`SecurityImage`]: the ACLs, credentials, quotas and delegation tokens in the metadata image.
 //!
-//! Owns: [`SecurityImage`], its records in and out. Never: decides about a request. Invariants: a clone
-//! costs four reference counts; whoever keeps what it made of a part sees by the pointer whether that
-//! part has changed.
+//! It applies and produces their records, and does not authorize requests.
+//! Invariants: a clone costs four reference counts. A reader that caches derived data can detect a change of
+//! a part by comparing pointers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,19 +36,19 @@ impl SecurityImage {
         &self.quotas
     }
 
-    /// Delegation tokens by id, those that have ended and are not removed yet among them.
+    /// Delegation tokens by id, including expired ones that are not removed yet.
     #[must_use]
     pub const fn tokens(&self) -> &Arc<BTreeMap<String, DelegationToken>> {
         &self.tokens
     }
 
-    /// What is kept of a user's password.
+    /// A user's stored SCRAM credential.
     #[must_use]
     pub fn credential(&self, user: &str, mechanism: ScramHash) -> Option<&ScramCredential> {
         self.credentials.get(user)?.get(&mechanism)
     }
 
-    /// Users with their mechanisms and how often each is hashed.
+    /// The users with their mechanisms and iteration counts.
     pub fn credentials(&self) -> impl Iterator<Item = (&str, Vec<(ScramHash, i32)>)> {
         self.credentials.iter().map(|(user, of)| {
             let known = of.iter().map(|(mechanism, of)| (*mechanism, of.iterations));
@@ -56,12 +56,12 @@ impl SecurityImage {
         })
     }
 
-    /// About how many records it takes.
+    /// The approximate number of records in a snapshot.
     pub(super) fn len(&self) -> usize {
         self.acls.len() + self.credentials.len() + self.quotas.len() + self.tokens.len()
     }
 
-    /// Applies one of its records; others are none of its.
+    /// Applies a security record, and ignores all others.
     pub(super) fn apply(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
         match record {
             MetadataRecord::Acl(acl) => {
@@ -74,8 +74,9 @@ impl SecurityImage {
                 Arc::make_mut(&mut self.acls).remove(acl);
             }
             MetadataRecord::ScramCredential { user, mechanism, credential } => {
-                let of = Arc::make_mut(&mut self.credentials).entry(user.clone()).or_default();
-                of.insert(*mechanism, credential.clone());
+                let mechanisms =
+                    Arc::make_mut(&mut self.credentials).entry(user.clone()).or_default();
+                mechanisms.insert(*mechanism, credential.clone());
             }
             MetadataRecord::ScramCredentialRemoved { user, mechanism } => {
                 if self.credential(user, *mechanism).is_none() {
@@ -110,18 +111,18 @@ impl SecurityImage {
         }
     }
 
-    /// Records that give this when they are applied to nothing.
+    /// The records that rebuild this image from an empty one.
     pub(super) fn to_records(&self) -> impl Iterator<Item = MetadataRecord> {
         let acls = self.acls.iter().map(|acl| MetadataRecord::Acl(acl.clone()));
-        let credentials = self.credentials.iter().flat_map(|(user, of)| {
-            of.iter().map(|(mechanism, credential)| MetadataRecord::ScramCredential {
+        let credentials = self.credentials.iter().flat_map(|(user, entries)| {
+            entries.iter().map(|(mechanism, credential)| MetadataRecord::ScramCredential {
                 user: user.clone(),
                 mechanism: *mechanism,
                 credential: credential.clone(),
             })
         });
-        let quotas = self.quotas.iter().flat_map(|(entity, of)| {
-            of.iter().map(|(key, value)| MetadataRecord::ClientQuota {
+        let quotas = self.quotas.iter().flat_map(|(entity, entries)| {
+            entries.iter().map(|(key, value)| MetadataRecord::ClientQuota {
                 entity: entity.clone(),
                 key: key.clone(),
                 value: Some(*value),
@@ -132,17 +133,17 @@ impl SecurityImage {
     }
 }
 
-/// Takes an entry of an inner map away, and the inner map with its last one.
-fn remove<K, Q, L, M, V>(of: &mut BTreeMap<K, BTreeMap<L, V>>, outer: &Q, inner: &M)
+/// Removes an entry from an inner map, and the inner map once it is empty.
+fn remove<K, Q, L, M, V>(map: &mut BTreeMap<K, BTreeMap<L, V>>, outer: &Q, inner: &M)
 where
     K: std::borrow::Borrow<Q> + Ord,
     L: std::borrow::Borrow<M> + Ord,
     Q: Ord + ?Sized,
     M: Ord + ?Sized,
 {
-    let Some(entries) = of.get_mut(outer) else { return };
+    let Some(entries) = map.get_mut(outer) else { return };
     entries.remove(inner);
     if entries.is_empty() {
-        of.remove(outer);
+        map.remove(outer);
     }
 }

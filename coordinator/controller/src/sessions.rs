@@ -1,8 +1,8 @@
-//! Which brokers are heard of, as the active controller counts it.
+//! Tracks broker heartbeats and sessions on the active controller (Kafka's `BrokerHeartbeatManager`).
 //!
-//! Owns: [`BrokerSessions`], the times of the last heartbeats, and what follows from a [`Heartbeat`] (Kafka's
-//! `BrokerHeartbeatManager`). Never: a clock, or the log: what follows is a command like any other.
-//! Invariant: a controller that has just taken over gives every broker a whole session before it fences one.
+//! [`BrokerSessions`] stores the time of each broker's last [`Heartbeat`]. This module uses no clock and no
+//! log: it returns state changes as ordinary commands.
+//! Invariant: a new controller gives every broker a full session timeout before fencing it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,32 +18,32 @@ use super::image::MetadataImage;
 pub struct BrokerSessions {
     /// `broker.session.timeout.ms`
     timeout: Duration,
-    heard: BTreeMap<NodeId, (i64, MonoTime)>,
+    last_heartbeats: BTreeMap<NodeId, (i64, MonoTime)>,
 }
 
 impl BrokerSessions {
-    /// For a controller that begins at `now`.
+    /// Starts all sessions, for a controller that takes over at `now`.
     #[must_use]
-    pub fn begin(timeout: Duration, image: &MetadataImage, now: MonoTime) -> Self {
-        let heard = image
+    pub fn new(timeout: Duration, image: &MetadataImage, now: MonoTime) -> Self {
+        let last_heartbeats = image
             .brokers()
             .map(|broker| (broker.registration.id, (broker.registration.epoch, now)))
             .collect();
-        Self { timeout, heard }
+        Self { timeout, last_heartbeats }
     }
 
-    /// A broker in this epoch was heard at `now`.
-    pub fn hear(&mut self, broker: NodeId, epoch: i64, now: MonoTime) {
-        self.heard.insert(broker, (epoch, now));
+    /// Records a heartbeat from a broker in this epoch.
+    pub fn record_heartbeat(&mut self, broker: NodeId, epoch: i64, now: MonoTime) {
+        self.last_heartbeats.insert(broker, (epoch, now));
     }
 
-    /// How long a broker has been silent; `None` where it was never heard.
+    /// The time since the broker's last heartbeat; `None` if there was none.
     #[must_use]
-    pub fn silence(&self, broker: NodeId, now: MonoTime) -> Option<Duration> {
-        self.heard.get(&broker).map(|(_, at)| now.since(*at))
+    pub fn since_heartbeat(&self, broker: NodeId, now: MonoTime) -> Option<Duration> {
+        self.last_heartbeats.get(&broker).map(|(_, at)| now.since(*at))
     }
 
-    /// Brokers to be fenced at `now`: active ones whose session is over.
+    /// The commands that fence the unfenced brokers whose session has expired at `now`.
     #[must_use]
     pub fn expired(&self, image: &MetadataImage, now: MonoTime) -> Vec<ChangeBrokerState> {
         image
@@ -51,7 +51,7 @@ impl BrokerSessions {
             .filter(|broker| !broker.fenced)
             .filter(|broker| {
                 let id = broker.registration.id;
-                self.silence(id, now).is_none_or(|silence| silence > self.timeout)
+                self.since_heartbeat(id, now).is_none_or(|silence| silence > self.timeout)
             })
             .map(|broker| ChangeBrokerState {
                 id: broker.registration.id,
@@ -62,33 +62,33 @@ impl BrokerSessions {
     }
 }
 
-/// What a broker says of itself now and then (BrokerHeartbeat).
+/// A broker's periodic status report (BrokerHeartbeat).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     pub id: NodeId,
     pub epoch: i64,
-    /// The end of what it has applied of the metadata log.
+    /// The offset up to which the broker has applied the metadata log.
     pub applied: Offset,
     pub intent: Intent,
 }
 
-/// Whether a broker wants to go on.
+/// Whether a broker keeps running or shuts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
     Stay,
-    /// It is about to stop, and hands over what it leads first.
+    /// Controlled shutdown: the broker transfers its leaderships and then stops.
     Leave,
-    /// It leads nothing any more.
+    /// The broker no longer leads any partition.
     Stop,
 }
 
 impl Heartbeat {
-    /// The change of the broker's state that follows, if any: one that has seen its own registration
-    /// takes part, one that leaves is given nothing more to lead, and one that stops takes no part (Kafka's
-    /// `calculateNextBrokerState`). There is no way back from leaving but another registration.
+    /// The resulting state change, if any (Kafka's `calculateNextBrokerState`). A broker is unfenced once it
+    /// has applied its own registration, gets no new leaderships in controlled shutdown, and is fenced when
+    /// it stops. Only a new registration undoes a controlled shutdown.
     ///
     /// # Errors
-    /// The broker is not registered, or has been started again since.
+    /// The broker is not registered, or has restarted since.
     pub fn decide(
         &self,
         image: &MetadataImage,
@@ -99,11 +99,11 @@ impl Heartbeat {
             return Err(ControllerError::StaleBrokerEpoch { expected, found: self.epoch });
         }
         // The epoch is the offset of the registration.
-        let seen = self.applied > Offset(expected);
+        let caught_up = self.applied > Offset(expected);
         let state = match (self.intent, broker.fenced) {
             (Intent::Stop, false) => BrokerState::Fenced,
             (Intent::Leave, false) if broker.is_active() => BrokerState::ControlledShutdown,
-            (Intent::Stay, true) if seen => BrokerState::Active,
+            (Intent::Stay, true) if caught_up => BrokerState::Active,
             _ => return Ok(None),
         };
         Ok(Some(ChangeBrokerState { id: self.id, epoch: self.epoch, state }))
@@ -116,8 +116,8 @@ mod tests {
     use crate::testing::Cluster;
 
     #[test]
-    fn a_broker_takes_part_once_it_has_seen_its_registration_until_it_stops() {
-        let mut cluster = Cluster::of(1);
+    fn a_broker_is_unfenced_from_applying_its_registration_until_it_stops() {
+        let mut cluster = Cluster::new(1);
         let id = NodeId(0);
         let epoch = cluster.image.broker(id).unwrap().registration.epoch;
         let beat =
@@ -145,8 +145,8 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_of_an_earlier_start_is_refused() {
-        let cluster = Cluster::of(1);
+    fn a_heartbeat_with_a_stale_epoch_is_rejected() {
+        let cluster = Cluster::new(1);
         let expected = cluster.image.broker(NodeId(0)).unwrap().registration.epoch;
         let beat = |id, epoch| Heartbeat { id, epoch, applied: Offset(99), intent: Intent::Stay };
         assert_eq!(
@@ -165,11 +165,11 @@ mod tests {
 
     #[test]
     fn a_silent_broker_is_fenced_once_its_session_is_over() {
-        let mut cluster = Cluster::of(2);
-        let mut sessions = BrokerSessions::begin(Duration::from_secs(9), &cluster.image, at(100));
+        let mut cluster = Cluster::new(2);
+        let mut sessions = BrokerSessions::new(Duration::from_secs(9), &cluster.image, at(100));
         assert_eq!(sessions.expired(&cluster.image, at(109)), []);
         let epoch = cluster.image.broker(NodeId(1)).unwrap().registration.epoch;
-        sessions.hear(NodeId(1), epoch, at(105));
+        sessions.record_heartbeat(NodeId(1), epoch, at(105));
         let expired = sessions.expired(&cluster.image, at(110));
         assert_eq!(expired.iter().map(|of| of.id).collect::<Vec<_>>(), [NodeId(0)]);
         for change in expired {
@@ -177,6 +177,6 @@ mod tests {
         }
         assert_eq!(sessions.expired(&cluster.image, at(111)), [], "once");
         assert_eq!(sessions.expired(&cluster.image, at(115)).len(), 1);
-        assert_eq!(sessions.silence(NodeId(7), at(0)), None);
+        assert_eq!(sessions.since_heartbeat(NodeId(7), at(0)), None);
     }
 }

@@ -1,7 +1,6 @@
-//! What the controller knows from its node's configuration.
+//! [`ControllerSettings`]: the controller's settings, built once from the node's static configuration.
 //!
-//! Owns: [`ControllerSettings`], made once from the static configuration. Never: dynamic configs,
-//! which are in the image.
+//! Dynamic configs are in the image.
 
 use ottla_config::layers::Values;
 use ottla_config::security::DelegationConfig;
@@ -12,7 +11,7 @@ use super::image::{ConfigResource, MetadataImage};
 use super::topic_name;
 use super::topics::NewTopic;
 
-/// Defaults and limits of decisions. Read-only keys: they can't change while the node runs.
+/// Defaults and limits for commands. These keys are read-only while the node runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerSettings {
     pub node_id: NodeId,
@@ -31,8 +30,8 @@ pub struct ControllerSettings {
     share_states: InternalTopic,
     /// `share.coordinator.state.topic.min.isr`
     share_states_min_isr: i32,
-    /// The values that the node was started with, and no others.
-    started_with: ConfigLayers,
+    /// Holds only the static values.
+    static_layers: ConfigLayers,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +42,7 @@ struct InternalTopic {
 }
 
 impl ControllerSettings {
-    /// From a node's configuration and the values that it was started with.
+    /// Builds the settings from a node's configuration and its static values.
     #[must_use]
     pub fn new(config: &BrokerConfig, static_values: Values) -> Self {
         Self {
@@ -69,14 +68,14 @@ impl ControllerSettings {
                 segment_bytes: config.shares.coordinator.topic_segment_bytes.bytes(),
             },
             share_states_min_isr: config.shares.coordinator.topic_min_isr,
-            started_with: ConfigLayers { static_values, ..ConfigLayers::default() },
+            static_layers: ConfigLayers { static_values, ..ConfigLayers::default() },
         }
     }
 
-    /// From the values that a node was started with.
+    /// Builds the settings from a node's static values.
     ///
     /// # Errors
-    /// A value is refused.
+    /// A value is invalid.
     pub fn from_static(static_values: Values) -> Result<Self, ConfigError> {
         let layers = ConfigLayers::from_static(static_values);
         let config = BrokerConfig::from_layers(&layers)?;
@@ -99,25 +98,30 @@ impl ControllerSettings {
     /// The values that the node was started with.
     #[must_use]
     pub const fn static_values(&self) -> &Values {
-        &self.started_with.static_values
+        &self.static_layers.static_values
     }
 
-    /// Whether share groups may have a topic of this name created for what their members give up.
-    fn may_take_dead_letters(&self, image: &MetadataImage, name: &str) -> bool {
+    /// Whether share groups may auto-create a dead letter topic with this name.
+    fn is_auto_dead_letter_topic(&self, image: &MetadataImage, name: &str) -> bool {
         let config = BrokerConfig::from_layers(&self.layers(image, self.node_id));
         config.is_ok_and(|config| {
-            let of_topics = config.shares.dead_letters;
-            of_topics.auto_create && name.starts_with(&of_topics.prefix)
+            let dead_letters = config.shares.dead_letters;
+            dead_letters.auto_create && name.starts_with(&dead_letters.prefix)
         })
     }
 
-    /// How the broker creates a topic that a client named and that does not exist: an internal one
-    /// with what its coordinator needs (Kafka's `AutoTopicCreationManager`), others with defaults.
+    /// The definition of an auto-created topic. An internal topic gets the configs that its coordinator needs
+    /// (Kafka's `AutoTopicCreationManager`); other topics get the defaults.
     ///
-    /// `brokers` is how many may hold replicas: a small cluster gets fewer replicas of internal
-    /// topics rather than none. Kafka refuses here; a single node must work with no settings.
+    /// `brokers` is the number of brokers that can hold replicas, and caps the replication factor of internal
+    /// topics. Kafka fails instead, but a single node must work without configuration.
     #[must_use]
-    pub fn automatic_topic(&self, image: &MetadataImage, name: &str, brokers: usize) -> NewTopic {
+    pub fn auto_created_topic(
+        &self,
+        image: &MetadataImage,
+        name: &str,
+        brokers: usize,
+    ) -> NewTopic {
         let internal = match name {
             topic_name::CONSUMER_OFFSETS => Some((&self.offsets, "producer")),
             topic_name::TRANSACTION_STATE => Some((&self.transactions, "uncompressed")),
@@ -126,15 +130,15 @@ impl ControllerSettings {
         };
         let Some((topic, compression)) = internal else {
             let mut topic = NewTopic::with_defaults(name);
-            // Whoever creates it for dead letters could not use it otherwise.
-            if self.may_take_dead_letters(image, name) {
+            // Without this config a share group could not use the topic for dead letters.
+            if self.is_auto_dead_letter_topic(image, name) {
                 let enabled = "errors.deadletterqueue.group.enable".to_owned();
                 topic.configs.push((enabled, Some("true".to_owned())));
             }
             return topic;
         };
-        let most = i16::try_from(brokers.max(1)).unwrap_or(i16::MAX);
-        // What is said of a share partition is spread over records that have the same key.
+        let max_factor = i16::try_from(brokers.max(1)).unwrap_or(i16::MAX);
+        // A share partition's state is spread over several records with the same key.
         let is_compacted = name != topic_name::SHARE_GROUP_STATE;
         let cleanup = if is_compacted { "compact" } else { "delete" };
         let mut configs = vec![
@@ -151,7 +155,7 @@ impl ControllerSettings {
             _ => None,
         };
         if let Some(min_isr) = min_isr {
-            let replicas = i32::from(topic.replication_factor.min(most));
+            let replicas = i32::from(topic.replication_factor.min(max_factor));
             let min_isr = min_isr.min(replicas).to_string();
             configs.push(("min.insync.replicas".to_owned(), Some(min_isr)));
         }
@@ -160,7 +164,7 @@ impl ControllerSettings {
         }
         NewTopic {
             partitions: topic.partitions,
-            replication_factor: topic.replication_factor.min(most),
+            replication_factor: topic.replication_factor.min(max_factor),
             configs,
             ..NewTopic::with_defaults(name)
         }

@@ -1,7 +1,7 @@
 //! The two random ids that tie a cluster to its object store.
 //!
-//! Owns: the incarnation, drawn when a cluster forms, which tells it from other clusters with the same
-//! cluster id; and the id of the marker object that identifies its store. Never: accesses the store.
+//! The incarnation is generated when a cluster forms, and distinguishes it from other clusters with the same
+//! cluster id. The store marker's id identifies its store. This module does not access the store.
 
 use ottla_config::topic::has_tier;
 
@@ -31,7 +31,8 @@ impl MetadataImage {
     /// Whether any topic has tiered storage enabled.
     #[must_use]
     pub fn has_tiered_topics(&self) -> bool {
-        self.topics().any(|topic| self.topic_configs(&topic.name).is_some_and(|of| has_tier(of)))
+        self.topics()
+            .any(|topic| self.topic_configs(&topic.name).is_some_and(|configs| has_tier(configs)))
     }
 }
 
@@ -50,7 +51,7 @@ impl Command for SetStoreMarker {
     fn decide(self, image: &MetadataImage, _context: &mut DecideContext<'_>) -> Decision<()> {
         let current = image.store_marker();
         if current != self.replaces || (current.is_some() && image.has_tiered_topics()) {
-            return Decision::answer(());
+            return Decision::reply_only(());
         }
         Decision { records: vec![record(STORE_MARKER, self.marker)], reply: () }
     }
@@ -64,7 +65,7 @@ mod tests {
 
     #[test]
     fn the_first_marker_wins_and_stays_once_a_topic_is_tiered() {
-        let mut cluster = Cluster::of(1);
+        let mut cluster = Cluster::new(1);
         assert!(cluster.image.incarnation().is_some());
         let set = |cluster: &mut Cluster, marker, replaces| {
             cluster.run(SetStoreMarker { marker, replaces });

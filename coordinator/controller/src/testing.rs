@@ -1,4 +1,4 @@
-//! A controller for tests: commands in, replies out, every invariant checked after each.
+//! A test fixture that runs controller commands and checks every invariant after each.
 
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Uuid};
@@ -7,7 +7,7 @@ use super::brokers::{BrokerState, ChangeBrokerState, FormCluster, RegisterBroker
 use super::decide::{Command, DecideContext};
 use super::delta::MetadataDelta;
 use super::error::ControllerError;
-use super::features::own_features;
+use super::features::ottla_features;
 use super::image::MetadataImage;
 use super::record::MetadataRecord;
 use super::settings::ControllerSettings;
@@ -18,14 +18,14 @@ pub(super) struct Cluster {
     pub(super) image: MetadataImage,
     pub(super) settings: ControllerSettings,
     pub(super) log: Vec<MetadataRecord>,
-    /// What the last command changed.
+    /// The changes of the last command.
     pub(super) delta: MetadataDelta,
     seed: u128,
 }
 
 impl Cluster {
     /// A formed cluster of active brokers 0.. with these static settings.
-    pub(super) fn with(brokers: i32, settings: &[(&str, &str)]) -> Self {
+    pub(super) fn with_settings(brokers: i32, settings: &[(&str, &str)]) -> Self {
         let values =
             settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let mut cluster = Self {
@@ -42,8 +42,8 @@ impl Cluster {
         cluster
     }
 
-    pub(super) fn of(brokers: i32) -> Self {
-        Self::with(brokers, &[])
+    pub(super) fn new(brokers: i32) -> Self {
+        Self::with_settings(brokers, &[])
     }
 
     pub(super) fn add_broker(&mut self, id: i32, rack: Option<&str>) {
@@ -53,7 +53,7 @@ impl Cluster {
                 incarnation: Uuid::from_u128(1_000 + id as u128),
                 rack: rack.map(str::to_owned),
                 endpoints: Vec::new(),
-                features: own_features(),
+                features: ottla_features(),
                 directories: vec![Uuid::from_u128(1 << 100 | id as u128)],
             })
             .unwrap();
@@ -65,7 +65,7 @@ impl Cluster {
         self.run(ChangeBrokerState { id: NodeId(id), epoch, state }).unwrap();
     }
 
-    /// Decides, applies, and checks what must hold after every command.
+    /// Decides a command, applies its records and checks the invariants.
     pub(super) fn run<C: Command>(&mut self, command: C) -> C::Reply {
         self.seed += 1;
         let mut context = DecideContext::new(&self.settings, self.seed << 64 | self.seed);
@@ -82,7 +82,7 @@ impl Cluster {
         decision.reply
     }
 
-    /// The records of the last command that differ from `before` commands.
+    /// Checks that replaying the log, or a snapshot, gives the current image.
     pub(super) fn check_replay(&self) {
         let mut replayed = MetadataImage::default();
         replayed.apply_all(&self.log).unwrap();
@@ -99,7 +99,9 @@ impl Cluster {
 }
 
 /// The code and message that a client sees.
-pub(super) fn seen<T: std::fmt::Debug>(result: Result<T, ControllerError>) -> (ErrorCode, String) {
+pub(super) fn code_and_message<T: std::fmt::Debug>(
+    result: Result<T, ControllerError>,
+) -> (ErrorCode, String) {
     match result {
         Ok(_) => (ErrorCode::None, String::new()),
         Err(error) => (error.code(), error.message().unwrap_or_default()),

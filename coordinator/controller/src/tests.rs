@@ -1,4 +1,4 @@
-//! Random sequences of commands keep every invariant, and the log gives the image back.
+//! Tests that random command sequences keep every invariant, and that replaying the log gives the image.
 
 use ottla_protocol::model::{NodeId, PartitionId};
 use proptest::prelude::*;
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::testing::Cluster;
 use super::*;
 
-/// A command in terms small enough that names, brokers and partitions meet.
+/// A command over few names, brokers and partitions, so that commands often affect the same ones.
 #[derive(Clone, Debug)]
 enum Step {
     Create { topic: u8, partitions: i32, factor: i16 },
@@ -53,7 +53,7 @@ fn nodes(ids: Vec<i32>) -> Vec<NodeId> {
     ids.into_iter().map(NodeId).collect()
 }
 
-fn take(cluster: &mut Cluster, step: Step) {
+fn run_step(cluster: &mut Cluster, step: Step) {
     match step {
         Step::Create { topic, partitions, factor: replication_factor } => {
             let wanted =
@@ -68,13 +68,13 @@ fn take(cluster: &mut Cluster, step: Step) {
         Step::Delete { topic, by_id } => {
             let known = cluster.image.topic(&name(topic)).map(|known| known.id);
             let doomed = match known.filter(|_| by_id) {
-                Some(id) => DoomedTopic::by_id(id),
-                None => DoomedTopic::by_name(name(topic)),
+                Some(id) => TopicToDelete::by_id(id),
+                None => TopicToDelete::by_name(name(topic)),
             };
             cluster.run(DeleteTopics { topics: vec![doomed] });
         }
         Step::Grow { topic, count } => {
-            let topics = vec![GrownTopic { name: name(topic), count, assignments: None }];
+            let topics = vec![NewPartitions { name: name(topic), count, assignments: None }];
             cluster.run(CreatePartitions { topics, ..CreatePartitions::default() });
         }
         Step::SetTopicConfig { topic, operation, policy } => {
@@ -84,7 +84,7 @@ fn take(cluster: &mut Cluster, step: Step) {
                 ConfigChange { key: key.to_owned(), operation, value: Some(value.to_owned()) };
             let target = AlterTarget { kind: 2, name: name(topic) };
             cluster.run(IncrementalAlterConfigs {
-                through: NodeId(0),
+                receiver: NodeId(0),
                 resources: vec![ResourceAlterations { target, changes: vec![change] }],
                 validation: Validation::AndApply,
             });
@@ -127,18 +127,18 @@ proptest! {
 
     #[test]
     fn random_commands_keep_the_image_valid(steps in prop::collection::vec(step(), 1..60)) {
-        let mut cluster = Cluster::of(3);
+        let mut cluster = Cluster::new(3);
         for step in steps {
             // `run` checks that each record applies, and the image's invariants.
-            take(&mut cluster, step);
+            run_step(&mut cluster, step);
         }
         cluster.check_replay();
     }
 }
 
 #[test]
-fn a_damaged_log_is_refused() {
-    let mut cluster = Cluster::of(1);
+fn a_corrupt_log_is_rejected() {
+    let mut cluster = Cluster::new(1);
     cluster.run(CreateTopics {
         topics: vec![NewTopic::with_defaults("t")],
         ..CreateTopics::default()
@@ -151,12 +151,12 @@ fn a_damaged_log_is_refused() {
         ApplyError::UnknownTopicId(unknown)
     );
     assert_eq!(
-        apply(MetadataRecord::PartitionChange(PartitionChange::of(id, PartitionId(1)))),
+        apply(MetadataRecord::PartitionChange(PartitionChange::new(id, PartitionId(1)))),
         ApplyError::UnknownPartition { topic: "t".into(), partition: PartitionId(1) }
     );
     assert_eq!(
         apply(MetadataRecord::Topic { name: "t".into(), id: unknown }),
-        ApplyError::TopicTwice("t".into())
+        ApplyError::DuplicateTopic("t".into())
     );
     assert_eq!(
         apply(MetadataRecord::BrokerRemoved { id: NodeId(9) }),
@@ -165,8 +165,8 @@ fn a_damaged_log_is_refused() {
 }
 
 #[test]
-fn no_message_for_developers_holds_a_brokers_password() {
-    let mut cluster = Cluster::with(1, &[("ssl.key.password", "geheim")]);
+fn debug_output_hides_broker_passwords() {
+    let mut cluster = Cluster::with_settings(1, &[("ssl.key.password", "geheim")]);
     let set = [("ssl.keystore.password", "geheim"), ("num.io.threads", "7")];
     let records = set.map(|(key, value)| MetadataRecord::Config {
         resource: ResourceType::Broker,

@@ -1,7 +1,7 @@
-//! How the model's numbers and ids stand in the JSON of a metadata record.
+//! Serde adapters for the model's numbers and ids in the JSON of metadata records.
 //!
-//! Owns: the mapping of model types to plain JSON, for `#[serde(with = "text")]`. Never: rules about
-//! values. Invariant: an id that is not one of Kafka's texts is refused, not replaced.
+//! Used as `#[serde(with = "text")]`. The adapters do not validate values.
+//! Invariant: an id that is not in Kafka's text format is rejected, not replaced.
 
 use std::fmt;
 
@@ -12,25 +12,25 @@ use ottla_protocol::model::{
 use ottla_security::Principal;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
-/// A model type with a plain form.
+/// A model type with a plain JSON form.
 pub(super) trait Plain: Sized {
     type Form: Serialize + for<'de> Deserialize<'de>;
 
     fn to_form(&self) -> Self::Form;
 
-    fn from_form(form: Self::Form) -> Result<Self, Unreadable>;
+    fn from_form(form: Self::Form) -> Result<Self, ParseError>;
 }
 
-/// A text that says nothing of the kind.
+/// A string that cannot be parsed as the expected type.
 #[derive(Debug)]
-pub(super) enum Unreadable {
-    /// It is not 22 characters of URL-safe base64.
+pub(super) enum ParseError {
+    /// The id is not 22 characters of URL-safe base64.
     Id(String),
-    /// It has no type before a colon.
+    /// The principal has no type before a colon.
     Principal(String),
 }
 
-impl fmt::Display for Unreadable {
+impl fmt::Display for ParseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Id(text) => write!(f, "'{text}' is not an id"),
@@ -48,7 +48,7 @@ macro_rules! plain_integer {
                 self.0
             }
 
-            fn from_form(form: $inner) -> Result<Self, Unreadable> {
+            fn from_form(form: $inner) -> Result<Self, ParseError> {
                 Ok(Self(form))
             }
         }
@@ -66,12 +66,12 @@ impl Plain for Uuid {
         kafka_uuid_text(*self)
     }
 
-    fn from_form(form: String) -> Result<Self, Unreadable> {
-        parse_kafka_uuid(&form).ok_or(Unreadable::Id(form))
+    fn from_form(form: String) -> Result<Self, ParseError> {
+        parse_kafka_uuid(&form).ok_or(ParseError::Id(form))
     }
 }
 
-/// `User:ann`; a name may have anything in it.
+/// For example `User:ann`. The name may contain any character.
 impl Plain for Principal {
     type Form = String;
 
@@ -79,10 +79,10 @@ impl Plain for Principal {
         self.to_string()
     }
 
-    fn from_form(form: String) -> Result<Self, Unreadable> {
+    fn from_form(form: String) -> Result<Self, ParseError> {
         match form.split_once(':') {
             Some((kind, name)) => Ok(Self { kind: kind.to_owned(), name: name.to_owned() }),
-            None => Err(Unreadable::Principal(form)),
+            None => Err(ParseError::Principal(form)),
         }
     }
 }
@@ -94,7 +94,7 @@ impl<T: Plain> Plain for Vec<T> {
         self.iter().map(Plain::to_form).collect()
     }
 
-    fn from_form(form: Self::Form) -> Result<Self, Unreadable> {
+    fn from_form(form: Self::Form) -> Result<Self, ParseError> {
         form.into_iter().map(T::from_form).collect()
     }
 }
@@ -106,28 +106,38 @@ impl<T: Plain> Plain for Option<T> {
         self.as_ref().map(Plain::to_form)
     }
 
-    fn from_form(form: Self::Form) -> Result<Self, Unreadable> {
+    fn from_form(form: Self::Form) -> Result<Self, ParseError> {
         form.map(T::from_form).transpose()
     }
 }
 
-pub(super) fn serialize<T: Plain, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
-    value.to_form().serialize(to)
+pub(super) fn serialize<T: Plain, S: Serializer>(
+    value: &T,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    value.to_form().serialize(serializer)
 }
 
-pub(super) fn deserialize<'de, T: Plain, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
-    T::from_form(T::Form::deserialize(from)?).map_err(D::Error::custom)
+pub(super) fn deserialize<'de, T: Plain, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    T::from_form(T::Form::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
 /// A topic's name as text.
 pub(super) mod topic {
     use super::{Deserialize, Deserializer, Serializer, TopicName};
 
-    pub(crate) fn serialize<S: Serializer>(name: &TopicName, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(name)
+    pub(crate) fn serialize<S: Serializer>(
+        name: &TopicName,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(name)
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<TopicName, D::Error> {
-        String::deserialize(from).map(Into::into)
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<TopicName, D::Error> {
+        String::deserialize(deserializer).map(Into::into)
     }
 }

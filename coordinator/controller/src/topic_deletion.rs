@@ -1,8 +1,8 @@
-//! Deleting topics.
+//! Deletes topics by name or by id.
 //!
-//! Owns: [`DeleteTopics`] with the rules of Kafka's `ControllerApis.deleteTopics`: by name, by id, and
-//! what happens when both mean the same. Never: deletes files; that follows from the records.
-//! Invariant: every name and id of the request is answered once.
+//! [`DeleteTopics`] follows Kafka's `ControllerApis.deleteTopics`, also when a name and an id refer to the
+//! same topic. Brokers delete the files when they apply the records.
+//! Invariant: every name and id in the request gets one result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,22 +12,22 @@ use super::decide::{Command, DecideContext, Decision};
 use super::error::ControllerError;
 use super::image::MetadataImage;
 use super::record::MetadataRecord;
-use super::tiers;
+use super::remote_deletion;
 
 /// Deletes topics (DeleteTopics).
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct DeleteTopics {
-    pub topics: Vec<DoomedTopic>,
+    pub topics: Vec<TopicToDelete>,
 }
 
 /// A topic by name or by id (KIP-516); nil stands for no id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DoomedTopic {
+pub struct TopicToDelete {
     pub name: Option<String>,
     pub id: Uuid,
 }
 
-impl DoomedTopic {
+impl TopicToDelete {
     pub fn by_name(name: impl Into<String>) -> Self {
         Self { name: Some(name.into()), id: Uuid::nil() }
     }
@@ -38,7 +38,7 @@ impl DoomedTopic {
     }
 }
 
-/// What became of one topic.
+/// The result for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedTopic {
     pub name: Option<String>,
@@ -59,7 +59,7 @@ impl Command for DeleteTopics {
     ) -> Decision<DeleteTopicsReply> {
         if !context.settings.delete_topic_enable {
             let disabled = Err(ControllerError::TopicDeletionDisabled);
-            return Decision::answer(
+            return Decision::reply_only(
                 self.topics
                     .into_iter()
                     .map(|topic| DeletedTopic {
@@ -71,11 +71,11 @@ impl Command for DeleteTopics {
             );
         }
         let mut reply = DeleteTopicsReply::new();
-        let wanted = Wanted::of(self.topics, &mut reply);
-        let doomed = wanted.resolve(image, &mut reply);
-        let mut records = Vec::with_capacity(doomed.len());
-        for (id, name) in doomed {
-            records.extend(tiers::leave(image, id));
+        let requested = Requested::new(self.topics, &mut reply);
+        let to_delete = requested.resolve(image, &mut reply);
+        let mut records = Vec::with_capacity(to_delete.len());
+        for (id, name) in to_delete {
+            records.extend(remote_deletion::pending_record(image, id));
             records.push(MetadataRecord::TopicRemoved { id });
             reply.push(DeletedTopic { name: Some(name), id, result: Ok(()) });
         }
@@ -83,39 +83,39 @@ impl Command for DeleteTopics {
     }
 }
 
-fn refuse(reply: &mut DeleteTopicsReply, name: Option<String>, id: Uuid, why: ControllerError) {
-    reply.push(DeletedTopic { name, id, result: Err(why) });
+fn reject(reply: &mut DeleteTopicsReply, name: Option<String>, id: Uuid, error: ControllerError) {
+    reply.push(DeletedTopic { name, id, result: Err(error) });
 }
 
-/// Names and ids that stand exactly once.
-struct Wanted {
+/// The names and ids that occur exactly once in the request.
+struct Requested {
     names: BTreeSet<String>,
     ids: BTreeSet<Uuid>,
     duplicate_ids: BTreeSet<Uuid>,
 }
 
-impl Wanted {
-    fn of(topics: Vec<DoomedTopic>, reply: &mut DeleteTopicsReply) -> Self {
+impl Requested {
+    fn new(topics: Vec<TopicToDelete>, reply: &mut DeleteTopicsReply) -> Self {
         let mut names: BTreeMap<String, usize> = BTreeMap::new();
         let mut ids: BTreeMap<Uuid, usize> = BTreeMap::new();
-        for DoomedTopic { name, id } in topics {
+        for TopicToDelete { name, id } in topics {
             match name {
                 None if id.is_nil() => {
-                    refuse(reply, None, id, ControllerError::NeitherNameNorId);
+                    reject(reply, None, id, ControllerError::NeitherNameNorId);
                 }
                 None => *ids.entry(id).or_default() += 1,
                 Some(name) if id.is_nil() => *names.entry(name).or_default() += 1,
-                Some(name) => refuse(reply, Some(name), id, ControllerError::NameAndId),
+                Some(name) => reject(reply, Some(name), id, ControllerError::NameAndId),
             }
         }
         for (name, _) in names.iter().filter(|(_, count)| **count > 1) {
-            let why = ControllerError::DuplicateTopicName;
-            refuse(reply, Some(name.clone()), Uuid::nil(), why);
+            let error = ControllerError::DuplicateTopicName;
+            reject(reply, Some(name.clone()), Uuid::nil(), error);
         }
         let duplicate_ids: BTreeSet<Uuid> =
             ids.iter().filter(|(_, count)| **count > 1).map(|(id, _)| *id).collect();
         for id in &duplicate_ids {
-            refuse(reply, None, *id, ControllerError::DuplicateTopicId);
+            reject(reply, None, *id, ControllerError::DuplicateTopicId);
         }
         Self {
             names: names.into_iter().filter_map(|(n, count)| (count == 1).then_some(n)).collect(),
@@ -130,28 +130,28 @@ impl Wanted {
         image: &MetadataImage,
         reply: &mut DeleteTopicsReply,
     ) -> BTreeMap<Uuid, String> {
-        let mut doomed = BTreeMap::new();
+        let mut to_delete = BTreeMap::new();
         for id in self.ids {
             match image.topic_name(id) {
                 Some(name) => {
-                    doomed.insert(id, name.to_string());
+                    to_delete.insert(id, name.to_string());
                 }
-                None => refuse(reply, None, id, ControllerError::UnknownTopicId),
+                None => reject(reply, None, id, ControllerError::UnknownTopicId),
             }
         }
         for name in self.names {
             let Some(topic) = image.topic(&name) else {
-                refuse(reply, Some(name), Uuid::nil(), ControllerError::UnknownTopic);
+                reject(reply, Some(name), Uuid::nil(), ControllerError::UnknownTopic);
                 continue;
             };
             let id = topic.id;
-            if self.duplicate_ids.contains(&id) || doomed.insert(id, name.clone()).is_some() {
+            if self.duplicate_ids.contains(&id) || to_delete.insert(id, name.clone()).is_some() {
                 self.duplicate_ids.insert(id);
-                doomed.remove(&id);
-                refuse(reply, Some(name), id, ControllerError::NameOfSuppliedId);
+                to_delete.remove(&id);
+                reject(reply, Some(name), id, ControllerError::NameOfSuppliedId);
             }
         }
-        doomed
+        to_delete
     }
 }
 

@@ -1,6 +1,6 @@
-//! Names of topics: what is allowed, what is internal, what collides.
+//! Kafka's rules for topic names (`common.internals.Topic`): validity, internal topics and collisions.
 //!
-//! Owns: Kafka's rules for topic names (`common.internals.Topic`). Never: knows which topics exist.
+//! This module does not know which topics exist.
 
 use ottla_protocol::model::TopicName;
 
@@ -16,7 +16,7 @@ pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// The metadata log itself, which is no topic of the image.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
-/// Why a text can't name a topic.
+/// Why a topic name is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTopicName {
     #[error("Topic name is invalid: the empty string is not allowed")]
@@ -44,7 +44,7 @@ pub fn check(name: &str) -> Result<(), InvalidTopicName> {
     if name == "." || name == ".." {
         return Err(InvalidTopicName::Dots(name.to_owned()));
     }
-    // Kafka counts UTF-16 units; only names that are refused anyway count differently.
+    // Kafka counts UTF-16 units. That differs from bytes only for names that are rejected anyway.
     if name.encode_utf16().count() > NAME_LENGTH_MAX {
         return Err(InvalidTopicName::TooLong(name.to_owned()));
     }
@@ -55,25 +55,25 @@ pub fn check(name: &str) -> Result<(), InvalidTopicName> {
     Ok(())
 }
 
-/// Whether clients are told that the topic is internal, and may not write to it as they like.
+/// Whether the topic is reported to clients as internal, and their writes to it are restricted.
 #[must_use]
 pub fn is_internal(name: &str) -> bool {
     matches!(name, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE)
 }
 
-/// The other spelling of a name, where there is one: metrics can't tell `.` from `_`.
+/// The name with `.` replaced by `_`, if it contains either: metric names do not distinguish them.
 #[must_use]
-pub fn unified(name: &str) -> Option<String> {
+pub fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }
 
-/// The name among `existing` that metrics would take for `name`.
+/// The name among `existing` that collides with `name` in metrics.
 pub fn collision<'a>(
     name: &str,
     existing: impl IntoIterator<Item = &'a TopicName>,
 ) -> Option<&'a TopicName> {
-    let wanted = unified(name)?;
-    existing.into_iter().find(|other| unified(other).as_deref() == Some(wanted.as_str()))
+    let wanted = collision_key(name)?;
+    existing.into_iter().find(|other| collision_key(other).as_deref() == Some(wanted.as_str()))
 }
 
 #[cfg(test)]

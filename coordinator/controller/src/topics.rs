@@ -1,8 +1,8 @@
-//! Creating topics.
+//! Creates topics, for clients and for the broker itself.
 //!
-//! Owns: [`CreateTopics`] with Kafka's rules of `ReplicationControlManager.createTopics` and of
-//! `ControllerApis.createTopics`, and the topics the broker itself creates. Never: looks at
-//! permissions. Invariant: one result per named topic, in the request's order, duplicates last.
+//! [`CreateTopics`] follows Kafka's `ReplicationControlManager.createTopics` and
+//! `ControllerApis.createTopics`. It does not check permissions.
+//! Invariant: there is one result per named topic, in request order, with duplicates last.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use super::image::MetadataImage;
 use super::record::{MetadataRecord, ResourceType};
 use super::{features, topic_name};
 
-/// Creates topics (CreateTopics, and the broker's own needs).
+/// Creates topics, for a CreateTopics request or for the broker itself.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct CreateTopics {
     pub topics: Vec<NewTopic>,
@@ -37,7 +37,7 @@ pub struct NewTopic {
 }
 
 impl NewTopic {
-    /// A topic with the broker's defaults, as auto-creation wants it.
+    /// A topic with the broker's defaults, as used by auto-creation.
     pub fn with_defaults(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -49,7 +49,7 @@ impl NewTopic {
     }
 }
 
-/// What became of each topic.
+/// The result for each topic.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct CreateTopicsReply {
     pub topics: Vec<(String, Result<CreatedTopic, ControllerError>)>,
@@ -61,7 +61,7 @@ pub struct CreatedTopic {
     pub id: Uuid,
     pub partitions: i32,
     pub replication_factor: i16,
-    /// What holds for it, by name.
+    /// The topic's effective configs, sorted by name.
     pub configs: Vec<EffectiveConfig>,
 }
 
@@ -73,11 +73,11 @@ impl Command for CreateTopics {
         image: &MetadataImage,
         context: &mut DecideContext<'_>,
     ) -> Decision<CreateTopicsReply> {
-        let (unique, refused) = split_duplicates(self.topics);
+        let (unique, rejected) = split_duplicates(self.topics);
         let mut records = Vec::new();
         let mut reply = CreateTopicsReply::default();
         let too_many = total_partitions(&unique, context) > RECORDS_PER_COMMAND_MAX;
-        let names = ExistingNames::of(image, &unique);
+        let names = ExistingNames::new(image, &unique);
         for topic in unique {
             let result = if too_many {
                 Err(ControllerError::TooManyPartitions)
@@ -89,28 +89,28 @@ impl Command for CreateTopics {
             reply.topics.push((topic.name, result));
         }
         if records.len() > RECORDS_PER_COMMAND_MAX {
-            // Kafka carries out all topics of a request or, here, none of them.
+            // As in Kafka, an oversized request creates none of its topics.
             records.clear();
             for (_, result) in &mut reply.topics {
                 *result = Err(ControllerError::BatchTooLarge);
             }
         }
-        reply.topics.extend(refused);
+        reply.topics.extend(rejected);
         Decision { records, reply }.validated(self.validation)
     }
 }
 
-type Refused = Vec<(String, Result<CreatedTopic, ControllerError>)>;
+type Rejected = Vec<(String, Result<CreatedTopic, ControllerError>)>;
 
-/// Takes out what is answered without a look at the cluster: names that stand twice (one answer
-/// each), and the metadata log's own name.
-fn split_duplicates(topics: Vec<NewTopic>) -> (Vec<NewTopic>, Refused) {
+/// Splits off the topics that are rejected without reading the image: duplicate names (one result each) and
+/// the metadata log's name.
+fn split_duplicates(topics: Vec<NewTopic>) -> (Vec<NewTopic>, Rejected) {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &topics {
         *counts.entry(topic.name.clone()).or_default() += 1;
     }
-    let mut refused = Refused::new();
-    let mut told = BTreeSet::new();
+    let mut rejected = Rejected::new();
+    let mut reported = BTreeSet::new();
     let mut unique = Vec::new();
     for topic in topics {
         let error = if counts.get(&topic.name).is_some_and(|count| *count > 1) {
@@ -121,11 +121,11 @@ fn split_duplicates(topics: Vec<NewTopic>) -> (Vec<NewTopic>, Refused) {
             unique.push(topic);
             continue;
         };
-        if told.insert(topic.name.clone()) {
-            refused.push((topic.name, Err(error)));
+        if reported.insert(topic.name.clone()) {
+            rejected.push((topic.name, Err(error)));
         }
     }
-    (unique, refused)
+    (unique, rejected)
 }
 
 fn total_partitions(topics: &[NewTopic], context: &DecideContext<'_>) -> usize {
@@ -137,19 +137,19 @@ fn total_partitions(topics: &[NewTopic], context: &DecideContext<'_>) -> usize {
     topics.iter().map(count).fold(0, usize::saturating_add)
 }
 
-/// Names that new ones can meet.
+/// The existing names that new names can collide with.
 struct ExistingNames {
     /// By the spelling that metrics use; only filled when a new name can collide.
     unified: BTreeMap<String, TopicName>,
 }
 
 impl ExistingNames {
-    fn of(image: &MetadataImage, wanted: &[NewTopic]) -> Self {
-        let needed = wanted.iter().any(|topic| topic_name::unified(&topic.name).is_some());
+    fn new(image: &MetadataImage, wanted: &[NewTopic]) -> Self {
+        let needed = wanted.iter().any(|topic| topic_name::collision_key(&topic.name).is_some());
         let unified = image
             .topics()
             .filter(|_| needed)
-            .filter_map(|topic| Some((topic_name::unified(&topic.name)?, topic.name.clone())))
+            .filter_map(|topic| Some((topic_name::collision_key(&topic.name)?, topic.name.clone())))
             .collect();
         Self { unified }
     }
@@ -159,7 +159,8 @@ impl ExistingNames {
             return Err(ControllerError::TopicExists(name.to_owned()));
         }
         topic_name::check(name)?;
-        let existing = topic_name::unified(name).and_then(|unified| self.unified.get(&unified));
+        let existing =
+            topic_name::collision_key(name).and_then(|unified| self.unified.get(&unified));
         match existing {
             Some(existing) => Err(ControllerError::TopicCollides {
                 name: name.to_owned(),
@@ -177,11 +178,11 @@ fn create(
     records: &mut Vec<MetadataRecord>,
 ) -> Result<CreatedTopic, ControllerError> {
     let configs = checked_configs(image, context, topic)?;
-    let tier = features::require_tiers(image, &configs)?;
+    let tier = features::require_tiering(image, &configs)?;
     let replicas = if topic.assignments.is_empty() {
-        placed(image, context, topic)?
+        place_replicas(image, context, topic)?
     } else {
-        assigned(image, topic)?
+        manual_assignments(image, topic)?
     };
     // Groups and transactions have to work on a full cluster too.
     if !topic_name::is_internal(&topic.name) {
@@ -241,8 +242,11 @@ fn checked_configs(
     Ok(configs)
 }
 
-/// Replicas as the client wants them.
-fn assigned(image: &MetadataImage, topic: &NewTopic) -> Result<Vec<Vec<NodeId>>, ControllerError> {
+/// Validates and returns the client's manual assignments.
+fn manual_assignments(
+    image: &MetadataImage,
+    topic: &NewTopic,
+) -> Result<Vec<Vec<NodeId>>, ControllerError> {
     if topic.replication_factor != -1 {
         return Err(ControllerError::AssignmentAndReplicationFactor);
     }
@@ -267,8 +271,8 @@ fn assigned(image: &MetadataImage, topic: &NewTopic) -> Result<Vec<Vec<NodeId>>,
     Ok(by_partition.into_values().collect())
 }
 
-/// Replicas as the controller wants them.
-fn placed(
+/// Lets the controller place the replicas.
+fn place_replicas(
     image: &MetadataImage,
     context: &mut DecideContext<'_>,
     topic: &NewTopic,

@@ -1,7 +1,7 @@
-//! What must hold of every image, executable.
+//! Checks the invariants of a metadata image.
 //!
-//! Owns: [`MetadataImage::validate`] and the facts it can find broken. Never: repairs. Called after
-//! every command in tests and debug builds, and when a broker has read its log.
+//! [`MetadataImage::validate`] reports a violation and repairs nothing. The tests call it after every
+//! command.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +10,9 @@ use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
 use super::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use super::topic_name;
 
-/// An invariant of the image that does not hold.
+/// A violated invariant of the image.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Broken {
+pub enum InvalidImage {
     #[error("topic '{name}' is indexed by another id than its own {id}")]
     NameAndIdDisagree { name: TopicName, id: Uuid },
     #[error("{names} topic ids stand for {topics} topics")]
@@ -32,35 +32,35 @@ impl MetadataImage {
     ///
     /// # Errors
     /// The first one that does not hold.
-    pub fn validate(&self) -> Result<(), Broken> {
+    pub fn validate(&self) -> Result<(), InvalidImage> {
         if self.names.len() != self.topics.len() {
-            return Err(Broken::IndexesDiffer {
+            return Err(InvalidImage::IndexesDiffer {
                 names: self.names.len(),
                 topics: self.topics.len(),
             });
         }
         for (name, topic) in self.topics.iter() {
             if *name != topic.name || self.names.get(&topic.id) != Some(name) {
-                return Err(Broken::NameAndIdDisagree { name: name.clone(), id: topic.id });
+                return Err(InvalidImage::NameAndIdDisagree { name: name.clone(), id: topic.id });
             }
             if topic_name::check(name).is_err() {
-                return Err(Broken::InvalidName(name.clone()));
+                return Err(InvalidImage::InvalidName(name.clone()));
             }
             self.validate_partitions(topic)?;
         }
         if let Some((resource, _)) = self.configs.iter().find(|(_, map)| map.is_empty()) {
-            return Err(Broken::EmptyConfigs(resource.name.clone()));
+            return Err(InvalidImage::EmptyConfigs(resource.name.clone()));
         }
         if self.next_producer_id.0 < 0 {
-            return Err(Broken::ProducerId(self.next_producer_id.0));
+            return Err(InvalidImage::ProducerId(self.next_producer_id.0));
         }
         Ok(())
     }
 
-    fn validate_partitions(&self, topic: &TopicImage) -> Result<(), Broken> {
+    fn validate_partitions(&self, topic: &TopicImage) -> Result<(), InvalidImage> {
         for (partition, image) in topic.iter() {
             if let Err(what) = image.validate() {
-                return Err(Broken::Partition { topic: topic.name.clone(), partition, what });
+                return Err(InvalidImage::Partition { topic: topic.name.clone(), partition, what });
             }
         }
         Ok(())

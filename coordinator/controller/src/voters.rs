@@ -1,8 +1,8 @@
-//! Who may come to and leave the metadata quorum.
+//! Validates AddRaftVoter and RemoveRaftVoter for the metadata quorum (KIP-853).
 //!
-//! Owns: the checks of AddRaftVoter and RemoveRaftVoter with Apache Kafka's codes (`AddVoterHandler`,
-//! `RemoveVoterHandler`, KIP-853). Never: changes the voters (the metadata log's group does). Invariant: two
-//! voters never share a node id, so that a disk that was emptied cannot vote beside its former self.
+//! The checks and codes are those of Apache Kafka's `AddVoterHandler` and `RemoveVoterHandler`. The metadata
+//! log's Raft group makes the change.
+//! Invariant: two voters never share a node id, so a node with a wiped disk cannot have two votes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,7 +12,7 @@ use ottla_protocol::model::{NodeId, Uuid, kafka_uuid_text};
 
 /// The feature that lets voters change.
 pub const KRAFT_VERSION: &str = "kraft.version";
-/// Its level from which they may.
+/// The first feature level that allows voter changes.
 const RECONFIGURABLE_FROM: i16 = 1;
 
 /// A voter: a node, with the directory that holds its metadata log.
@@ -45,7 +45,7 @@ pub struct Quorum {
     pub kraft_version: i16,
 }
 
-/// Why the voters stay.
+/// Why a voter change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VoterError {
     #[error("The given id \"{given}\" doesn't match the cluster id \"{expected}\"")]
@@ -81,7 +81,7 @@ pub enum VoterError {
     NotCommitted,
 }
 
-/// What is to become of a voter.
+/// The kind of voter change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
     Add,
@@ -124,7 +124,7 @@ impl VoterError {
             Self::InvalidVoter(_) | Self::NoListener(_) => ErrorCode::InvalidRequest,
             Self::NotSupported { .. } => ErrorCode::UnsupportedVersion,
             Self::Duplicate { .. } => ErrorCode::DuplicateVoter,
-            // Kafka does not tell the last voter from one that there is not.
+            // Kafka uses the same code for the last voter and for an unknown one.
             Self::NotFound { .. } | Self::Last(_) => ErrorCode::VoterNotFound,
             Self::Lagging(_) | Self::Absent(_) | Self::Pending | Self::NotCommitted => {
                 ErrorCode::RequestTimedOut
@@ -134,12 +134,12 @@ impl VoterError {
 }
 
 impl Quorum {
-    /// The voters once `key` is one, too. `listens` says whether it named the listener that controllers
-    /// use among themselves.
+    /// The voters after adding `key`. `listener` is an error with the controller listener's name if the
+    /// request lacks that listener.
     ///
     /// # Errors
-    /// In the order in which Kafka checks.
-    pub fn with(
+    /// The first failed check, in Kafka's order.
+    pub fn with_voter(
         &self,
         key: VoterKey,
         cluster_id: Option<&str>,
@@ -154,11 +154,11 @@ impl Quorum {
         Ok(self.voters.iter().copied().chain([key]).collect())
     }
 
-    /// The voters once `key` is none of them any more.
+    /// The voters after removing `key`.
     ///
     /// # Errors
-    /// As [`Self::with`]; and the last voter stays.
-    pub fn without(
+    /// As [`Self::with_voter`]; also, the last voter cannot be removed.
+    pub fn without_voter(
         &self,
         key: VoterKey,
         cluster_id: Option<&str>,
@@ -212,23 +212,23 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_comes_and_goes() {
+    fn a_voter_is_added_and_removed() {
         let two = quorum(&[key(1, 11), key(2, 12)]);
-        let three = two.with(key(3, 13), Some("c"), Ok(())).unwrap();
+        let three = two.with_voter(key(3, 13), Some("c"), Ok(())).unwrap();
         assert_eq!(three, BTreeSet::from([key(1, 11), key(2, 12), key(3, 13)]));
         assert_eq!(
-            two.with(key(3, 13), None, Ok(())).unwrap(),
+            two.with_voter(key(3, 13), None, Ok(())).unwrap(),
             three,
             "the cluster id may be left out"
         );
         let three = Quorum { voters: three, ..two.clone() };
-        assert_eq!(three.without(key(3, 13), Some("c")).unwrap(), two.voters);
+        assert_eq!(three.without_voter(key(3, 13), Some("c")).unwrap(), two.voters);
     }
 
     #[test]
-    fn a_disk_that_was_emptied_is_a_voter_of_its_own_and_waits_for_its_former_self_to_go() {
+    fn a_wiped_disk_cannot_vote_until_the_nodes_old_voter_is_removed() {
         let two = quorum(&[key(1, 11), key(2, 12)]);
-        let emptied = two.with(key(2, 99), None, Ok(())).unwrap_err();
+        let emptied = two.with_voter(key(2, 99), None, Ok(())).unwrap_err();
         assert_eq!(emptied.code(), ErrorCode::DuplicateVoter);
         assert_eq!(
             emptied.to_string(),
@@ -236,28 +236,28 @@ mod tests {
              the set of voters [ReplicaKey(id=1, directoryId=AAAAAAAAAAAAAAAAAAAACw), \
              ReplicaKey(id=2, directoryId=AAAAAAAAAAAAAAAAAAAADA)]."
         );
-        assert_eq!(code(two.without(key(2, 99), None)), ErrorCode::VoterNotFound);
-        assert_eq!(two.without(key(2, 12), None).unwrap(), BTreeSet::from([key(1, 11)]));
+        assert_eq!(code(two.without_voter(key(2, 99), None)), ErrorCode::VoterNotFound);
+        assert_eq!(two.without_voter(key(2, 12), None).unwrap(), BTreeSet::from([key(1, 11)]));
     }
 
     #[test]
-    fn what_is_refused_has_kafkas_codes_in_kafkas_order() {
+    fn rejections_have_kafkas_codes_in_kafkas_order() {
         let one = quorum(&[key(1, 11)]);
         let fixed = Quorum { kraft_version: 0, ..one.clone() };
         let listener = || Err("CONTROLLER".to_owned());
         assert_eq!(
-            code(fixed.with(key(-1, 0), Some("x"), listener())),
+            code(fixed.with_voter(key(-1, 0), Some("x"), listener())),
             ErrorCode::InconsistentClusterId
         );
         for invalid in [key(-1, 5), key(2, 0)] {
-            let added = fixed.with(invalid, None, listener());
+            let added = fixed.with_voter(invalid, None, listener());
             assert_eq!(added, Err(VoterError::InvalidVoter(Change::Add)));
-            assert_eq!(code(one.without(invalid, None)), ErrorCode::InvalidRequest);
+            assert_eq!(code(one.without_voter(invalid, None)), ErrorCode::InvalidRequest);
         }
-        assert_eq!(code(fixed.with(key(1, 12), None, listener())), ErrorCode::InvalidRequest);
-        assert_eq!(code(fixed.with(key(1, 12), None, Ok(()))), ErrorCode::UnsupportedVersion);
-        assert_eq!(code(fixed.without(key(7, 7), None)), ErrorCode::UnsupportedVersion);
-        assert_eq!(code(one.with(key(1, 12), None, Ok(()))), ErrorCode::DuplicateVoter);
-        assert_eq!(one.without(key(1, 11), None), Err(VoterError::Last(key(1, 11))));
+        assert_eq!(code(fixed.with_voter(key(1, 12), None, listener())), ErrorCode::InvalidRequest);
+        assert_eq!(code(fixed.with_voter(key(1, 12), None, Ok(()))), ErrorCode::UnsupportedVersion);
+        assert_eq!(code(fixed.without_voter(key(7, 7), None)), ErrorCode::UnsupportedVersion);
+        assert_eq!(code(one.with_voter(key(1, 12), None, Ok(()))), ErrorCode::DuplicateVoter);
+        assert_eq!(one.without_voter(key(1, 11), None), Err(VoterError::Last(key(1, 11))));
     }
 }

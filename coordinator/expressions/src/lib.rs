@@ -1,8 +1,7 @@
-//! Regular expressions as users of Kafka write them, for the small engine that is ours.
+//! Translates the regular expressions that Kafka accepts (RE2/J and Java syntax) for `regex-lite`.
 //!
-//! Owns: what `regex-lite` lacks of RE2/J's syntax and of Java's: quoted text, Unicode's categories, and
-//! brackets and dashes within a class. Never: finds a part of a text: an expression matches all of it or
-//! nothing.
+//! Adds the syntax that `regex-lite` lacks: quoted text, Unicode categories, and brackets and dashes within a
+//! class. An expression always matches the whole input, never a substring.
 
 use std::fmt::Write as _;
 
@@ -13,31 +12,36 @@ pub use regex_lite::{Captures, Error, Regex};
 #[cfg(test)]
 mod tests;
 
-/// By whose rules an expression is written.
+/// The dialect of an expression.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Syntax {
-    /// RE2/J's: what clients send.
+    /// RE2/J, used in client requests.
     Re2,
-    /// Java's own: what stands in Kafka's settings.
+    /// Java, used in Kafka's configuration.
     Java,
 }
 
-/// What an expression is matched with.
+/// The characters that the matched input can contain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Texts {
-    /// Names of topics, for one: a category of characters has few members then.
+pub enum Charset {
+    /// ASCII only, as in topic names. This keeps character categories small.
     Ascii,
     Any,
 }
 
-/// An expression that matches whole texts, and may take this much memory.
+/// Compiles an expression that matches whole inputs and uses at most `bytes_max` of memory.
 ///
 /// # Errors
-/// What is wrong with it.
-pub fn compile(text: &str, syntax: Syntax, texts: Texts, bytes_max: usize) -> Result<Regex, Error> {
-    let translated = Translator { syntax, texts }.translate(text);
+/// The expression is invalid or too large.
+pub fn compile(
+    text: &str,
+    syntax: Syntax,
+    charset: Charset,
+    bytes_max: usize,
+) -> Result<Regex, Error> {
+    let translated = Translator { syntax, charset }.translate(text);
     let build = |text: &str| RegexBuilder::new(text).size_limit(bytes_max).build();
-    // First by itself: within the parentheses a broken one could be whole.
+    // Compile it unwrapped first: the added parentheses could make an invalid expression valid.
     build(&translated)?;
     build(&format!("^(?:{translated})$"))
 }
@@ -45,29 +49,31 @@ pub fn compile(text: &str, syntax: Syntax, texts: Texts, bytes_max: usize) -> Re
 #[derive(Clone, Copy)]
 struct Translator {
     syntax: Syntax,
-    texts: Texts,
+    charset: Charset,
 }
 
 impl Translator {
-    /// What is not understood stays as it is, for the engine to say so.
+    /// Unrecognised syntax is copied unchanged, so that the engine reports it.
     fn translate(self, text: &str) -> String {
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(c) = rest.chars().next() {
             if let Some(quoted) = rest.strip_prefix(r"\Q") {
-                let (literal, behind) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
+                let (literal, tail) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
                 literal.chars().for_each(|c| push_char(&mut out, c));
-                rest = behind;
+                rest = tail;
                 continue;
             }
             let translated = match c {
-                '[' => self.class(rest),
-                '\\' => self.category(rest).map(|(ranges, behind)| (closed(false, ranges), behind)),
+                '[' => self.parse_class(rest),
+                '\\' => self
+                    .parse_category(rest)
+                    .map(|(ranges, tail)| (format_class(false, ranges), tail)),
                 _ => None,
             };
-            if let Some((class, behind)) = translated {
+            if let Some((class, tail)) = translated {
                 out.push_str(&class);
-                rest = behind;
+                rest = tail;
                 continue;
             }
             if c == '[' {
@@ -75,43 +81,43 @@ impl Translator {
                 break;
             }
             let is_literal =
-                c == '\\' || (c == '{' && self.syntax == Syntax::Re2 && !repeats(rest));
-            if is_literal && let Some((c, behind)) = single(rest) {
+                c == '\\' || (c == '{' && self.syntax == Syntax::Re2 && !is_repetition(rest));
+            if is_literal && let Some((c, tail)) = parse_char(rest) {
                 push_char(&mut out, c);
-                rest = behind;
+                rest = tail;
                 continue;
             }
-            // An escaped character means nothing by itself.
+            // Copy an escape as a unit, so that the escaped character is not interpreted.
             let escaped = rest.chars().nth(1).filter(|_| c == '\\');
-            let (same, behind) = rest.split_at(c.len_utf8() + escaped.map_or(0, char::len_utf8));
+            let (same, tail) = rest.split_at(c.len_utf8() + escaped.map_or(0, char::len_utf8));
             out.push_str(same);
-            rest = behind;
+            rest = tail;
         }
         out
     }
 
-    /// The class that a text begins with, and what follows it.
-    fn class(self, text: &str) -> Option<(String, &str)> {
+    /// Translates the character class at the start of the text, and returns the remaining text too.
+    fn parse_class(self, text: &str) -> Option<(String, &str)> {
         let inside = text.strip_prefix('[')?;
-        let (is_without, mut rest) = match inside.strip_prefix('^') {
+        let (is_negated, mut rest) = match inside.strip_prefix('^') {
             Some(rest) => (true, rest),
             None => (false, inside),
         };
         let mut ranges = String::new();
         let mut is_first = true;
         loop {
-            if let Some(behind) = rest.strip_prefix(']').filter(|_| !is_first) {
-                return Some((closed(is_without, ranges), behind));
+            if let Some(tail) = rest.strip_prefix(']').filter(|_| !is_first) {
+                return Some((format_class(is_negated, ranges), tail));
             }
             is_first = false;
             let named = rest.strip_prefix("[:").and_then(|name| name.split_once(":]"));
-            if let Some((name, behind)) = named {
+            if let Some((name, tail)) = named {
                 let _infallible = write!(ranges, "[:{name}:]");
-                rest = behind;
+                rest = tail;
                 continue;
             }
             if self.syntax == Syntax::Java && (rest.starts_with('[') || rest.starts_with("&&")) {
-                // Unions and intersections.
+                // Unions and intersections are not supported.
                 return None;
             }
             let set = rest
@@ -122,38 +128,39 @@ impl Translator {
                 rest = &rest[2..];
                 continue;
             }
-            if let Some((category, behind)) = self.category(rest) {
+            if let Some((category, tail)) = self.parse_category(rest) {
                 ranges.push_str(&category);
-                rest = behind;
+                rest = tail;
                 continue;
             }
-            let (first, behind) = single(rest)?;
-            // A dash at the end is one.
-            let to = behind.strip_prefix('-').filter(|to| !to.starts_with(']'));
-            let (last, behind) = to.map_or(Some((first, behind)), single)?;
+            let (first, tail) = parse_char(rest)?;
+            // A trailing dash is a literal.
+            let to = tail.strip_prefix('-').filter(|to| !to.starts_with(']'));
+            let (last, tail) = to.map_or(Some((first, tail)), parse_char)?;
             push_range(&mut ranges, first, last);
-            rest = behind;
+            rest = tail;
         }
     }
 
-    /// The members of the category that a text begins with, as `\pL` and `\P{Lu}` do, and what follows it.
-    fn category(self, text: &str) -> Option<(String, &str)> {
-        let without = text.strip_prefix(r"\P");
-        let rest = text.strip_prefix(r"\p").or(without)?;
-        let (name, behind) = match rest.strip_prefix('{') {
+    /// Expands the category at the start of the text, such as `\pL` or `\P{Lu}`, into ranges. Returns the
+    /// remaining text too.
+    fn parse_category(self, text: &str) -> Option<(String, &str)> {
+        let negated = text.strip_prefix(r"\P");
+        let rest = text.strip_prefix(r"\p").or(negated)?;
+        let (name, tail) = match rest.strip_prefix('{') {
             Some(named) => named.split_once('}')?,
             None => rest.split_at_checked(1)?,
         };
-        let (name, is_without) = match name.strip_prefix('^') {
-            Some(name) => (name, without.is_none()),
-            None => (name, without.is_some()),
+        let (name, is_negated) = match name.strip_prefix('^') {
+            Some(name) => (name, negated.is_none()),
+            None => (name, negated.is_some()),
         };
-        let is_member = member(name, self.syntax)?;
-        let last = if self.texts == Texts::Ascii { '\x7F' } else { char::MAX };
+        let is_member = category_predicate(name, self.syntax)?;
+        let last = if self.charset == Charset::Ascii { '\x7F' } else { char::MAX };
         let mut ranges = String::new();
         let mut run: Option<(char, char)> = None;
         for c in '\0'..=last {
-            if is_member(c) != is_without {
+            if is_member(c) != is_negated {
                 run = Some((run.map_or(c, |(first, _)| first), c));
             } else if let Some((first, last)) = run.take() {
                 push_range(&mut ranges, first, last);
@@ -162,12 +169,12 @@ impl Translator {
         if let Some((first, last)) = run {
             push_range(&mut ranges, first, last);
         }
-        Some((ranges, behind))
+        Some((ranges, tail))
     }
 }
 
-/// Who belongs to a category. Beyond ASCII only letters and numbers are known.
-fn member(name: &str, syntax: Syntax) -> Option<fn(char) -> bool> {
+/// The membership test of a category. Beyond ASCII, only letters and numbers are supported.
+fn category_predicate(name: &str, syntax: Syntax) -> Option<fn(char) -> bool> {
     Some(match name {
         "Any" => |_| true,
         "L" => char::is_alphabetic,
@@ -191,8 +198,8 @@ fn member(name: &str, syntax: Syntax) -> Option<fn(char) -> bool> {
     })
 }
 
-/// One character, as it is or by an escape.
-fn single(text: &str) -> Option<(char, &str)> {
+/// Parses one literal or escaped character.
+fn parse_char(text: &str) -> Option<(char, &str)> {
     let mut chars = text.chars();
     let first = chars.next()?;
     if first != '\\' {
@@ -206,11 +213,11 @@ fn single(text: &str) -> Option<(char, &str)> {
         't' => '\t',
         'v' => '\x0B',
         'x' => {
-            let (digits, behind) = match chars.as_str().strip_prefix('{') {
+            let (digits, tail) = match chars.as_str().strip_prefix('{') {
                 Some(digits) => digits.split_once('}')?,
                 None => chars.as_str().split_at_checked(2)?,
             };
-            return Some((char::from_u32(u32::from_str_radix(digits, 16).ok()?)?, behind));
+            return Some((char::from_u32(u32::from_str_radix(digits, 16).ok()?)?, tail));
         }
         c if c.is_ascii_alphanumeric() => return None,
         c => c,
@@ -218,8 +225,8 @@ fn single(text: &str) -> Option<(char, &str)> {
     Some((c, chars.as_str()))
 }
 
-/// Whether a brace begins a number of repetitions, as in `{2}` and `{2,}`; RE2/J takes others for text.
-fn repeats(text: &str) -> bool {
+/// Whether a brace starts a repetition count, as in `{2}` and `{2,}`. RE2/J treats other braces as literals.
+fn is_repetition(text: &str) -> bool {
     let inside = text.strip_prefix('{').and_then(|text| text.split_once('}'));
     inside.is_some_and(|(inside, _)| {
         let (least, most) = inside.split_once(',').unwrap_or((inside, ""));
@@ -227,12 +234,12 @@ fn repeats(text: &str) -> bool {
     })
 }
 
-fn closed(is_without: bool, ranges: String) -> String {
-    let (is_without, ranges) = match ranges.is_empty() {
-        true => (!is_without, r"\x{0}-\x{10FFFF}".to_owned()),
-        false => (is_without, ranges),
+fn format_class(is_negated: bool, ranges: String) -> String {
+    let (is_negated, ranges) = match ranges.is_empty() {
+        true => (!is_negated, r"\x{0}-\x{10FFFF}".to_owned()),
+        false => (is_negated, ranges),
     };
-    format!("[{}{ranges}]", if is_without { "^" } else { "" })
+    format!("[{}{ranges}]", if is_negated { "^" } else { "" })
 }
 
 fn push_char(out: &mut String, c: char) {

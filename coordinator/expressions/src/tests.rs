@@ -1,4 +1,4 @@
-//! Cases with the answers of RE2/J 1.8, and of Java for its own syntax.
+//! Tests against the results of RE2/J 1.8, and of Java for Java syntax.
 
 use super::*;
 
@@ -56,13 +56,13 @@ fn expressions_match_what_they_match_in_re2() {
         (r"\<events", ""),
         (r"(^__consumer_offsets$)", "6"),
     ] {
-        let expression = compile(text, Syntax::Re2, Texts::Ascii, 1 << 18);
+        let expression = compile(text, Syntax::Re2, Charset::Ascii, 1 << 18);
         assert_eq!(expression.map(|of| matched(&of)).as_deref(), Ok(expected), "{text}");
     }
 }
 
 #[test]
-fn what_re2_refuses_is_refused() {
+fn expressions_invalid_in_re2_are_rejected() {
     for text in [
         r"\E",
         r"\p{Xx}+",
@@ -79,19 +79,19 @@ fn what_re2_refuses_is_refused() {
         r"\",
         "a)|(b",
     ] {
-        assert!(compile(text, Syntax::Re2, Texts::Ascii, 1 << 18).is_err(), "{text}");
+        assert!(compile(text, Syntax::Re2, Charset::Ascii, 1 << 18).is_err(), "{text}");
     }
-    assert!(compile("(a?){9999}", Syntax::Re2, Texts::Ascii, 1 << 18).is_err(), "too large");
+    assert!(compile("(a?){9999}", Syntax::Re2, Charset::Ascii, 1 << 18).is_err(), "too large");
 }
 
 #[test]
 fn names_in_certificates_have_letters_of_all_alphabets() {
-    let java = |text| compile(text, Syntax::Java, Texts::Any, 10 << 20);
+    let java = |text| compile(text, Syntax::Java, Charset::Any, 10 << 20);
     let name = java(r"^CN=(\p{L}+).*$").unwrap();
     assert_eq!(&name.captures("CN=Łucja,O=x").unwrap()[1], "Łucja");
     assert!(java(r"\p{Lu}\p{Ll}+").unwrap().is_match("Éva"));
     assert!(java(r"[\p{Alpha}-.]+").unwrap().is_match("a-b.c"));
-    // Sets of sets would come to something else.
+    // Nested classes are rejected, because they would match differently than in Java.
     assert!(java("[a-z&&[^b]]").is_err());
     assert!(java("[a-z[0-9]]").is_err());
 }

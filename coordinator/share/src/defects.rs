@@ -1,29 +1,29 @@
-//! Known bugs that tests put back, to show that they would be found.
+//! Planted bugs, which tests enable to show that they would detect them.
 //!
-//! Owns: the switch, which belongs to a thread: a simulation runs on one. Without tests, and without the
-//! feature `defects`, there is no switch and every question is answered "no" at compile time.
+//! The switch is thread-local, because a simulation runs on one thread. Outside tests and without the
+//! `defects` feature there is no switch, and every check is false at compile time.
 
 /// A bug that the leader of a share partition could have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Defect {
-    /// A record that somebody has is given to whoever asks next.
+pub enum PlantedBug {
+    /// A locked record is also delivered to the next member that fetches.
     LockTwice,
-    /// A leader that takes over does not know what was accepted.
+    /// A new leader forgets which records were accepted.
     ForgetAccepted,
-    /// What nobody accepts is let go of without a dead letter.
+    /// A record that no member accepts is archived without a dead letter.
     NoLetter,
 }
 
 #[cfg(any(test, feature = "defects"))]
 thread_local! {
-    static ACTIVE: std::cell::Cell<Option<Defect>> = const { std::cell::Cell::new(None) };
+    static ACTIVE: std::cell::Cell<Option<PlantedBug>> = const { std::cell::Cell::new(None) };
 }
 
-impl Defect {
-    /// Switches a bug on for this thread, or all off.
+impl PlantedBug {
+    /// Enables one bug on this thread, or none.
     #[cfg(any(test, feature = "defects"))]
-    pub fn activate(defect: Option<Self>) {
-        ACTIVE.set(defect);
+    pub fn activate(bug: Option<Self>) {
+        ACTIVE.set(bug);
     }
 
     #[cfg(any(test, feature = "defects"))]

@@ -1,7 +1,8 @@
-//! Work queues as pure decisions (KIP-932): who gets which record of a partition, and what is kept of it.
+//! Pure state machines for share partitions (KIP-932): which member gets which record, and which state is
+//! persisted.
 //!
-//! Owns: the state of a share partition at its leader ([`partition`]), and the coordinator that keeps it in
-//! `__share_group_state` ([`state`]). Never: does I/O, asks a clock, or knows a group's members.
+//! [`partition`] is the state at the partition's leader. [`state`] is the share coordinator, which stores it
+//! in `__share_group_state`. This crate does no I/O, reads no clock and does not track group membership.
 //!
 //! ```text
 //!   member ── acquire, acknowledge ──> SharePartition ── Update ──> StateShard ── records ──> log
@@ -10,32 +11,32 @@
 
 mod defects;
 pub mod partition;
-mod spans;
+mod range_map;
 pub mod state;
 
-pub use defects::Defect;
-pub use spans::Spans;
+pub use defects::PlantedBug;
+pub use range_map::RangeMap;
 
-/// What is kept of a range of records, as Kafka numbers it.
+/// The persisted state of a range of records, with Kafka's state codes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StateBatch {
     pub first: i64,
     pub last: i64,
     /// One of [`delivery`].
     pub state: i8,
-    /// How often the records were given out.
+    /// The delivery count.
     pub deliveries: i16,
 }
 
-/// The states that are kept.
+/// The persisted delivery states.
 pub mod delivery {
     pub const AVAILABLE: i8 = 0;
     pub const ACKNOWLEDGED: i8 = 2;
-    /// On the way to the dead letter topic.
+    /// Waiting to be written to the dead letter topic.
     pub const ARCHIVING: i8 = 3;
     pub const ARCHIVED: i8 = 4;
 
-    /// Whether a record in it is done with.
+    /// Whether the state is terminal.
     #[must_use]
     pub const fn is_final(state: i8) -> bool {
         matches!(state, ACKNOWLEDGED | ARCHIVED)

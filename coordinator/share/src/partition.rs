@@ -1,20 +1,22 @@
-//! One partition as a share group reads it, at the partition's leader.
+//! The state machine of a share partition at the partition's leader.
 //!
-//! Owns: which records are free, locked and by whom, and done; how often each was given out. Never: reads the
-//! log, writes the state, or decides who is a member.
-//! Invariants: a record is with one member at most until its lock ends. What a member says of it counts once
-//! it is written: until then nobody else gets the record, and where writing fails it is the member's again.
+//! Tracks which records are available, locked (and by which member) or done, and their delivery counts. It
+//! does not read the log, write the state or manage membership.
+//!
+//! Invariants: at most one member holds a record until its lock expires. An acknowledgement takes effect once
+//! it is persisted. Until then no other member gets the record, and if the write fails the member holds it
+//! again.
 //!
 //! ```text
-//!   free ── acquire ──> locked ── accept ───────────────> done
-//!    ^                    |  |                             ^
-//!    └─ release, timeout ─┘  └─ reject, too many times ────┤
-//!                            └────> dying ── dead letter ──┘
+//!   available ── acquire ──> locked ── accept ───────────────────> done
+//!       ^                     |  |                                  ^
+//!       └─ release, timeout ──┘  └─ reject, delivery limit ─────────┤
+//!                                └────> archiving ── dead letter ───┘
 //! ```
 
-mod acknowledging;
-mod delivering;
-mod writing;
+mod acknowledge;
+mod deliver;
+mod update;
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -22,28 +24,28 @@ use std::time::Duration;
 
 use ottla_protocol::model::MonoTime;
 
-pub use acknowledging::{Acknowledge, AcknowledgeError, AcknowledgementBatch};
-pub use writing::Update;
+pub use acknowledge::{AcknowledgeError, AcknowledgeType, AcknowledgementBatch};
+pub use update::Update;
 
-use crate::defects::Defect;
-use crate::{Spans, StateBatch, delivery};
+use crate::defects::PlantedBug;
+use crate::{RangeMap, StateBatch, delivery};
 
-/// Twice as many as there are where every other record is locked.
+/// The limit of tracked ranges per lock: twice the number needed when every other record is locked.
 const RANGES_PER_LOCK: i64 = 4;
 
-/// Keeps a member that asks again and again from doing so without a pause.
-const PATIENCE_MIN: Duration = Duration::from_millis(1);
+/// Prevents a member from fetching in a busy loop.
+const WAIT_MIN: Duration = Duration::from_millis(1);
 
-/// The settings of the group, as they are when something is decided.
+/// The group's current limits, passed to each operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// How many records may be under way, about (`share.partition.max.record.locks`).
+    /// The approximate limit of in-flight records (`share.partition.max.record.locks`).
     pub locks_max: i64,
-    /// How often a record is given out (`share.delivery.count.limit`).
+    /// The maximum deliveries per record (`share.delivery.count.limit`).
     pub deliveries_max: i16,
     /// `share.record.lock.duration.ms`
     pub lock: Duration,
-    /// Whether what nobody accepts goes to a dead letter topic.
+    /// Whether records that no member accepts go to a dead letter topic.
     pub dead_letters: bool,
 }
 
@@ -54,26 +56,26 @@ impl Limits {
     }
 }
 
-/// How much a member takes at once.
+/// The limits of one acquisition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Want {
+pub struct AcquireOptions {
     pub records_max: i64,
-    /// How many records are best told together.
+    /// The preferred number of records per acquired range.
     pub batch_size: i64,
-    /// No more than `records_max`; otherwise whole batches of the log.
-    pub strictly: bool,
+    /// If set, acquire at most `records_max`; otherwise acquire whole log batches.
+    pub strict: bool,
 }
 
-/// A batch of the log, in order with others.
+/// The offset range of a log batch. Batches are passed in log order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogBatch {
     pub first: i64,
     pub last: i64,
-    /// Whether anybody gets its records: not those of an aborted transaction, and no markers.
-    pub is_for_members: bool,
+    /// False for markers and for batches of aborted transactions.
+    pub is_deliverable: bool,
 }
 
-/// Records that a member got.
+/// A range of records that a member acquired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Acquired {
     pub first: i64,
@@ -81,85 +83,85 @@ pub struct Acquired {
     pub deliveries: i16,
 }
 
-/// Who has a record, and until when.
+/// An acquisition lock: the member that holds a record, and the expiry time.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Hold {
+struct RecordLock {
     member: Arc<str>,
     until: MonoTime,
-    /// With this one.
+    /// The delivery count, including this delivery.
     deliveries: i16,
     /// False until the response with the record is sent: see [`SharePartition::deliver`].
     is_delivered: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum State {
-    Free {
+enum RecordState {
+    Available {
         deliveries: i16,
     },
-    Locked(Hold),
-    /// What its member says of it is being written, with this update.
-    Settling {
-        hold: Hold,
-        to: Settled,
+    Locked(RecordLock),
+    /// The member's acknowledgement is being persisted with this update.
+    Acknowledging {
+        lock: RecordLock,
+        to: NextState,
         update: u64,
     },
     /// To be sent to the dead letter topic.
-    Dying {
+    Archiving {
         deliveries: i16,
     },
     Done(Done),
 }
 
-/// What becomes of a record that a member lets go of.
+/// The state of a record after its lock is released.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Settled {
-    Free { deliveries: i16 },
-    Dying { deliveries: i16 },
+enum NextState {
+    Available { deliveries: i16 },
+    Archiving { deliveries: i16 },
     Done(Done),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Done {
     accepted: bool,
-    /// Of something that there was.
+    /// The delivery count, if the offset had a record.
     deliveries: i16,
 }
 
-/// Nobody was given it.
-const NOTHING: Done = Done { accepted: false, deliveries: 0 };
+/// The state of an offset that is done without a delivery.
+const SKIPPED: Done = Done { accepted: false, deliveries: 0 };
 
-impl From<Settled> for State {
-    fn from(settled: Settled) -> Self {
-        match settled {
-            Settled::Free { deliveries } => Self::Free { deliveries },
-            Settled::Dying { deliveries } if Defect::NoLetter.is_active() => {
+impl From<NextState> for RecordState {
+    fn from(next: NextState) -> Self {
+        match next {
+            NextState::Available { deliveries } => Self::Available { deliveries },
+            NextState::Archiving { deliveries } if PlantedBug::NoLetter.is_active() => {
                 Self::Done(Done { accepted: false, deliveries })
             }
-            Settled::Dying { deliveries } => Self::Dying { deliveries },
-            Settled::Done(done) => Self::Done(done),
+            NextState::Archiving { deliveries } => Self::Archiving { deliveries },
+            NextState::Done(done) => Self::Done(done),
         }
     }
 }
 
-impl Hold {
-    /// What becomes of the record where the member has not accepted it.
-    const fn given_back(&self, limits: &Limits) -> Settled {
+impl RecordLock {
+    /// The next state if the member has not accepted the record.
+    const fn on_release(&self, limits: &Limits) -> NextState {
         if !self.is_delivered {
-            Settled::Free { deliveries: self.deliveries - 1 }
+            NextState::Available { deliveries: self.deliveries - 1 }
         } else if self.deliveries < limits.deliveries_max {
-            Settled::Free { deliveries: self.deliveries }
+            NextState::Available { deliveries: self.deliveries }
         } else {
-            self.given_up(limits)
+            self.on_reject(limits)
         }
     }
 
-    /// What becomes of the record where nobody is to get it again.
-    const fn given_up(&self, limits: &Limits) -> Settled {
+    /// The next state if the record must not be delivered again.
+    const fn on_reject(&self, limits: &Limits) -> NextState {
         if limits.dead_letters {
-            Settled::Dying { deliveries: self.deliveries }
+            NextState::Archiving { deliveries: self.deliveries }
         } else {
-            Settled::Done(Done { accepted: false, deliveries: self.deliveries })
+            NextState::Done(Done { accepted: false, deliveries: self.deliveries })
         }
     }
 }
@@ -168,66 +170,66 @@ impl Hold {
 #[derive(Clone, Debug)]
 pub struct SharePartition {
     /// Covers the offsets from the first that is not done up to [`Self::end`].
-    states: Spans<State>,
+    states: RangeMap<RecordState>,
     start: i64,
-    /// Behind the last record that was looked at.
+    /// The offset after the last scanned record.
     end: i64,
-    /// What is to be written.
-    changed: Spans<()>,
+    /// The ranges whose changes are not yet in an update.
+    changed: RangeMap<()>,
     start_changed: bool,
     next_update: u64,
     /// The number of the update that is being written.
     writing: Option<u64>,
 }
 
-/// How things are, for people.
+/// Record counts, for operators.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Counts {
-    /// Given out, and neither done nor free.
+pub struct RecordCounts {
+    /// Acquired, and not yet done or released.
     pub locked: i64,
-    /// Free for another try.
+    /// Available for another delivery.
     pub waiting: i64,
-    /// On the way to the dead letter topic.
-    pub dying: i64,
+    /// Waiting to be written to the dead letter topic.
+    pub archiving: i64,
     /// The highest number of deliveries of a record that is not done.
     pub deliveries: i16,
 }
 
 impl SharePartition {
-    /// From what was kept. `start` is the first record that may not be done.
+    /// Restores the persisted state. `start` is the first offset that may not be done.
     #[must_use]
-    pub fn new(start: i64, kept: &[StateBatch]) -> Self {
-        let mut states = Spans::default();
-        let end = kept.iter().map(|of| of.last + 1).max().unwrap_or(start).max(start);
-        states.set(start, end - 1, State::Free { deliveries: 0 });
-        for of in kept.iter().filter(|of| of.last >= start) {
-            let state = match of.state {
-                delivery::ACKNOWLEDGED if !Defect::ForgetAccepted.is_active() => {
-                    State::Done(Done { accepted: true, deliveries: of.deliveries })
+    pub fn new(start: i64, stored: &[StateBatch]) -> Self {
+        let mut states = RangeMap::default();
+        let end = stored.iter().map(|batch| batch.last + 1).max().unwrap_or(start).max(start);
+        states.set(start, end - 1, RecordState::Available { deliveries: 0 });
+        for batch in stored.iter().filter(|batch| batch.last >= start) {
+            let state = match batch.state {
+                delivery::ACKNOWLEDGED if !PlantedBug::ForgetAccepted.is_active() => {
+                    RecordState::Done(Done { accepted: true, deliveries: batch.deliveries })
                 }
                 delivery::ARCHIVED => {
-                    State::Done(Done { accepted: false, deliveries: of.deliveries })
+                    RecordState::Done(Done { accepted: false, deliveries: batch.deliveries })
                 }
-                delivery::ARCHIVING => State::Dying { deliveries: of.deliveries },
-                _ => State::Free { deliveries: of.deliveries },
+                delivery::ARCHIVING => RecordState::Archiving { deliveries: batch.deliveries },
+                _ => RecordState::Available { deliveries: batch.deliveries },
             };
-            states.set(of.first.max(start), of.last, state);
+            states.set(batch.first.max(start), batch.last, state);
         }
         let mut partition = Self {
             states,
             start,
             end,
-            changed: Spans::default(),
+            changed: RangeMap::default(),
             start_changed: false,
             next_update: 1,
             writing: None,
         };
-        partition.advance();
+        partition.advance_start();
         partition
     }
 
-    /// Has the start written although nothing happened: nobody else may begin elsewhere.
-    pub fn keep_start(&mut self) {
+    /// Forces the start offset to be persisted, so that a later leader does not choose another.
+    pub fn mark_start_dirty(&mut self) {
         self.start_changed = true;
     }
 
@@ -236,94 +238,100 @@ impl SharePartition {
         self.start
     }
 
-    /// Behind the last record that was looked at.
+    /// The offset after the last scanned record.
     #[must_use]
     pub const fn end(&self) -> i64 {
         self.end
     }
 
-    /// Where to read for the next member; `None` while too much is under way.
+    /// The offset to read from for the next member; `None` while too many records are in flight.
     #[must_use]
-    pub fn next_free(&self, limits: &Limits) -> Option<i64> {
-        let free = self.states.iter().find(|(_, _, of)| matches!(of, State::Free { .. }));
-        match free {
+    pub fn next_available(&self, limits: &Limits) -> Option<i64> {
+        let available =
+            self.states.iter().find(|(_, _, state)| matches!(state, RecordState::Available { .. }));
+        match available {
             Some((first, ..)) => Some(first),
-            None => self.has_room(self.under_way(), limits).then_some(self.end),
+            None => self.has_capacity(self.in_flight(), limits).then_some(self.end),
         }
     }
 
-    /// How long a member that finds nothing may be left waiting; `None` for as long as it wants.
+    /// The longest wait for a member that finds no records; `None` for no limit.
     ///
-    /// One that asks ahead, as franz-go does, cannot acknowledge until it is answered. Where its own records
-    /// fill the locks it would wait for itself: it waits for a quarter of the time that it has had them.
+    /// A client that prefetches, such as franz-go, cannot acknowledge until its fetch returns. If its own
+    /// records use up the locks, it would wait for itself, so it waits only a quarter of the time that it has
+    /// held them.
     #[must_use]
-    pub fn patience(&self, now: MonoTime, member: &str, limits: &Limits) -> Option<Duration> {
-        if self.next_free(limits).is_some() && !self.must_acknowledge_first(member, limits) {
+    pub fn max_wait(&self, now: MonoTime, member: &str, limits: &Limits) -> Option<Duration> {
+        if self.next_available(limits).is_some() && !self.must_acknowledge_first(member, limits) {
             return None;
         }
-        let ends = self.holds_of(member).map(|hold| hold.until);
-        let had = limits.lock.saturating_sub(ends.max()?.since(now));
-        Some((had / 4).max(PATIENCE_MIN))
+        let ends = self.locks_of(member).map(|lock| lock.until);
+        let held_for = limits.lock.saturating_sub(ends.max()?.since(now));
+        Some((held_for / 4).max(WAIT_MIN))
     }
 
-    /// Records between start and end that are not done.
-    fn under_way(&self) -> i64 {
-        let open = self.states.iter().filter(|(_, _, of)| !matches!(of, State::Done(_)));
+    /// The number of records between start and end that are not done.
+    fn in_flight(&self) -> i64 {
+        let open =
+            self.states.iter().filter(|(_, _, state)| !matches!(state, RecordState::Done(_)));
         open.map(|(first, last, _)| last - first + 1).sum()
     }
 
-    /// Whether more of the log may be looked at. Behind a record that lasts, what is done is known by ranges,
-    /// of which gaps and markers make ever more: they are all walked through, and kept in one record.
-    fn has_room(&self, under_way: i64, limits: &Limits) -> bool {
+    /// Whether more of the log may be scanned. While an old record stays unfinished, gaps and markers after
+    /// it add ever more ranges. They are limited because operations iterate over all of them and one state
+    /// record stores them.
+    fn has_capacity(&self, in_flight: i64, limits: &Limits) -> bool {
         let ranges = i64::try_from(self.states.len()).unwrap_or(i64::MAX);
-        under_way < limits.locks_max && ranges < limits.locks_max.saturating_mul(RANGES_PER_LOCK)
+        in_flight < limits.locks_max && ranges < limits.locks_max.saturating_mul(RANGES_PER_LOCK)
     }
 
-    /// Gives a member records of these batches, which were read from the offset `from` on. The delivery
-    /// counts once the caller has called [`Self::deliver`].
+    /// Acquires records for a member from batches that were read starting at `from`. The delivery counts once
+    /// the caller has called [`Self::deliver`].
     pub fn acquire(
         &mut self,
         now: MonoTime,
         member: &Arc<str>,
-        want: Want,
+        options: AcquireOptions,
         (from, batches): (i64, impl IntoIterator<Item: Borrow<LogBatch>>),
         limits: &Limits,
     ) -> Vec<Acquired> {
         let mut acquired: Vec<Acquired> = Vec::new();
-        let (mut left, mut under_way) = (want.records_max.max(1), self.under_way());
+        let (mut left, mut in_flight) = (options.records_max.max(1), self.in_flight());
         let mut next = from;
         if self.must_acknowledge_first(member, limits) {
             return acquired;
         }
-        let holds_others = self.holds_of(member).next().is_some();
+        let holds_others = self.locks_of(member).next().is_some();
         for batch in batches {
             let batch: &LogBatch = batch.borrow();
             if left <= 0 {
                 break;
             }
-            // Compaction has removed these records. That comes first: they may be what fills the locks.
-            under_way -= self.pass_over(next, batch.first - 1);
+            // Compaction has removed these records. Skip them first, because they may be using up the lock
+            // limit.
+            in_flight -= self.skip_range(next, batch.first - 1);
             if batch.last >= self.end {
-                // A batch that was looked at in part, by an earlier leader, holds what is free already.
-                if batch.first >= self.end && !self.has_room(under_way, limits) {
+                // A batch that an earlier leader scanned in part already has available records, so the limit
+                // does not apply.
+                if batch.first >= self.end && !self.has_capacity(in_flight, limits) {
                     break;
                 }
-                under_way += batch.last + 1 - batch.first.max(self.end);
-                self.reach(batch);
+                in_flight += batch.last + 1 - batch.first.max(self.end);
+                self.extend_to(batch);
             }
             next = batch.last + 1;
-            if !batch.is_for_members {
-                under_way -= self.pass_over(batch.first, batch.last);
+            if !batch.is_deliverable {
+                in_flight -= self.skip_range(batch.first, batch.last);
                 continue;
             }
-            for (first, mut last, before) in self.free_in(batch) {
-                if left <= 0 && want.strictly {
+            for (first, mut last, before) in self.available_in(batch) {
+                if left <= 0 && options.strict {
                     break;
                 }
-                if want.strictly {
+                if options.strict {
                     last = last.min(first + left - 1);
                 }
-                // A record that its members may have failed by gets its last try alone.
+                // The record may have crashed earlier members, so its last delivery includes no other record.
                 let is_last_try = limits.is_last_delivery_next(before);
                 if is_last_try {
                     if holds_others || !acquired.is_empty() {
@@ -334,10 +342,18 @@ impl SharePartition {
                 left -= last - first + 1;
                 let deliveries = before.saturating_add(1);
                 let until = now.plus(limits.lock);
-                let hold =
-                    Hold { member: Arc::clone(member), until, deliveries, is_delivered: false };
-                self.states.set(first, last, State::Locked(hold));
-                tell(&mut acquired, Acquired { first, last, deliveries }, want.batch_size);
+                let lock = RecordLock {
+                    member: Arc::clone(member),
+                    until,
+                    deliveries,
+                    is_delivered: false,
+                };
+                self.states.set(first, last, RecordState::Locked(lock));
+                push_merged(
+                    &mut acquired,
+                    Acquired { first, last, deliveries },
+                    options.batch_size,
+                );
                 if is_last_try {
                     return acquired;
                 }
@@ -346,158 +362,168 @@ impl SharePartition {
         acquired
     }
 
-    /// The free ranges of a batch, with their delivery counts.
-    fn free_in(&self, batch: &LogBatch) -> Vec<(i64, i64, i16)> {
+    /// The available ranges of a batch, with their delivery counts.
+    fn available_in(&self, batch: &LogBatch) -> Vec<(i64, i64, i16)> {
         let states = self.states.within(batch.first, batch.last);
-        let free = states.filter_map(|(first, last, of)| match of {
-            State::Free { deliveries } => Some((first, last, *deliveries)),
-            State::Locked(hold) if Defect::LockTwice.is_active() => {
-                Some((first, last, hold.deliveries))
+        let available = states.filter_map(|(first, last, state)| match state {
+            RecordState::Available { deliveries } => Some((first, last, *deliveries)),
+            RecordState::Locked(lock) if PlantedBug::LockTwice.is_active() => {
+                Some((first, last, lock.deliveries))
             }
             _ => None,
         });
-        free.collect()
+        available.collect()
     }
 
-    /// Takes a batch of the log in that lies behind all others. Between batches there is nothing.
-    fn reach(&mut self, batch: &LogBatch) {
+    /// Extends the tracked range to the end of a batch. Offsets in the gap before the batch are skipped.
+    fn extend_to(&mut self, batch: &LogBatch) {
         let first = batch.first.max(self.end);
-        self.states.set(self.end, first - 1, State::Done(NOTHING));
-        self.states.set(first, batch.last, State::Free { deliveries: 0 });
+        self.states.set(self.end, first - 1, RecordState::Done(SKIPPED));
+        self.states.set(first, batch.last, RecordState::Available { deliveries: 0 });
         self.end = batch.last + 1;
-        self.advance();
+        self.advance_start();
     }
 
-    /// Nobody gets the free records of a range, and nothing is lost by it. Returns how many there were.
-    fn pass_over(&mut self, first: i64, last: i64) -> i64 {
+    /// Marks the available offsets of a range that has no deliverable records as done. Returns their number.
+    fn skip_range(&mut self, first: i64, last: i64) -> i64 {
         if first > last {
             return 0;
         }
-        let free = self.ranges(first, last, |of| matches!(of, State::Free { .. }));
-        for (first, last) in &free {
-            self.put(*first, *last, State::Done(NOTHING));
+        let available =
+            self.ranges(first, last, |state| matches!(state, RecordState::Available { .. }));
+        for (first, last) in &available {
+            self.set_state(*first, *last, RecordState::Done(SKIPPED));
         }
-        self.advance();
-        free.iter().map(|(first, last)| last - first + 1).sum()
+        self.advance_start();
+        available.iter().map(|(first, last)| last - first + 1).sum()
     }
 
-    /// The log begins here now: what nobody has of the records before is gone. Records that wait
-    /// for their dead letter still get it, without a copy.
-    pub fn log_starts_at(&mut self, offset: i64) {
+    /// Skips the available records below the new log start offset. Records that wait for their dead letter
+    /// still get it, without a copy.
+    pub fn advance_log_start(&mut self, offset: i64) {
         if offset <= self.start {
             return;
         }
         if offset > self.end {
-            self.states.set(self.end, offset - 1, State::Done(NOTHING));
+            self.states.set(self.end, offset - 1, RecordState::Done(SKIPPED));
             self.end = offset;
             self.start_changed = true;
         }
-        self.pass_over(self.start, offset - 1);
+        self.skip_range(self.start, offset - 1);
     }
 
-    /// Takes records back whose lock has ended. True if there were some.
+    /// Releases records whose locks have expired. Returns true if there were any.
     pub fn tick(&mut self, now: MonoTime, limits: &Limits) -> bool {
-        let is_over = |of: &State| matches!(of, State::Locked(hold) if hold.until <= now);
-        self.take_back(is_over, limits)
+        let is_expired =
+            |state: &RecordState| matches!(state, RecordState::Locked(lock) if lock.until <= now);
+        self.release_if(is_expired, limits)
     }
 
-    /// Takes everything back that a member has. True if there was something.
-    pub fn part_with(&mut self, member: &str, limits: &Limits) -> bool {
-        let is_its = |of: &State| matches!(of, State::Locked(hold) if *hold.member == *member);
-        self.take_back(is_its, limits)
+    /// Releases all records that a member holds. Returns true if there were any.
+    pub fn release_member(&mut self, member: &str, limits: &Limits) -> bool {
+        let is_owned = |state: &RecordState| matches!(state, RecordState::Locked(lock) if *lock.member == *member);
+        self.release_if(is_owned, limits)
     }
 
-    fn take_back(&mut self, whose: impl Fn(&State) -> bool, limits: &Limits) -> bool {
-        let ranges = self.ranges(i64::MIN, i64::MAX, whose);
+    fn release_if(&mut self, predicate: impl Fn(&RecordState) -> bool, limits: &Limits) -> bool {
+        let ranges = self.ranges(i64::MIN, i64::MAX, predicate);
         for (first, last) in &ranges {
-            let Some((_, _, State::Locked(hold))) = self.states.within(*first, *last).next() else {
+            let Some((_, _, RecordState::Locked(lock))) = self.states.within(*first, *last).next()
+            else {
                 continue;
             };
-            let to = hold.given_back(limits);
-            self.put(*first, *last, to.into());
+            let to = lock.on_release(limits);
+            self.set_state(*first, *last, to.into());
         }
-        self.advance();
+        self.advance_start();
         !ranges.is_empty()
     }
 
-    /// When the next lock ends.
+    /// The time at which the next lock expires.
     #[must_use]
     pub fn deadline(&self) -> Option<MonoTime> {
-        let until = self.states.iter().filter_map(|(_, _, of)| match of {
-            State::Locked(hold) => Some(hold.until),
+        let until = self.states.iter().filter_map(|(_, _, state)| match state {
+            RecordState::Locked(lock) => Some(lock.until),
             _ => None,
         });
         until.min()
     }
 
-    /// What is to go to the dead letter topic, with the number of deliveries.
+    /// The ranges that wait for dead letters, with their delivery counts.
     #[must_use]
-    pub fn dying(&self) -> Vec<Acquired> {
-        let dying = self.states.iter().filter_map(|(first, last, of)| match of {
-            State::Dying { deliveries } => Some(Acquired { first, last, deliveries: *deliveries }),
+    pub fn archiving(&self) -> Vec<Acquired> {
+        let archiving = self.states.iter().filter_map(|(first, last, state)| match state {
+            RecordState::Archiving { deliveries } => {
+                Some(Acquired { first, last, deliveries: *deliveries })
+            }
             _ => None,
         });
-        dying.collect()
+        archiving.collect()
     }
 
-    /// These records are in the dead letter topic, or there is none for them.
-    pub fn buried(&mut self, first: i64, last: i64) {
-        let is_dying = |of: &State| matches!(of, State::Dying { .. });
-        for (first, last) in self.ranges(first, last, is_dying) {
-            self.put(first, last, State::Done(NOTHING));
+    /// Marks records as done after their dead letters were written or dropped.
+    pub fn finish_archiving(&mut self, first: i64, last: i64) {
+        let is_archiving = |state: &RecordState| matches!(state, RecordState::Archiving { .. });
+        for (first, last) in self.ranges(first, last, is_archiving) {
+            self.set_state(first, last, RecordState::Done(SKIPPED));
         }
-        self.advance();
+        self.advance_start();
     }
 
     #[must_use]
-    pub fn counts(&self) -> Counts {
-        let mut counts = Counts::default();
-        for (first, last, of) in self.states.iter() {
+    pub fn counts(&self) -> RecordCounts {
+        let mut counts = RecordCounts::default();
+        for (first, last, state) in self.states.iter() {
             let records = last - first + 1;
-            let deliveries = match of {
-                State::Free { deliveries } => {
+            let deliveries = match state {
+                RecordState::Available { deliveries } => {
                     counts.waiting += records;
                     *deliveries
                 }
-                State::Locked(hold) | State::Settling { hold, .. } => {
+                RecordState::Locked(lock) | RecordState::Acknowledging { lock, .. } => {
                     counts.locked += records;
-                    hold.deliveries
+                    lock.deliveries
                 }
-                State::Dying { deliveries } => {
-                    counts.dying += records;
+                RecordState::Archiving { deliveries } => {
+                    counts.archiving += records;
                     *deliveries
                 }
-                State::Done(_) => 0,
+                RecordState::Done(_) => 0,
             };
             counts.deliveries = counts.deliveries.max(deliveries);
         }
         counts
     }
 
-    fn ranges(&self, first: i64, last: i64, which: impl Fn(&State) -> bool) -> Vec<(i64, i64)> {
-        let within = self.states.within(first, last).filter(|(_, _, of)| which(of));
+    fn ranges(
+        &self,
+        first: i64,
+        last: i64,
+        predicate: impl Fn(&RecordState) -> bool,
+    ) -> Vec<(i64, i64)> {
+        let within = self.states.within(first, last).filter(|(_, _, state)| predicate(state));
         within.map(|(first, last, _)| (first, last)).collect()
     }
 
-    /// Changes a range, and has it written.
-    fn put(&mut self, first: i64, last: i64, state: State) {
+    /// Sets the state of a range and marks it for the next update.
+    fn set_state(&mut self, first: i64, last: i64, state: RecordState) {
         self.states.set(first, last, state);
         self.changed.set(first, last, ());
     }
 
-    /// Lets go of what is done at the start.
-    fn advance(&mut self) {
-        while let Some((first, last, State::Done(_))) = self.states.first() {
+    /// Advances the start offset past the records that are done.
+    fn advance_start(&mut self) {
+        while let Some((first, last, RecordState::Done(_))) = self.states.first() {
             self.states.clear(first, last);
             self.start = last + 1;
             self.start_changed = true;
         }
     }
 
-    /// Says which invariant does not hold.
+    /// Checks the invariants.
     ///
     /// # Errors
-    /// A sentence about it.
+    /// A description of the violated invariant.
     pub fn validate(&self) -> Result<(), String> {
         let mut next = self.start;
         for (first, last, _) in self.states.iter() {
@@ -510,16 +536,16 @@ impl SharePartition {
     }
 }
 
-/// Adds what a member got, together with what it got before where that is as good.
-fn tell(told: &mut Vec<Acquired>, next: Acquired, batch_size: i64) {
-    if let Some(last) = told.last_mut()
+/// Appends an acquired range, merging it with the previous one if possible.
+fn push_merged(ranges: &mut Vec<Acquired>, next: Acquired, batch_size: i64) {
+    if let Some(last) = ranges.last_mut()
         && last.last + 1 == next.first
         && last.deliveries == next.deliveries
         && next.last - last.first < batch_size
     {
         last.last = next.last;
     } else {
-        told.push(next);
+        ranges.push(next);
     }
 }
 

@@ -1,9 +1,11 @@
-//! The share coordinator: what is kept of the share partitions of one partition of `__share_group_state`.
+//! The share coordinator's state machine for one partition of `__share_group_state`.
 //!
-//! Owns: their state as leaders write it, who may write, and when a record says all of it again. Never: who
-//! has a record; leaders decide that. Behaviour: Kafka's `ShareCoordinatorShard`.
-//! Invariant: a leader that was followed by another writes nothing any more, nor does one whose group has
-//! begun anew elsewhere.
+//! Stores the share partition state that leaders write, fences stale writers and decides when to write a
+//! snapshot. Leaders, not this module, track which member holds a record. Follows Kafka's
+//! `ShareCoordinatorShard`.
+//!
+//! Invariant: a leader cannot write after a newer leader has taken over, or after the group's offsets were
+//! reset.
 
 mod record;
 
@@ -17,13 +19,13 @@ use thiserror::Error;
 
 pub use record::{RecordError, StateKey, StateRecord};
 
-use crate::{Spans, StateBatch, delivery};
+use crate::{RangeMap, StateBatch, delivery};
 
-/// Stands for an offset or epoch that nobody has given.
+/// The value of an unset offset or epoch.
 pub const UNKNOWN: i32 = -1;
 
-/// How many partitions are written anew in one step.
-const RENEWED_AT_ONCE: usize = 500;
+/// The maximum number of snapshots written in one step.
+const SNAPSHOTS_PER_STEP: usize = 500;
 
 /// One partition of a topic as one group reads it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -34,32 +36,32 @@ pub struct SharePartitionKey {
 }
 
 impl SharePartitionKey {
-    /// By what its coordinator is looked up (`SharePartitionKey.asCoordinatorKey`).
+    /// The key that selects the coordinator (`SharePartitionKey.asCoordinatorKey`).
     #[must_use]
-    pub fn text(&self) -> String {
+    pub fn coordinator_key(&self) -> String {
         format!("{}:{}:{}", self.group, kafka_uuid_text(self.topic), self.partition)
     }
 }
 
-/// What is kept of a share partition.
+/// The persisted state of a share partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Kept {
-    /// Counts the records that say everything.
+pub struct StoredState {
+    /// Incremented with each snapshot.
     pub snapshot_epoch: i32,
-    /// Grows when the group begins anew elsewhere.
+    /// Increases when the state is reinitialized.
     pub state_epoch: i32,
-    /// Of the leader that wrote last; [`UNKNOWN`] until a leader has read the state.
+    /// The epoch of the leader that wrote last; [`UNKNOWN`] until a leader has read the state.
     pub leader_epoch: i32,
-    /// -1 where the group has not begun.
+    /// The start offset; -1 if the group has none yet.
     pub start: i64,
-    /// How many records behind the start are done; -1 if that is not known.
+    /// The number of done records after the start offset; -1 if unknown.
     pub done: i32,
     pub created: Timestamp,
     pub written: Timestamp,
-    batches: Spans<(i8, i16)>,
+    batches: RangeMap<(i8, i16)>,
 }
 
-impl Kept {
+impl StoredState {
     #[must_use]
     pub fn batches(&self) -> Vec<StateBatch> {
         let batches = self.batches.iter().map(|(first, last, (state, deliveries))| StateBatch {
@@ -71,19 +73,19 @@ impl Kept {
         batches.collect()
     }
 
-    fn merge(&mut self, write: &Write) {
+    fn merge(&mut self, write: &StateWrite) {
         self.leader_epoch = self.leader_epoch.max(write.leader_epoch);
         if write.start != i64::from(UNKNOWN) {
             self.start = write.start;
         }
         self.done = write.done;
-        for of in &write.batches {
-            self.batches.set(of.first, of.last, (of.state, of.deliveries));
+        for batch in &write.batches {
+            self.batches.set(batch.first, batch.last, (batch.state, batch.deliveries));
         }
         if self.start > 0 {
             self.batches.clear(0, self.start - 1);
         }
-        // What is done at the start needs no words.
+        // Advance the start offset instead of storing leading done ranges.
         while let Some((first, last, (state, _))) = self.batches.first()
             && first <= self.start
             && delivery::is_final(*state)
@@ -98,12 +100,12 @@ impl Kept {
     }
 }
 
-/// What a leader has decided.
+/// A state update from a leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Write {
+pub struct StateWrite {
     pub state_epoch: i32,
     pub leader_epoch: i32,
-    /// -1 where it has not changed.
+    /// The new start offset; -1 if unchanged.
     pub start: i64,
     pub done: i32,
     pub batches: Vec<StateBatch>,
@@ -111,14 +113,14 @@ pub struct Write {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Input {
-    /// The group begins here, be it anew.
+    /// Initializes or resets the state with this start offset.
     Initialize {
         token: ReplyToken,
         key: SharePartitionKey,
         state_epoch: i32,
         start: i64,
     },
-    /// A leader takes over.
+    /// A new leader reads the state and fences earlier leaders.
     Read {
         token: ReplyToken,
         key: SharePartitionKey,
@@ -127,10 +129,10 @@ pub enum Input {
     Write {
         token: ReplyToken,
         key: SharePartitionKey,
-        write: Write,
+        write: StateWrite,
     },
-    /// Somebody wants to know.
-    Summarize {
+    /// Reads the state without fencing.
+    ReadSummary {
         token: ReplyToken,
         key: SharePartitionKey,
     },
@@ -138,11 +140,11 @@ pub enum Input {
         token: ReplyToken,
         key: SharePartitionKey,
     },
-    /// A topic is gone from the cluster.
+    /// A topic was deleted.
     TopicDeleted(Uuid),
-    /// Says everything again that was not said in this round yet: then nobody needs older records. Rounds
-    /// grow.
-    Renew {
+    /// Snapshots the share partitions that have no snapshot in this round yet, so that older records can be
+    /// deleted. Round numbers must increase.
+    SnapshotAll {
         token: ReplyToken,
         round: u64,
     },
@@ -150,13 +152,13 @@ pub enum Input {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// Where nothing is kept there is `None`.
-    Kept(Result<Option<Kept>, StateError>),
-    /// Whether everything was said again.
-    Renewed { all: bool },
+    /// `None` if no state is stored.
+    State(Result<Option<StoredState>, StateError>),
+    /// Whether all share partitions have a snapshot in this round.
+    Snapshotted { all: bool },
 }
 
-/// Why a coordinator refuses.
+/// The reason why the share coordinator rejects a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum StateError {
     #[error("another leader has taken over the partition")]
@@ -169,20 +171,20 @@ pub enum StateError {
     InvalidRequest,
 }
 
-/// See [`Shard`] for what it may rely on.
+/// The share coordinator's shard. See [`Shard`] for the runtime's guarantees.
 #[derive(Clone, Debug)]
 pub struct StateShard {
-    kept: BTreeMap<SharePartitionKey, Tracked>,
-    /// After so many updates everything is said again.
+    partitions: BTreeMap<SharePartitionKey, Entry>,
+    /// The number of updates after which a snapshot is written.
     updates_max: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Tracked {
-    kept: Kept,
-    /// Since everything was said.
+struct Entry {
+    state: StoredState,
+    /// The number of updates since the last snapshot.
     updates: u32,
-    /// Of [`Input::Renew`].
+    /// The last round of [`Input::SnapshotAll`] that wrote a snapshot.
     round: u64,
 }
 
@@ -190,22 +192,22 @@ impl StateShard {
     /// `updates_max` is `share.coordinator.snapshot.update.records.per.snapshot`.
     #[must_use]
     pub const fn new(updates_max: u32) -> Self {
-        Self { kept: BTreeMap::new(), updates_max }
+        Self { partitions: BTreeMap::new(), updates_max }
     }
 
     /// How many share partitions there are.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.kept.len()
+        self.partitions.len()
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.kept.is_empty()
+        self.partitions.is_empty()
     }
 
-    fn answer(&mut self, now: Now, input: Input, effects: &mut StateEffects) {
-        let (token, kept) = match input {
+    fn handle(&mut self, now: Now, input: Input, effects: &mut StateEffects) {
+        let (token, state) = match input {
             Input::Initialize { token, key, state_epoch, start } => {
                 (token, self.initialize(now, key, (state_epoch, start), effects))
             }
@@ -216,29 +218,29 @@ impl StateShard {
                 let checked = self.check_was_read(&key);
                 (token, checked.and_then(|()| self.write(now, &key, write, effects)))
             }
-            Input::Summarize { token, key } => {
-                (token, Ok(self.kept.get(&key).map(|of| of.kept.clone())))
+            Input::ReadSummary { token, key } => {
+                (token, Ok(self.partitions.get(&key).map(|entry| entry.state.clone())))
             }
             Input::Delete { token, key } => {
-                if self.kept.remove(&key).is_some() {
+                if self.partitions.remove(&key).is_some() {
                     effects.records.push(StateRecord::tombstone(&key));
                 }
                 (token, Ok(None))
             }
             Input::TopicDeleted(topic) => {
-                let gone = self.kept.keys().filter(|key| key.topic == topic);
-                for key in gone.cloned().collect::<Vec<_>>() {
-                    self.kept.remove(&key);
+                let deleted = self.partitions.keys().filter(|key| key.topic == topic);
+                for key in deleted.cloned().collect::<Vec<_>>() {
+                    self.partitions.remove(&key);
                     effects.records.push(StateRecord::tombstone(&key));
                 }
                 return;
             }
-            Input::Renew { token, round } => {
-                let all = self.renew(now, round, effects);
-                return effects.reply(token, Reply::Renewed { all });
+            Input::SnapshotAll { token, round } => {
+                let all = self.snapshot_all(now, round, effects);
+                return effects.reply(token, Reply::Snapshotted { all });
             }
         };
-        effects.reply(token, Reply::Kept(kept));
+        effects.reply(token, Reply::State(state));
     }
 
     fn initialize(
@@ -247,36 +249,37 @@ impl StateShard {
         key: SharePartitionKey,
         (state_epoch, start): (i32, i64),
         effects: &mut StateEffects,
-    ) -> Result<Option<Kept>, StateError> {
+    ) -> Result<Option<StoredState>, StateError> {
         if key.partition < 0 {
             return Err(StateError::InvalidRequest);
         }
-        let before = self.kept.get(&key).map(|of| &of.kept);
-        match before {
-            Some(before) if before.state_epoch > state_epoch => {
+        let previous = self.partitions.get(&key).map(|entry| &entry.state);
+        match previous {
+            Some(previous) if previous.state_epoch > state_epoch => {
                 return Err(StateError::FencedStateEpoch);
             }
-            // Said twice. Once somebody has read there, only the group can tell whether it is its own.
-            Some(before) if before.state_epoch == state_epoch => {
-                let is_untouched = before.start == start && before.batches.is_empty();
-                let kept = is_untouched.then(|| before.clone());
-                return kept.map(Some).ok_or(StateError::FencedStateEpoch);
+            // A duplicate request. Once the state has been used, only the group can tell whether the state is
+            // its own.
+            Some(previous) if previous.state_epoch == state_epoch => {
+                let is_untouched = previous.start == start && previous.batches.is_empty();
+                let state = is_untouched.then(|| previous.clone());
+                return state.map(Some).ok_or(StateError::FencedStateEpoch);
             }
             _ => {}
         }
-        let kept = Kept {
-            snapshot_epoch: before.map_or(0, |before| before.snapshot_epoch.wrapping_add(1)),
+        let state = StoredState {
+            snapshot_epoch: previous.map_or(0, |previous| previous.snapshot_epoch.wrapping_add(1)),
             state_epoch,
-            leader_epoch: before.map_or(UNKNOWN, |before| before.leader_epoch),
+            leader_epoch: previous.map_or(UNKNOWN, |previous| previous.leader_epoch),
             start,
             done: if start >= 0 { 0 } else { UNKNOWN },
             created: now.wall,
             written: now.wall,
-            batches: Spans::default(),
+            batches: RangeMap::default(),
         };
-        effects.records.push(StateRecord::snapshot(&key, &kept));
-        self.kept.insert(key, Tracked { kept: kept.clone(), updates: 0, round: 0 });
-        Ok(Some(kept))
+        effects.records.push(StateRecord::snapshot(&key, &state));
+        self.partitions.insert(key, Entry { state: state.clone(), updates: 0, round: 0 });
+        Ok(Some(state))
     }
 
     fn read(
@@ -285,26 +288,27 @@ impl StateShard {
         key: &SharePartitionKey,
         leader_epoch: i32,
         effects: &mut StateEffects,
-    ) -> Result<Option<Kept>, StateError> {
-        let Some(tracked) = self.kept.get(key) else { return Ok(None) };
-        let known = tracked.kept.leader_epoch;
+    ) -> Result<Option<StoredState>, StateError> {
+        let Some(entry) = self.partitions.get(key) else { return Ok(None) };
+        let known = entry.state.leader_epoch;
         if known > leader_epoch && leader_epoch >= 0 {
             return Err(StateError::FencedLeaderEpoch);
         }
         if leader_epoch > known {
-            // From now on the leader before writes nothing.
-            let Kept { state_epoch, done, .. } = tracked.kept;
+            // Persist the new epoch to fence the previous leader.
+            let StoredState { state_epoch, done, .. } = entry.state;
             let start = i64::from(UNKNOWN);
-            let write = Write { state_epoch, leader_epoch, start, done, batches: Vec::new() };
+            let write = StateWrite { state_epoch, leader_epoch, start, done, batches: Vec::new() };
             return self.write(now, key, write, effects);
         }
-        Ok(Some(tracked.kept.clone()))
+        Ok(Some(entry.state.clone()))
     }
 
-    /// A leader reads a state before it writes to it. One that has not read this state holds that of a
-    /// deleted group of the same name, whose state epoch may well be the same.
+    /// A leader reads a state before it writes. A writer that has not read this state holds the state of a
+    /// deleted group of the same name, possibly with the same state epoch.
     fn check_was_read(&self, key: &SharePartitionKey) -> Result<(), StateError> {
-        let is_unread = self.kept.get(key).is_some_and(|of| of.kept.leader_epoch == UNKNOWN);
+        let is_unread =
+            self.partitions.get(key).is_some_and(|entry| entry.state.leader_epoch == UNKNOWN);
         if is_unread { Err(StateError::FencedStateEpoch) } else { Ok(()) }
     }
 
@@ -312,56 +316,56 @@ impl StateShard {
         &mut self,
         now: Now,
         key: &SharePartitionKey,
-        write: Write,
+        write: StateWrite,
         effects: &mut StateEffects,
-    ) -> Result<Option<Kept>, StateError> {
-        let tracked = self.kept.get_mut(key).ok_or(StateError::Uninitialized)?;
-        if tracked.kept.leader_epoch > write.leader_epoch {
+    ) -> Result<Option<StoredState>, StateError> {
+        let entry = self.partitions.get_mut(key).ok_or(StateError::Uninitialized)?;
+        if entry.state.leader_epoch > write.leader_epoch {
             return Err(StateError::FencedLeaderEpoch);
         }
-        if tracked.kept.state_epoch != write.state_epoch {
+        if entry.state.state_epoch != write.state_epoch {
             return Err(StateError::FencedStateEpoch);
         }
-        tracked.kept.merge(&write);
-        tracked.kept.written = now.wall;
-        if tracked.updates >= self.updates_max {
-            tracked.renew(now);
-            effects.records.push(StateRecord::snapshot(key, &tracked.kept));
+        entry.state.merge(&write);
+        entry.state.written = now.wall;
+        if entry.updates >= self.updates_max {
+            entry.begin_snapshot(now);
+            effects.records.push(StateRecord::snapshot(key, &entry.state));
         } else {
-            tracked.updates += 1;
-            effects.records.push(StateRecord::update(key, tracked.kept.snapshot_epoch, &write));
+            entry.updates += 1;
+            effects.records.push(StateRecord::update(key, entry.state.snapshot_epoch, &write));
         }
-        Ok(Some(tracked.kept.clone()))
+        Ok(Some(entry.state.clone()))
     }
 
-    fn renew(&mut self, now: Now, round: u64, effects: &mut StateEffects) -> bool {
-        let old = self.kept.iter_mut().filter(|(_, of)| of.round < round);
-        for (renewed, (key, tracked)) in old.enumerate() {
-            if renewed == RENEWED_AT_ONCE {
+    fn snapshot_all(&mut self, now: Now, round: u64, effects: &mut StateEffects) -> bool {
+        let old = self.partitions.iter_mut().filter(|(_, entry)| entry.round < round);
+        for (count, (key, tracked)) in old.enumerate() {
+            if count == SNAPSHOTS_PER_STEP {
                 return false;
             }
-            tracked.renew(now);
+            tracked.begin_snapshot(now);
             tracked.round = round;
-            effects.records.push(StateRecord::snapshot(key, &tracked.kept));
+            effects.records.push(StateRecord::snapshot(key, &tracked.state));
         }
         true
     }
 
     fn apply(&mut self, record: StateRecord) {
         match record {
-            StateRecord::Snapshot(key, Some(kept)) => {
-                self.kept.insert(key, Tracked { kept, updates: 0, round: 0 });
+            StateRecord::Snapshot(key, Some(state)) => {
+                self.partitions.insert(key, Entry { state, updates: 0, round: 0 });
             }
             StateRecord::Snapshot(key, None) => {
-                self.kept.remove(&key);
+                self.partitions.remove(&key);
             }
             StateRecord::Update(key, snapshot_epoch, write) => {
-                // One that outlived what it changes says nothing.
-                if let Some(tracked) = self.kept.get_mut(&key)
-                    && tracked.kept.snapshot_epoch == snapshot_epoch
+                // Ignore an update whose snapshot was replaced or deleted.
+                if let Some(entry) = self.partitions.get_mut(&key)
+                    && entry.state.snapshot_epoch == snapshot_epoch
                 {
-                    tracked.kept.merge(&write);
-                    tracked.updates += 1;
+                    entry.state.merge(&write);
+                    entry.updates += 1;
                 }
             }
             StateRecord::Other => {}
@@ -369,11 +373,11 @@ impl StateShard {
     }
 }
 
-impl Tracked {
-    fn renew(&mut self, now: Now) {
-        self.kept.snapshot_epoch = self.kept.snapshot_epoch.wrapping_add(1);
-        self.kept.created = now.wall;
-        self.kept.written = now.wall;
+impl Entry {
+    fn begin_snapshot(&mut self, now: Now) {
+        self.state.snapshot_epoch = self.state.snapshot_epoch.wrapping_add(1);
+        self.state.created = now.wall;
+        self.state.written = now.wall;
         self.updates = 0;
     }
 }
@@ -383,8 +387,8 @@ type StateEffects = Effects<Reply, Infallible>;
 impl Shard for StateShard {
     type Input = Input;
     type Reply = Reply;
-    type Order = Infallible;
-    type Damage = RecordError;
+    type Action = Infallible;
+    type DecodeError = RecordError;
 
     fn replay(&mut self, record: ReplayRecord<'_>) -> Result<(), RecordError> {
         self.apply(StateRecord::decode(record.key, record.value)?);
@@ -399,7 +403,7 @@ impl Shard for StateShard {
 
     fn step(&mut self, now: Now, input: Input) -> StateEffects {
         let mut effects = Effects::default();
-        self.answer(now, input, &mut effects);
+        self.handle(now, input, &mut effects);
         effects
     }
 
@@ -415,9 +419,9 @@ impl Shard for StateShard {
         Effects::default()
     }
 
-    // A leader that began with what another one has changed would give records out that are done.
-    fn shows_state(input: &Input) -> bool {
-        matches!(input, Input::Read { .. } | Input::Summarize { .. })
+    // A leader that started from stale state would redeliver records that are done.
+    fn needs_leader_check(input: &Input) -> bool {
+        matches!(input, Input::Read { .. } | Input::ReadSummary { .. })
     }
 }
 

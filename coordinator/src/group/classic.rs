@@ -1,13 +1,13 @@
-//! One group of the classic protocol: its state, and what is true of it in every state.
+//! The state of a group that uses the classic protocol.
 //!
-//! Owns: the fields, the state graph, protocol selection, the invariants. Never: decides what a
-//! request does; that is in `join`, `sync`, `session` and `rebalance`.
+//! Defines the fields, state transitions, protocol selection and invariants. Requests are handled in `join`,
+//! `sync`, `session` and `rebalance`.
 //!
 //! ```text
-//!            first member joins               all joined, or time is up
+//!            first member joins               all joined, or timeout
 //!   Empty -----------------------> Preparing ---------------------------> Completing
 //!     ^                              ^   |                                    |
-//!     |  everyone left               |   |                                    | leader's SyncGroup
+//!     |  all members left            |   |                                    | leader's SyncGroup
 //!     +------------------------------+---+                                    v
 //!                                    +---- member joins, leaves, fails --- Stable
 //! ```
@@ -19,13 +19,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::model::{Now, Timestamp};
 
+use super::consumer_protocol::subscribed_topics;
 use super::effects::Effects;
-use super::rebalances::Rebalances;
+use super::rebalance_counters::RebalanceCounters;
 use super::record::{GroupValue, MemberValue};
 use super::reply::GroupError;
 use super::request::Protocol;
 use super::settings::GroupSettings;
-use super::subscription::subscribed_topics;
 use super::timers::Timers;
 use crate::metadata::MetadataImage;
 use crate::shard::ReplyToken;
@@ -34,7 +34,7 @@ use crate::shard::java_hash;
 /// The protocol type of consumers, whose metadata the coordinator understands.
 pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
-/// Kafka's `ClassicGroupState`; `Dead` is a group that is not there.
+/// Kafka's `ClassicGroupState`, without `Dead`, which is a group that does not exist.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum GroupState {
     Empty,
@@ -62,15 +62,15 @@ impl fmt::Display for GroupState {
     }
 }
 
-/// What every handler of a group needs beside the group.
+/// The inputs and outputs of one step, passed to every group handler.
 #[derive(Debug)]
-pub(crate) struct Turn<'a> {
+pub(crate) struct StepContext<'a> {
     pub(crate) now: Now,
     pub(crate) settings: &'a GroupSettings,
     pub(crate) image: &'a MetadataImage,
     pub(crate) timers: &'a mut Timers,
     pub(crate) effects: &'a mut Effects,
-    pub(crate) rebalances: &'a Rebalances,
+    pub(crate) rebalances: &'a RebalanceCounters,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -94,8 +94,8 @@ impl Member {
         self.protocols.iter().find(|p| *p.name == *protocol).map(|p| &p.metadata)
     }
 
-    /// Whether silence is fine because the member waits for us (`hasSatisfiedHeartbeat`).
-    pub(crate) fn waits_for_us(&self) -> bool {
+    /// Whether the member needs no heartbeat because it is waiting for a reply (`hasSatisfiedHeartbeat`).
+    pub(crate) fn is_awaiting_reply(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 }
@@ -124,13 +124,13 @@ pub(crate) struct ClassicGroup {
     pub(crate) leader: Option<Arc<str>>,
     pub(crate) members: BTreeMap<Arc<str>, Member>,
     pub(crate) static_members: BTreeMap<Arc<str>, Arc<str>>,
-    /// Member ids that were handed out and have not come back yet.
+    /// Member ids that were issued but not yet used to rejoin.
     pub(crate) pending_join: BTreeSet<Arc<str>>,
     pub(crate) pending_sync: BTreeSet<Arc<str>>,
     /// How many members support a protocol.
     pub(crate) supporters: BTreeMap<Arc<str>, usize>,
     pub(crate) awaiting_join: usize,
-    /// Known for consumers whose metadata could be parsed.
+    /// The subscribed topics, if the members are consumers whose metadata could be parsed.
     pub(crate) subscribed: Option<BTreeSet<Arc<str>>>,
     pub(crate) new_member_added: bool,
 }
@@ -253,23 +253,23 @@ impl ClassicGroup {
         if self.state == GroupState::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
-        let everyone = self.members.len();
+        let member_count = self.members.len();
         self.protocol_type.as_deref() == Some(protocol_type)
             && protocols
                 .iter()
-                .any(|p| self.supporters.get(&p.name).copied().unwrap_or(0) == everyone)
+                .any(|p| self.supporters.get(&p.name).copied().unwrap_or(0) == member_count)
     }
 
-    /// The protocol with the most votes: each member votes for the first of its protocols that
-    /// everyone supports. Ties go to the one Kafka would meet first in its hash map.
+    /// The protocol with the most votes. Each member votes for its first protocol that all members support.
+    /// Ties follow the iteration order of Kafka's hash map.
     pub(crate) fn select_protocol(&self) -> Option<Arc<str>> {
-        let everyone = self.members.len();
+        let member_count = self.members.len();
         let mut votes: BTreeMap<(u32, &Arc<str>), usize> = BTreeMap::new();
         for member in self.members.values() {
             let choice = member
                 .protocols
                 .iter()
-                .find(|p| self.supporters.get(&p.name).copied().unwrap_or(0) == everyone);
+                .find(|p| self.supporters.get(&p.name).copied().unwrap_or(0) == member_count);
             if let Some(protocol) = choice {
                 *votes.entry((small_map_bucket(&protocol.name), &protocol.name)).or_default() += 1;
             }
@@ -278,7 +278,7 @@ impl ClassicGroup {
         votes.iter().find(|(_, count)| **count == most).map(|((_, name), _)| Arc::clone(name))
     }
 
-    /// A generation begins: with its members, or empty.
+    /// Starts the next generation, which may be empty.
     pub(crate) fn next_generation(&mut self, now: Now) {
         self.generation = self.generation.wrapping_add(1);
         self.join_phase = JoinPhase::None;
@@ -326,7 +326,7 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// Says which invariant does not hold.
+    /// Checks the invariants, and describes the first violation.
     pub(crate) fn validate(&self, timers: &Timers) -> Result<(), String> {
         let fail = |what: &str| Err(format!("group {}: {what}", self.id));
         if self.leader.is_some() && self.members.is_empty() {
@@ -411,7 +411,7 @@ impl ClassicGroup {
         let unwatched = self
             .members
             .values()
-            .filter(|m| !m.waits_for_us())
+            .filter(|m| !m.is_awaiting_reply())
             .map(|m| &m.id)
             .chain(&self.pending_join)
             .find(|id| !timers.is_set(&self.id, TimerKind::Session(Arc::clone(id))));

@@ -1,28 +1,29 @@
-//! Groups of the consumer protocol (KIP-848), whose members are told by the coordinator what to consume.
+//! The state of a consumer protocol group (KIP-848), in which the coordinator assigns the partitions.
 //!
-//! Owns: [`ConsumerGroup`], its records and what is true of it at any time. Never: decides what a request
-//! does; that is in the modules below. Behaviour: Kafka's `GroupMetadataManager` and `ConsumerGroup`.
-//! Invariants: the group changes by [`Change`]s alone, so that its records say all of it; no partition is
-//! held by two members.
+//! Defines [`ConsumerGroup`], its records and its invariants. The submodules handle requests. Follows Kafka's
+//! `GroupMetadataManager` and `ConsumerGroup`.
+//!
+//! Invariants: the group changes only through [`ConsumerChange`]s, so its records describe it fully. No
+//! partition has two owners.
 //!
 //! ```text
-//!   subscriptions change ──> epoch + 1 ──> a target assignment for it ──> each member goes there by itself:
-//!   topics change                          (once in an interval)         gives back, waits for others, takes
+//!   subscriptions change ──> epoch + 1 ──> new target assignment ──> each member reconciles on its own:
+//!   topics change                          (once per interval)       revokes, waits for others, acquires
 //! ```
 
 mod assignors;
 mod classic_members;
 mod heartbeat;
-mod leaving;
-mod matching;
+mod interval;
+mod leave;
 mod member;
 mod migration;
-mod pace;
+mod migration_policy;
 mod partitions;
-mod policy;
 mod queries;
 mod reconcile;
 pub(crate) mod record;
+mod regex;
 mod subscriptions;
 mod target;
 
@@ -32,26 +33,26 @@ use std::sync::Arc;
 use ottla_protocol::model::{MonoTime, Timestamp};
 
 pub use assignors::Assignor;
-pub(crate) use heartbeat::LEAVES_FOR_A_WHILE;
+pub(crate) use heartbeat::STATIC_LEAVE_EPOCH;
 pub(crate) use member::ConsumerMember;
-pub use member::{ClassicSide, CurrentAssignment, MemberMetadata, MemberState};
-pub use partitions::{Held, Partitions, TopicIdPartition, by_topic};
-pub use policy::MigrationPolicy;
-pub use record::{Change, ConsumerKey, GroupEpoch, Matched, TargetEpoch};
+pub use member::{ClassicMetadata, CurrentAssignment, MemberMetadata, MemberState};
+pub use migration_policy::MigrationPolicy;
+pub use partitions::{OwnedPartitions, Partitions, TopicIdPartition, by_topic};
+pub use record::{ConsumerChange, ConsumerKey, GroupEpoch, ResolvedRegex, TargetEpoch};
 
-pub(crate) use classic_members::named;
-pub(crate) use pace::is_over;
+pub(crate) use classic_members::with_topic_names;
+pub(crate) use interval::has_elapsed;
 pub(crate) use record as wire;
 pub(crate) use target::metadata_hash;
 
-use matching::Looked;
+use regex::RegexScan;
 use subscriptions::Subscriptions;
 
-use super::classic::Turn;
+use super::classic::StepContext;
 use super::events;
-use crate::metadata::TopicsMark;
+use crate::metadata::TopicsVersion;
 
-/// Of a group without a member's subscription; the first one makes it 2.
+/// The epoch before any member has subscribed. The first subscription bumps it to 2.
 const FIRST_EPOCH: i32 = 1;
 
 /// Kafka's `ConsumerGroupState`.
@@ -60,7 +61,7 @@ pub enum ConsumerGroupState {
     Empty,
     /// The target assignment is older than the group's epoch.
     Assigning,
-    /// Not every member has what the target gives it.
+    /// Some members have not reached their target assignment.
     Reconciling,
     Stable,
 }
@@ -82,7 +83,7 @@ impl ConsumerGroupState {
 pub(crate) struct ConsumerGroup {
     pub(crate) id: Arc<str>,
     pub(crate) epoch: i32,
-    /// 0 where nobody subscribes to anything.
+    /// The hash of the subscribed topics; 0 if there are none.
     metadata_hash: i64,
     target: TargetEpoch,
     targets: BTreeMap<Arc<str>, Partitions>,
@@ -90,16 +91,16 @@ pub(crate) struct ConsumerGroup {
     static_members: BTreeMap<Arc<str>, Arc<str>>,
     subscriptions: Subscriptions,
     /// The members' regular expressions.
-    expressions: BTreeMap<Arc<str>, Matched>,
-    /// Who holds a partition, be it to give it back.
-    holders: BTreeMap<TopicIdPartition, Arc<str>>,
-    /// Members that have said that they consume what they are to consume, as far as is known here.
-    settled: BTreeSet<Arc<str>>,
-    /// The cluster's topics when the subscribed ones were looked at; `None` if they have to be.
-    seen: Option<TopicsMark>,
-    /// What each expression was last matched with.
-    looked: BTreeMap<Arc<str>, Looked>,
-    /// When the last epoch began, if that was since the group was read from the log.
+    regexes: BTreeMap<Arc<str>, ResolvedRegex>,
+    /// The owner of each partition, including partitions pending revocation.
+    owners: BTreeMap<TopicIdPartition, Arc<str>>,
+    /// Members that are known to have acknowledged their current assignment.
+    acknowledged: BTreeSet<Arc<str>>,
+    /// The cluster's topics at the last subscription check; `None` if a check is needed.
+    topics_seen: Option<TopicsVersion>,
+    /// The topics against which each regular expression was last matched.
+    regex_scans: BTreeMap<Arc<str>, RegexScan>,
+    /// The time of the last epoch bump, if there was one since the group was loaded.
     changed_at: Option<MonoTime>,
 }
 
@@ -109,69 +110,73 @@ impl ConsumerGroup {
             id,
             epoch: FIRST_EPOCH,
             metadata_hash: 0,
-            target: TargetEpoch { epoch: 0, made_at: Timestamp(0) },
+            target: TargetEpoch { epoch: 0, computed_at: Timestamp(0) },
             targets: BTreeMap::new(),
             members: BTreeMap::new(),
             static_members: BTreeMap::new(),
             subscriptions: Subscriptions::default(),
-            expressions: BTreeMap::new(),
-            holders: BTreeMap::new(),
-            settled: BTreeSet::new(),
-            seen: None,
-            looked: BTreeMap::new(),
+            regexes: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            acknowledged: BTreeSet::new(),
+            topics_seen: None,
+            regex_scans: BTreeMap::new(),
             changed_at: None,
         }
     }
 
-    /// Changes the group, and has it written.
-    fn change(&mut self, turn: &mut Turn<'_>, change: Change) {
+    /// Applies a change and emits its record.
+    fn write_change(&mut self, ctx: &mut StepContext<'_>, change: ConsumerChange) {
         self.log_change(&change);
-        turn.effects.records.push(change.record(&self.id));
+        ctx.effects.records.push(change.record(&self.id));
         self.apply(change);
     }
 
-    fn log_change(&self, change: &Change) {
+    fn log_change(&self, change: &ConsumerChange) {
         // A member that joins has its entry before it has metadata.
         let is_new = |id: &Arc<str>| {
             self.members.get(id).is_none_or(|known| known.metadata == Default::default())
         };
         match change {
-            Change::Member(id, Some(new)) if is_new(id) => {
+            ConsumerChange::Member(id, Some(new)) if is_new(id) => {
                 events::member_joined(&self.id, id, &new.client_id, &new.client_host);
             }
-            Change::TargetEpoch(Some(target)) => {
+            ConsumerChange::TargetEpoch(Some(target)) => {
                 events::rebalanced(&self.id, target.epoch, self.members.len());
             }
             _ => {}
         }
     }
 
-    /// Takes over what a record says, of this step or read from the log.
-    pub(crate) fn apply(&mut self, change: Change) {
+    /// Applies a change from the current step or from a replay.
+    pub(crate) fn apply(&mut self, change: ConsumerChange) {
         match change {
-            Change::Group(Some(of)) => {
-                self.epoch = of.epoch;
-                self.metadata_hash = of.metadata_hash;
+            ConsumerChange::Group(Some(value)) => {
+                self.epoch = value.epoch;
+                self.metadata_hash = value.metadata_hash;
             }
-            Change::TargetEpoch(Some(of)) => self.target = of,
-            Change::Target(id, Some(partitions)) => {
+            ConsumerChange::TargetEpoch(Some(value)) => self.target = value,
+            ConsumerChange::Target(id, Some(partitions)) => {
                 self.targets.insert(id, partitions);
             }
-            Change::Target(id, None) => {
+            ConsumerChange::Target(id, None) => {
                 self.targets.remove(&id);
             }
-            Change::Expression(text, Some(matched)) => {
-                self.expressions.insert(text, matched);
+            ConsumerChange::Regex(text, Some(matched)) => {
+                self.regexes.insert(text, matched);
             }
-            Change::Expression(text, None) => {
-                self.expressions.remove(&text);
-                self.looked.remove(&text);
+            ConsumerChange::Regex(text, None) => {
+                self.regexes.remove(&text);
+                self.regex_scans.remove(&text);
             }
-            Change::Member(id, Some(metadata)) => self.set_metadata(id, metadata),
-            Change::Member(id, None) => self.forget(&id),
-            Change::Current(id, current) => self.set_current(id, current.unwrap_or_default()),
-            // The group's own removal is the shard's, which has the table of groups.
-            Change::Group(None) | Change::TargetEpoch(None) | Change::PartitionMetadata => {}
+            ConsumerChange::Member(id, Some(metadata)) => self.set_metadata(id, metadata),
+            ConsumerChange::Member(id, None) => self.remove_entry(&id),
+            ConsumerChange::Current(id, current) => {
+                self.set_current(id, current.unwrap_or_default())
+            }
+            // The shard removes the group itself, because it owns the group table.
+            ConsumerChange::Group(None)
+            | ConsumerChange::TargetEpoch(None)
+            | ConsumerChange::PartitionMetadata => {}
         }
     }
 
@@ -188,19 +193,19 @@ impl ConsumerGroup {
     fn set_current(&mut self, id: Arc<str>, current: CurrentAssignment) {
         self.release_partitions(&id);
         for partition in current.assigned.keys().chain(current.revoking.keys()) {
-            self.holders.insert(*partition, Arc::clone(&id));
+            self.owners.insert(*partition, Arc::clone(&id));
         }
         let member = self.members.entry(Arc::clone(&id)).or_default();
         if !member.current.assigned.keys().eq(current.assigned.keys()) {
-            self.settled.remove(&id);
+            self.acknowledged.remove(&id);
         }
         member.current = current;
     }
 
-    fn forget(&mut self, id: &Arc<str>) {
+    fn remove_entry(&mut self, id: &Arc<str>) {
         self.release_instance(id);
         self.release_partitions(id);
-        self.settled.remove(id);
+        self.acknowledged.remove(id);
         if let Some(member) = self.members.remove(id) {
             self.subscriptions.replace(&member.metadata, &MemberMetadata::default());
         }
@@ -217,9 +222,9 @@ impl ConsumerGroup {
 
     fn release_partitions(&mut self, id: &Arc<str>) {
         let Some(member) = self.members.get(id) else { return };
-        for partition in member.holds() {
-            if self.holders.get(&partition) == Some(id) {
-                self.holders.remove(&partition);
+        for partition in member.owned_partitions() {
+            if self.owners.get(&partition) == Some(id) {
+                self.owners.remove(&partition);
             }
         }
     }
@@ -229,7 +234,7 @@ impl ConsumerGroup {
             ConsumerGroupState::Empty
         } else if self.epoch > self.target.epoch {
             ConsumerGroupState::Assigning
-        } else if self.members.values().all(|of| of.is_reconciled_to(self.target.epoch)) {
+        } else if self.members.values().all(|member| member.is_reconciled_to(self.target.epoch)) {
             ConsumerGroupState::Stable
         } else {
             ConsumerGroupState::Reconciling
@@ -238,45 +243,44 @@ impl ConsumerGroup {
 
     /// Every topic that a member subscribes to, by name or by an expression.
     pub(crate) fn subscribed(&self) -> BTreeSet<&str> {
-        let used =
-            self.expressions.iter().filter(|(text, _)| self.subscriptions.has_expression(text));
-        let matched = used.flat_map(|(_, of)| &of.topics).map(|topic| &**topic);
+        let used = self.regexes.iter().filter(|(text, _)| self.subscriptions.has_regex(text));
+        let matched = used.flat_map(|(_, entry)| &entry.topics).map(|topic| &**topic);
         self.subscriptions.topics().chain(matched).collect()
     }
 
-    /// When the last member left; `None` while there are some.
+    /// The time at which the last member left; `None` while the group has members.
     pub(crate) fn emptied_at(&self) -> Option<Timestamp> {
         self.members.is_empty().then(|| self.target.emptied_at()).flatten()
     }
 
     fn topics_of<'a>(&'a self, member: &'a ConsumerMember) -> impl Iterator<Item = &'a Arc<str>> {
-        let matched = self.expressions.get(&member.metadata.expression);
-        member.metadata.topics.iter().chain(matched.into_iter().flat_map(|of| &of.topics))
+        let matched = self.regexes.get(&member.metadata.regex);
+        member.metadata.topics.iter().chain(matched.into_iter().flat_map(|entry| &entry.topics))
     }
 
-    fn member_of_instance(&self, instance: &str) -> Option<(&Arc<str>, &ConsumerMember)> {
+    fn static_member(&self, instance: &str) -> Option<(&Arc<str>, &ConsumerMember)> {
         let id = self.static_members.get(instance)?;
         self.members.get(id).map(|member| (id, member))
     }
 
-    /// Says which invariant does not hold.
+    /// Checks the invariants, and describes the first violation.
     pub(crate) fn validate(&self) -> Result<(), String> {
         let fail = |what: String| Err(format!("group {}: {what}", self.id));
-        let mut holders = BTreeMap::new();
+        let mut owners = BTreeMap::new();
         for (id, member) in &self.members {
-            for partition in member.holds() {
-                if let Some(other) = holders.insert(partition, Arc::clone(id)) {
+            for partition in member.owned_partitions() {
+                if let Some(other) = owners.insert(partition, Arc::clone(id)) {
                     return fail(format!("{id} and {other} hold {partition:?}"));
                 }
             }
         }
-        if holders != self.holders {
-            return fail("who holds what is not what the members hold".to_owned());
+        if owners != self.owners {
+            return fail("the owner index does not match the members' assignments".to_owned());
         }
         let instances: BTreeMap<Arc<str>, Arc<str>> = self
             .members
             .iter()
-            .filter_map(|(id, of)| Some((of.metadata.instance_id.clone()?, Arc::clone(id))))
+            .filter_map(|(id, entry)| Some((entry.metadata.instance_id.clone()?, Arc::clone(id))))
             .collect();
         if instances != self.static_members {
             return fail("static members do not match the members".to_owned());
@@ -300,16 +304,9 @@ impl ConsumerGroup {
 
 #[cfg(test)]
 impl ConsumerGroup {
-    /// All that a replay has to give again.
+    /// The state that a replay must reproduce.
     pub(crate) fn stored(&self) -> impl PartialEq + std::fmt::Debug + '_ {
         let epochs = (self.epoch, self.metadata_hash, self.target);
-        (
-            epochs,
-            &self.targets,
-            &self.members,
-            &self.static_members,
-            &self.expressions,
-            &self.holders,
-        )
+        (epochs, &self.targets, &self.members, &self.static_members, &self.regexes, &self.owners)
     }
 }

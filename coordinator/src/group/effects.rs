@@ -1,13 +1,11 @@
-//! What a step of the group coordinator asks the broker to do.
-//!
-//! Owns: the orders that groups give. Never: carries one out; the broker's `GroupService` does.
+//! The output types of a group coordinator step. The broker's `GroupService` executes the actions.
 
 use super::reply::Reply;
 use crate::shard;
 
-/// Work for somebody outside. It leaves once the records of its step are committed, and is given again by
-/// `GroupKind::resume` where a new coordinator does not read of its end.
+/// Work for the broker. An action is dispatched once its step's records are committed. `GroupKind::resume`
+/// reissues it if a new coordinator finds no record of its completion.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Order {}
+pub enum Action {}
 
-pub type Effects = shard::Effects<Reply, Order>;
+pub type Effects = shard::Effects<Reply, Action>;

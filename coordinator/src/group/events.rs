@@ -1,7 +1,7 @@
-//! The log lines about groups, in the same words for every kind of group.
+//! Logs group events, with the same messages and fields for every group type.
 //!
-//! Owns: their texts and fields. Never: is called while records are replayed, so a restart repeats nothing.
-//! Names come from clients; as string fields they are quoted, and cannot forge a line.
+//! These functions are not called during a replay, so a restart repeats no events. Names come from clients;
+//! they are logged as quoted string fields and cannot forge a line.
 
 use super::timers::TimerKind;
 
@@ -16,8 +16,10 @@ pub(crate) fn member_left(group: &str, member: &str) {
 pub(crate) fn member_timed_out(group: &str, member: &str, timer: &TimerKind) {
     let reason = match timer {
         TimerKind::Session(_) => "no heartbeat within the session timeout",
-        TimerKind::Join | TimerKind::JoinAgain(_) => "did not rejoin within the rebalance timeout",
-        TimerKind::Sync | TimerKind::SyncAgain(_) => {
+        TimerKind::Join | TimerKind::ClassicJoin(_) => {
+            "did not rejoin within the rebalance timeout"
+        }
+        TimerKind::Sync | TimerKind::ClassicSync(_) => {
             "did not send SyncGroup within the rebalance timeout"
         }
         TimerKind::Revocation(..) => "did not revoke its partitions within the rebalance timeout",
@@ -25,7 +27,7 @@ pub(crate) fn member_timed_out(group: &str, member: &str, timer: &TimerKind) {
     tracing::info!(group, member, reason, "member timed out and was removed from the group");
 }
 
-/// Only classic groups stop consuming while they rebalance, so only they have a beginning worth a line.
+/// Logged only for classic groups, because only they stop consuming during a rebalance.
 pub(crate) fn rebalance_started(group: &str, generation: i32) {
     tracing::info!(group, generation, "group is rebalancing");
 }

@@ -1,14 +1,13 @@
-//! JoinGroup: who may join, as whom, and what that starts.
+//! Handles JoinGroup for classic groups: admits members, assigns member ids and starts rebalances.
 //!
-//! Owns: the decision table of `GroupMetadataManager.classicGroupJoin` and its helpers. Never:
-//! creates or deletes the group; the shard does.
+//! Follows `GroupMetadataManager.classicGroupJoin` and its helpers. The shard creates and deletes the group.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::model::Uuid;
 
-use super::classic::{ClassicGroup, GroupState, JoinPhase, Member, Turn};
+use super::classic::{ClassicGroup, GroupState, JoinPhase, Member, StepContext};
 use super::events;
 use super::members::millis;
 use super::record::group_record;
@@ -18,15 +17,15 @@ use super::settings::GroupSettings;
 use super::timers::TimerKind;
 use crate::shard::ReplyToken;
 
-/// Names longer than this cannot be stored beside the rest of a member's name.
+/// The longest name that can be stored, leaving space for the suffix of a member id.
 pub(super) const NAME_MAX: usize = i16::MAX as usize - 64;
 
 impl JoinRequest {
-    /// What is wrong with the request whatever the group's state.
+    /// Validates the request, independently of the group's state.
     ///
     /// # Errors
     /// [`GroupError::InvalidGroupId`], [`GroupError::InvalidSessionTimeout`], or
-    /// [`GroupError::InvalidRequest`] for names that no record can hold.
+    /// [`GroupError::InvalidRequest`] for names that are too long for a record.
     pub fn check(&self, settings: &GroupSettings) -> Result<(), GroupError> {
         if self.group_id.is_empty() {
             return Err(GroupError::InvalidGroupId);
@@ -57,27 +56,27 @@ impl JoinRequest {
 impl ClassicGroup {
     pub(crate) fn on_join(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         token: ReplyToken,
         request: &JoinRequest,
     ) {
         let member_id = &request.member_id;
-        if !self.accepts(turn.settings, member_id) {
-            self.remove(turn, member_id);
-            refuse(turn, token, "".into(), GroupError::GroupMaxSizeReached);
+        if !self.accepts(ctx.settings, member_id) {
+            self.remove(ctx, member_id);
+            reject(ctx, token, "".into(), GroupError::GroupMaxSizeReached);
         } else if !self.supports(&request.protocol_type, &request.protocols) {
             let error = GroupError::InconsistentGroupProtocol;
-            refuse(turn, token, Arc::clone(member_id), error);
+            reject(ctx, token, Arc::clone(member_id), error);
         } else if !member_id.is_empty() {
-            self.join_known(turn, token, request);
+            self.join_known(ctx, token, request);
         } else if request.instance_id.is_some() {
-            self.join_static(turn, token, request);
+            self.join_static(ctx, token, request);
         } else {
-            self.join_dynamic(turn, token, request);
+            self.join_dynamic(ctx, token, request);
         }
     }
 
-    /// Whether there is room for the member (`acceptJoiningMember`).
+    /// Whether the group has capacity for the member (`acceptJoiningMember`).
     fn accepts(&self, settings: &GroupSettings, member_id: &str) -> bool {
         match self.state {
             GroupState::Empty => true,
@@ -91,45 +90,50 @@ impl ClassicGroup {
         }
     }
 
-    fn join_dynamic(&mut self, turn: &mut Turn<'_>, token: ReplyToken, request: &JoinRequest) {
+    fn join_dynamic(
+        &mut self,
+        ctx: &mut StepContext<'_>,
+        token: ReplyToken,
+        request: &JoinRequest,
+    ) {
         let new_id = request.fresh_member_id();
         match request.member_id_rule {
             MemberIdRule::Required => {
                 self.pending_join.insert(Arc::clone(&new_id));
-                turn.timers.schedule(
+                ctx.timers.schedule(
                     &self.id,
                     TimerKind::Session(Arc::clone(&new_id)),
-                    turn.now.mono.plus(millis(request.session_timeout_ms)),
+                    ctx.now.mono.plus(millis(request.session_timeout_ms)),
                 );
-                refuse(turn, token, new_id, GroupError::MemberIdRequired);
+                reject(ctx, token, new_id, GroupError::MemberIdRequired);
             }
-            MemberIdRule::Assigned => self.add_member(turn, token, request, new_id),
+            MemberIdRule::Assigned => self.add_member(ctx, token, request, new_id),
         }
     }
 
-    fn join_static(&mut self, turn: &mut Turn<'_>, token: ReplyToken, request: &JoinRequest) {
+    fn join_static(&mut self, ctx: &mut StepContext<'_>, token: ReplyToken, request: &JoinRequest) {
         let new_id = request.fresh_member_id();
         let current = request.instance_id.as_ref().and_then(|id| self.static_members.get(id));
         match current.cloned() {
-            Some(old_id) => self.rejoin_static(turn, token, request, (old_id, new_id)),
-            None => self.add_member(turn, token, request, new_id),
+            Some(old_id) => self.rejoin_static(ctx, token, request, (old_id, new_id)),
+            None => self.add_member(ctx, token, request, new_id),
         }
     }
 
-    /// A member that has an id: pending, or already in the group.
-    fn join_known(&mut self, turn: &mut Turn<'_>, token: ReplyToken, request: &JoinRequest) {
+    /// Handles a join with a member id, which is pending or already in the group.
+    fn join_known(&mut self, ctx: &mut StepContext<'_>, token: ReplyToken, request: &JoinRequest) {
         let member_id = &request.member_id;
         if self.pending_join.contains(member_id) {
             if request.instance_id.is_some() {
-                // Kafka trips over an assertion here; a pending id was never a static member's.
-                refuse(turn, token, Arc::clone(member_id), GroupError::UnknownMemberId);
+                // Kafka fails an assertion here. A static member never has a pending id.
+                reject(ctx, token, Arc::clone(member_id), GroupError::UnknownMemberId);
             } else {
-                self.add_member(turn, token, request, Arc::clone(member_id));
+                self.add_member(ctx, token, request, Arc::clone(member_id));
             }
             return;
         }
         if let Err(error) = self.check_member(member_id, request.instance_id.as_ref()) {
-            refuse(turn, token, Arc::clone(member_id), error);
+            reject(ctx, token, Arc::clone(member_id), error);
             return;
         }
         let unchanged =
@@ -137,25 +141,25 @@ impl ClassicGroup {
         let leads = self.is_leader(member_id);
         match self.state {
             GroupState::CompletingRebalance if unchanged => {
-                // The reply to its join got lost: tell it again.
+                // The member's JoinGroup response was lost: repeat it.
                 let members = if leads { self.joined_members() } else { Vec::new() };
-                let reply = self.joined(Arc::clone(member_id), members);
-                turn.effects.reply(token, Reply::Join(reply));
+                let reply = self.join_reply(Arc::clone(member_id), members);
+                ctx.effects.reply(token, Reply::Join(reply));
             }
             GroupState::Stable if unchanged && !leads => {
-                let reply = self.joined(Arc::clone(member_id), Vec::new());
-                turn.effects.reply(token, Reply::Join(reply));
+                let reply = self.join_reply(Arc::clone(member_id), Vec::new());
+                ctx.effects.reply(token, Reply::Join(reply));
             }
             _ => {
-                self.update_member(turn, member_id, request, token);
-                self.rebalance_or_complete(turn);
+                self.update_member(ctx, member_id, request, token);
+                self.rebalance_or_complete(ctx);
             }
         }
     }
 
     fn add_member(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         token: ReplyToken,
         request: &JoinRequest,
         id: Arc<str>,
@@ -180,51 +184,51 @@ impl ClassicGroup {
             awaiting_sync: None,
             is_new: true,
         });
-        // Its session begins with its first generation; until then it may wait this long.
-        let deadline = turn.now.mono.plus(turn.settings.new_member_join_timeout);
-        turn.timers.schedule(&self.id, TimerKind::Session(id), deadline);
-        self.rebalance_or_complete(turn);
+        // The member's session starts with its first generation; until then this timeout applies.
+        let deadline = ctx.now.mono.plus(ctx.settings.new_member_join_timeout);
+        ctx.timers.schedule(&self.id, TimerKind::Session(id), deadline);
+        self.rebalance_or_complete(ctx);
     }
 
-    /// A static member's next incarnation takes over. In a stable group whose protocol stays the
-    /// same nobody else notices (KIP-345).
+    /// Replaces a static member by its new incarnation. A stable group whose protocol is unchanged does not
+    /// rebalance (KIP-345).
     fn rejoin_static(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         token: ReplyToken,
         request: &JoinRequest,
         (old_id, new_id): (Arc<str>, Arc<str>),
     ) {
         let leader_before = self.leader.clone();
         events::member_joined(&self.id, &new_id, &request.client_id, &request.client_host);
-        self.replace_static(turn, &old_id, Arc::clone(&new_id));
-        self.renew_session(turn, &new_id);
-        self.update_member(turn, &new_id, request, token);
+        self.replace_static(ctx, &old_id, Arc::clone(&new_id));
+        self.renew_session(ctx, &new_id);
+        self.update_member(ctx, &new_id, request, token);
         match self.state {
             GroupState::Stable if self.select_protocol() == self.protocol_name => {
-                let mut reply = self.joined(Arc::clone(&new_id), Vec::new());
+                let mut reply = self.join_reply(Arc::clone(&new_id), Vec::new());
                 match request.skip_assignment {
                     SkipAssignment::Supported if self.is_leader(&new_id) => {
                         reply.members = self.joined_members();
                         reply.skip_assignment = true;
                     }
                     SkipAssignment::Supported => {}
-                    // An older client that is told it leads would assign anew; the old id as
-                    // leader makes it a follower that only asks for its assignment.
+                    // An older client would recompute the assignment if it were the leader. Reporting the old
+                    // id as leader makes it a follower that only fetches its assignment.
                     SkipAssignment::Unsupported => {
                         reply.leader = leader_before.unwrap_or_else(|| "".into());
                     }
                 }
-                turn.effects.records.push(group_record(&self.id, &self.to_value()));
-                self.finish_join(turn, &new_id, reply);
+                ctx.effects.records.push(group_record(&self.id, &self.to_value()));
+                self.finish_join(ctx, &new_id, reply);
             }
-            // The leader may already work with the old id, so everyone starts over.
-            GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(turn),
-            GroupState::PreparingRebalance | GroupState::Empty => self.maybe_complete_join(turn),
+            // The leader may already be assigning to the old id, so restart the rebalance.
+            GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(ctx),
+            GroupState::PreparingRebalance | GroupState::Empty => self.maybe_complete_join(ctx),
         }
     }
 }
 
-fn refuse(turn: &mut Turn<'_>, token: ReplyToken, member_id: Arc<str>, error: GroupError) {
-    turn.effects.reply(token, Reply::Join(JoinReply::refused(member_id, error)));
+fn reject(ctx: &mut StepContext<'_>, token: ReplyToken, member_id: Arc<str>, error: GroupError) {
+    ctx.effects.reply(token, Reply::Join(JoinReply::rejected(member_id, error)));
 }

@@ -1,20 +1,21 @@
-//! All groups of a shard, of whichever kind.
+//! A shard's table of groups, and the interface that all group types share.
 //!
-//! Owns: the one list of kinds ([`Group`]), the table of groups, and what is asked of a group whatever its
-//! kind ([`GroupKind`]). Never: decides anything for a kind.
-//! Invariant: an id has one group.
+//! [`Group`] is the only list of group types, and [`GroupKind`] is their common interface. This module has no
+//! type-specific logic.
 //!
-//! A new kind is a variant here, a [`GroupKind`] beside its state machine, and a file beside
-//! `shard/consumers.rs` with what it does to the table.
+//! Invariant: a group id belongs to one group.
+//!
+//! A new group type needs a variant here, a [`GroupKind`] implementation for its state machine, and a file
+//! next to `shard/consumers.rs` for its changes to the table.
 
-/// Which variant a kind is, and what it has functions of the same names for.
+/// Implements the conversions for a variant, and the methods that are alike for all group types.
 macro_rules! as_variant {
     ($variant:ident) => {
-        fn of(group: &Group) -> Option<&Self> {
+        fn downcast(group: &Group) -> Option<&Self> {
             if let Group::$variant(group) = group { Some(group) } else { None }
         }
 
-        fn of_mut(group: &mut Group) -> Option<&mut Self> {
+        fn downcast_mut(group: &mut Group) -> Option<&mut Self> {
             if let Group::$variant(group) = group { Some(group) } else { None }
         }
 
@@ -32,15 +33,15 @@ macro_rules! as_variant {
     };
 }
 
-/// The same of kinds whose groups are made of changes.
-macro_rules! made_of_changes {
+/// Delegates the lifecycle methods, for group types that are stored as change records.
+macro_rules! delegate_lifecycle {
     () => {
-        fn resume(&mut self, turn: &mut Turn<'_>) {
+        fn resume(&mut self, turn: &mut StepContext<'_>) {
             Self::resume(self, turn);
         }
 
-        fn bury(&mut self, turn: &mut Turn<'_>) {
-            Self::bury(self, turn);
+        fn write_tombstones(&mut self, turn: &mut StepContext<'_>) {
+            Self::write_tombstones(self, turn);
         }
 
         fn validate(&self, _timers: &Timers) -> Result<(), String> {
@@ -49,8 +50,8 @@ macro_rules! made_of_changes {
     };
 }
 
-/// The same of those among them that commit offsets.
-macro_rules! with_offsets {
+/// Delegates the offset methods, for those change-based group types that commit offsets.
+macro_rules! delegate_offsets {
     () => {
         fn check_fetch(&self, request: &FetchOffsetsRequest) -> Result<(), GroupError> {
             Self::check_fetch(self, request)
@@ -60,10 +61,10 @@ macro_rules! with_offsets {
             Subscribed::Topics(Self::subscribed(self))
         }
 
-        /// Kafka counts from the commit alone. Then an application that stops for a minute may lose its
-        /// place in a topic to which nobody has written for long.
-        fn retention_since(&self) -> Option<Since> {
-            Some(self.emptied_at().map_or(Since::Commit, Since::CommitOr))
+        /// Kafka counts only from the commit time. An application that stops for a minute could then lose its
+        /// offset in a topic that has long been idle.
+        fn retention_since(&self) -> Option<RetentionStart> {
+            Some(self.emptied_at().map_or(RetentionStart::Commit, RetentionStart::CommitOr))
         }
     };
 }
@@ -80,7 +81,7 @@ use std::sync::Arc;
 
 use ottla_protocol::model::Timestamp;
 
-use super::classic::{ClassicGroup, Turn};
+use super::classic::{ClassicGroup, StepContext};
 use super::consumer::ConsumerGroup;
 use super::effects::Effects;
 use super::reply::{GroupError, ListedGroup};
@@ -122,23 +123,23 @@ impl DerefMut for Group {
     }
 }
 
-/// From when the retention counts.
+/// The time from which offset retention counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Since {
+pub(crate) enum RetentionStart {
     Commit,
     Moment(Timestamp),
-    /// Whichever is later.
+    /// The commit time or this time, whichever is later.
     CommitOr(Timestamp),
 }
 
-/// What the shard asks of a group whatever its kind.
+/// The operations that the shard needs from every group type.
 pub(crate) trait GroupKind: fmt::Debug + 'static {
-    /// The group as one of this kind, if it is.
-    fn of(group: &Group) -> Option<&Self>
+    /// The group, if it is of this type.
+    fn downcast(group: &Group) -> Option<&Self>
     where
         Self: Sized;
 
-    fn of_mut(group: &mut Group) -> Option<&mut Self>
+    fn downcast_mut(group: &mut Group) -> Option<&mut Self>
     where
         Self: Sized;
 
@@ -150,33 +151,33 @@ pub(crate) trait GroupKind: fmt::Debug + 'static {
 
     fn listed(&self) -> ListedGroup;
 
-    /// The log has been read: time begins to run for its members, and orders that the records do not know to
-    /// be done are given again.
-    fn resume(&mut self, turn: &mut Turn<'_>);
+    /// Called after the load: starts the members' timers, and reissues actions that are not recorded as
+    /// complete.
+    fn resume(&mut self, ctx: &mut StepContext<'_>);
 
-    /// Answers everybody whom the group lets wait, since it is served here no more.
+    /// Replies to all waiting requests, because this broker no longer coordinates the group.
     fn unload(&mut self, _effects: &mut Effects) {}
 
-    /// Writes that the group is gone, and takes its deadlines away.
-    fn bury(&mut self, turn: &mut Turn<'_>);
+    /// Writes the group's tombstones and cancels its timers.
+    fn write_tombstones(&mut self, ctx: &mut StepContext<'_>);
 
     fn check_delete(&self) -> Result<(), GroupError> {
         if self.member_count() == 0 { Ok(()) } else { Err(GroupError::NonEmptyGroup) }
     }
 
-    /// Whether it is of no use any more once it has no offsets.
-    fn is_spent(&self) -> bool {
+    /// Whether the group can be removed once it has no offsets.
+    fn can_expire(&self) -> bool {
         self.check_delete().is_ok()
     }
 
-    /// Whether these words may commit offsets; they show that a member is alive.
+    /// Checks that the request may commit offsets. A commit may count as a heartbeat.
     fn on_commit(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         request: &OffsetCommitRequest,
     ) -> Result<(), GroupError>;
 
-    /// The same in a transaction.
+    /// Checks that the request may commit offsets in a transaction.
     fn check_transactional_commit(
         &self,
         request: &OffsetCommitRequest,
@@ -187,17 +188,17 @@ pub(crate) trait GroupKind: fmt::Debug + 'static {
         Ok(())
     }
 
-    /// Whether offsets of topics that nobody subscribes to may be deleted.
+    /// Checks that offsets of unsubscribed topics may be deleted.
     fn check_delete_offsets(&self) -> Result<(), GroupError> {
         Ok(())
     }
 
     fn subscribed(&self) -> Subscribed<'_>;
 
-    /// From when on the retention of its offsets counts; `None` if they do not expire now.
-    fn retention_since(&self) -> Option<Since>;
+    /// The start of the offsets' retention; `None` if they cannot expire now.
+    fn retention_since(&self) -> Option<RetentionStart>;
 
-    /// Says which invariant does not hold.
+    /// Checks the invariants, and describes the first violation.
     fn validate(&self, timers: &Timers) -> Result<(), String>;
 }
 
@@ -205,7 +206,7 @@ pub(crate) trait GroupKind: fmt::Debug + 'static {
 #[derive(Debug)]
 pub(crate) enum Subscribed<'a> {
     Topics(BTreeSet<&'a str>),
-    /// Nobody can say, so that all of them count.
+    /// The subscription is unknown, so all topics count as used.
     Everything,
 }
 
@@ -248,14 +249,14 @@ impl Groups {
 
     /// The group, if it is of this kind.
     pub(crate) fn get<G: GroupKind>(&self, id: &str) -> Option<&G> {
-        self.any(id).and_then(G::of)
+        self.any(id).and_then(G::downcast)
     }
 
     pub(crate) fn get_mut<G: GroupKind>(&mut self, id: &str) -> Option<&mut G> {
-        self.any_mut(id).and_then(G::of_mut)
+        self.any_mut(id).and_then(G::downcast_mut)
     }
 
-    /// Puts a group in the place of whatever had its id.
+    /// Inserts a group, replacing any group with the same id.
     pub(crate) fn insert(&mut self, id: &Arc<str>, group: impl GroupKind) {
         self.by_id.insert(Arc::clone(id), group.into_group());
     }
@@ -264,7 +265,7 @@ impl Groups {
         self.by_id.remove(id);
     }
 
-    /// Removes the group if it is of this kind: records of others outlive it.
+    /// Removes the group only if it is of this type: one type's tombstone must not delete a group of another.
     pub(crate) fn remove_kind<G: GroupKind>(&mut self, id: &str) {
         if self.has::<G>(id) {
             self.remove(id);
@@ -280,6 +281,6 @@ impl Groups {
     }
 
     pub(crate) fn of_kind<G: GroupKind>(&self) -> impl Iterator<Item = &G> {
-        self.by_id.values().filter_map(G::of)
+        self.by_id.values().filter_map(G::downcast)
     }
 }

@@ -1,19 +1,19 @@
-//! Adding, replacing and removing members.
+//! Adds, replaces and removes the members of a classic group.
 //!
-//! Owns: the counts and maps that must change with the member table, and the replies that a
-//! member's going owes. Never: starts or ends a rebalance.
+//! Keeps the counts and indexes consistent with the member table, and replies to a removed member's waiting
+//! requests. It never starts or ends a rebalance.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::classic::{ClassicGroup, Member, Turn};
+use super::classic::{ClassicGroup, Member, StepContext};
 use super::reply::{GroupError, JoinReply, JoinedMember, Reply, SyncReply};
 use super::request::{JoinRequest, Protocol};
 use super::timers::TimerKind;
 use crate::shard::ReplyToken;
 
 impl ClassicGroup {
-    /// Puts a member into the tables. The first member brings the protocol type and leads.
+    /// Inserts a member. The first member determines the protocol type and becomes the leader.
     pub(crate) fn insert(&mut self, member: Member) {
         if let Some(instance_id) = &member.instance_id {
             self.static_members.insert(Arc::clone(instance_id), Arc::clone(&member.id));
@@ -25,15 +25,15 @@ impl ClassicGroup {
         self.count_protocols(&member.protocols, Count::Up);
         self.awaiting_join += usize::from(member.awaiting_join.is_some());
         if let Some(before) = self.members.insert(Arc::clone(&member.id), member) {
-            // Only a damaged record names a member twice; the later one counts.
+            // Only a corrupt record lists a member twice; the later entry wins.
             self.count_protocols(&before.protocols, Count::Down);
             self.awaiting_join -= usize::from(before.awaiting_join.is_some());
         }
     }
 
-    /// Takes a member out of the tables, with its deadline, and answers what it waits for.
-    pub(crate) fn remove(&mut self, turn: &mut Turn<'_>, member_id: &Arc<str>) {
-        turn.timers.cancel(&self.id, TimerKind::Session(Arc::clone(member_id)));
+    /// Removes a member, cancels its session timer and fails its waiting requests.
+    pub(crate) fn remove(&mut self, ctx: &mut StepContext<'_>, member_id: &Arc<str>) {
+        ctx.timers.cancel(&self.id, TimerKind::Session(Arc::clone(member_id)));
         self.pending_join.remove(member_id);
         self.pending_sync.remove(member_id);
         let Some(member) = self.members.remove(member_id) else { return };
@@ -46,37 +46,36 @@ impl ClassicGroup {
         }
         if let Some(token) = member.awaiting_join {
             self.awaiting_join -= 1;
-            let refused = JoinReply::refused("".into(), GroupError::UnknownMemberId);
-            turn.effects.reply(token, Reply::Join(refused));
+            let rejected = JoinReply::rejected("".into(), GroupError::UnknownMemberId);
+            ctx.effects.reply(token, Reply::Join(rejected));
         }
         if let Some(token) = member.awaiting_sync {
-            // Kafka never answers this one; its client waits until the request times out.
-            let refused = SyncReply::refused(GroupError::UnknownMemberId);
-            turn.effects.reply(token, Reply::Sync(refused));
+            // Kafka never responds to this request; its client waits until the request times out.
+            let rejected = SyncReply::rejected(GroupError::UnknownMemberId);
+            ctx.effects.reply(token, Reply::Sync(rejected));
         }
     }
 
-    /// Gives a static member's place to its next incarnation; whatever the old one waits for is
-    /// fenced.
+    /// Replaces a static member by its new incarnation, and fences the old one's waiting requests.
     pub(crate) fn replace_static(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         old_id: &Arc<str>,
         new_id: Arc<str>,
     ) {
-        turn.timers.cancel(&self.id, TimerKind::Session(Arc::clone(old_id)));
+        ctx.timers.cancel(&self.id, TimerKind::Session(Arc::clone(old_id)));
         let Some(mut member) = self.members.remove(old_id) else { return };
         if self.pending_sync.remove(old_id) {
             self.pending_sync.insert(Arc::clone(&new_id));
         }
         if let Some(token) = member.awaiting_join.take() {
             self.awaiting_join -= 1;
-            let fenced = JoinReply::refused(Arc::clone(old_id), GroupError::FencedInstanceId);
-            turn.effects.reply(token, Reply::Join(fenced));
+            let fenced = JoinReply::rejected(Arc::clone(old_id), GroupError::FencedInstanceId);
+            ctx.effects.reply(token, Reply::Join(fenced));
         }
         if let Some(token) = member.awaiting_sync.take() {
-            let fenced = SyncReply::refused(GroupError::FencedInstanceId);
-            turn.effects.reply(token, Reply::Sync(fenced));
+            let fenced = SyncReply::rejected(GroupError::FencedInstanceId);
+            ctx.effects.reply(token, Reply::Sync(fenced));
         }
         if self.is_leader(old_id) {
             self.leader = Some(Arc::clone(&new_id));
@@ -89,10 +88,10 @@ impl ClassicGroup {
         self.members.insert(new_id, member);
     }
 
-    /// Takes over what a JoinGroup says, and lets the member wait for the generation.
+    /// Updates a member from its JoinGroup request, which then waits for the next generation.
     pub(crate) fn update_member(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         member_id: &str,
         request: &JoinRequest,
         token: ReplyToken,
@@ -104,40 +103,45 @@ impl ClassicGroup {
         match member.awaiting_join.replace(token) {
             None => self.awaiting_join += 1,
             Some(earlier) => {
-                // The client has sent its request twice, surely over a new connection. Kafka
-                // forgets the first; here it is told to come again.
-                let again =
-                    JoinReply::refused(Arc::clone(&member.id), GroupError::RebalanceInProgress);
-                turn.effects.reply(earlier, Reply::Join(again));
+                // The client has resent its request, presumably on a new connection. Kafka drops the first
+                // request; here it gets an error that makes the client rejoin.
+                let reply =
+                    JoinReply::rejected(Arc::clone(&member.id), GroupError::RebalanceInProgress);
+                ctx.effects.reply(earlier, Reply::Join(reply));
             }
         }
         self.count_protocols(&before, Count::Down);
         self.count_protocols(&request.protocols, Count::Up);
     }
 
-    /// Answers the join that a member waits for, if it does.
-    pub(crate) fn finish_join(&mut self, turn: &mut Turn<'_>, member_id: &str, reply: JoinReply) {
+    /// Replies to the member's waiting JoinGroup request, if it has one.
+    pub(crate) fn finish_join(
+        &mut self,
+        ctx: &mut StepContext<'_>,
+        member_id: &str,
+        reply: JoinReply,
+    ) {
         let Some(member) = self.members.get_mut(member_id) else { return };
         if let Some(token) = member.awaiting_join.take() {
             self.awaiting_join -= 1;
-            turn.effects.reply(token, Reply::Join(reply));
+            ctx.effects.reply(token, Reply::Join(reply));
         }
     }
 
-    /// The session of a member starts anew.
-    pub(crate) fn renew_session(&self, turn: &mut Turn<'_>, member_id: &str) {
+    /// Restarts the member's session timer.
+    pub(crate) fn renew_session(&self, ctx: &mut StepContext<'_>, member_id: &str) {
         if let Some(member) = self.members.get(member_id) {
             let timeout = millis(member.session_timeout_ms);
-            turn.timers.schedule(
+            ctx.timers.schedule(
                 &self.id,
                 TimerKind::Session(Arc::clone(&member.id)),
-                turn.now.mono.plus(timeout),
+                ctx.now.mono.plus(timeout),
             );
         }
     }
 
-    /// A join's answer within the current generation.
-    pub(crate) fn joined(&self, member_id: Arc<str>, members: Vec<JoinedMember>) -> JoinReply {
+    /// A successful JoinGroup reply for the current generation.
+    pub(crate) fn join_reply(&self, member_id: Arc<str>, members: Vec<JoinedMember>) -> JoinReply {
         JoinReply {
             error: None,
             generation: self.generation,
@@ -150,7 +154,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What the leader is told of everyone.
+    /// The member list for the leader's JoinGroup reply.
     pub(crate) fn joined_members(&self) -> Vec<JoinedMember> {
         let protocol = self.protocol_name.as_deref().unwrap_or("");
         self.members
@@ -183,7 +187,7 @@ enum Count {
     Down,
 }
 
-/// A timeout of the wire; negative ones are over at once.
+/// Converts a timeout from a request. Negative values become zero.
 pub(crate) fn millis(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
 }

@@ -1,7 +1,7 @@
-//! Committed offsets, and those of transactions that are still open.
+//! Stores a shard's committed offsets, and the pending offsets of open transactions.
 //!
-//! Owns: the offset tables of a shard and OffsetCommit, OffsetFetch and OffsetDelete below the
-//! group's own checks (Kafka's `OffsetMetadataManager`). Never: decides who may commit.
+//! Implements OffsetCommit, OffsetFetch and OffsetDelete (Kafka's `OffsetMetadataManager`). The offset tables
+//! do not validate the committer; the group does that first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::shard::ShardRecord;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CommittedOffset {
     pub value: OffsetValue,
-    /// Orders commits of transactions against the others.
+    /// Orders transactional commits relative to other commits.
     pub(crate) sequence: u64,
 }
 
@@ -32,13 +32,13 @@ type ByGroup = BTreeMap<Arc<str>, ByTopic>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Offsets {
     committed: ByGroup,
-    /// Offsets that a transaction will commit when it does.
+    /// Offsets that take effect when their transaction commits.
     pending: BTreeMap<ProducerId, ByGroup>,
     next_sequence: u64,
 }
 
 impl Offsets {
-    pub(crate) fn of_group(&self, group: &str) -> Option<&ByTopic> {
+    pub(crate) fn for_group(&self, group: &str) -> Option<&ByTopic> {
         self.committed.get(group)
     }
 
@@ -46,9 +46,15 @@ impl Offsets {
         self.committed.iter()
     }
 
-    pub(crate) fn put(&mut self, group: &Arc<str>, topic: &Arc<str>, at: i32, value: OffsetValue) {
-        let offset = self.in_sequence(value);
-        put_into(&mut self.committed, group, topic, at, offset);
+    pub(crate) fn put(
+        &mut self,
+        group: &Arc<str>,
+        topic: &Arc<str>,
+        index: i32,
+        value: OffsetValue,
+    ) {
+        let offset = self.with_next_sequence(value);
+        put_into(&mut self.committed, group, topic, index, offset);
     }
 
     pub(crate) fn put_pending(
@@ -57,12 +63,12 @@ impl Offsets {
         (group, topic, partition): (&Arc<str>, &Arc<str>, i32),
         value: OffsetValue,
     ) {
-        let offset = self.in_sequence(value);
+        let offset = self.with_next_sequence(value);
         let by_group = self.pending.entry(producer).or_default();
         put_into(by_group, group, topic, partition, offset);
     }
 
-    /// A tombstone: what is pending goes too.
+    /// Applies a tombstone, which also removes pending offsets.
     pub(crate) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
         remove_from(&mut self.committed, group, topic, partition);
         for by_group in self.pending.values_mut() {
@@ -71,7 +77,7 @@ impl Offsets {
         self.pending.retain(|_, by_group| !by_group.is_empty());
     }
 
-    /// A transaction has ended: its offsets are committed unless newer ones are.
+    /// Applies a committed transaction's offsets, except where a newer offset is committed.
     pub(crate) fn commit_transaction(&mut self, producer: ProducerId) {
         for (group, topics) in self.pending.remove(&producer).unwrap_or_default() {
             for (topic, partitions) in topics {
@@ -102,8 +108,8 @@ impl Offsets {
         self.pending.values().any(|by_group| by_group.contains_key(group))
     }
 
-    pub(crate) fn get(&self, group: &str, topic: &str, at: i32) -> Option<&CommittedOffset> {
-        self.committed.get(group)?.get(topic)?.get(&at)
+    pub(crate) fn get(&self, group: &str, topic: &str, index: i32) -> Option<&CommittedOffset> {
+        self.committed.get(group)?.get(topic)?.get(&index)
     }
 
     /// Every partition of a group with an offset, committed or pending, once.
@@ -122,8 +128,8 @@ impl Offsets {
         all
     }
 
-    /// The partitions of a group with an offset, committed or pending, of this very topic; offsets that
-    /// do not say which topic of the name they are of count, too.
+    /// The partitions of the deleted topic for which the group has a committed or pending offset. Offsets
+    /// without a topic id match by name.
     pub(crate) fn partitions_of(&self, group: &str, topic: &DeletedTopic) -> Vec<i32> {
         let pending = self.pending.values().filter_map(|by_group| by_group.get(group));
         let offsets = self.committed.get(group).into_iter().chain(pending);
@@ -179,10 +185,11 @@ impl Offsets {
                         partition.partition,
                         &value,
                     ));
-                    let (group, name, at) = (&request.group_id, &topic.topic, partition.partition);
+                    let (group, name, index) =
+                        (&request.group_id, &topic.topic, partition.partition);
                     match producer {
-                        None => self.put(group, name, at, value),
-                        Some(producer) => self.put_pending(producer, (group, name, at), value),
+                        None => self.put(group, name, index, value),
+                        Some(producer) => self.put_pending(producer, (group, name, index), value),
                     }
                 }
                 let error = too_large.then_some(GroupError::OffsetMetadataTooLarge);
@@ -251,7 +258,7 @@ impl Offsets {
             let error = subscribed.then_some(GroupError::GroupSubscribedToTopic);
             for partition in &wanted.partitions {
                 if !subscribed {
-                    self.bury(group, &wanted.topic, *partition, records);
+                    self.delete_offset(group, &wanted.topic, *partition, records);
                 }
             }
             let outcome = |partition: &i32| PartitionOutcome { partition: *partition, error };
@@ -264,8 +271,8 @@ impl Offsets {
         outcomes
     }
 
-    /// Removes an offset, with its record, if there is one.
-    pub(crate) fn bury(
+    /// Removes an offset and writes its tombstone, if the offset exists.
+    pub(crate) fn delete_offset(
         &mut self,
         group: &Arc<str>,
         topic: &Arc<str>,
@@ -279,14 +286,14 @@ impl Offsets {
         }
     }
 
-    fn in_sequence(&mut self, value: OffsetValue) -> CommittedOffset {
+    fn with_next_sequence(&mut self, value: OffsetValue) -> CommittedOffset {
         self.next_sequence += 1;
         CommittedOffset { value, sequence: self.next_sequence }
     }
 }
 
 impl OffsetCommitRequest {
-    /// Whether it may commit into a group that does not exist. Only those without membership may.
+    /// Validates a commit to a group that does not exist. Only commits without membership are allowed.
     pub(crate) fn check_without_group(&self) -> Result<(), GroupError> {
         match self.missing_group {
             _ if self.generation < 0 => Ok(()),
@@ -305,7 +312,7 @@ impl OffsetCommitRequest {
 }
 
 impl ClassicGroup {
-    /// Whether these words may commit offsets (`ClassicGroup.validateOffsetCommit`).
+    /// Checks that the request may commit offsets (`ClassicGroup.validateOffsetCommit`).
     pub(crate) fn check_commit(&self, request: &OffsetCommitRequest) -> Result<(), GroupError> {
         if request.generation < 0 && self.state == GroupState::Empty {
             // Consumers without membership, and administrators.
@@ -321,8 +328,8 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// The same in a transaction, where producers before KIP-447 name no member. Their transactional id
-    /// fences them, not the group.
+    /// Validates a transactional commit. Producers before KIP-447 send no member id, and are fenced by their
+    /// transactional id instead.
     pub(crate) fn check_transactional_commit(
         &self,
         request: &OffsetCommitRequest,
@@ -350,7 +357,7 @@ fn offset_value(
     topic: &CommitTopic,
     partition: &CommitPartition,
 ) -> OffsetValue {
-    // The stored version with an expiry has room for neither epoch nor topic id.
+    // The record version with an expiry time has no leader epoch or topic id.
     let plain = expiry.is_none();
     OffsetValue {
         offset: partition.offset,
@@ -362,12 +369,12 @@ fn offset_value(
     }
 }
 
-/// Java counts UTF-16 units, never more than there are bytes.
+/// Java measures the length in UTF-16 units, which never exceeds the length in bytes.
 fn exceeds(metadata: &str, max: usize) -> bool {
     metadata.len() > max && metadata.encode_utf16().count() > max
 }
 
-/// Two ids that are both known and not the same.
+/// Whether both topic ids are known and different.
 fn differ(stored: Uuid, wanted: Uuid) -> bool {
     !stored.is_nil() && !wanted.is_nil() && stored != wanted
 }

@@ -1,7 +1,7 @@
-//! What administrators ask: lists, descriptions, deletions.
+//! Admin requests for classic groups: ListGroups, DescribeGroups, DeleteGroups and the checks of
+//! OffsetDelete.
 //!
-//! Owns: ListGroups, DescribeGroups, DeleteGroups and the checks of OffsetDelete. Never: hides a
-//! group from someone; authorisation is the broker's.
+//! The broker does the authorization; this module hides no group.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use super::classic::{ClassicGroup, GroupState};
 use super::reply::{DescribedGroup, DescribedMember, GroupError, ListedGroup};
 use super::request::ListGroupsRequest;
 
-/// The type that filters and answers name this kind of group by.
+/// The name of this group type in filters and responses.
 const CLASSIC: &str = "classic";
 
 impl ListGroupsRequest {
-    pub(crate) fn admits(&self, group: &ListedGroup) -> bool {
+    pub(crate) fn matches(&self, group: &ListedGroup) -> bool {
         let state = self.states.is_empty()
             || self.states.iter().any(|s| s.trim().eq_ignore_ascii_case(group.state));
         let kind =
@@ -32,7 +32,7 @@ impl ClassicGroup {
         }
     }
 
-    pub(crate) fn described(&self) -> DescribedGroup {
+    pub(crate) fn describe(&self) -> DescribedGroup {
         let stable = match self.state {
             GroupState::Stable => self.protocol_name.as_ref(),
             _ => None,
@@ -62,7 +62,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Consumers' subscriptions are known, so that offsets outside them may go.
+    /// The subscriptions of consumers are known, so offsets of other topics may be deleted.
     pub(crate) fn check_delete_offsets(&self) -> Result<(), GroupError> {
         if self.state == GroupState::Empty || self.uses_consumer_protocol() {
             Ok(())
@@ -72,7 +72,7 @@ impl ClassicGroup {
     }
 }
 
-pub(crate) fn described_nothing(group_id: Arc<str>, is_other_kind: bool) -> DescribedGroup {
+pub(crate) fn describe_missing(group_id: Arc<str>, is_other_kind: bool) -> DescribedGroup {
     DescribedGroup {
         group_id,
         state: None,

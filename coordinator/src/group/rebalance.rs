@@ -1,87 +1,86 @@
-//! Rebalances: how one starts, how long it waits, and how a generation comes out of it.
+//! Rebalances of classic groups: the join phase, the new generation and the wait for SyncGroup.
 //!
-//! Owns: the join phase and the wait for SyncGroup. Never: judges a request.
+//! Requests are validated elsewhere.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::classic::{ClassicGroup, GroupState, JoinPhase, Turn};
+use super::classic::{ClassicGroup, GroupState, JoinPhase, StepContext};
 use super::events;
 use super::record::group_record;
 use super::reply::{GroupError, Reply, SyncReply};
 use super::timers::TimerKind;
 
 impl ClassicGroup {
-    /// The membership has changed: rebalance, or see whether the running rebalance can end.
-    pub(crate) fn rebalance_or_complete(&mut self, turn: &mut Turn<'_>) {
+    /// After a membership change, starts a rebalance or tries to complete the current one.
+    pub(crate) fn rebalance_or_complete(&mut self, ctx: &mut StepContext<'_>) {
         if self.state == GroupState::PreparingRebalance {
-            self.maybe_complete_join(turn);
+            self.maybe_complete_join(ctx);
         } else {
-            self.prepare_rebalance(turn);
+            self.prepare_rebalance(ctx);
         }
     }
 
     /// Starts a join phase from any other state.
-    pub(crate) fn prepare_rebalance(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn prepare_rebalance(&mut self, ctx: &mut StepContext<'_>) {
         if self.state == GroupState::CompletingRebalance {
-            self.cancel_assignment(turn, GroupError::RebalanceInProgress);
+            self.cancel_assignment(ctx, GroupError::RebalanceInProgress);
         }
         self.pending_sync.clear();
-        turn.timers.cancel(&self.id, TimerKind::Sync);
+        ctx.timers.cancel(&self.id, TimerKind::Sync);
         let initial = self.state == GroupState::Empty;
         events::rebalance_started(&self.id, self.generation);
-        self.transition(GroupState::PreparingRebalance, turn.now);
+        self.transition(GroupState::PreparingRebalance, ctx.now);
         if initial {
-            let delay = turn.settings.initial_rebalance_delay;
+            let delay = ctx.settings.initial_rebalance_delay;
             let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
             self.join_phase = JoinPhase::Initial {
                 delay_ms,
                 remaining_ms: self.rebalance_timeout_ms().saturating_sub(delay_ms),
             };
-            self.schedule_join(turn, delay_ms);
+            self.schedule_join(ctx, delay_ms);
         } else {
             self.join_phase = JoinPhase::Rebalance;
             let timeout_ms = self.rebalance_timeout_ms();
-            self.schedule_join(turn, timeout_ms);
+            self.schedule_join(ctx, timeout_ms);
             if self.all_members_joined() {
-                self.complete_join(turn);
+                self.complete_join(ctx);
             }
         }
     }
 
-    /// Ends the join phase if nobody is missing. The first rebalance of a group always waits for
-    /// its delay.
-    pub(crate) fn maybe_complete_join(&mut self, turn: &mut Turn<'_>) {
+    /// Ends the join phase if all members have joined. A group's first rebalance always waits for its delay.
+    pub(crate) fn maybe_complete_join(&mut self, ctx: &mut StepContext<'_>) {
         if self.join_phase == JoinPhase::Rebalance && self.all_members_joined() {
-            self.complete_join(turn);
+            self.complete_join(ctx);
         }
     }
 
-    /// The deadline of the join phase has come.
-    pub(crate) fn on_join_deadline(&mut self, turn: &mut Turn<'_>) {
+    /// Handles the timeout of the join phase.
+    pub(crate) fn on_join_deadline(&mut self, ctx: &mut StepContext<'_>) {
         match self.join_phase {
             JoinPhase::None => {}
             JoinPhase::Initial { delay_ms, remaining_ms }
                 if self.new_member_added && remaining_ms != 0 =>
             {
                 self.new_member_added = false;
-                let delay = turn.settings.initial_rebalance_delay.as_millis();
+                let delay = ctx.settings.initial_rebalance_delay.as_millis();
                 let next_ms = u64::try_from(delay).unwrap_or(u64::MAX).min(remaining_ms);
                 self.join_phase = JoinPhase::Initial {
                     delay_ms: next_ms,
                     remaining_ms: remaining_ms.saturating_sub(delay_ms),
                 };
-                self.schedule_join(turn, next_ms);
+                self.schedule_join(ctx, next_ms);
             }
-            JoinPhase::Initial { .. } | JoinPhase::Rebalance => self.complete_join(turn),
+            JoinPhase::Initial { .. } | JoinPhase::Rebalance => self.complete_join(ctx),
         }
     }
 
-    /// Ends the join phase with the members that are here.
-    pub(crate) fn complete_join(&mut self, turn: &mut Turn<'_>) {
-        turn.timers.cancel(&self.id, TimerKind::Join);
+    /// Ends the join phase with the members that have joined.
+    pub(crate) fn complete_join(&mut self, ctx: &mut StepContext<'_>) {
+        ctx.timers.cancel(&self.id, TimerKind::Join);
         let absent: Vec<Arc<str>> = self
             .members
             .values()
@@ -90,27 +89,27 @@ impl ClassicGroup {
             .collect();
         for member_id in absent {
             events::member_timed_out(&self.id, &member_id, &TimerKind::Join);
-            self.remove(turn, &member_id);
+            self.remove(ctx, &member_id);
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {
-            // Only static members are left and none is back: they keep their places.
+            // Only static members remain and none has rejoined. They stay in the group.
             let timeout_ms = self.rebalance_timeout_ms();
             self.join_phase = JoinPhase::Rebalance;
-            self.schedule_join(turn, timeout_ms);
+            self.schedule_join(ctx, timeout_ms);
             return;
         }
-        self.next_generation(turn.now);
+        self.next_generation(ctx.now);
         self.new_member_added = false;
         if self.state == GroupState::Empty {
             events::rebalanced(&self.id, self.generation, 0);
-            turn.effects.records.push(group_record(&self.id, &self.to_value()));
+            ctx.effects.records.push(group_record(&self.id, &self.to_value()));
         } else {
-            self.announce_generation(turn);
+            self.announce_generation(ctx);
         }
     }
 
-    /// The deadline for SyncGroup has come: whoever did not send one is out.
-    pub(crate) fn on_sync_deadline(&mut self, turn: &mut Turn<'_>) {
+    /// Removes the members that did not send SyncGroup in time.
+    pub(crate) fn on_sync_deadline(&mut self, ctx: &mut StepContext<'_>) {
         let in_generation =
             matches!(self.state, GroupState::CompletingRebalance | GroupState::Stable);
         if !in_generation || self.pending_sync.is_empty() {
@@ -118,34 +117,34 @@ impl ClassicGroup {
         }
         for member_id in std::mem::take(&mut self.pending_sync) {
             events::member_timed_out(&self.id, &member_id, &TimerKind::Sync);
-            self.remove(turn, &member_id);
+            self.remove(ctx, &member_id);
         }
-        self.prepare_rebalance(turn);
+        self.prepare_rebalance(ctx);
     }
 
     /// A member has sent SyncGroup.
-    pub(crate) fn sync_received(&mut self, turn: &mut Turn<'_>, member_id: &str) {
+    pub(crate) fn sync_received(&mut self, ctx: &mut StepContext<'_>, member_id: &str) {
         self.pending_sync.remove(member_id);
         if self.pending_sync.is_empty() {
-            turn.timers.cancel(&self.id, TimerKind::Sync);
+            ctx.timers.cancel(&self.id, TimerKind::Sync);
         }
     }
 
-    fn announce_generation(&mut self, turn: &mut Turn<'_>) {
-        let everyone = self.joined_members();
+    fn announce_generation(&mut self, ctx: &mut StepContext<'_>) {
+        let all_members = self.joined_members();
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
-            let members = if self.is_leader(&id) { everyone.clone() } else { Vec::new() };
-            let reply = self.joined(Arc::clone(&id), members);
-            self.finish_join(turn, &id, reply);
-            self.renew_session(turn, &id);
+            let members = if self.is_leader(&id) { all_members.clone() } else { Vec::new() };
+            let reply = self.join_reply(Arc::clone(&id), members);
+            self.finish_join(ctx, &id, reply);
+            self.renew_session(ctx, &id);
             if let Some(member) = self.members.get_mut(&id) {
                 member.is_new = false;
             }
             self.pending_sync.insert(id);
         }
-        let deadline = turn.now.mono.plus(Duration::from_millis(self.rebalance_timeout_ms()));
-        turn.timers.schedule(&self.id, TimerKind::Sync, deadline);
+        let deadline = ctx.now.mono.plus(Duration::from_millis(self.rebalance_timeout_ms()));
+        ctx.timers.schedule(&self.id, TimerKind::Sync, deadline);
     }
 
     /// Keeps the leader if it has joined, or takes the first member that has.
@@ -164,23 +163,23 @@ impl ClassicGroup {
         }
     }
 
-    /// The generation ends before it had its assignment.
-    pub(crate) fn cancel_assignment(&mut self, turn: &mut Turn<'_>, error: GroupError) {
-        let mut answered = Vec::new();
+    /// Fails the waiting SyncGroup requests of a generation that ends without an assignment.
+    pub(crate) fn cancel_assignment(&mut self, ctx: &mut StepContext<'_>, error: GroupError) {
+        let mut replied = Vec::new();
         for member in self.members.values_mut() {
             member.assignment = Bytes::new();
             if let Some(token) = member.awaiting_sync.take() {
-                turn.effects.reply(token, Reply::Sync(SyncReply::refused(error)));
-                answered.push(Arc::clone(&member.id));
+                ctx.effects.reply(token, Reply::Sync(SyncReply::rejected(error)));
+                replied.push(Arc::clone(&member.id));
             }
         }
-        for id in answered {
-            self.renew_session(turn, &id);
+        for id in replied {
+            self.renew_session(ctx, &id);
         }
     }
 
-    fn schedule_join(&self, turn: &mut Turn<'_>, after_ms: u64) {
-        let deadline = turn.now.mono.plus(Duration::from_millis(after_ms));
-        turn.timers.schedule(&self.id, TimerKind::Join, deadline);
+    fn schedule_join(&self, ctx: &mut StepContext<'_>, after_ms: u64) {
+        let deadline = ctx.now.mono.plus(Duration::from_millis(after_ms));
+        ctx.timers.schedule(&self.id, TimerKind::Join, deadline);
     }
 }

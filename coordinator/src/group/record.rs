@@ -1,11 +1,12 @@
-//! The records of `__consumer_offsets` that classic groups write, and whose a record is.
+//! Encodes and decodes the offset and classic group records of `__consumer_offsets`, and dispatches on key
+//! types.
 //!
-//! Owns: `OffsetCommitKey/Value` and `GroupMetadataKey/Value` as Kafka 4.3 writes them, and every
-//! version that it reads. Never: interprets them.
+//! Writes `OffsetCommitKey/Value` and `GroupMetadataKey/Value` as Kafka 4.3 does, and reads every version
+//! that Kafka reads. It does not apply them.
 //!
-//! A key starts with its type, a value with its version, both as i16. Types 0 and 1 are an offset,
-//! 2 a group. Those of consumer groups are in `consumer::record`, of share groups in `share::record`, of
-//! streams groups in `streams::record`; others are kept and skipped here.
+//! A key starts with its type and a value with its version, both as i16. Types 0 and 1 are offsets, and type
+//! 2 is a classic group. Other group types are in `consumer::record`, `share::record` and `streams::record`.
+//! Unknown types stay in the log and are skipped.
 
 use std::sync::Arc;
 
@@ -15,20 +16,20 @@ use ottla_protocol::model::{Timestamp, Uuid};
 use super::consumer::ConsumerKey;
 use super::share::ShareKey;
 use super::streams::StreamsKey;
-use crate::fields::{Fields, put_bytes, put_optional_text, put_text, put_varint};
+use crate::fields::{FieldReader, put_bytes, put_optional_text, put_text, put_varint};
 use crate::shard::ShardRecord;
 
 pub use crate::fields::RecordError;
 
 const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
-/// With an explicit expiry, which only old clients ask for, the last version that can hold it.
+/// The last version that can store an explicit expiry time, which only old clients request.
 const OFFSET_VALUE_WITH_EXPIRY: i16 = 1;
 const OFFSET_VALUE: i16 = 4;
 const OFFSET_VALUE_MAX: i16 = 4;
 const GROUP_VALUE: i16 = 3;
 const GROUP_VALUE_MAX: i16 = 4;
-/// Of both values.
+/// The first flexible version of both value types.
 const FIRST_FLEXIBLE: i16 = 4;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,7 +78,7 @@ pub struct OffsetValue {
 /// A classic group as stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupValue {
-    /// Empty when it has none yet.
+    /// Empty if the group has none yet.
     pub protocol_type: Arc<str>,
     pub generation: i32,
     pub protocol: Option<Arc<str>>,
@@ -142,7 +143,7 @@ impl RecordKey {
     /// # Errors
     /// If the bytes are not a key. Keys of unknown type are [`RecordKey::Other`].
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        let mut input = Fields::plain(bytes);
+        let mut input = FieldReader::plain(bytes);
         match input.i16("key type")? {
             0 | OFFSET_KEY => Ok(Self::Offset {
                 group: input.text("group")?,
@@ -198,7 +199,7 @@ impl OffsetValue {
     /// # Errors
     /// If the bytes are not such a value, or its version is not known.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        let mut input = Fields::versioned(bytes, "offset", OFFSET_VALUE_MAX, FIRST_FLEXIBLE)?;
+        let mut input = FieldReader::versioned(bytes, "offset", OFFSET_VALUE_MAX, FIRST_FLEXIBLE)?;
         let version = input.version();
         let offset = input.i64("offset")?;
         let leader_epoch = if version >= 3 { input.i32("leader epoch")? } else { -1 };
@@ -248,7 +249,7 @@ impl GroupValue {
     /// # Errors
     /// If the bytes are not such a value, or its version is not known.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        let mut input = Fields::versioned(bytes, "group", GROUP_VALUE_MAX, FIRST_FLEXIBLE)?;
+        let mut input = FieldReader::versioned(bytes, "group", GROUP_VALUE_MAX, FIRST_FLEXIBLE)?;
         let protocol_type = input.text("protocol type")?;
         let generation = input.i32("generation")?;
         let protocol = input.optional_text("protocol")?;
@@ -268,7 +269,7 @@ impl GroupValue {
 }
 
 impl MemberValue {
-    fn decode(input: &mut Fields<'_>) -> Result<Self, RecordError> {
+    fn decode(input: &mut FieldReader<'_>) -> Result<Self, RecordError> {
         let version = input.version();
         let id = input.text("member id")?;
         let instance_id =

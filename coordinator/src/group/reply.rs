@@ -1,7 +1,6 @@
-//! What a group coordinator answers, free of wire versions.
+//! The group coordinator's replies and errors, independent of wire versions.
 //!
-//! Owns: the replies and the reasons for refusing. Never: knows an error code's number; the
-//! broker maps [`GroupError`] once.
+//! The broker maps [`GroupError`] to numeric error codes in one place.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +11,12 @@ use thiserror::Error;
 
 use super::classic::GroupState;
 use super::consumer::{Assignor, ConsumerGroupState, MemberMetadata, Partitions};
-use super::share::{ShareBeginning, ShareMemberMetadata};
-use super::streams::{DescribedStreamsGroup, StreamsBeat};
-use crate::shard::Unserved;
+use super::share::{ShareMemberMetadata, ShareStateInit};
+use super::streams::{DescribedStreamsGroup, StreamsReply};
+use crate::shard::CoordinatorError;
 
-/// Why a group coordinator refuses. Each is the error code of Kafka of the same name.
+/// The reason why the group coordinator rejects a request. Each variant is the Kafka error code of the same
+/// name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum GroupError {
     #[error("the member is not in the group; it must rejoin with an empty member id")]
@@ -77,16 +77,18 @@ pub enum GroupError {
     RecordTooLarge,
 }
 
-impl From<Unserved> for GroupError {
-    fn from(unserved: Unserved) -> Self {
-        match unserved {
-            Unserved::NotCoordinator => Self::NotCoordinator,
-            Unserved::NotAvailable => Self::CoordinatorNotAvailable,
-            // Clients ask again, and hear then what has become of it.
-            Unserved::Loading | Unserved::TransactionEnded => Self::CoordinatorLoadInProgress,
-            Unserved::RecordTooLarge => Self::RecordTooLarge,
-            Unserved::ProducerFenced => Self::ProducerFenced,
-            Unserved::CoordinatorFenced => Self::CoordinatorFenced,
+impl From<CoordinatorError> for GroupError {
+    fn from(error: CoordinatorError) -> Self {
+        match error {
+            CoordinatorError::NotCoordinator => Self::NotCoordinator,
+            CoordinatorError::NotAvailable => Self::CoordinatorNotAvailable,
+            // Clients retry, and then learn the outcome.
+            CoordinatorError::Loading | CoordinatorError::TransactionEnded => {
+                Self::CoordinatorLoadInProgress
+            }
+            CoordinatorError::RecordTooLarge => Self::RecordTooLarge,
+            CoordinatorError::ProducerFenced => Self::ProducerFenced,
+            CoordinatorError::CoordinatorFenced => Self::CoordinatorFenced,
         }
     }
 }
@@ -105,55 +107,55 @@ pub enum Reply {
     ListGroups(Vec<ListedGroup>),
     DescribeGroups(Vec<DescribedGroup>),
     DeleteGroups(Vec<DeletedGroup>),
-    ConsumerHeartbeat(Result<ConsumerBeat, Refusal>),
-    /// One for each that was asked about.
-    DescribeConsumerGroups(Vec<Result<DescribedConsumerGroup, Refusal>>),
-    ShareHeartbeat(Result<ShareBeat, Refusal>),
-    /// One for each that was asked about.
-    DescribeShareGroups(Vec<Result<DescribedShareGroup, Refusal>>),
-    /// The partitions that it was about.
-    SharePartitions(Result<ShareBeginning, GroupError>),
-    StreamsHeartbeat(Result<Box<StreamsBeat>, Refusal>),
-    /// One for each that was asked about.
-    DescribeStreamsGroups(Vec<Result<DescribedStreamsGroup, Refusal>>),
+    ConsumerHeartbeat(Result<ConsumerReply, GroupRejection>),
+    /// One result per requested group.
+    DescribeConsumerGroups(Vec<Result<DescribedConsumerGroup, GroupRejection>>),
+    ShareHeartbeat(Result<ShareReply, GroupRejection>),
+    /// One result per requested group.
+    DescribeShareGroups(Vec<Result<DescribedShareGroup, GroupRejection>>),
+    /// The share partitions that the request affects.
+    SharePartitions(Result<ShareStateInit, GroupError>),
+    StreamsHeartbeat(Result<Box<StreamsReply>, GroupRejection>),
+    /// One result per requested group.
+    DescribeStreamsGroups(Vec<Result<DescribedStreamsGroup, GroupRejection>>),
 }
 
-/// An error with its own words.
+/// An error with a specific message.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{message}")]
-pub struct Refusal {
+pub struct GroupRejection {
     pub error: GroupError,
     pub message: String,
 }
 
-impl Refusal {
+impl GroupRejection {
     pub(crate) fn new(error: GroupError, message: impl Into<String>) -> Self {
         Self { error, message: message.into() }
     }
 }
 
-/// What a member of a consumer group is told.
+/// The reply to a ConsumerGroupHeartbeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ConsumerBeat {
+pub struct ConsumerReply {
     pub member_id: Arc<str>,
     pub member_epoch: i32,
-    /// Zero for somebody who leaves.
+    /// Zero for a leaving member.
     pub heartbeat_interval: Duration,
-    /// All that it is to consume; `None` if that has not changed.
+    /// The member's full assignment; `None` if unchanged.
     pub assignment: Option<Partitions>,
 }
 
-/// What a member of a share group is told.
+/// The reply to a ShareGroupHeartbeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ShareBeat {
+pub struct ShareReply {
     pub member_id: Arc<str>,
     pub member_epoch: i32,
-    /// Zero for somebody who leaves.
+    /// Zero for a leaving member.
     pub heartbeat_interval: Duration,
-    /// All that it is to read; `None` if that has not changed.
+    /// The member's full assignment; `None` if unchanged.
     pub assignment: Option<Partitions>,
-    /// Partitions whose state has to be kept before somebody reads them.
-    pub begins: Option<ShareBeginning>,
+    /// Partitions whose state must be initialized before they can be assigned.
+    pub to_initialize: Option<ShareStateInit>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -187,7 +189,7 @@ pub struct DescribedConsumer {
     pub member_id: Arc<str>,
     pub member_epoch: i32,
     pub metadata: MemberMetadata,
-    /// What it holds, be it to give it back.
+    /// The member's partitions, including those pending revocation.
     pub assigned: Vec<DescribedPartitions>,
     pub target: Vec<DescribedPartitions>,
 }
@@ -210,12 +212,12 @@ pub struct JoinReply {
     pub leader: Arc<str>,
     pub skip_assignment: bool,
     pub member_id: Arc<str>,
-    /// Everyone, for the leader; nobody, for the others.
+    /// All members in the leader's reply; empty in other replies.
     pub members: Vec<JoinedMember>,
 }
 
 impl JoinReply {
-    pub(crate) fn refused(member_id: Arc<str>, error: GroupError) -> Self {
+    pub(crate) fn rejected(member_id: Arc<str>, error: GroupError) -> Self {
         Self {
             error: Some(error),
             generation: -1,
@@ -245,7 +247,7 @@ pub struct SyncReply {
 }
 
 impl SyncReply {
-    pub(crate) fn refused(error: GroupError) -> Self {
+    pub(crate) fn rejected(error: GroupError) -> Self {
         Self {
             error: Some(error),
             protocol_type: None,
@@ -278,7 +280,7 @@ pub struct PartitionOutcome {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FetchedTopic {
     pub topic: TopicName,
-    /// As in the request; nil when everything was asked for.
+    /// As in the request; nil if all topics were requested.
     pub topic_id: Uuid,
     pub partitions: Vec<FetchedOffset>,
 }
@@ -307,9 +309,9 @@ pub struct ListedGroup {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedGroup {
     pub group_id: Arc<str>,
-    /// `None`: there is no such group (Kafka says `Dead`, and from v6 on GROUP_ID_NOT_FOUND).
+    /// `None` if the group does not exist (Kafka returns `Dead`, and GROUP_ID_NOT_FOUND since v6).
     pub state: Option<GroupState>,
-    /// There is one, of another protocol.
+    /// The group exists but uses another protocol.
     pub is_other_kind: bool,
     pub protocol_type: Arc<str>,
     /// The protocol's name, in a stable group; empty otherwise.

@@ -1,6 +1,6 @@
-//! The requests a group coordinator decides on, free of wire versions.
+//! The group coordinator's requests, independent of wire versions.
 //!
-//! Owns: one struct per request; what a version changes is a named choice in it. Never: decodes.
+//! Each request has one struct, in which version differences are named options. This module does no decoding.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use bytes::Bytes;
 use ottla_protocol::model::{TopicName, Uuid};
 
 use super::consumer::Partitions;
-use super::share::{ShareBeginning, SharePartitions};
+use super::share::{ShareStartOffsets, ShareStateInit};
 use super::streams::StreamsHeartbeat;
 use crate::metadata::MetadataImage;
 use crate::shard::{Producer, ReplyToken};
 
-/// Something that happens, and the cluster as it is then.
+/// An input, with the metadata image at that time.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Event {
     pub image: Arc<MetadataImage>,
@@ -22,13 +22,13 @@ pub struct Event {
 }
 
 impl From<Input> for Event {
-    /// In a cluster that knows of nothing.
+    /// Uses an empty metadata image.
     fn from(input: Input) -> Self {
         Self { image: Arc::default(), input }
     }
 }
 
-/// One thing that happens to a shard. Requests carry the token of the reply they expect.
+/// An input to a shard. Requests carry the token for their reply.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Input {
     Join(ReplyToken, JoinRequest),
@@ -36,11 +36,11 @@ pub enum Input {
     Heartbeat(ReplyToken, HeartbeatRequest),
     Leave(ReplyToken, LeaveRequest),
     CommitOffsets(ReplyToken, OffsetCommitRequest),
-    /// As [`Self::CommitOffsets`], answered alike; the offsets count once the producer's transaction is
-    /// committed. The records of this step belong to that transaction.
+    /// Like [`Self::CommitOffsets`], with the same reply, but the offsets take effect when the producer's
+    /// transaction commits. The step's records belong to that transaction.
     CommitInTransaction(ReplyToken, Producer, OffsetCommitRequest),
-    /// Offsets from the backup of a cluster that was lost, whatever members the group has by now; answered as
-    /// a commit. What is committed already stays.
+    /// Restores offsets from a lost cluster's backup, regardless of the group's members. Existing offsets are
+    /// kept. The reply is that of a commit.
     RestoreOffsets(ReplyToken, OffsetCommitRequest),
     FetchOffsets(ReplyToken, FetchOffsetsRequest),
     DeleteOffsets(ReplyToken, DeleteOffsetsRequest),
@@ -52,30 +52,30 @@ pub enum Input {
     Share(ShareInput),
     StreamsHeartbeat(ReplyToken, Box<StreamsHeartbeat>),
     DescribeStreamsGroups(ReplyToken, Vec<Arc<str>>),
-    /// These topics are gone from the cluster: their offsets go too.
+    /// Deletes the offsets of these deleted topics.
     TopicsDeleted(Vec<DeletedTopic>),
 }
 
-/// What happens to share groups.
+/// The inputs for share groups.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ShareInput {
     Heartbeat(ReplyToken, ShareHeartbeat),
     Describe(ReplyToken, Vec<Arc<str>>),
-    /// Where has the group begun?
-    Begun(ReplyToken, Arc<str>),
-    /// Share coordinators keep the state of these partitions now.
-    Began(ReplyToken, Arc<str>, ShareBeginning),
-    /// Share coordinators know this later epoch of partitions in which the group was to begin.
-    Outgrow(ReplyToken, Arc<str>, ShareBeginning, i32),
-    /// The group is to go on at these offsets.
-    Move(ReplyToken, Arc<str>, SharePartitions),
-    /// The group is to forget these topics, or all.
-    Forget(ReplyToken, Arc<str>, Option<Vec<TopicName>>),
-    /// Share coordinators keep nothing of these topics any more.
-    Forgot(ReplyToken, Arc<str>, Vec<Uuid>),
+    /// Lists the group's initialized partitions.
+    ListInitialized(ReplyToken, Arc<str>),
+    /// Share coordinators have initialized these partitions.
+    Initialized(ReplyToken, Arc<str>, ShareStateInit),
+    /// An initialization was fenced: share coordinators have this later state epoch.
+    BumpStateEpoch(ReplyToken, Arc<str>, ShareStateInit, i32),
+    /// Resets the group to these offsets.
+    AlterOffsets(ReplyToken, Arc<str>, ShareStartOffsets),
+    /// Deletes the group's state for these topics, or for all.
+    DeleteOffsets(ReplyToken, Arc<str>, Option<Vec<TopicName>>),
+    /// Share coordinators have deleted the state of these topics.
+    OffsetsDeleted(ReplyToken, Arc<str>, Vec<Uuid>),
 }
 
-/// A member of a share group speaks; `None` is for what has not changed since it last did.
+/// A ShareGroupHeartbeat request. `None` means unchanged since the last heartbeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShareHeartbeat {
     pub group_id: Arc<str>,
@@ -88,7 +88,7 @@ pub struct ShareHeartbeat {
     pub client_host: Arc<str>,
 }
 
-/// A topic that is gone; another may have its name.
+/// A deleted topic. A new topic may have the same name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeletedTopic {
     pub name: TopicName,
@@ -102,12 +102,12 @@ pub struct Protocol {
     pub metadata: Bytes,
 }
 
-/// What happens to a dynamic member that joins without an id (KIP-394).
+/// The handling of a dynamic member that joins without an id (KIP-394).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemberIdRule {
-    /// v4 and later: it is given an id and must come back with it.
+    /// v4 and later: the member gets an id and must rejoin with it.
     Required,
-    /// v0-3: it is given an id and joins at once.
+    /// v0-3: the member gets an id and joins at once.
     Assigned,
 }
 
@@ -130,7 +130,7 @@ pub struct JoinRequest {
     /// As Java writes an address: `/127.0.0.1`.
     pub client_host: Arc<str>,
     pub session_timeout_ms: i32,
-    /// v0 has none: the session timeout stands here.
+    /// For v0, which has no such field, the session timeout.
     pub rebalance_timeout_ms: i32,
     pub protocol_type: Arc<str>,
     /// In the member's order of preference.
@@ -150,7 +150,7 @@ pub struct SyncRequest {
     /// Checked when given (KIP-559).
     pub protocol_type: Option<Arc<str>>,
     pub protocol_name: Option<Arc<str>>,
-    /// Empty but from the leader.
+    /// Empty unless the sender is the leader.
     pub assignments: Vec<(Arc<str>, Bytes)>,
 }
 
@@ -175,13 +175,13 @@ pub struct LeavingMember {
     pub instance_id: Option<Arc<str>>,
 }
 
-/// What a commit with a generation into a group that does not exist is told. Whoever knows the later error
-/// knows the others of the consumer protocol, too.
+/// The error for a commit with a generation to a group that does not exist. Clients that support the newer
+/// error also support the consumer protocol's other errors.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MissingGroup {
     /// OffsetCommit before v9, TxnOffsetCommit before v6.
     IllegalGeneration,
-    /// Since then (KIP-848, KIP-1319).
+    /// Later versions (KIP-848, KIP-1319).
     GroupIdNotFound,
 }
 
@@ -215,33 +215,33 @@ pub struct CommitPartition {
     pub metadata: Option<Arc<str>>,
 }
 
-/// Which topics somebody may know of.
-pub trait Sight: Send + Sync {
-    fn sees_topic(&self, name: &str) -> bool;
+/// Determines which topics a client is authorized to see.
+pub trait TopicVisibility: Send + Sync {
+    fn is_visible(&self, name: &str) -> bool;
 }
 
-/// A member of a consumer group speaks; `None` is for what has not changed since it last did.
+/// A ConsumerGroupHeartbeat request. `None` means unchanged since the last heartbeat.
 #[derive(Clone)]
 pub struct ConsumerHeartbeat {
     pub group_id: Arc<str>,
     pub member_id: Arc<str>,
-    /// 0 joins, -1 leaves, and -2 leaves a place that a static member comes back to.
+    /// 0 joins, -1 leaves, and -2 is a static member's temporary leave.
     pub member_epoch: i32,
     pub instance_id: Option<Arc<str>>,
     pub rack_id: Option<Arc<str>>,
     /// -1 if it has not changed.
     pub rebalance_timeout_ms: i32,
     pub topics: Option<Vec<Arc<str>>>,
-    pub expression: Option<Arc<str>>,
+    pub regex: Option<Arc<str>>,
     pub assignor: Option<Arc<str>>,
-    /// What the member consumes.
+    /// The partitions that the member owns.
     pub owned: Option<Partitions>,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
-    /// What somebody who joins without an id is called (v0); later versions want one.
+    /// The id for a member that joins without one (v0). Later versions require a member id.
     pub fresh_uuid: Option<Uuid>,
-    /// `None` sees everything.
-    pub sight: Option<Arc<dyn Sight>>,
+    /// `None` if all topics are visible.
+    pub visibility: Option<Arc<dyn TopicVisibility>>,
 }
 
 impl fmt::Debug for ConsumerHeartbeat {
@@ -257,11 +257,12 @@ impl fmt::Debug for ConsumerHeartbeat {
 }
 
 impl PartialEq for ConsumerHeartbeat {
-    /// The same words of the same member.
+    /// Compares the group and member ids, the epoch, the topics and the owned partitions.
     fn eq(&self, other: &Self) -> bool {
-        let words = |of: &Self| (of.member_epoch, of.topics.clone(), of.owned.clone());
+        let fields =
+            |request: &Self| (request.member_epoch, request.topics.clone(), request.owned.clone());
         (&self.group_id, &self.member_id) == (&other.group_id, &other.member_id)
-            && words(self) == words(other)
+            && fields(self) == fields(other)
     }
 }
 
@@ -275,17 +276,17 @@ pub enum Stability {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FetchOffsetsRequest {
     pub group_id: Arc<str>,
-    /// `None` asks for everything the group has committed.
+    /// `None` requests all of the group's committed offsets.
     pub topics: Option<Vec<FetchTopic>>,
     pub stability: Stability,
-    /// The member that asks, with its epoch, where it says so (v9).
+    /// The requesting member's id and epoch, if given (v9).
     pub member: Option<(Arc<str>, i32)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FetchTopic {
     pub topic: TopicName,
-    /// Nil before v10: then offsets of any topic of that name are answered.
+    /// Nil before v10, in which case offsets match by topic name alone.
     pub topic_id: Uuid,
     pub partitions: Vec<i32>,
 }

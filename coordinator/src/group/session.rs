@@ -1,11 +1,10 @@
-//! A member's life after joining: heartbeats, leaving, and being given up.
+//! Handles Heartbeat, LeaveGroup and session expiry for classic groups, like Kafka's `GroupMetadataManager`.
 //!
-//! Owns: Heartbeat, LeaveGroup and session expiry of `GroupMetadataManager`. Never: removes a
-//! group.
+//! It never removes a group.
 
 use std::sync::Arc;
 
-use super::classic::{ClassicGroup, GroupState, Turn};
+use super::classic::{ClassicGroup, GroupState, StepContext};
 use super::events;
 use super::reply::{GroupError, LeftMember};
 use super::request::{HeartbeatRequest, LeavingMember};
@@ -14,14 +13,14 @@ use super::timers::TimerKind;
 impl ClassicGroup {
     pub(crate) fn on_heartbeat(
         &self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         request: &HeartbeatRequest,
     ) -> Result<(), GroupError> {
         self.check_member(&request.member_id, request.instance_id.as_ref())?;
         if request.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        self.renew_session(turn, &request.member_id);
+        self.renew_session(ctx, &request.member_id);
         match self.state {
             GroupState::Empty => Err(GroupError::UnknownMemberId),
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
@@ -32,7 +31,7 @@ impl ClassicGroup {
     /// Removes the members of one request, then rebalances once.
     pub(crate) fn on_leave(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         leaving: &[LeavingMember],
     ) -> Vec<LeftMember> {
         let results: Vec<LeftMember> = leaving
@@ -40,15 +39,15 @@ impl ClassicGroup {
             .map(|member| LeftMember {
                 member_id: Arc::clone(&member.member_id),
                 instance_id: member.instance_id.clone(),
-                error: self.leave_one(turn, member).err(),
+                error: self.leave_one(ctx, member).err(),
             })
             .collect();
         if results.iter().any(|result| result.error.is_none()) {
             match self.state {
                 GroupState::Empty => {}
-                GroupState::PreparingRebalance => self.maybe_complete_join(turn),
+                GroupState::PreparingRebalance => self.maybe_complete_join(ctx),
                 GroupState::CompletingRebalance | GroupState::Stable => {
-                    self.prepare_rebalance(turn);
+                    self.prepare_rebalance(ctx);
                 }
             }
         }
@@ -57,7 +56,7 @@ impl ClassicGroup {
 
     fn leave_one(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         leaving: &LeavingMember,
     ) -> Result<(), GroupError> {
         let member_id = if leaving.member_id.is_empty() {
@@ -74,33 +73,33 @@ impl ClassicGroup {
         if self.members.contains_key(&member_id) {
             events::member_left(&self.id, &member_id);
         }
-        self.remove(turn, &member_id);
+        self.remove(ctx, &member_id);
         Ok(())
     }
 
-    /// A member, or an id that was handed out, has not been heard of for its session timeout.
-    pub(crate) fn on_session_deadline(&mut self, turn: &mut Turn<'_>, member_id: &Arc<str>) {
+    /// Handles the session timeout of a member or of a pending member id.
+    pub(crate) fn on_session_deadline(&mut self, ctx: &mut StepContext<'_>, member_id: &Arc<str>) {
         if self.pending_join.contains(member_id) {
-            self.remove(turn, member_id);
-            self.complete_join_if_all_are_here(turn);
-        } else if self.members.get(member_id).is_some_and(|member| !member.waits_for_us()) {
+            self.remove(ctx, member_id);
+            self.complete_join_if_all_joined(ctx);
+        } else if self.members.get(member_id).is_some_and(|member| !member.is_awaiting_reply()) {
             let timer = TimerKind::Session(Arc::clone(member_id));
             events::member_timed_out(&self.id, member_id, &timer);
-            self.remove(turn, member_id);
+            self.remove(ctx, member_id);
             match self.state {
                 GroupState::CompletingRebalance | GroupState::Stable => {
-                    self.prepare_rebalance(turn);
+                    self.prepare_rebalance(ctx);
                 }
-                GroupState::PreparingRebalance => self.complete_join_if_all_are_here(turn),
+                GroupState::PreparingRebalance => self.complete_join_if_all_joined(ctx),
                 GroupState::Empty => {}
             }
         }
     }
 
     /// Unlike a join, an expiry ends even the first rebalance before its delay is over.
-    fn complete_join_if_all_are_here(&mut self, turn: &mut Turn<'_>) {
+    fn complete_join_if_all_joined(&mut self, ctx: &mut StepContext<'_>) {
         if self.state == GroupState::PreparingRebalance && self.all_members_joined() {
-            self.complete_join(turn);
+            self.complete_join(ctx);
         }
     }
 }

@@ -1,6 +1,4 @@
-//! The broker's settings that consumer groups obey.
-//!
-//! Owns: the values, with Kafka's defaults. Never: reads them from a file. All are per broker.
+//! The group coordinator's per-broker settings, with Kafka's defaults. The broker parses the configuration.
 
 use std::time::Duration;
 
@@ -8,17 +6,16 @@ use super::consumer::{Assignor, MigrationPolicy};
 use super::streams::StreamsSettings;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 
-/// What a batch takes beside the key and value of its only record, rounded up: 61 bytes of header,
-/// and lengths.
+/// The size of a one-record batch without the key and value, rounded up: 61 bytes of header, plus lengths.
 pub const BATCH_OVERHEAD: usize = 128;
 
-/// What `group.*` and `offsets.*` say.
+/// The `group.*` and `offsets.*` settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupSettings {
     /// `group.max.size`: members a classic group may have.
     pub max_size: usize,
-    /// `group.initial.rebalance.delay.ms`: how long the first rebalance of an empty group waits for
-    /// more members, again and again as they come, up to the rebalance timeout.
+    /// `group.initial.rebalance.delay.ms`: how long an empty group's first rebalance waits for more members.
+    /// The delay repeats while members keep joining, up to the rebalance timeout.
     pub initial_rebalance_delay: Duration,
     /// `group.min.session.timeout.ms`.
     pub min_session_timeout: Duration,
@@ -40,61 +37,61 @@ pub struct GroupSettings {
     pub streams: StreamsSettings,
 }
 
-/// What `group.share.*` say, for members of share groups.
+/// The `group.share.*` settings for share group membership.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShareSettings {
     pub max_size: usize,
-    pub times: ConsumerTimes,
-    /// After this long it is asked again for a state that nobody has said to be kept.
+    pub timings: GroupTimings,
+    /// The delay before an unconfirmed state initialization is retried.
     pub initialize_retry: Duration,
 }
 
-/// What `group.consumer.*` say, for groups of the consumer protocol.
+/// The `group.consumer.*` settings, for consumer protocol groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConsumerSettings {
     pub max_size: usize,
-    /// The first is for groups whose members do not say.
+    /// The first is the default if no member has a preference.
     pub assignors: Vec<Assignor>,
     pub migration: MigrationPolicy,
-    pub times: ConsumerTimes,
+    pub timings: GroupTimings,
 }
 
-/// What single groups may have otherwise.
+/// The settings that each group can override.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ConsumerTimes {
+pub struct GroupTimings {
     pub session_timeout: Duration,
     pub heartbeat_interval: Duration,
-    /// How much time lies between two target assignments of a group, at least.
+    /// The minimum interval between two target assignments of a group.
     pub assignment_interval: Duration,
 }
 
-/// What the times of one kind of group are called. Written out, since every heartbeat asks for them.
-struct TimeKeys {
+/// The config keys of one group type. They are constants because every heartbeat looks them up.
+struct TimingKeys {
     session_timeout: &'static str,
     heartbeat_interval: &'static str,
     assignment_interval: &'static str,
-    /// The only one that may change for all groups while brokers run.
-    assignment_interval_of_all: &'static str,
+    /// The only setting that can be changed cluster-wide at runtime.
+    cluster_assignment_interval: &'static str,
 }
 
-const CONSUMER_KEYS: TimeKeys = TimeKeys {
+const CONSUMER_KEYS: TimingKeys = TimingKeys {
     session_timeout: "consumer.session.timeout.ms",
     heartbeat_interval: "consumer.heartbeat.interval.ms",
     assignment_interval: "consumer.assignment.interval.ms",
-    assignment_interval_of_all: "group.consumer.assignment.interval.ms",
+    cluster_assignment_interval: "group.consumer.assignment.interval.ms",
 };
 
-const SHARE_KEYS: TimeKeys = TimeKeys {
+const SHARE_KEYS: TimingKeys = TimingKeys {
     session_timeout: "share.session.timeout.ms",
     heartbeat_interval: "share.heartbeat.interval.ms",
     assignment_interval: "share.assignment.interval.ms",
-    assignment_interval_of_all: "group.share.assignment.interval.ms",
+    cluster_assignment_interval: "group.share.assignment.interval.ms",
 };
 
 impl ShareSettings {
-    /// The times of a group, with what is set for it alone.
-    pub(crate) fn of_group(&self, group: &str, image: &MetadataImage) -> ConsumerTimes {
-        self.times.of_group(&SHARE_KEYS, group, image)
+    /// The timings for a group, with its overrides applied.
+    pub(crate) fn for_group(&self, group: &str, image: &MetadataImage) -> GroupTimings {
+        self.timings.for_group(&SHARE_KEYS, group, image)
     }
 }
 
@@ -102,7 +99,7 @@ impl Default for ShareSettings {
     fn default() -> Self {
         Self {
             max_size: 200,
-            times: ConsumerTimes {
+            timings: GroupTimings {
                 session_timeout: Duration::from_secs(45),
                 heartbeat_interval: Duration::from_secs(5),
                 assignment_interval: Duration::from_secs(1),
@@ -113,24 +110,24 @@ impl Default for ShareSettings {
 }
 
 impl ConsumerSettings {
-    /// The times of a group, with what is set for it alone.
-    pub(crate) fn of_group(&self, group: &str, image: &MetadataImage) -> ConsumerTimes {
-        self.times.of_group(&CONSUMER_KEYS, group, image)
+    /// The timings for a group, with its overrides applied.
+    pub(crate) fn for_group(&self, group: &str, image: &MetadataImage) -> GroupTimings {
+        self.timings.for_group(&CONSUMER_KEYS, group, image)
     }
 }
 
-impl ConsumerTimes {
-    /// These, unless a group of this kind has its own.
-    fn of_group(self, keys: &TimeKeys, group: &str, image: &MetadataImage) -> Self {
-        let own = ConfigResource::new(ResourceType::Group, group);
-        let everybody = ConfigResource::cluster_default();
-        let millis = |of: &ConfigResource, key: &str| {
-            let millis = image.config(of, key).and_then(|value| value.trim().parse().ok());
+impl GroupTimings {
+    /// Applies a group's overrides to these defaults.
+    fn for_group(self, keys: &TimingKeys, group: &str, image: &MetadataImage) -> Self {
+        let resource = ConfigResource::new(ResourceType::Group, group);
+        let cluster = ConfigResource::cluster_default();
+        let millis = |scope: &ConfigResource, key: &str| {
+            let millis = image.config(scope, key).and_then(|value| value.trim().parse().ok());
             millis.map(Duration::from_millis)
         };
-        let or = |key: &str, default: Duration| millis(&own, key).unwrap_or(default);
+        let or = |key: &str, default: Duration| millis(&resource, key).unwrap_or(default);
         let assignment_interval =
-            millis(&everybody, keys.assignment_interval_of_all).unwrap_or(self.assignment_interval);
+            millis(&cluster, keys.cluster_assignment_interval).unwrap_or(self.assignment_interval);
         Self {
             session_timeout: or(keys.session_timeout, self.session_timeout),
             heartbeat_interval: or(keys.heartbeat_interval, self.heartbeat_interval),
@@ -145,7 +142,7 @@ impl Default for ConsumerSettings {
             max_size: i32::MAX as usize,
             assignors: vec![Assignor::Uniform, Assignor::Range],
             migration: MigrationPolicy::default(),
-            times: ConsumerTimes {
+            timings: GroupTimings {
                 session_timeout: Duration::from_secs(45),
                 heartbeat_interval: Duration::from_secs(5),
                 assignment_interval: Duration::from_secs(1),

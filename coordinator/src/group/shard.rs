@@ -1,22 +1,24 @@
-//! The groups of one partition of `__consumer_offsets`.
+//! The group coordinator's shard: the groups of one partition of `__consumer_offsets`.
 //!
-//! Owns: the table of groups, their offsets and deadlines, and the way in (`step`, `replay`). Never:
-//! appends or sends. Invariant: what `replay` makes of the records is what `step` made when it
-//! wrote them, but for what is merely waited for.
+//! Holds the groups, their offsets and their timers, and provides the entry points `step` and `replay`. It
+//! never appends or sends.
+//!
+//! Invariant: apart from waiting requests and timers, `replay` rebuilds the state that `step` had when it
+//! wrote the records.
 
 use std::sync::Arc;
 
 use ottla_protocol::model::{MonoTime, Now, Uuid};
 
-use super::classic::{ClassicGroup, GroupState, Turn};
-use super::cleanup::{Owner, expire_offsets};
-use super::consumer::{Change, ConsumerGroup, ConsumerGroupState};
-use super::effects::{Effects, Order};
+use super::classic::{ClassicGroup, GroupState, StepContext};
+use super::consumer::{ConsumerChange, ConsumerGroup, ConsumerGroupState};
+use super::effects::{Action, Effects};
 use super::events;
+use super::expiry::{GroupRetention, expire_offsets};
 use super::kind::{Group, GroupKind, Groups};
 use super::offsets::{CommittedOffset, Offsets};
-use super::queries::described_nothing;
-use super::rebalances::Rebalances;
+use super::queries::describe_missing;
+use super::rebalance_counters::RebalanceCounters;
 use super::record::{GroupValue, OffsetValue, RecordError, RecordKey, group_record};
 use super::reply::{
     DeletedGroup, DescribedGroup, FetchedTopic, GroupError, JoinReply, LeftMember, Reply, SyncReply,
@@ -34,25 +36,25 @@ use crate::shard::{
     Producer, ReplayRecord, ReplyToken, Shard, TransactionMarker, TransactionResult,
 };
 
-/// See [`crate::shard`] for what it may rely on.
+/// The groups of one partition. See [`crate::shard`] for the runtime's guarantees.
 #[derive(Clone, Debug)]
 pub struct GroupShard {
     settings: GroupSettings,
     groups: Groups,
-    /// The cluster as the last event found it.
+    /// The metadata image of the last event.
     image: Arc<MetadataImage>,
     offsets: Offsets,
     timers: Timers,
     /// `None` while records are replayed.
     next_cleanup: Option<MonoTime>,
-    rebalances: Arc<Rebalances>,
+    rebalances: Arc<RebalanceCounters>,
 }
 
 impl Shard for GroupShard {
     type Input = Event;
     type Reply = Reply;
-    type Order = Order;
-    type Damage = RecordError;
+    type Action = Action;
+    type DecodeError = RecordError;
 
     fn replay(&mut self, record: ReplayRecord<'_>) -> Result<(), RecordError> {
         match (RecordKey::decode(record.key)?, record.value) {
@@ -75,10 +77,10 @@ impl Shard for GroupShard {
             }
             (RecordKey::Group { group }, None) => {
                 self.groups.remove_kind::<ClassicGroup>(&group);
-                self.keep_offsets(&group);
+                self.ensure_group_for_offsets(&group);
             }
             (RecordKey::Consumer { group, key }, value) => {
-                self.replay_change(&group, Change::decode(key, value)?);
+                self.replay_consumer_change(&group, ConsumerChange::decode(key, value)?);
             }
             (RecordKey::Share { group, key }, value) => {
                 self.replay_share_change(&group, ShareChange::decode(key, value)?);
@@ -106,8 +108,8 @@ impl Shard for GroupShard {
         self.next_cleanup = Some(now.mono.plus(self.settings.retention_check_interval));
         let Self { settings, image, groups, timers, rebalances, .. } = self;
         let effects_of = &mut effects;
-        let mut turn = Turn { now, settings, image, timers, effects: effects_of, rebalances };
-        groups.iter_mut().for_each(|(_, group)| group.resume(&mut turn));
+        let mut ctx = StepContext { now, settings, image, timers, effects: effects_of, rebalances };
+        groups.iter_mut().for_each(|(_, group)| group.resume(&mut ctx));
         effects
     }
 
@@ -131,7 +133,7 @@ impl Shard for GroupShard {
         let Event { image, input } = event;
         self.image = image;
         let mut effects = Effects::default();
-        self.fire(now, &mut effects);
+        self.fire_timers(now, &mut effects);
         match input {
             Input::Join(token, request) => self.on_join(now, token, &request, &mut effects),
             Input::Sync(token, request) => self.on_sync(now, token, &request, &mut effects),
@@ -164,7 +166,7 @@ impl Shard for GroupShard {
             }
             Input::ListGroups(token, request) => {
                 let all = self.groups.iter().map(|(_, group)| group.listed());
-                let listed = all.filter(|group| request.admits(group)).collect();
+                let listed = all.filter(|group| request.matches(group)).collect();
                 effects.reply(token, Reply::ListGroups(listed));
             }
             Input::DescribeGroups(token, ids) => {
@@ -200,12 +202,12 @@ impl Shard for GroupShard {
 
     fn tick(&mut self, now: Now) -> Effects {
         let mut effects = Effects::default();
-        self.fire(now, &mut effects);
+        self.fire_timers(now, &mut effects);
         effects
     }
 
-    // Offsets of old would have a consumer read again what it has done with.
-    fn shows_state(event: &Event) -> bool {
+    // Stale offsets would make a consumer reprocess records.
+    fn needs_leader_check(event: &Event) -> bool {
         matches!(event.input, Input::FetchOffsets(..))
     }
 }
@@ -225,24 +227,24 @@ impl GroupShard {
         }
     }
 
-    /// Counts rebalances there.
+    /// Sets the counters for rebalances.
     #[must_use]
-    pub fn counting(self, rebalances: Arc<Rebalances>) -> Self {
+    pub fn with_counters(self, rebalances: Arc<RebalanceCounters>) -> Self {
         Self { rebalances, ..self }
     }
 
-    /// With the cluster as it is now: sessions begin before an event brings it.
+    /// Sets the initial metadata image, needed because sessions start before the first event.
     #[must_use]
-    pub fn in_cluster(self, image: Arc<MetadataImage>) -> Self {
+    pub fn with_image(self, image: Arc<MetadataImage>) -> Self {
         Self { image, ..self }
     }
 
     fn describe_classic(&self, id: Arc<str>) -> DescribedGroup {
         match self.groups.get::<ClassicGroup>(&id) {
-            Some(group) => group.described(),
+            Some(group) => group.describe(),
             None => {
                 let is_other_kind = self.groups.contains(&id);
-                described_nothing(id, is_other_kind)
+                describe_missing(id, is_other_kind)
             }
         }
     }
@@ -286,10 +288,10 @@ impl GroupShard {
         })
     }
 
-    /// Says which invariant does not hold. For tests and debug builds: it walks everything.
+    /// Checks the invariants. Scans all state, so use it only in tests and debug builds.
     ///
     /// # Errors
-    /// A sentence that names the group.
+    /// A description of the violation, with the group id.
     pub fn validate(&self) -> Result<(), String> {
         for (_, group) in self.groups.iter() {
             group.validate(&self.timers)?;
@@ -308,8 +310,8 @@ impl GroupShard {
         effects: &mut Effects,
     ) {
         if let Err(error) = request.check(&self.settings) {
-            let refused = JoinReply::refused(Arc::clone(&request.member_id), error);
-            effects.reply(token, Reply::Join(refused));
+            let rejected = JoinReply::rejected(Arc::clone(&request.member_id), error);
+            effects.reply(token, Reply::Join(rejected));
             return;
         }
         if self.classic_join(now, token, request, effects).is_some() {
@@ -317,29 +319,31 @@ impl GroupShard {
         }
         if !self.groups.contains(&request.group_id) {
             if !request.member_id.is_empty() {
-                let refused =
-                    JoinReply::refused(Arc::clone(&request.member_id), GroupError::UnknownMemberId);
-                effects.reply(token, Reply::Join(refused));
+                let rejected = JoinReply::rejected(
+                    Arc::clone(&request.member_id),
+                    GroupError::UnknownMemberId,
+                );
+                effects.reply(token, Reply::Join(rejected));
                 return;
             }
             let group = ClassicGroup::new(Arc::clone(&request.group_id), Some(now.wall));
-            // Written at once, so that the group is there after a restart, empty (KAFKA-2720).
+            // Written at once, so that the empty group still exists after a restart (KAFKA-2720).
             effects.records.push(group_record(&group.id, &group.to_value()));
             self.groups.insert(&request.group_id, group);
         }
-        match self.turn::<ClassicGroup>(now, &request.group_id, effects) {
-            Some((group, mut turn)) => group.on_join(&mut turn, token, request),
+        match self.group_ctx::<ClassicGroup>(now, &request.group_id, effects) {
+            Some((group, mut ctx)) => group.on_join(&mut ctx, token, request),
             None => {
-                // Whoever has an id was a member of another group.
+                // A client with a member id belonged to an earlier group of this name.
                 let group = self.groups.any(&request.group_id);
-                let refused = match group.is_some_and(|group| group.member_count() == 0) {
+                let rejected = match group.is_some_and(|group| group.member_count() == 0) {
                     true => {
                         let member_id = Arc::clone(&request.member_id);
-                        JoinReply::refused(member_id, GroupError::UnknownMemberId)
+                        JoinReply::rejected(member_id, GroupError::UnknownMemberId)
                     }
-                    false => JoinReply::refused("".into(), GroupError::InconsistentGroupProtocol),
+                    false => JoinReply::rejected("".into(), GroupError::InconsistentGroupProtocol),
                 };
-                effects.reply(token, Reply::Join(refused));
+                effects.reply(token, Reply::Join(rejected));
             }
         }
     }
@@ -355,11 +359,11 @@ impl GroupShard {
             effects.reply(token, Reply::Sync(reply));
             return;
         }
-        match self.turn::<ClassicGroup>(now, &request.group_id, effects) {
-            Some((group, mut turn)) => group.on_sync(&mut turn, token, request),
+        match self.group_ctx::<ClassicGroup>(now, &request.group_id, effects) {
+            Some((group, mut ctx)) => group.on_sync(&mut ctx, token, request),
             None => {
-                let refused = SyncReply::refused(GroupError::UnknownMemberId);
-                effects.reply(token, Reply::Sync(refused));
+                let rejected = SyncReply::rejected(GroupError::UnknownMemberId);
+                effects.reply(token, Reply::Sync(rejected));
             }
         }
     }
@@ -373,10 +377,10 @@ impl GroupShard {
         if let Some(result) = self.classic_heartbeat(now, request, effects) {
             return result;
         }
-        let (group, mut turn) = self
-            .turn::<ClassicGroup>(now, &request.group_id, effects)
+        let (group, mut ctx) = self
+            .group_ctx::<ClassicGroup>(now, &request.group_id, effects)
             .ok_or(GroupError::UnknownMemberId)?;
-        group.on_heartbeat(&mut turn, request)
+        group.on_heartbeat(&mut ctx, request)
     }
 
     fn on_leave(
@@ -385,12 +389,13 @@ impl GroupShard {
         request: &LeaveRequest,
         effects: &mut Effects,
     ) -> Vec<LeftMember> {
-        if let Some(answers) = self.classic_leave(now, request, effects) {
-            return answers;
+        if let Some(results) = self.classic_leave(now, request, effects) {
+            return results;
         }
-        if let Some((group, mut turn)) = self.turn::<ClassicGroup>(now, &request.group_id, effects)
+        if let Some((group, mut ctx)) =
+            self.group_ctx::<ClassicGroup>(now, &request.group_id, effects)
         {
-            return group.on_leave(&mut turn, &request.members);
+            return group.on_leave(&mut ctx, &request.members);
         }
         let unknown = |member: &super::request::LeavingMember| LeftMember {
             member_id: Arc::clone(&member.member_id),
@@ -406,13 +411,13 @@ impl GroupShard {
         request: &OffsetCommitRequest,
         effects: &mut Effects,
     ) -> Result<Vec<super::reply::TopicOutcome>, GroupError> {
-        match self.any_turn(now, &request.group_id, effects) {
-            Some((group, mut turn)) => group.on_commit(&mut turn, request)?,
+        match self.any_group_ctx(now, &request.group_id, effects) {
+            Some((group, mut ctx)) => group.on_commit(&mut ctx, request)?,
             None => request.check_without_group()?,
         }
         let max = self.settings.offset_metadata_max;
         let outcomes = self.offsets.commit(now, max, None, request, &mut effects.records);
-        if self.offsets.of_group(&request.group_id).is_some() {
+        if self.offsets.for_group(&request.group_id).is_some() {
             self.ensure_group(&request.group_id);
         }
         Ok(outcomes)
@@ -428,11 +433,11 @@ impl GroupShard {
         let id = Arc::clone(&request.group_id);
         for topic in &mut request.topics {
             let name = &topic.topic;
-            topic.partitions.retain(|of| self.offsets.get(&id, name, of.partition).is_none());
+            topic.partitions.retain(|entry| self.offsets.get(&id, name, entry.partition).is_none());
         }
         let max = self.settings.offset_metadata_max;
         let outcomes = self.offsets.commit(now, max, None, &request, &mut effects.records);
-        self.keep_offsets(&id);
+        self.ensure_group_for_offsets(&id);
         effects.reply(token, Reply::CommitOffsets(Ok(outcomes)));
     }
 
@@ -480,7 +485,7 @@ impl GroupShard {
         let checked = group.and_then(|group| group.check_delete());
         if checked.is_ok() {
             for (topic, partition) in self.offsets.partitions(&group_id) {
-                self.offsets.bury(&group_id, &topic, partition, &mut effects.records);
+                self.offsets.delete_offset(&group_id, &topic, partition, &mut effects.records);
             }
             self.drop_group(now, &group_id, effects);
             events::deleted(&group_id);
@@ -491,20 +496,25 @@ impl GroupShard {
     fn on_topics_deleted(&mut self, now: Now, topics: &[DeletedTopic], effects: &mut Effects) {
         let ids: Vec<Uuid> = topics.iter().map(|topic| topic.id).collect();
         let Self { settings, image, timers, groups, rebalances, .. } = self;
-        let mut turn = Turn { now, settings, image, timers, effects, rebalances };
-        for group in groups.iter_mut().filter_map(|(_, group)| ShareGroup::of_mut(group)) {
-            group.topics_deleted(&mut turn, &ids);
+        let mut ctx = StepContext { now, settings, image, timers, effects, rebalances };
+        for group in groups.iter_mut().filter_map(|(_, group)| ShareGroup::downcast_mut(group)) {
+            group.topics_deleted(&mut ctx, &ids);
         }
         for topic in topics {
             for group in self.offsets.groups_with(&topic.name) {
                 for partition in self.offsets.partitions_of(&group, topic) {
-                    self.offsets.bury(&group, &topic.name, partition, &mut effects.records);
+                    self.offsets.delete_offset(
+                        &group,
+                        &topic.name,
+                        partition,
+                        &mut effects.records,
+                    );
                 }
             }
         }
     }
 
-    fn fire(&mut self, now: Now, effects: &mut Effects) {
+    fn fire_timers(&mut self, now: Now, effects: &mut Effects) {
         while let Some(TimerKey { group: id, kind }) = self.timers.pop_due(now.mono) {
             match self.groups.any(&id) {
                 Some(Group::Classic(_)) => self.on_classic_deadline(now, &id, &kind, effects),
@@ -516,7 +526,7 @@ impl GroupShard {
         }
         if self.next_cleanup.is_some_and(|at| at <= now.mono) {
             self.next_cleanup = Some(now.mono.plus(self.settings.retention_check_interval));
-            self.cleanup(now, effects);
+            self.expire(now, effects);
         }
     }
 
@@ -527,76 +537,82 @@ impl GroupShard {
         kind: &TimerKind,
         effects: &mut Effects,
     ) {
-        let Some((group, mut turn)) = self.turn::<ClassicGroup>(now, id, effects) else { return };
+        let Some((group, mut ctx)) = self.group_ctx::<ClassicGroup>(now, id, effects) else {
+            return;
+        };
         match kind {
-            TimerKind::Join => group.on_join_deadline(&mut turn),
-            TimerKind::Sync => group.on_sync_deadline(&mut turn),
-            TimerKind::Session(member) => group.on_session_deadline(&mut turn, member),
-            // Of the consumer group that this one was.
-            TimerKind::Revocation(..) | TimerKind::JoinAgain(_) | TimerKind::SyncAgain(_) => {}
+            TimerKind::Join => group.on_join_deadline(&mut ctx),
+            TimerKind::Sync => group.on_sync_deadline(&mut ctx),
+            TimerKind::Session(member) => group.on_session_deadline(&mut ctx, member),
+            // Left over from the consumer group before a downgrade.
+            TimerKind::Revocation(..) | TimerKind::ClassicJoin(_) | TimerKind::ClassicSync(_) => {}
         }
     }
 
-    fn cleanup(&mut self, now: Now, effects: &mut Effects) {
+    fn expire(&mut self, now: Now, effects: &mut Effects) {
         let retention = self.settings.offsets_retention;
-        let mut spent = Vec::new();
+        let mut expired = Vec::new();
         for (id, group) in self.groups.iter() {
-            let owner =
-                Owner { id, since: group.retention_since(), subscribed: group.subscribed() };
+            let owner = GroupRetention {
+                id,
+                since: group.retention_since(),
+                subscribed: group.subscribed(),
+            };
             let (offsets, records) = (&mut self.offsets, &mut effects.records);
             let none_left = expire_offsets(&owner, offsets, now.wall, retention, records);
-            if none_left && group.is_spent() {
-                spent.push(Arc::clone(id));
+            if none_left && group.can_expire() {
+                expired.push(Arc::clone(id));
             }
         }
-        for group_id in spent {
+        for group_id in expired {
             self.drop_group(now, &group_id, effects);
         }
     }
 
     /// Removes an empty group without offsets, with its records.
     fn drop_group(&mut self, now: Now, group_id: &Arc<str>, effects: &mut Effects) {
-        if let Some((group, mut turn)) = self.any_turn(now, group_id, effects) {
-            group.bury(&mut turn);
+        if let Some((group, mut ctx)) = self.any_group_ctx(now, group_id, effects) {
+            group.write_tombstones(&mut ctx);
         }
         self.groups.remove(group_id);
     }
 
-    /// A consumer that commits without being a member gets a group that only holds offsets. Records of a
-    /// group of any kind that are read later put it in this one's place.
+    /// Creates a group that only holds offsets, for a consumer that commits without membership. Group records
+    /// of any type that are replayed later replace it.
     fn ensure_group(&mut self, group_id: &Arc<str>) {
         if !self.groups.contains(group_id) {
             self.groups.insert(group_id, ClassicGroup::new(Arc::clone(group_id), None));
         }
     }
 
-    /// The group is gone, or is about to be of another kind: offsets that are left still belong to somebody.
-    fn keep_offsets(&mut self, id: &Arc<str>) {
-        if self.offsets.of_group(id).is_some() {
+    /// Ensures that remaining offsets still have a group, after their group was removed or while it changes
+    /// type.
+    fn ensure_group_for_offsets(&mut self, id: &Arc<str>) {
+        if self.offsets.for_group(id).is_some() {
             self.ensure_group(id);
         }
     }
 
-    /// A group, if it is of this kind, and what it decides with.
-    fn turn<'a, G: GroupKind>(
+    /// The group, if it is of this type, and the context for its step.
+    fn group_ctx<'a, G: GroupKind>(
         &'a mut self,
         now: Now,
         group_id: &str,
         effects: &'a mut Effects,
-    ) -> Option<(&'a mut G, Turn<'a>)> {
-        let (group, turn) = self.any_turn(now, group_id, effects)?;
-        Some((G::of_mut(group)?, turn))
+    ) -> Option<(&'a mut G, StepContext<'a>)> {
+        let (group, ctx) = self.any_group_ctx(now, group_id, effects)?;
+        Some((G::downcast_mut(group)?, ctx))
     }
 
-    fn any_turn<'a>(
+    fn any_group_ctx<'a>(
         &'a mut self,
         now: Now,
         group_id: &str,
         effects: &'a mut Effects,
-    ) -> Option<(&'a mut Group, Turn<'a>)> {
+    ) -> Option<(&'a mut Group, StepContext<'a>)> {
         let Self { settings, image, timers, groups, rebalances, .. } = self;
-        let turn = Turn { now, settings, image, timers, effects, rebalances };
-        Some((groups.any_mut(group_id)?, turn))
+        let ctx = StepContext { now, settings, image, timers, effects, rebalances };
+        Some((groups.any_mut(group_id)?, ctx))
     }
 }
 

@@ -1,13 +1,14 @@
-//! Share groups (KIP-932): members that read the same partitions side by side, as a work queue.
+//! The state of a share group (KIP-932), whose members read the same partitions concurrently.
 //!
-//! Owns: [`ShareGroup`]: who is a member and which partitions it reads, and in which partitions the group has
-//! begun. Never: knows who has which record; leaders of partitions do (`ottla-share`). Behaviour: Kafka's
-//! `GroupMetadataManager` and `ShareGroup`.
-//! Invariants: the group changes by [`ShareChange`]s alone; nobody reads a partition whose state is not kept
-//! yet.
+//! [`ShareGroup`] tracks the members, their assignments and the initialized partitions. Partition leaders
+//! track which member holds a record (`ottla-share`). Follows Kafka's `GroupMetadataManager` and
+//! `ShareGroup`.
+//!
+//! Invariants: the group changes only through [`ShareChange`]s. A partition is assigned only after its state
+//! is initialized.
 //!
 //! ```text
-//!   new topic ──> initializing ──(the share coordinator keeps its state)──> initialized ──> assigned
+//!   new topic ──> initializing ──(the share coordinator stores its state)──> initialized ──> assigned
 //! ```
 
 mod assignment;
@@ -21,13 +22,13 @@ use std::sync::Arc;
 
 use ottla_protocol::model::{MonoTime, Offset, Timestamp};
 
-pub use offsets::{ShareBeginning, SharePartitions};
+pub use offsets::{ShareStartOffsets, ShareStateInit};
 pub use record::{
-    ShareAssignment, ShareChange, ShareKey, ShareMemberMetadata, StartTopics, StatePartitions,
-    StateTopics,
+    InitializedTopics, InitializingTopics, ShareAssignment, ShareChange, ShareKey,
+    ShareMemberMetadata, StatePartitions,
 };
 
-use super::classic::Turn;
+use super::classic::StepContext;
 use super::consumer::{Partitions, TargetEpoch, TopicIdPartition};
 use super::events;
 use super::timers::TimerKind;
@@ -49,15 +50,15 @@ pub(crate) struct ShareGroup {
     targets: BTreeMap<Arc<str>, Partitions>,
     pub(crate) members: BTreeMap<Arc<str>, ShareMember>,
     states: StatePartitions,
-    /// Where the metadata log stood when topics were looked at; `None` if they have to be.
-    seen: Option<Offset>,
-    /// When the states of partitions were last asked for, and not heard of since.
+    /// The metadata log offset at the last topic check; `None` if a check is needed.
+    topics_seen: Option<Offset>,
+    /// The time of the last request to the share coordinators, while it is unconfirmed.
     initializing_since: Option<MonoTime>,
     /// A heartbeat skipped the search for new partitions because of `initializing_since`.
     is_search_deferred: bool,
-    /// The epoch of the last [`ShareBeginning`]; 0 if there was none since the group was read from the log.
-    newest_beginning: i32,
-    /// When the last epoch began, if that was since the group was read from the log.
+    /// The epoch of the last [`ShareStateInit`]; 0 if there was none since the group was loaded.
+    latest_init_epoch: i32,
+    /// The time of the last epoch bump, if there was one since the group was loaded.
     changed_at: Option<MonoTime>,
 }
 
@@ -67,22 +68,22 @@ impl ShareGroup {
             id,
             epoch: FIRST_EPOCH,
             metadata_hash: 0,
-            target: TargetEpoch { epoch: 0, made_at: Timestamp(0) },
+            target: TargetEpoch { epoch: 0, computed_at: Timestamp(0) },
             targets: BTreeMap::new(),
             members: BTreeMap::new(),
             states: StatePartitions::default(),
-            seen: None,
+            topics_seen: None,
             initializing_since: None,
             is_search_deferred: false,
-            newest_beginning: 0,
+            latest_init_epoch: 0,
             changed_at: None,
         }
     }
 
-    /// Changes the group, and has it written.
-    fn change(&mut self, turn: &mut Turn<'_>, change: ShareChange) {
+    /// Applies a change and emits its record.
+    fn write_change(&mut self, ctx: &mut StepContext<'_>, change: ShareChange) {
         self.log_change(&change);
-        turn.effects.records.push(change.record(&self.id));
+        ctx.effects.records.push(change.record(&self.id));
         self.apply(change);
     }
 
@@ -98,14 +99,14 @@ impl ShareGroup {
         }
     }
 
-    /// Takes over what a record says, of this step or read from the log.
+    /// Applies a change from the current step or from a replay.
     pub(crate) fn apply(&mut self, change: ShareChange) {
         match change {
             ShareChange::Group(Some((epoch, metadata_hash))) => {
                 self.epoch = epoch;
                 self.metadata_hash = metadata_hash;
             }
-            ShareChange::TargetEpoch(Some(of)) => self.target = of,
+            ShareChange::TargetEpoch(Some(target)) => self.target = target,
             ShareChange::Member(id, Some(metadata)) => {
                 self.members.entry(id).or_default().metadata = metadata;
             }
@@ -124,61 +125,65 @@ impl ShareGroup {
             }
             ShareChange::States(states) => {
                 self.states = states.unwrap_or_default();
-                self.seen = None;
+                self.topics_seen = None;
             }
-            // The group's own removal is the shard's, which has the table of groups.
+            // The shard removes the group itself, because it owns the group table.
             ShareChange::Group(None) | ShareChange::TargetEpoch(None) => {}
         }
     }
 
     /// Every topic that a member subscribes to.
     pub(crate) fn subscribed(&self) -> BTreeSet<&str> {
-        self.members.values().flat_map(|of| &of.metadata.topics).map(|topic| &**topic).collect()
+        self.members
+            .values()
+            .flat_map(|member| &member.metadata.topics)
+            .map(|topic| &**topic)
+            .collect()
     }
 
-    /// Takes members out; the others read what they had.
-    pub(crate) fn dismiss(&mut self, turn: &mut Turn<'_>, id: &Arc<str>) {
-        turn.timers.cancel(&self.id, TimerKind::Session(Arc::clone(id)));
-        self.change(turn, ShareChange::Current(Arc::clone(id), None));
-        self.change(turn, ShareChange::Target(Arc::clone(id), None));
-        self.change(turn, ShareChange::Member(Arc::clone(id), None));
-        self.begin_epoch(turn);
+    /// Removes a member and bumps the group epoch, so that its partitions are reassigned.
+    pub(crate) fn fence_member(&mut self, ctx: &mut StepContext<'_>, id: &Arc<str>) {
+        ctx.timers.cancel(&self.id, TimerKind::Session(Arc::clone(id)));
+        self.write_change(ctx, ShareChange::Current(Arc::clone(id), None));
+        self.write_change(ctx, ShareChange::Target(Arc::clone(id), None));
+        self.write_change(ctx, ShareChange::Member(Arc::clone(id), None));
+        self.bump_epoch(ctx);
         if self.members.is_empty() {
-            let nothing = TargetEpoch { epoch: self.epoch, made_at: Timestamp(0) };
-            self.change(turn, ShareChange::TargetEpoch(Some(nothing)));
+            let target = TargetEpoch { epoch: self.epoch, computed_at: Timestamp(0) };
+            self.write_change(ctx, ShareChange::TargetEpoch(Some(target)));
         }
     }
 
-    /// Whether a deadline that has come ends somebody's membership.
-    pub(crate) fn expires(&self, kind: &TimerKind) -> Option<Arc<str>> {
+    /// The member that an expired timer removes from the group, if any.
+    pub(crate) fn expired_member(&self, kind: &TimerKind) -> Option<Arc<str>> {
         let TimerKind::Session(id) = kind else { return None };
         self.members.contains_key(id).then(|| Arc::clone(id))
     }
 
-    /// Begins the sessions of a group that was read from the log.
-    pub(crate) fn resume(&self, turn: &mut Turn<'_>) {
-        let times = turn.settings.share.of_group(&self.id, turn.image);
-        let deadline = turn.now.mono.plus(times.session_timeout);
+    /// Starts the members' timers after the group is loaded.
+    pub(crate) fn resume(&self, ctx: &mut StepContext<'_>) {
+        let timings = ctx.settings.share.for_group(&self.id, ctx.image);
+        let deadline = ctx.now.mono.plus(timings.session_timeout);
         for id in self.members.keys() {
-            turn.timers.schedule(&self.id, TimerKind::Session(Arc::clone(id)), deadline);
+            ctx.timers.schedule(&self.id, TimerKind::Session(Arc::clone(id)), deadline);
         }
     }
 
-    /// Takes everything about the group out of the log.
-    pub(crate) fn bury(&mut self, turn: &mut Turn<'_>) {
-        turn.timers.cancel_group(&self.id);
+    /// Writes tombstones for all of the group's records.
+    pub(crate) fn write_tombstones(&mut self, ctx: &mut StepContext<'_>) {
+        ctx.timers.cancel_group(&self.id);
         let members: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in members {
-            self.change(turn, ShareChange::Current(Arc::clone(&id), None));
-            self.change(turn, ShareChange::Target(Arc::clone(&id), None));
-            self.change(turn, ShareChange::Member(id, None));
+            self.write_change(ctx, ShareChange::Current(Arc::clone(&id), None));
+            self.write_change(ctx, ShareChange::Target(Arc::clone(&id), None));
+            self.write_change(ctx, ShareChange::Member(id, None));
         }
-        self.change(turn, ShareChange::States(None));
-        self.change(turn, ShareChange::TargetEpoch(None));
-        self.change(turn, ShareChange::Group(None));
+        self.write_change(ctx, ShareChange::States(None));
+        self.write_change(ctx, ShareChange::TargetEpoch(None));
+        self.write_change(ctx, ShareChange::Group(None));
     }
 
-    /// Says which invariant does not hold.
+    /// Checks the invariants, and describes the first violation.
     pub(crate) fn validate(&self) -> Result<(), String> {
         let fail = |what: String| Err(format!("group {}: {what}", self.id));
         if let Some(id) = self.targets.keys().find(|id| !self.members.contains_key(*id)) {
@@ -187,13 +192,13 @@ impl ShareGroup {
         if self.target.epoch > self.epoch {
             return fail("the target is ahead of the group".to_owned());
         }
-        let is_kept = |of: &TopicIdPartition| {
-            let partitions = self.states.initialized.get(&of.topic);
-            partitions.is_some_and(|(_, partitions)| partitions.contains(&of.partition))
+        let is_initialized = |partition: &TopicIdPartition| {
+            let partitions = self.states.initialized.get(&partition.topic);
+            partitions.is_some_and(|(_, partitions)| partitions.contains(&partition.partition))
         };
-        match self.targets.values().flatten().find(|of| !is_kept(of)) {
-            Some(of) if self.target.epoch == self.epoch && self.seen.is_some() => {
-                fail(format!("{of:?} is assigned, and its state is not kept"))
+        match self.targets.values().flatten().find(|partition| !is_initialized(partition)) {
+            Some(partition) if self.target.epoch == self.epoch && self.topics_seen.is_some() => {
+                fail(format!("{partition:?} is assigned, and its state is not kept"))
             }
             _ => Ok(()),
         }

@@ -1,21 +1,21 @@
-//! Streams groups (KIP-1071): the threads of a Kafka Streams application, which are told by the coordinator
-//! which tasks to run.
+//! The state of a streams group (KIP-1071), in which the coordinator assigns tasks to the threads of a Kafka
+//! Streams application.
 //!
-//! Owns: [`StreamsGroup`], its records and what is true of it at any time. Never: decides what a request
-//! does; that is in the modules below. Behaviour: Kafka's `GroupMetadataManager` and `StreamsGroup`.
-//! Invariants: the group changes by [`StreamsChange`]s alone, so that its records say all of it; no active
+//! Defines [`StreamsGroup`], its records and its invariants. The submodules handle requests. Follows Kafka's
+//! `GroupMetadataManager` and `StreamsGroup`.
+//!
+//! Invariants: the group changes only through [`StreamsChange`]s, so its records describe it fully. No active
 //! task has two owners.
 //!
 //! ```text
-//!   topology, members, topics change ──> epoch + 1 ──> a target assignment ──> each member goes there by
-//!                                                      (not at once)           itself, as in a consumer
-//! group
+//!   topology, members ──> epoch + 1 ──> new target assignment ──> each member reconciles on its own,
+//!   or topics change                    (possibly delayed)        as in a consumer group
 //! ```
 
 mod assignor;
 mod endpoints;
 mod heartbeat;
-mod leaving;
+mod leave;
 mod member;
 mod queries;
 mod reconcile;
@@ -33,7 +33,7 @@ use ottla_protocol::model::{MonoTime, Offset, Timestamp};
 
 pub use assignor::TaskAssignor;
 pub use endpoints::EndpointTasks;
-pub use heartbeat::{StreamsBeat, StreamsHeartbeat};
+pub use heartbeat::{StreamsHeartbeat, StreamsReply};
 pub(crate) use member::StreamsMember;
 pub use member::{CurrentTasks, StreamsMemberState, StreamsMetadata, TaskOffsets, UserEndpoint};
 pub use queries::{DescribedStreamsGroup, DescribedStreamsMember, DescribedSubtopology};
@@ -43,16 +43,16 @@ pub use tasks::{HeldTasks, TaskAssignment, TaskId, Tasks, by_subtopology};
 pub use topics::{Status, StatusCode};
 pub use topology::{CopartitionGroup, InternalTopic, Subtopology, Topology};
 
-use topics::Configured;
+use topics::ConfiguredTopology;
 
-use super::classic::Turn;
+use super::classic::StepContext;
 use super::consumer::TargetEpoch;
 use super::events;
 
-/// The type that filters and answers name this kind of group by, and its protocol.
+/// The name of this group type in filters and responses, and its protocol type.
 pub(crate) const STREAMS: &str = "streams";
 
-/// Of a group without members; the first one makes it 2.
+/// The epoch of a new group. The first member bumps it to 2.
 const FIRST_EPOCH: i32 = 1;
 
 /// Kafka's `StreamsGroupState`.
@@ -63,7 +63,7 @@ pub enum StreamsGroupState {
     NotReady,
     /// The target assignment is older than the group's epoch.
     Assigning,
-    /// Not every member has what the target gives it.
+    /// Some members have not reached their target assignment.
     Reconciling,
     Stable,
 }
@@ -91,18 +91,18 @@ pub(crate) struct StreamsGroup {
     pub(crate) members: BTreeMap<Arc<str>, StreamsMember>,
     static_members: BTreeMap<Arc<str>, Arc<str>>,
     topology: Option<Arc<Topology>>,
-    /// Who has a task in whatever role, be it to give it back.
+    /// The members that hold each task in any role, including tasks pending revocation.
     holders: BTreeMap<TaskId, BTreeSet<Arc<str>>>,
-    /// The topology with the cluster's topics, and where the metadata log stood when it was looked at; `None`
-    /// if it has to be.
-    configured: Option<(Offset, Configured)>,
-    /// How far members have copied the state of tasks, as they said since the group was read from the log.
+    /// The topology resolved against the cluster's topics, with the metadata log offset at that time; `None`
+    /// if it must be resolved again.
+    configured: Option<(Offset, ConfiguredTopology)>,
+    /// The task offsets that members have reported since the group was loaded.
     offsets: BTreeMap<Arc<str>, TaskOffsets>,
-    /// Who asked for the end of the whole application.
-    ended_by: Option<Arc<str>>,
-    /// Grows when somebody may be asked for other partitions than before.
+    /// The member that requested the application's shutdown.
+    shutdown_by: Option<Arc<str>>,
+    /// Increases when the mapping of endpoints to partitions may have changed.
     endpoint_epoch: i32,
-    /// When the last epoch began, if that was since the group was read from the log.
+    /// The time of the last epoch bump, if there was one since the group was loaded.
     changed_at: Option<MonoTime>,
 }
 
@@ -111,7 +111,7 @@ impl StreamsGroup {
         Self {
             id,
             epoch: StreamsEpoch::default(),
-            target: TargetEpoch { epoch: FIRST_EPOCH, made_at: Timestamp(0) },
+            target: TargetEpoch { epoch: FIRST_EPOCH, computed_at: Timestamp(0) },
             targets: BTreeMap::new(),
             members: BTreeMap::new(),
             static_members: BTreeMap::new(),
@@ -119,16 +119,16 @@ impl StreamsGroup {
             holders: BTreeMap::new(),
             configured: None,
             offsets: BTreeMap::new(),
-            ended_by: None,
+            shutdown_by: None,
             endpoint_epoch: 0,
             changed_at: None,
         }
     }
 
-    /// Changes the group, and has it written.
-    fn change(&mut self, turn: &mut Turn<'_>, change: StreamsChange) {
+    /// Applies a change and emits its record.
+    fn write_change(&mut self, ctx: &mut StepContext<'_>, change: StreamsChange) {
         self.log_change(&change);
-        turn.effects.records.push(change.record(&self.id));
+        ctx.effects.records.push(change.record(&self.id));
         self.apply(change);
     }
 
@@ -148,13 +148,13 @@ impl StreamsGroup {
         }
     }
 
-    /// Takes over what a record says, of this step or read from the log.
+    /// Applies a change from the current step or from a replay.
     pub(crate) fn apply(&mut self, change: StreamsChange) {
         match change {
-            StreamsChange::Group(Some(of)) => self.epoch = of,
-            StreamsChange::TargetEpoch(Some(of)) => self.target = of,
-            StreamsChange::Topology(of) => {
-                self.topology = of;
+            StreamsChange::Group(Some(value)) => self.epoch = value,
+            StreamsChange::TargetEpoch(Some(value)) => self.target = value,
+            StreamsChange::Topology(value) => {
+                self.topology = value;
                 self.configured = None;
             }
             StreamsChange::Target(id, Some(tasks)) => {
@@ -164,11 +164,11 @@ impl StreamsGroup {
                 self.targets.remove(&id);
             }
             StreamsChange::Member(id, Some(metadata)) => self.set_metadata(id, metadata),
-            StreamsChange::Member(id, None) => self.forget(&id),
+            StreamsChange::Member(id, None) => self.remove_entry(&id),
             StreamsChange::Current(id, current) => {
                 self.set_current(id, current.unwrap_or_default());
             }
-            // The group's own removal is the shard's, which has the table of groups.
+            // The shard removes the group itself, because it owns the group table.
             StreamsChange::Group(None) | StreamsChange::TargetEpoch(None) => {}
         }
     }
@@ -189,13 +189,13 @@ impl StreamsGroup {
         self.members.entry(id).or_default().current = current;
     }
 
-    fn forget(&mut self, id: &Arc<str>) {
+    fn remove_entry(&mut self, id: &Arc<str>) {
         self.release_instance(id);
         self.release_tasks(id);
         self.members.remove(id);
         self.offsets.remove(id);
         if self.members.is_empty() {
-            self.ended_by = None;
+            self.shutdown_by = None;
         }
     }
 
@@ -210,7 +210,7 @@ impl StreamsGroup {
 
     fn release_tasks(&mut self, id: &Arc<str>) {
         let Some(member) = self.members.get(id) else { return };
-        for task in member.holds() {
+        for task in member.held_tasks() {
             if let Some(holders) = self.holders.get_mut(task) {
                 holders.remove(id);
                 if holders.is_empty() {
@@ -231,29 +231,29 @@ impl StreamsGroup {
             StreamsGroupState::NotReady
         } else if self.epoch.epoch > self.target.epoch {
             StreamsGroupState::Assigning
-        } else if self.members.values().all(|of| of.is_reconciled_to(self.target.epoch)) {
+        } else if self.members.values().all(|member| member.is_reconciled_to(self.target.epoch)) {
             StreamsGroupState::Stable
         } else {
             StreamsGroupState::Reconciling
         }
     }
 
-    /// When the last member left; `None` while there are some.
+    /// The time at which the last member left; `None` while the group has members.
     pub(crate) fn emptied_at(&self) -> Option<Timestamp> {
         self.members.is_empty().then(|| self.target.emptied_at()).flatten()
     }
 
-    fn member_of_instance(&self, instance: &str) -> Option<(&Arc<str>, &StreamsMember)> {
+    fn static_member(&self, instance: &str) -> Option<(&Arc<str>, &StreamsMember)> {
         let id = self.static_members.get(instance)?;
         self.members.get(id).map(|member| (id, member))
     }
 
-    /// Says which invariant does not hold.
+    /// Checks the invariants, and describes the first violation.
     pub(crate) fn validate(&self) -> Result<(), String> {
         let fail = |what: String| Err(format!("group {}: {what}", self.id));
         let (mut holders, mut owners) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeMap::new());
         for (id, member) in &self.members {
-            for task in member.holds() {
+            for task in member.held_tasks() {
                 holders.entry(task.clone()).or_default().insert(Arc::clone(id));
             }
             let CurrentTasks { assigned, revoking, .. } = &member.current;
@@ -269,7 +269,7 @@ impl StreamsGroup {
         let instances: BTreeMap<Arc<str>, Arc<str>> = self
             .members
             .iter()
-            .filter_map(|(id, of)| Some((of.metadata.instance_id.clone()?, Arc::clone(id))))
+            .filter_map(|(id, entry)| Some((entry.metadata.instance_id.clone()?, Arc::clone(id))))
             .collect();
         if instances != self.static_members {
             return fail("static members do not match the members".to_owned());
@@ -286,7 +286,7 @@ impl StreamsGroup {
 
 #[cfg(test)]
 impl StreamsGroup {
-    /// All that a replay has to give again.
+    /// The state that a replay must reproduce.
     pub(crate) fn stored(&self) -> impl PartialEq + std::fmt::Debug + '_ {
         let epochs = (&self.epoch, self.target);
         (epochs, &self.targets, &self.members, &self.static_members, &self.topology, &self.holders)

@@ -1,13 +1,13 @@
-//! SyncGroup: the leader hands in the assignment, everyone takes theirs.
+//! Handles SyncGroup: the leader submits the assignment, and each member receives its part.
 //!
-//! Owns: `GroupMetadataManager.classicGroupSync`. Never: reads an assignment.
+//! Follows `GroupMetadataManager.classicGroupSync`. Assignments are opaque bytes here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::classic::{ClassicGroup, GroupState, Turn};
+use super::classic::{ClassicGroup, GroupState, StepContext};
 use super::events;
 use super::record::group_record;
 use super::reply::{GroupError, Reply, SyncReply};
@@ -17,30 +17,30 @@ use crate::shard::ReplyToken;
 impl ClassicGroup {
     pub(crate) fn on_sync(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         token: ReplyToken,
         request: &SyncRequest,
     ) {
         if let Err(error) = self.check_sync(request) {
-            turn.effects.reply(token, Reply::Sync(SyncReply::refused(error)));
+            ctx.effects.reply(token, Reply::Sync(SyncReply::rejected(error)));
             return;
         }
         match self.state {
-            // A group without members was refused above.
+            // For an empty group, the request was already rejected above.
             GroupState::Empty | GroupState::PreparingRebalance => {
-                let refused = SyncReply::refused(GroupError::RebalanceInProgress);
-                turn.effects.reply(token, Reply::Sync(refused));
+                let rejected = SyncReply::rejected(GroupError::RebalanceInProgress);
+                ctx.effects.reply(token, Reply::Sync(rejected));
             }
             GroupState::CompletingRebalance => {
-                self.await_assignment(turn, token, &request.member_id);
+                self.await_assignment(ctx, token, &request.member_id);
                 if self.is_leader(&request.member_id) {
-                    self.assign(turn, &request.assignments);
+                    self.assign(ctx, &request.assignments);
                 }
             }
             GroupState::Stable => {
-                self.sync_received(turn, &request.member_id);
-                let reply = self.synced(&request.member_id);
-                turn.effects.reply(token, Reply::Sync(reply));
+                self.sync_received(ctx, &request.member_id);
+                let reply = self.sync_reply(&request.member_id);
+                ctx.effects.reply(token, Reply::Sync(reply));
             }
         }
     }
@@ -50,8 +50,8 @@ impl ClassicGroup {
         if request.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        let differs = |given: &Option<Arc<str>>, ours: &Option<Arc<str>>| {
-            given.as_ref().zip(ours.as_ref()).is_some_and(|(given, ours)| given != ours)
+        let differs = |given: &Option<Arc<str>>, expected: &Option<Arc<str>>| {
+            given.as_ref().zip(expected.as_ref()).is_some_and(|(given, expected)| given != expected)
         };
         if differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol_name, &self.protocol_name)
@@ -61,47 +61,47 @@ impl ClassicGroup {
         Ok(())
     }
 
-    fn await_assignment(&mut self, turn: &mut Turn<'_>, token: ReplyToken, member_id: &str) {
+    fn await_assignment(&mut self, ctx: &mut StepContext<'_>, token: ReplyToken, member_id: &str) {
         if let Some(member) = self.members.get_mut(member_id)
             && let Some(earlier) = member.awaiting_sync.replace(token)
         {
-            // Sent twice; see `update_member`.
-            let again = SyncReply::refused(GroupError::RebalanceInProgress);
-            turn.effects.reply(earlier, Reply::Sync(again));
+            // A duplicate request; see `update_member`.
+            let reply = SyncReply::rejected(GroupError::RebalanceInProgress);
+            ctx.effects.reply(earlier, Reply::Sync(reply));
         }
-        self.sync_received(turn, member_id);
+        self.sync_received(ctx, member_id);
     }
 
-    /// The assignment becomes the group's, and a record. Replies of this step wait for it.
-    fn assign(&mut self, turn: &mut Turn<'_>, assignments: &[(Arc<str>, Bytes)]) {
+    /// Applies the assignment and writes the group's record. This step's replies wait for its commit.
+    fn assign(&mut self, ctx: &mut StepContext<'_>, assignments: &[(Arc<str>, Bytes)]) {
         let by_member: BTreeMap<&Arc<str>, &Bytes> =
             assignments.iter().map(|(id, assignment)| (id, assignment)).collect();
         for (id, member) in &mut self.members {
             member.assignment = by_member.get(id).map_or_else(Bytes::new, |a| Bytes::clone(a));
         }
-        if group_record(&self.id, &self.to_value()).size() > turn.settings.record_bytes_max {
-            // Every try ends here until members leave or say less; so does Kafka's.
-            self.cancel_assignment(turn, GroupError::RecordTooLarge);
-            self.prepare_rebalance(turn);
+        if group_record(&self.id, &self.to_value()).size() > ctx.settings.record_bytes_max {
+            // As in Kafka, every rebalance fails here until members leave or send less metadata.
+            self.cancel_assignment(ctx, GroupError::RecordTooLarge);
+            self.prepare_rebalance(ctx);
             return;
         }
-        turn.rebalances.classic.add();
+        ctx.rebalances.classic.increment();
         events::rebalanced(&self.id, self.generation, self.members.len());
-        self.transition(GroupState::Stable, turn.now);
-        turn.effects.records.push(group_record(&self.id, &self.to_value()));
+        self.transition(GroupState::Stable, ctx.now);
+        ctx.effects.records.push(group_record(&self.id, &self.to_value()));
         let waiting: Vec<(Arc<str>, ReplyToken)> = self
             .members
             .values_mut()
             .filter_map(|m| m.awaiting_sync.take().map(|token| (Arc::clone(&m.id), token)))
             .collect();
         for (id, token) in waiting {
-            let reply = self.synced(&id);
-            turn.effects.reply(token, Reply::Sync(reply));
-            self.renew_session(turn, &id);
+            let reply = self.sync_reply(&id);
+            ctx.effects.reply(token, Reply::Sync(reply));
+            self.renew_session(ctx, &id);
         }
     }
 
-    fn synced(&self, member_id: &str) -> SyncReply {
+    fn sync_reply(&self, member_id: &str) -> SyncReply {
         SyncReply {
             error: None,
             protocol_type: self.protocol_type.clone(),

@@ -1,6 +1,7 @@
-//! The deadlines of one shard's groups.
+//! The timers of one shard's groups, with at most one deadline per key.
 //!
-//! Owns: at most one deadline per key, and which is next. Never: fires by itself.
+//! The shard polls for due timers; they do not fire by themselves.
+//!
 //! Invariant: `by_key` and `queue` hold the same pairs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,14 +15,14 @@ pub(crate) enum TimerKind {
     Join,
     /// Members that have not sent SyncGroup are removed.
     Sync,
-    /// A member has not been heard of.
+    /// A member's session expires.
     Session(Arc<str>),
-    /// A member of a consumer group has not given partitions back in this epoch.
+    /// A member has not completed its revocation in this epoch.
     Revocation(Arc<str>, i32),
-    /// A classic member of a consumer group has not joined again.
-    JoinAgain(Arc<str>),
-    /// It has not asked for its assignment.
-    SyncAgain(Arc<str>),
+    /// A classic member of a consumer group has not rejoined.
+    ClassicJoin(Arc<str>),
+    /// A classic member of a consumer group has not sent SyncGroup.
+    ClassicSync(Arc<str>),
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -37,7 +38,7 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
-    /// Sets the deadline of a key, in place of the one it had.
+    /// Sets or replaces the deadline of a key.
     pub(crate) fn schedule(&mut self, group: &Arc<str>, kind: TimerKind, at: MonoTime) {
         let key = TimerKey { group: Arc::clone(group), kind };
         if let Some(before) = self.by_key.insert(key.clone(), at) {
@@ -55,14 +56,14 @@ impl Timers {
 
     pub(crate) fn cancel_group(&mut self, group: &Arc<str>) {
         let first = TimerKey { group: Arc::clone(group), kind: TimerKind::Join };
-        let of_group: Vec<TimerKey> = self
+        let keys: Vec<TimerKey> = self
             .by_key
             .range(first..)
             .map(|(key, _)| key)
             .take_while(|key| key.group == *group)
             .cloned()
             .collect();
-        for key in of_group {
+        for key in keys {
             self.cancel_key(key);
         }
     }
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_goes_with_all_its_deadlines() {
+    fn cancelling_a_group_removes_all_its_deadlines() {
         let (a, b): (Arc<str>, Arc<str>) = ("a".into(), "b".into());
         let mut timers = Timers::default();
         timers.schedule(&a, TimerKind::Session("m".into()), at(1));

@@ -1,6 +1,6 @@
-//! Which partition of an internal topic owns a group, a transactional id or the like.
+//! Maps a coordinator key, such as a group id or transactional id, to a partition of an internal topic.
 //!
-//! Owns: Java's string hash and its reduction. Never: knows how many partitions there are.
+//! Uses Java's string hash. The caller supplies the partition count.
 
 use std::num::NonZeroU32;
 
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hash_is_javas() {
+    fn the_hash_matches_java() {
         // Values of String.hashCode.
         for (text, hash) in [
             ("", 0),
@@ -39,9 +39,9 @@ mod tests {
     }
 
     #[test]
-    fn partitions_of_the_samples() {
-        // The oracle's `__consumer_offsets-7` holds these groups, of 8 partitions; Utils.abs makes
-        // 0 of the smallest integer.
+    fn partitions_match_kafkas_samples() {
+        // With 8 partitions, Kafka stored these groups in `__consumer_offsets-7`. Utils.abs maps the smallest
+        // integer to 0.
         let eight = NonZeroU32::new(8).unwrap();
         for group in ["sample-classic", "sample-consumer", "sample-txn-group"] {
             assert_eq!(partition_for(group, eight), PartitionId(7), "{group}");

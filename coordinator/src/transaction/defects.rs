@@ -1,27 +1,27 @@
-//! Known bugs that tests put back, to show that they would be found.
+//! Planted bugs, which tests enable to show that they would detect them.
 //!
-//! Owns: the switch, which belongs to a thread: a simulation runs on one. Without tests, and without the
-//! feature `defects`, there is no switch and every question is answered "no" at compile time.
+//! The switch is thread-local, because a simulation runs on one thread. Outside tests and without the
+//! `defects` feature there is no switch, and every check is false at compile time.
 
 /// A bug that a transaction coordinator could have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Defect {
+pub enum PlantedBug {
     /// A transaction of version 2 ends and its producer keeps the epoch.
     NoNewEpoch,
-    /// A coordinator that takes over does not finish what was decided before.
+    /// A new coordinator does not complete prepared transactions.
     ForgetPrepared,
 }
 
 #[cfg(any(test, feature = "defects"))]
 thread_local! {
-    static ACTIVE: std::cell::Cell<Option<Defect>> = const { std::cell::Cell::new(None) };
+    static ACTIVE: std::cell::Cell<Option<PlantedBug>> = const { std::cell::Cell::new(None) };
 }
 
-impl Defect {
-    /// Switches a bug on for this thread, or all off.
+impl PlantedBug {
+    /// Enables one bug on this thread, or none.
     #[cfg(any(test, feature = "defects"))]
-    pub fn activate(defect: Option<Self>) {
-        ACTIVE.set(defect);
+    pub fn activate(bug: Option<Self>) {
+        ACTIVE.set(bug);
     }
 
     #[cfg(any(test, feature = "defects"))]

@@ -1,26 +1,26 @@
-//! Transactions end: by their producer, by time, or because the next producer starts.
+//! Ends transactions: on EndTxn of either version, on timeout, or when a new producer instance starts.
 //!
-//! Owns: the decision and its one outcome, for both versions of EndTxn. Never: takes a decision back.
+//! A transaction has one outcome, which never changes once it is decided.
 
 use std::sync::Arc;
 
 use ottla_protocol::model::{Now, ProducerEpoch, ProducerId};
 
-use super::defects::Defect;
-use super::entry::{Transaction, TransactionState};
+use super::defects::PlantedBug;
 use super::reply::TransactionError;
-use super::request::{EndRequest, EndVersion, MarkersOrder, Order};
+use super::request::{Action, EndRequest, EndVersion, MarkersAction};
 use super::shard::{TransactionEffects, TransactionShard};
+use super::state::{Transaction, TransactionState};
 use crate::shard::{Producer, TransactionResult};
 
-/// What an EndTxn means for a transaction.
-enum Verdict {
+/// The effect of an EndTxn request.
+enum EndDecision {
     /// The open transaction ends.
     End,
-    /// Nothing was written; an abort gives the producer its new epoch all the same.
-    EndNothing,
-    /// It has been answered before.
-    Repeated,
+    /// No transaction is open, but the abort still bumps the producer's epoch.
+    AbortEmpty,
+    /// A retry of a request that already took effect.
+    Retry,
 }
 
 impl TransactionShard {
@@ -33,54 +33,54 @@ impl TransactionShard {
         let id = &request.transactional_id;
         let transaction =
             self.transactions.get_mut(id).ok_or(TransactionError::InvalidProducerIdMapping)?;
-        let verdict = match request.version {
-            EndVersion::SameEpoch => transaction.judge_same_epoch(request)?,
-            EndVersion::NewEpoch => transaction.judge_new_epoch(request)?,
+        let decision = match request.version {
+            EndVersion::SameEpoch => transaction.check_end_v1(request)?,
+            EndVersion::NewEpoch => transaction.check_end_v2(request)?,
         };
-        // The last epoch only fences: no client may have it.
-        let nobodys = transaction.producer_after().epoch == ProducerEpoch(i16::MAX);
-        match verdict {
-            Verdict::Repeated if !nobodys => return Ok(transaction.producer_after()),
-            Verdict::Repeated if transaction.state.is_ending() => {
+        // The maximum epoch is reserved for fencing; no client may get it.
+        let is_reserved = transaction.next_producer().epoch == ProducerEpoch(i16::MAX);
+        match decision {
+            EndDecision::Retry if !is_reserved => return Ok(transaction.next_producer()),
+            EndDecision::Retry if transaction.state.is_prepared() => {
                 return Err(TransactionError::ConcurrentTransactions);
             }
             _ => {}
         }
         let next_id = match request.version {
-            EndVersion::NewEpoch if transaction.producer.epochs_are_used_up() => {
-                // The broker gives one to whoever names such an epoch.
+            EndVersion::NewEpoch if transaction.producer.is_epoch_exhausted() => {
+                // The broker supplies a new producer id with every request whose epoch is exhausted.
                 request.fresh_id.ok_or(TransactionError::CoordinatorNotAvailable)?
             }
             _ => ProducerId::NONE,
         };
-        if !matches!(verdict, Verdict::End) {
-            transaction.end_nothing(now, request, next_id);
+        if !matches!(decision, EndDecision::End) {
+            transaction.abort_empty(now, request, next_id);
             let producer = transaction.producer;
             self.store(id, effects);
             return Ok(producer);
         }
-        transaction.decide(now, request.result, request.version, next_id);
-        let producer = transaction.producer_after();
+        transaction.prepare(now, request.result, request.version, next_id);
+        let producer = transaction.next_producer();
         self.store(id, effects);
-        self.order_markers(id, effects);
+        self.request_markers(id, effects);
         Ok(producer)
     }
 
-    /// Ends an open transaction that its producer does not end, and fences that producer. With
-    /// `transaction.version` 2 it may go on when it asks for its new epoch.
+    /// Aborts an open transaction on the coordinator's initiative, and fences its producer. With
+    /// `transaction.version` 2 the producer can continue after requesting its new epoch.
     pub(super) fn abort(&mut self, now: Now, id: &Arc<str>, effects: &mut TransactionEffects) {
         let lenient = self.settings.version >= 2;
         let Some(transaction) = self.transactions.get_mut(id) else { return };
-        transaction.decide(now, TransactionResult::Abort, EndVersion::NewEpoch, ProducerId::NONE);
+        transaction.prepare(now, TransactionResult::Abort, EndVersion::NewEpoch, ProducerId::NONE);
         if !lenient {
             transaction.last_epoch = ProducerEpoch::NONE;
             transaction.version = EndVersion::SameEpoch;
         }
         self.store(id, effects);
-        self.order_markers(id, effects);
+        self.request_markers(id, effects);
     }
 
-    /// Every partition has heard of the end.
+    /// Completes a transaction after all partitions have its marker.
     pub(super) fn on_markers_written(
         &mut self,
         now: Now,
@@ -90,45 +90,45 @@ impl TransactionShard {
     ) {
         match self.transactions.get_mut(id) {
             Some(transaction)
-                if transaction.state.is_ending() && transaction.producer == producer =>
+                if transaction.state.is_prepared() && transaction.producer == producer =>
             {
                 transaction.complete(now);
                 self.store(id, effects);
-                for next in self.successors.take(id) {
+                for next in self.deferred.take(id) {
                     self.on_add_partitions(now, next, effects);
                 }
             }
-            // An order that was given twice was carried out twice.
+            // A duplicate completion of an action that was issued twice.
             _ => {}
         }
     }
 
-    /// What a failover has to finish: the decision is in the log, the last marker may not be.
+    /// After a load, resends the markers of prepared transactions, since some may not have been written.
     pub(super) fn resume(&mut self, now: Now, effects: &mut TransactionEffects) {
-        if Defect::ForgetPrepared.is_active() {
+        if PlantedBug::ForgetPrepared.is_active() {
             return;
         }
-        let ending = self.transactions.iter().filter(|(_, t)| t.state.is_ending());
+        let ending = self.transactions.iter().filter(|(_, t)| t.state.is_prepared());
         let ending: Vec<Arc<str>> = ending.map(|(id, _)| Arc::clone(id)).collect();
         for id in ending {
-            self.order_markers(&id, effects);
+            self.request_markers(&id, effects);
             if let Some(transaction) = self.transactions.get_mut(&id)
                 && transaction.partitions.is_empty()
             {
-                // Apache Kafka writes such records for the end of nothing.
+                // Kafka writes such records when it aborts an empty transaction.
                 transaction.complete(now);
                 self.store(&id, effects);
             }
         }
     }
 
-    fn order_markers(&self, id: &Arc<str>, effects: &mut TransactionEffects) {
+    fn request_markers(&self, id: &Arc<str>, effects: &mut TransactionEffects) {
         let Some(transaction) = self.transactions.get(id) else { return };
         let Some(result) = transaction.state.outcome() else { return };
         if transaction.partitions.is_empty() {
             return;
         }
-        effects.orders.push(Order::WriteMarkers(MarkersOrder {
+        effects.actions.push(Action::WriteMarkers(MarkersAction {
             transactional_id: Arc::clone(id),
             producer: transaction.producer,
             result,
@@ -139,17 +139,17 @@ impl TransactionShard {
 }
 
 impl Transaction {
-    /// An abort without a transaction: the producer gets its new epoch all the same.
-    fn end_nothing(&mut self, now: Now, request: &EndRequest, next_id: ProducerId) {
-        self.renew(now, next_id, request.producer.epoch);
+    /// Aborts without an open transaction, which still bumps the producer's epoch.
+    fn abort_empty(&mut self, now: Now, request: &EndRequest, next_id: ProducerId) {
+        self.bump_epoch(now, next_id, request.producer.epoch);
         self.state = TransactionState::CompleteAbort;
         self.started = now.wall;
         self.version = request.version;
     }
 
-    /// Version 1: the epoch stays, so that a repeated request of the last transaction and the first one
-    /// of the next look alike.
-    fn judge_same_epoch(&self, request: &EndRequest) -> Result<Verdict, TransactionError> {
+    /// Version 1: the epoch does not change, so a retry for the previous transaction is indistinguishable
+    /// from the first request for the next.
+    fn check_end_v1(&self, request: &EndRequest) -> Result<EndDecision, TransactionError> {
         if request.producer.id != self.producer.id {
             return Err(TransactionError::InvalidProducerIdMapping);
         }
@@ -157,55 +157,57 @@ impl Transaction {
             return Err(TransactionError::ProducerFenced);
         }
         match self.state.outcome() {
-            None if self.state == TransactionState::Ongoing => Ok(Verdict::End),
-            Some(outcome) if outcome == request.result => Ok(Verdict::Repeated),
+            None if self.state == TransactionState::Ongoing => Ok(EndDecision::End),
+            Some(outcome) if outcome == request.result => Ok(EndDecision::Retry),
             _ => Err(TransactionError::InvalidTxnState),
         }
     }
 
-    /// Version 2: the epoch says which transaction is meant.
-    fn judge_new_epoch(&self, request: &EndRequest) -> Result<Verdict, TransactionError> {
-        let (asks, has) = (request.producer, self.producer);
+    /// Version 2: the epoch identifies the transaction.
+    fn check_end_v2(&self, request: &EndRequest) -> Result<EndDecision, TransactionError> {
+        let (sender, current) = (request.producer, self.producer);
         if let Some(outcome) = self.state.outcome()
-            && self.is_epoch_before(asks)
+            && self.is_previous_epoch(sender)
         {
             return match (outcome, request.result) {
                 (TransactionResult::Abort, TransactionResult::Commit) => {
-                    // Only the coordinator aborts what its producer commits (KAFKA-20785). An
-                    // invalid state would end the client, which can recover from this.
+                    // The coordinator aborted the transaction that the producer tries to commit
+                    // (KAFKA-20785). INVALID_TXN_STATE would be fatal to the client; this error is
+                    // recoverable.
                     Err(TransactionError::ProducerFenced)
                 }
                 (TransactionResult::Commit, TransactionResult::Abort) => {
                     Err(TransactionError::InvalidTxnState)
                 }
-                _ => Ok(Verdict::Repeated),
+                _ => Ok(EndDecision::Retry),
             };
         }
-        if self.state.is_ending() {
-            // The next transaction's end, or a late one: told apart once this one is complete.
+        if self.state.is_prepared() {
+            // The request is for the next transaction, or is late. These can be distinguished once this one
+            // completes.
             return Err(TransactionError::ConcurrentTransactions);
         }
-        if asks.id != has.id {
+        if sender.id != current.id {
             return Err(TransactionError::InvalidProducerIdMapping);
         }
-        if asks.epoch != has.epoch {
+        if sender.epoch != current.epoch {
             return Err(TransactionError::ProducerFenced);
         }
         match (self.state, request.result) {
-            (TransactionState::Ongoing, _) => Ok(Verdict::End),
-            (_, TransactionResult::Abort) => Ok(Verdict::EndNothing),
+            (TransactionState::Ongoing, _) => Ok(EndDecision::End),
+            (_, TransactionResult::Abort) => Ok(EndDecision::AbortEmpty),
             (_, TransactionResult::Commit) => Err(TransactionError::InvalidTxnState),
         }
     }
 
-    /// Whether this is the producer as it was before the last end.
-    fn is_epoch_before(&self, asks: Producer) -> bool {
-        let has = self.producer;
-        let next = i32::from(asks.epoch.get()) + 1 == i32::from(has.epoch.get());
-        (asks.id == has.id && next)
-            || (asks.id == self.previous_id
-                && asks.id != has.id
-                && asks.epochs_are_used_up()
-                && has.epoch == ProducerEpoch(0))
+    /// Whether the producer had this id and epoch before its last transaction ended.
+    fn is_previous_epoch(&self, sender: Producer) -> bool {
+        let current = self.producer;
+        let next = i32::from(sender.epoch.get()) + 1 == i32::from(current.epoch.get());
+        (sender.id == current.id && next)
+            || (sender.id == self.previous_id
+                && sender.id != current.id
+                && sender.is_epoch_exhausted()
+                && current.epoch == ProducerEpoch(0))
     }
 }

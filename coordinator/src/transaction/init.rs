@@ -1,16 +1,16 @@
-//! A producer takes its transactional id, or takes it again.
+//! Handles InitProducerId for transactional ids.
 //!
-//! Owns: InitProducerId. Never: lets two incarnations of a producer go on side by side.
+//! Two instances of a producer are never active at the same time.
 
 use std::sync::Arc;
 
 use ottla_protocol::model::{Now, ProducerEpoch};
 
-use super::entry::{Transaction, TransactionState};
 use super::reply::TransactionError;
 use super::request::InitRequest;
 use super::settings::TransactionSettings;
 use super::shard::{TransactionEffects, TransactionShard};
+use super::state::{Transaction, TransactionState};
 use crate::shard::Producer;
 
 impl InitRequest {
@@ -35,7 +35,7 @@ impl TransactionShard {
         request.check(&self.settings)?;
         let id = &request.transactional_id;
         let Some(transaction) = self.transactions.get_mut(id) else {
-            // Also for a producer that has an id and an epoch: they have expired.
+            // This includes a producer that sends an id and epoch: its transactional id has expired.
             let created = Transaction::new(request.fresh_id, request.timeout_ms, now);
             let producer = created.producer;
             self.transactions.insert(Arc::clone(id), created);
@@ -43,17 +43,17 @@ impl TransactionShard {
             return Ok(producer);
         };
         match transaction.state {
-            // The client comes again until the markers are written.
-            state if state.is_ending() => return Err(TransactionError::ConcurrentTransactions),
+            // The client retries until the markers are written.
+            state if state.is_prepared() => return Err(TransactionError::ConcurrentTransactions),
             TransactionState::Ongoing => {
-                if transaction.is_repeated_start(request)? {
+                if transaction.is_init_retry(request)? {
                     return Ok(transaction.producer);
                 }
-                // The epoch that this gives is nobody's; the client comes again for its own.
+                // The abort's epoch goes to no client; the client retries to get its own.
                 self.abort(now, id, effects);
                 return Err(TransactionError::ConcurrentTransactions);
             }
-            _ => transaction.start(now, request)?,
+            _ => transaction.init_producer(now, request)?,
         }
         let producer = transaction.producer;
         self.store(id, effects);
@@ -62,13 +62,13 @@ impl TransactionShard {
 }
 
 impl Transaction {
-    /// Gives the producer an epoch of its own, unless it asks again for one that it has been given.
-    fn start(&mut self, now: Now, request: &InitRequest) -> Result<(), TransactionError> {
-        let repeated = self.is_repeated_start(request)?;
+    /// Gives the producer a new epoch, unless the request is a retry.
+    fn init_producer(&mut self, now: Now, request: &InitRequest) -> Result<(), TransactionError> {
+        let repeated = self.is_init_retry(request)?;
         let fenced = self.producer.epoch == ProducerEpoch(i16::MAX);
         if !repeated || fenced {
             let last = request.current.map_or(ProducerEpoch::NONE, |current| current.epoch);
-            self.renew(now, request.fresh_id, last);
+            self.bump_epoch(now, request.fresh_id, last);
         }
         self.timeout_ms = request.timeout_ms;
         self.state = TransactionState::Empty;
@@ -78,18 +78,18 @@ impl Transaction {
         Ok(())
     }
 
-    /// Whether the producer has not heard of the epoch that it has. One that names no epoch is new.
+    /// Whether the producer has missed its current epoch. A request without an epoch is from a new instance.
     ///
     /// # Errors
-    /// If it names an epoch that another producer has replaced.
-    fn is_repeated_start(&self, request: &InitRequest) -> Result<bool, TransactionError> {
+    /// Another instance has fenced the request's epoch.
+    fn is_init_retry(&self, request: &InitRequest) -> Result<bool, TransactionError> {
         let Some(current) = request.current else { return Ok(false) };
         if current == self.producer {
             return Ok(false);
         }
-        // The previous id counts only for its last epoch, after which it was replaced.
+        // The previous id is valid only with its last epoch, after which it was replaced.
         let same = current.id == self.producer.id
-            || (current.id == self.previous_id && current.epochs_are_used_up());
+            || (current.id == self.previous_id && current.is_epoch_exhausted());
         if same && current.epoch == self.last_epoch {
             Ok(true)
         } else {

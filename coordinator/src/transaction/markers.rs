@@ -1,211 +1,212 @@
-//! Which partitions still have to hear how a transaction ended.
+//! Tracks which partitions still need a transaction marker, and batches the markers by leader.
 //!
-//! Owns: the orders to write markers that are not carried out, and who is to be told what. Never: sends, or
-//! waits. Invariant: a partition of an end is in one place: unaddressed, put off, outgoing, under way or
-//! done.
+//! It never sends or waits.
+//!
+//! Invariant: each marker is in exactly one state: unrouted, deferred, outgoing, in flight or done.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, ProducerId, TopicPartition};
 
-use super::entry::Partitions;
-use super::request::MarkersOrder;
+use super::request::MarkersAction;
+use super::state::Partitions;
 
-/// Metadata may lag behind whoever wrote to a partition: one that is not there for so long is gone.
-const GONE_AFTER: Duration = Duration::from_secs(1);
+/// A partition that is missing for this long counts as deleted. Before that, the local metadata may only be
+/// lagging.
+const MISSING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Letters that may be under way to one broker. With a single one a marker would wait for the sync of the
-/// letter before it, and then for its own.
-const LETTERS_MAX: usize = 8;
+/// The maximum number of in-flight batches per broker. With only one, a marker would wait for the previous
+/// batch's fsync and then for its own.
+const IN_FLIGHT_MAX: usize = 8;
 
-/// The shard that gave an order, and its epoch.
-pub type Place = (i32, LeaderEpoch);
-/// A partition that is to hear of the end of a producer's transaction.
+/// The partition index and leader epoch of the shard that issued an action.
+pub type ShardEpoch = (i32, LeaderEpoch);
+/// A producer, and a partition that needs its marker.
 type Marker = (ProducerId, TopicPartition);
 
-/// Who is to be told.
+/// The result of looking up a partition's leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Whereabouts {
+pub enum MarkerDestination {
     LedBy(NodeId),
     Leaderless,
-    Gone,
+    Missing,
 }
 
-/// What a leader says of a marker.
+/// A leader's result for one marker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MarkerOutcome {
-    /// It is committed, or the partition has heard of a later epoch and has nothing open.
-    Settled,
-    /// It is to be sent again.
-    Again,
-    /// Another coordinator has taken over, which has given the same order and is heard.
-    Superseded,
+    /// The marker is committed, or the partition has a later producer epoch and nothing open.
+    Done,
+    /// The marker must be resent.
+    Retry,
+    /// A newer coordinator has taken over and sends the same marker.
+    CoordinatorFenced,
 }
 
-/// Ends of transactions on their way to the partitions of one leader, with the epoch of the coordinator.
-pub type Letter = Vec<(LeaderEpoch, MarkersOrder)>;
+/// The markers for one leader's partitions, each with its coordinator epoch.
+pub type MarkerBatch = Vec<(LeaderEpoch, MarkersAction)>;
 
-/// A letter that is under way.
+/// Identifies an in-flight batch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct LetterId {
-    /// Whom it is for.
+pub struct MarkerBatchId {
+    /// The destination broker.
     pub node: NodeId,
     number: u64,
 }
 
-/// The orders of all shards of a broker.
+/// The pending markers of all shards on a broker.
 #[derive(Debug, Default)]
-pub struct MarkerLedger {
-    /// By producer: it has one transaction at a time.
-    ends: BTreeMap<ProducerId, End>,
-    unaddressed: BTreeSet<Marker>,
-    put_off: BTreeSet<Marker>,
+pub struct MarkerTracker {
+    /// Keyed by producer id, because a producer has one transaction at a time.
+    transactions: BTreeMap<ProducerId, PendingTransaction>,
+    unrouted: BTreeSet<Marker>,
+    deferred: BTreeSet<Marker>,
     missing_since: BTreeMap<TopicPartition, MonoTime>,
     outgoing: BTreeMap<NodeId, BTreeSet<Marker>>,
-    under_way: BTreeMap<LetterId, BTreeSet<Marker>>,
-    letters_sent: u64,
+    in_flight: BTreeMap<MarkerBatchId, BTreeSet<Marker>>,
+    batches_sent: u64,
 }
 
 #[derive(Debug)]
-struct End {
-    place: Place,
-    order: MarkersOrder,
-    left: BTreeSet<TopicPartition>,
+struct PendingTransaction {
+    shard: ShardEpoch,
+    action: MarkersAction,
+    remaining: BTreeSet<TopicPartition>,
 }
 
-impl MarkerLedger {
-    /// Takes an order. One that a later coordinator gave anew takes the place of the first, and never the
-    /// other way round.
-    pub fn add(&mut self, place: Place, order: MarkersOrder) {
-        let known = self.ends.get(&order.producer.id).map(|end| end.place);
-        if known.is_some_and(|known| known.0 == place.0 && known.1 > place.1) {
+impl MarkerTracker {
+    /// Adds an action. One that a later coordinator epoch reissued replaces the earlier one, never the
+    /// reverse.
+    pub fn add(&mut self, shard: ShardEpoch, action: MarkersAction) {
+        let known = self.transactions.get(&action.producer.id).map(|txn| txn.shard);
+        if known.is_some_and(|known| known.0 == shard.0 && known.1 > shard.1) {
             return;
         }
-        let partitions = order.partitions.iter().flat_map(|(topic, indexes)| {
+        let partitions = action.partitions.iter().flat_map(|(topic, indexes)| {
             indexes.iter().map(|index| TopicPartition::new(topic.clone(), *index))
         });
-        let left: BTreeSet<TopicPartition> = partitions.collect();
-        let id = order.producer.id;
-        self.forget(id);
-        self.unaddressed.extend(left.iter().map(|partition| (id, partition.clone())));
-        self.ends.insert(id, End { place, order, left });
+        let remaining: BTreeSet<TopicPartition> = partitions.collect();
+        let id = action.producer.id;
+        self.remove(id);
+        self.unrouted.extend(remaining.iter().map(|partition| (id, partition.clone())));
+        self.transactions.insert(id, PendingTransaction { shard, action, remaining });
     }
 
-    /// Finds out who is to be told.
-    pub fn address(&mut self, find: impl Fn(&TopicPartition) -> Whereabouts, now: MonoTime) {
-        for (id, partition) in std::mem::take(&mut self.unaddressed) {
+    /// Looks up the leader for each unrouted marker.
+    pub fn route(&mut self, find: impl Fn(&TopicPartition) -> MarkerDestination, now: MonoTime) {
+        for (id, partition) in std::mem::take(&mut self.unrouted) {
             let found = find(&partition);
-            if found != Whereabouts::Gone {
+            if found != MarkerDestination::Missing {
                 self.missing_since.remove(&partition);
             }
             match found {
-                Whereabouts::LedBy(node) => {
+                MarkerDestination::LedBy(node) => {
                     self.outgoing.entry(node).or_default().insert((id, partition));
                 }
-                Whereabouts::Leaderless => {
-                    self.put_off.insert((id, partition));
+                MarkerDestination::Leaderless => {
+                    self.deferred.insert((id, partition));
                 }
-                Whereabouts::Gone => {
+                MarkerDestination::Missing => {
                     let since = *self.missing_since.entry(partition.clone()).or_insert(now);
-                    if now.since(since) < GONE_AFTER {
-                        self.put_off.insert((id, partition));
+                    if now.since(since) < MISSING_TIMEOUT {
+                        self.deferred.insert((id, partition));
                     } else {
                         self.missing_since.remove(&partition);
-                        self.done(id, &partition);
+                        self.mark_done(id, &partition);
                     }
                 }
             }
         }
     }
 
-    /// What can be sent now: to brokers that have not too much under way.
-    pub fn letters(&mut self) -> Vec<(LetterId, Letter)> {
-        let has_room = |node: &NodeId| {
-            self.under_way.keys().filter(|letter| letter.node == *node).count() < LETTERS_MAX
+    /// Takes the batches for the brokers that are below the in-flight limit.
+    pub fn take_batches(&mut self) -> Vec<(MarkerBatchId, MarkerBatch)> {
+        let has_capacity = |node: &NodeId| {
+            self.in_flight.keys().filter(|batch| batch.node == *node).count() < IN_FLIGHT_MAX
         };
-        let nodes: Vec<NodeId> = self.outgoing.keys().copied().filter(has_room).collect();
-        let mut letters = Vec::with_capacity(nodes.len());
+        let nodes: Vec<NodeId> = self.outgoing.keys().copied().filter(has_capacity).collect();
+        let mut batches = Vec::with_capacity(nodes.len());
         for node in nodes {
             let markers = self.outgoing.remove(&node).unwrap_or_default();
             if !markers.is_empty() {
-                self.letters_sent += 1;
-                let id = LetterId { node, number: self.letters_sent };
-                letters.push((id, self.letter(&markers)));
-                self.under_way.insert(id, markers);
+                self.batches_sent += 1;
+                let id = MarkerBatchId { node, number: self.batches_sent };
+                batches.push((id, self.build_batch(&markers)));
+                self.in_flight.insert(id, markers);
             }
         }
-        letters
+        batches
     }
 
-    fn letter(&self, markers: &BTreeSet<Marker>) -> Letter {
-        let mut by_end: BTreeMap<ProducerId, Partitions> = BTreeMap::new();
+    fn build_batch(&self, markers: &BTreeSet<Marker>) -> MarkerBatch {
+        let mut by_producer: BTreeMap<ProducerId, Partitions> = BTreeMap::new();
         for (id, partition) in markers {
-            let topics = by_end.entry(*id).or_default();
+            let topics = by_producer.entry(*id).or_default();
             let indexes = topics.entry(partition.topic.clone()).or_default();
             indexes.insert(partition.partition.get());
         }
-        let end = |(id, partitions): (ProducerId, Partitions)| {
-            let End { place, order, .. } = self.ends.get(&id)?;
-            Some((place.1, MarkersOrder { partitions, ..order.clone() }))
+        let txn = |(id, partitions): (ProducerId, Partitions)| {
+            let PendingTransaction { shard, action, .. } = self.transactions.get(&id)?;
+            Some((shard.1, MarkersAction { partitions, ..action.clone() }))
         };
-        by_end.into_iter().filter_map(end).collect()
+        by_producer.into_iter().filter_map(txn).collect()
     }
 
-    /// A broker says what became of its markers. What it does not mention is sent again.
-    pub fn on_answer(
+    /// Applies a broker's response. Markers that it omits are retried.
+    pub fn on_response(
         &mut self,
-        letter: LetterId,
+        batch: MarkerBatchId,
         outcomes: impl IntoIterator<Item = (ProducerId, TopicPartition, MarkerOutcome)>,
     ) {
         for (id, partition, outcome) in outcomes {
-            let told = (id, partition);
-            let asked = self.under_way.get_mut(&letter).filter(|_| outcome != MarkerOutcome::Again);
-            // An answer to an order that was given anew since counts for nothing.
-            let counts = asked.is_some_and(|asked| asked.remove(&told));
+            let marker = (id, partition);
+            let sent = self.in_flight.get_mut(&batch).filter(|_| outcome != MarkerOutcome::Retry);
+            // Ignore the result if the action has been reissued since.
+            let is_current = sent.is_some_and(|sent| sent.remove(&marker));
             match outcome {
-                MarkerOutcome::Settled if counts => self.done(id, &told.1),
-                MarkerOutcome::Superseded if counts => self.forget(id),
+                MarkerOutcome::Done if is_current => self.mark_done(id, &marker.1),
+                MarkerOutcome::CoordinatorFenced if is_current => self.remove(id),
                 _ => {}
             }
         }
-        self.on_silence(letter);
+        self.on_failure(batch);
     }
 
-    /// No answer: what was asked may have been done, and bears to be repeated.
-    pub fn on_silence(&mut self, letter: LetterId) {
-        self.put_off.extend(self.under_way.remove(&letter).unwrap_or_default());
+    /// Handles a batch without a response. Its markers may have been written, but are safe to resend.
+    pub fn on_failure(&mut self, batch: MarkerBatchId) {
+        self.deferred.extend(self.in_flight.remove(&batch).unwrap_or_default());
     }
 
-    /// How many markers wait for [`Self::try_again`].
-    pub fn put_off(&self) -> usize {
-        self.put_off.len()
+    /// How many markers wait for [`Self::retry_deferred`].
+    pub fn deferred(&self) -> usize {
+        self.deferred.len()
     }
 
-    pub fn try_again(&mut self) {
-        self.unaddressed.append(&mut self.put_off);
+    pub fn retry_deferred(&mut self) {
+        self.unrouted.append(&mut self.deferred);
     }
 
-    /// Ends that every partition has heard of.
-    pub fn completed(&mut self) -> Vec<(Place, MarkersOrder)> {
-        let heard = self.ends.extract_if(.., |_, end| end.left.is_empty());
-        heard.map(|(_, end)| (end.place, end.order)).collect()
+    /// Takes the transactions whose markers are all written.
+    pub fn take_completed(&mut self) -> Vec<(ShardEpoch, MarkersAction)> {
+        let completed = self.transactions.extract_if(.., |_, txn| txn.remaining.is_empty());
+        completed.map(|(_, txn)| (txn.shard, txn.action)).collect()
     }
 
-    fn done(&mut self, id: ProducerId, partition: &TopicPartition) {
-        if let Some(end) = self.ends.get_mut(&id) {
-            end.left.remove(partition);
+    fn mark_done(&mut self, id: ProducerId, partition: &TopicPartition) {
+        if let Some(txn) = self.transactions.get_mut(&id) {
+            txn.remaining.remove(partition);
         }
     }
 
-    fn forget(&mut self, id: ProducerId) {
-        if self.ends.remove(&id).is_none() {
+    fn remove(&mut self, id: ProducerId) {
+        if self.transactions.remove(&id).is_none() {
             return;
         }
-        let others = |(of, _): &Marker| *of != id;
-        self.unaddressed.retain(others);
-        self.put_off.retain(others);
-        let sets = self.outgoing.values_mut().chain(self.under_way.values_mut());
+        let others = |(producer, _): &Marker| *producer != id;
+        self.unrouted.retain(others);
+        self.deferred.retain(others);
+        let sets = self.outgoing.values_mut().chain(self.in_flight.values_mut());
         sets.for_each(|markers| markers.retain(others));
     }
 }

@@ -1,19 +1,19 @@
-//! What administrators ask: lists and descriptions.
+//! Handles DescribeTransactions and ListTransactions.
 //!
-//! Owns: the filters of ListTransactions but for the pattern, which needs more than comparison. Never:
-//! hides an id from someone; authorisation is the broker's.
+//! Applies all list filters except the id pattern, which needs a regular expression. The broker does the
+//! authorization; this module hides no id.
 
 use std::sync::Arc;
 
 use ottla_protocol::model::Now;
 
-use super::entry::{Transaction, TransactionState};
 use super::reply::{DescribedTransaction, ListedTransaction, TransactionDetails, TransactionError};
 use super::request::ListRequest;
 use super::shard::TransactionShard;
+use super::state::{Transaction, TransactionState};
 
-/// States of Kafka's in which no id rests here; as a filter they match nothing.
-const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+/// Kafka states that never occur here. As filters they match nothing.
+const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 impl TransactionShard {
     pub(super) fn describe(&self, id: Arc<str>) -> DescribedTransaction {
@@ -40,7 +40,7 @@ impl TransactionShard {
             (request.states.is_empty() || states.contains(&transaction.state))
                 && (request.producer_ids.is_empty()
                     || request.producer_ids.contains(&transaction.producer.id))
-                // As in Kafka, an id that has begun nothing counts as having run since 1970.
+                // As in Kafka, an id without a transaction counts as running since 1970.
                 && longer_than.is_none_or(|span| now.wall.millis_since(transaction.started) > span)
         });
         let listed = |(id, transaction): (&Arc<str>, &Transaction)| ListedTransaction {
@@ -56,9 +56,9 @@ fn state_named(name: &str) -> Option<TransactionState> {
     TransactionState::ALL.into_iter().find(|state| state.name() == name)
 }
 
-/// Names in a filter that are no state of Kafka's.
+/// The names in a filter that are not Kafka transaction states.
 #[must_use]
 pub fn unknown_states(names: &[Arc<str>]) -> Vec<Arc<str>> {
-    let known = |name: &str| state_named(name).is_some() || PASSING_STATES.contains(&name);
+    let known = |name: &str| state_named(name).is_some() || TRANSIENT_STATES.contains(&name);
     names.iter().filter(|name| !known(name)).cloned().collect()
 }

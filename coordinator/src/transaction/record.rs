@@ -1,28 +1,28 @@
-//! The records of `__transaction_state`.
+//! Encodes and decodes the records of `__transaction_state`.
 //!
-//! Owns: `TransactionLogKey/Value` as Kafka 4.4 writes them, and every version that it reads. Never:
-//! interprets them.
+//! Writes `TransactionLogKey/Value` as Kafka 4.4 does, and reads every version that Kafka reads. It does not
+//! apply them.
 
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_protocol::model::{ProducerEpoch, ProducerId, Timestamp};
 
-use super::entry::{Partitions, Transaction, TransactionState};
 use super::request::EndVersion;
-use crate::fields::{Fields, RecordError, put_text, put_varint};
+use super::state::{Partitions, Transaction, TransactionState};
+use crate::fields::{FieldReader, RecordError, put_text, put_varint};
 use crate::shard::{Producer, ShardRecord};
 
 const KEY: i16 = 0;
-/// Kafka before 3.8 reads no other; so do all while `transaction.version` is 0.
+/// The only version that Kafka before 3.8 reads. Written while `transaction.version` is 0.
 const VALUE_PLAIN: i16 = 0;
 const VALUE_FLEXIBLE: i16 = 1;
 
 const PREVIOUS_ID_TAG: usize = 0;
 const NEXT_ID_TAG: usize = 1;
 const VERSION_TAG: usize = 2;
-/// Ours: the epoch from before a producer went on after an error, so that it is known after a failover,
-/// too, when it asks again. Kafka skips tags that it does not know, and fences that producer.
+/// An Ottla-specific tag: the epoch before a producer's recovery from an error, so that its retry is
+/// recognised after a failover too. Kafka skips unknown tags, and fences such a producer.
 const LAST_EPOCH_TAG: usize = 10_000;
 
 pub(super) fn tombstone(id: &str) -> ShardRecord {
@@ -47,9 +47,9 @@ pub(super) fn encode(id: &str, transaction: &Transaction, version: i16) -> Shard
     ShardRecord { key: encode_key(id), value: Some(out.freeze()) }
 }
 
-/// The transactional id; `None` for records that later versions may bring.
+/// Decodes the transactional id; `None` for an unknown key type.
 pub(super) fn decode_key(bytes: &[u8]) -> Result<Option<Arc<str>>, RecordError> {
-    let mut fields = Fields::plain(bytes);
+    let mut fields = FieldReader::plain(bytes);
     match fields.i16("key type")? {
         KEY => fields.text("transactional id").map(Some),
         _ => Ok(None),
@@ -57,7 +57,7 @@ pub(super) fn decode_key(bytes: &[u8]) -> Result<Option<Arc<str>>, RecordError> 
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Transaction, RecordError> {
-    let mut fields = Fields::versioned(bytes, "transaction", VALUE_FLEXIBLE, VALUE_FLEXIBLE)?;
+    let mut fields = FieldReader::versioned(bytes, "transaction", VALUE_FLEXIBLE, VALUE_FLEXIBLE)?;
     let id = ProducerId(fields.i64("producer id")?);
     let producer = Producer { id, epoch: ProducerEpoch(fields.i16("producer epoch")?) };
     let timeout_ms = fields.i32("timeout")?;
@@ -98,7 +98,7 @@ fn encode_key(id: &str) -> Bytes {
     out.freeze()
 }
 
-/// An id that has begun nothing has no partitions, which is not the same as none left.
+/// In state Empty the partition list is null, which differs from an empty list.
 fn put_partitions(out: &mut BytesMut, transaction: &Transaction, flexible: bool) {
     let count = |out: &mut BytesMut, count: usize| {
         if flexible {
@@ -133,7 +133,7 @@ fn put_partitions(out: &mut BytesMut, transaction: &Transaction, flexible: bool)
     }
 }
 
-fn read_partitions(fields: &mut Fields<'_>) -> Result<Partitions, RecordError> {
+fn read_partitions(fields: &mut FieldReader<'_>) -> Result<Partitions, RecordError> {
     let mut partitions = Partitions::new();
     for _ in 0..fields.optional_count_of("partitions", 3)?.unwrap_or(0) {
         let topic = fields.text("topic")?;
@@ -152,13 +152,13 @@ fn put_tags(out: &mut BytesMut, transaction: &Transaction) {
     };
     let short = |tag, value: i16| (tag, Bytes::copy_from_slice(&value.to_be_bytes()));
     let new_epoch = transaction.version == EndVersion::NewEpoch;
-    let goes_on = transaction.state == TransactionState::Empty
+    let has_last_epoch = transaction.state == TransactionState::Empty
         && transaction.last_epoch != ProducerEpoch::NONE;
     let tags = [
         long(PREVIOUS_ID_TAG, transaction.previous_id),
         long(NEXT_ID_TAG, transaction.next_id),
         new_epoch.then(|| short(VERSION_TAG, 2)),
-        goes_on.then(|| short(LAST_EPOCH_TAG, transaction.last_epoch.get())),
+        has_last_epoch.then(|| short(LAST_EPOCH_TAG, transaction.last_epoch.get())),
     ];
     put_varint(out, tags.iter().flatten().count());
     for (tag, field) in tags.into_iter().flatten() {

@@ -1,17 +1,17 @@
-//! What a transaction coordinator answers, free of wire versions.
+//! The transaction coordinator's replies and errors, independent of wire versions.
 //!
-//! Owns: the replies and the reasons for refusing. Never: knows an error code's number; the broker maps
-//! [`TransactionError`] once.
+//! The broker maps [`TransactionError`] to numeric error codes in one place.
 
 use std::sync::Arc;
 
 use ottla_protocol::model::{ProducerId, Timestamp};
 use thiserror::Error;
 
-use super::entry::{Partitions, TransactionState};
+use super::state::{Partitions, TransactionState};
 use crate::shard::Producer;
 
-/// Why a transaction coordinator refuses. Each is the error code of Kafka of the same name.
+/// The reason why the transaction coordinator rejects a request. Each variant is the Kafka error code of the
+/// same name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum TransactionError {
     #[error("the request lacks what it needs")]
@@ -42,9 +42,9 @@ pub enum TransactionError {
 pub enum Reply {
     Init(Result<Producer, TransactionError>),
     AddPartitions(Result<(), TransactionError>),
-    /// One result for each partition that was asked for.
-    Verify(Result<Vec<Grant>, TransactionError>),
-    /// Who the producer is from now on.
+    /// One result per requested partition.
+    Verify(Result<Vec<VerifiedPartition>, TransactionError>),
+    /// The producer id and epoch for the next transaction.
     End(Result<Producer, TransactionError>),
     Describe(Vec<DescribedTransaction>),
     List(Vec<ListedTransaction>),
@@ -52,7 +52,7 @@ pub enum Reply {
 
 /// Whether a partition belongs to the open transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Grant {
+pub struct VerifiedPartition {
     pub topic: Arc<str>,
     pub partition: i32,
     pub error: Option<TransactionError>,
@@ -69,7 +69,7 @@ pub struct TransactionDetails {
     pub state: TransactionState,
     pub producer: Producer,
     pub timeout_ms: i32,
-    /// Of the open transaction, or the last one; none before the first.
+    /// The start time of the open or last transaction; none before the first.
     pub started: Timestamp,
     pub partitions: Partitions,
 }

@@ -1,16 +1,15 @@
-//! The requests a transaction coordinator decides on, free of wire versions.
-//!
-//! Owns: one struct per request, and the orders that the coordinator gives. Never: decodes.
+//! The transaction coordinator's requests and actions, independent of wire versions. This module does no
+//! decoding.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::model::ProducerId;
 
-use super::entry::Partitions;
+use super::state::Partitions;
 use crate::shard::{Producer, ReplyToken, TransactionResult};
 
-/// One thing that happens to a shard. Requests carry the token of the reply they expect.
+/// An input to a shard. Requests carry the token for their reply.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Input {
     Init(ReplyToken, InitRequest),
@@ -19,7 +18,7 @@ pub enum Input {
     End(ReplyToken, EndRequest),
     Describe(ReplyToken, Vec<Arc<str>>),
     List(ReplyToken, ListRequest),
-    /// An [`Order::WriteMarkers`] is done: every partition has its marker, or is gone.
+    /// An [`Action::WriteMarkers`] is complete: every partition has its marker or is deleted.
     MarkersWritten {
         transactional_id: Arc<str>,
         producer: Producer,
@@ -32,9 +31,9 @@ pub enum Input {
 pub struct InitRequest {
     pub transactional_id: Arc<str>,
     pub timeout_ms: i32,
-    /// Who the producer believes to be, if it goes on after an error (KIP-360).
+    /// The producer's id and epoch, if it is recovering from an error (KIP-360).
     pub current: Option<Producer>,
-    /// Given to the id if it needs one.
+    /// An unused producer id, in case a new one is needed.
     pub fresh_id: ProducerId,
 }
 
@@ -43,13 +42,13 @@ pub struct AddPartitionsRequest {
     pub transactional_id: Arc<str>,
     pub producer: Producer,
     pub partitions: Partitions,
-    /// How the producer will end the transaction, as far as the request tells.
+    /// The transaction version, as inferred from the request.
     pub version: EndVersion,
-    /// How long it may wait for the markers of the producer's last transaction.
-    pub patience: Duration,
+    /// How long the request may wait for the markers of the producer's previous transaction.
+    pub max_wait: Duration,
 }
 
-/// Whether partitions belong to the open transaction: asked by their leaders.
+/// A partition leader's request to verify that partitions are in the open transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VerifyRequest {
     pub transactional_id: Arc<str>,
@@ -63,16 +62,16 @@ pub struct EndRequest {
     pub producer: Producer,
     pub result: TransactionResult,
     pub version: EndVersion,
-    /// For a producer whose epochs are used up ([`Producer::epochs_are_used_up`]); others need none.
+    /// An unused producer id. Needed only if [`Producer::is_epoch_exhausted`] is true.
     pub fresh_id: Option<ProducerId>,
 }
 
-/// What the end of a transaction does to its producer.
+/// Whether ending a transaction bumps the producer's epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum EndVersion {
     /// The producer keeps its epoch (EndTxn v0-4).
     SameEpoch,
-    /// The producer gets a new one (EndTxn v5, KIP-890).
+    /// The producer gets a new epoch (EndTxn v5, KIP-890).
     NewEpoch,
 }
 
@@ -87,14 +86,14 @@ pub struct ListRequest {
 
 /// Work that the broker does for the coordinator.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Order {
-    /// Tell the leaders of these partitions how the transaction ended, until all have heard; then comes
+pub enum Action {
+    /// Send markers to these partitions' leaders until all are written, then report
     /// [`Input::MarkersWritten`].
-    WriteMarkers(MarkersOrder),
+    WriteMarkers(MarkersAction),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct MarkersOrder {
+pub struct MarkersAction {
     pub transactional_id: Arc<str>,
     /// With the epoch that the markers carry.
     pub producer: Producer,

@@ -1,17 +1,15 @@
-//! What a transaction coordinator is told to do.
-//!
-//! Owns: the values, with Kafka's defaults. Never: reads them from a file.
+//! The transaction coordinator's settings, with Kafka's defaults. The broker parses the configuration.
 
 use std::time::Duration;
 
-/// What `transaction.*` and the feature `transaction.version` say.
+/// The `transaction.*` settings and the `transaction.version` feature.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TransactionSettings {
     /// `transaction.max.timeout.ms`: the longest timeout that a producer may ask for.
     pub max_timeout: Duration,
     /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
     pub timeout_check_interval: Duration,
-    /// `transactional.id.expiration.ms`: how long an id that is not used is known.
+    /// `transactional.id.expiration.ms`: how long an unused id is kept.
     pub id_expiration: Duration,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
     pub expiration_check_interval: Duration,

@@ -1,32 +1,34 @@
-//! The transactional ids of one partition of `__transaction_state`.
+//! The transaction coordinator's shard: the transactional ids of one partition of `__transaction_state`.
 //!
-//! Owns: the table of ids, when it is looked through, and the way in (`step`, `replay`). Never: appends or
-//! sends. Invariant: what `replay` makes of the records is what `step` made when it wrote them.
+//! Holds the ids, scans them for timeouts and expiry, and provides the entry points `step` and `replay`. It
+//! never appends or sends.
+//!
+//! Invariant: `replay` rebuilds the state that `step` had when it wrote the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_protocol::model::{MonoTime, Now};
 
-use super::entry::{Transaction, TransactionState};
+use super::deferred::DeferredAdds;
 use super::record;
 use super::reply::{Reply, TransactionError};
-use super::request::{Input, Order};
+use super::request::{Action, Input};
 use super::settings::TransactionSettings;
-use super::successors::Successors;
+use super::state::{Transaction, TransactionState};
 use crate::fields::RecordError;
 use crate::shard::{Effects, ReplayRecord, Shard, TransactionMarker};
 
-pub(super) type TransactionEffects = Effects<Reply, Order>;
+pub(super) type TransactionEffects = Effects<Reply, Action>;
 
-/// See the [module](super) for what it decides, and [`Shard`] for what drives it.
+/// See the [module](super) for the state machine, and [`Shard`] for the runtime's guarantees.
 #[derive(Clone, Debug)]
 pub struct TransactionShard {
     pub(super) settings: TransactionSettings,
     pub(super) transactions: BTreeMap<Arc<str>, Transaction>,
-    /// Those that may run into their timeout.
+    /// The ids with an ongoing transaction, which can time out.
     ongoing: BTreeSet<Arc<str>>,
-    pub(super) successors: Successors,
+    pub(super) deferred: DeferredAdds,
     /// `None` while records are replayed.
     next_timeout_check: Option<MonoTime>,
     next_expiration_check: Option<MonoTime>,
@@ -40,7 +42,7 @@ impl TransactionShard {
             settings,
             transactions: BTreeMap::new(),
             ongoing: BTreeSet::new(),
-            successors: Successors::default(),
+            deferred: DeferredAdds::default(),
             next_timeout_check: None,
             next_expiration_check: None,
         }
@@ -52,10 +54,10 @@ impl TransactionShard {
         self.transactions.values().filter(|transaction| transaction.state == state).count()
     }
 
-    /// Says which invariant does not hold. For tests and debug builds: it walks everything.
+    /// Checks the invariants. Scans all state, so use it only in tests and debug builds.
     ///
     /// # Errors
-    /// A sentence that names the transactional id.
+    /// A description of the violation, with the transactional id.
     pub fn validate(&self) -> Result<(), String> {
         for (id, transaction) in &self.transactions {
             transaction.validate().map_err(|what| format!("transactional id {id}: {what}"))?;
@@ -64,8 +66,9 @@ impl TransactionShard {
                 return Err(format!("transactional id {id}: its timeout is not watched"));
             }
         }
-        let ends = |id: &Arc<str>| self.transactions.get(id).is_some_and(|of| of.state.is_ending());
-        if let Some(id) = self.successors.ids().find(|id| !ends(id)) {
+        let is_prepared =
+            |id: &Arc<str>| self.transactions.get(id).is_some_and(|txn| txn.state.is_prepared());
+        if let Some(id) = self.deferred.ids().find(|id| !is_prepared(id)) {
             return Err(format!("transactional id {id}: somebody waits for an end that is over"));
         }
         match self.ongoing.iter().find(|id| !self.transactions.contains_key(*id)) {
@@ -74,15 +77,15 @@ impl TransactionShard {
         }
     }
 
-    /// Writes down what is known of an id.
+    /// Emits the record with an id's current state.
     pub(super) fn store(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
         if let Some(transaction) = self.transactions.get(id) {
             effects.records.push(record::encode(id, transaction, self.settings.version));
         }
-        self.watch(id);
+        self.track_timeout(id);
     }
 
-    fn watch(&mut self, id: &Arc<str>) {
+    fn track_timeout(&mut self, id: &Arc<str>) {
         let state = self.transactions.get(id).map(|transaction| transaction.state);
         if state == Some(TransactionState::Ongoing) {
             self.ongoing.insert(Arc::clone(id));
@@ -91,17 +94,17 @@ impl TransactionShard {
         }
     }
 
-    fn fire(&mut self, now: Now, effects: &mut TransactionEffects) {
-        for token in self.successors.take_late(now.mono) {
-            let still_ends = Err(TransactionError::ConcurrentTransactions);
-            effects.reply(token, Reply::AddPartitions(still_ends));
+    fn fire_timers(&mut self, now: Now, effects: &mut TransactionEffects) {
+        for token in self.deferred.take_expired(now.mono) {
+            let concurrent = Err(TransactionError::ConcurrentTransactions);
+            effects.reply(token, Reply::AddPartitions(concurrent));
         }
         let due = |at: Option<MonoTime>| at.is_some_and(|at| at <= now.mono);
         if due(self.next_timeout_check) {
             self.next_timeout_check = Some(now.mono.plus(self.settings.timeout_check_interval));
-            let overdue = |id: &&Arc<str>| self.transactions[*id].is_overdue(now);
-            let overdue: Vec<Arc<str>> = self.ongoing.iter().filter(overdue).cloned().collect();
-            for id in overdue {
+            let timed_out = |id: &&Arc<str>| self.transactions[*id].is_timed_out(now);
+            let timed_out: Vec<Arc<str>> = self.ongoing.iter().filter(timed_out).cloned().collect();
+            for id in timed_out {
                 tracing::info!(transactional_id = %id, "aborted a transaction that ran too long");
                 self.abort(now, &id, effects);
             }
@@ -120,7 +123,7 @@ impl TransactionShard {
         }
     }
 
-    fn decide(&mut self, now: Now, input: Input, effects: &mut TransactionEffects) {
+    fn handle(&mut self, now: Now, input: Input, effects: &mut TransactionEffects) {
         match input {
             Input::Init(token, request) => {
                 let result = self.on_init(now, &request, effects);
@@ -154,8 +157,8 @@ impl TransactionShard {
 impl Shard for TransactionShard {
     type Input = Input;
     type Reply = Reply;
-    type Order = Order;
-    type Damage = RecordError;
+    type Action = Action;
+    type DecodeError = RecordError;
 
     fn replay(&mut self, record: ReplayRecord<'_>) -> Result<(), RecordError> {
         let Some(id) = record::decode_key(record.key)? else { return Ok(()) };
@@ -167,11 +170,11 @@ impl Shard for TransactionShard {
                 self.transactions.remove(&id);
             }
         }
-        self.watch(&id);
+        self.track_timeout(&id);
         Ok(())
     }
 
-    /// Nobody writes to `__transaction_state` in a transaction.
+    /// `__transaction_state` is never written transactionally.
     fn replay_marker(&mut self, _: TransactionMarker) {}
 
     fn finish_load(&mut self, now: Now) -> TransactionEffects {
@@ -184,43 +187,49 @@ impl Shard for TransactionShard {
 
     fn step(&mut self, now: Now, input: Input) -> TransactionEffects {
         let mut effects = self.tick(now);
-        self.decide(now, input, &mut effects);
+        self.handle(now, input, &mut effects);
         effects
     }
 
     fn tick(&mut self, now: Now) -> TransactionEffects {
         let mut effects = TransactionEffects::default();
-        self.fire(now, &mut effects);
+        self.fire_timers(now, &mut effects);
         effects
     }
 
     fn deadline(&self) -> Option<MonoTime> {
         let timeout = self.next_timeout_check.filter(|_| !self.ongoing.is_empty());
         let expiration = self.next_expiration_check.filter(|_| !self.transactions.is_empty());
-        [timeout, expiration, self.successors.deadline()].into_iter().flatten().min()
+        [timeout, expiration, self.deferred.deadline()].into_iter().flatten().min()
     }
 
     fn unload(self) -> TransactionEffects {
         let mut effects = TransactionEffects::default();
-        for token in self.successors.into_tokens() {
+        for token in self.deferred.into_tokens() {
             effects.reply(token, Reply::AddPartitions(Err(TransactionError::NotCoordinator)));
         }
         effects
     }
 
-    fn shows_state(input: &Input) -> bool {
+    fn needs_leader_check(input: &Input) -> bool {
         matches!(input, Input::Verify(..) | Input::Describe(..) | Input::List(..))
     }
 }
 
-impl From<crate::shard::Unserved> for TransactionError {
-    fn from(reason: crate::shard::Unserved) -> Self {
-        use crate::shard::Unserved;
+impl From<crate::shard::CoordinatorError> for TransactionError {
+    fn from(reason: crate::shard::CoordinatorError) -> Self {
+        use crate::shard::CoordinatorError;
         match reason {
-            Unserved::NotCoordinator | Unserved::CoordinatorFenced => Self::NotCoordinator,
-            Unserved::Loading | Unserved::TransactionEnded => Self::CoordinatorLoadInProgress,
-            Unserved::NotAvailable | Unserved::RecordTooLarge => Self::CoordinatorNotAvailable,
-            Unserved::ProducerFenced => Self::ProducerFenced,
+            CoordinatorError::NotCoordinator | CoordinatorError::CoordinatorFenced => {
+                Self::NotCoordinator
+            }
+            CoordinatorError::Loading | CoordinatorError::TransactionEnded => {
+                Self::CoordinatorLoadInProgress
+            }
+            CoordinatorError::NotAvailable | CoordinatorError::RecordTooLarge => {
+                Self::CoordinatorNotAvailable
+            }
+            CoordinatorError::ProducerFenced => Self::ProducerFenced,
         }
     }
 }

@@ -1,15 +1,14 @@
-//! Sound bodies of any request, made from the table.
+//! Generates valid random request bodies from the guard's table, for tests and fuzzing.
 //!
-//! Owns: bytes for tests and fuzzing, here and in other crates, that reach every field of every
-//! version. Never: runs in a broker. Invariant: what it makes passes the guard, and nothing in it
-//! depends on anything but the numbers drawn from `random`.
+//! The bodies cover every field of every version. Other crates' tests use them too, but a broker never does.
+//! Invariant: every body passes the guard and depends only on the numbers drawn from `random`.
 
 use super::shape::{Field, Kind, Struct};
 
-/// How often an array is empty or a nullable field null: once in this many.
-const RARELY: u64 = 4;
+/// An array is empty, or a nullable field is null, once in this many times.
+const EMPTY_ONE_IN: u64 = 4;
 
-/// A sound body; `None` for a key or version that does not exist.
+/// A valid random body, or `None` for an unknown API key or version.
 #[must_use]
 pub fn body(api_key: i16, version: i16, random: &mut dyn FnMut() -> u64) -> Option<Vec<u8>> {
     let request = super::shape(api_key)?;
@@ -46,7 +45,7 @@ impl Sampler<'_> {
     }
 
     fn field(&mut self, field: &Field) {
-        let null = field.nullable(self.version) && self.one_in(RARELY);
+        let null = field.nullable(self.version) && self.one_in(EMPTY_ONE_IN);
         match &field.kind {
             Kind::Struct(shape) if field.nullable(self.version) => {
                 self.out.push(if null { 0xff } else { 1 });
@@ -81,11 +80,12 @@ impl Sampler<'_> {
                     Kind::Text if !self.flexible => self.out.extend_from_slice(&[0, len]),
                     _ => self.len(len),
                 }
-                // ASCII, so that it is text wherever text is asked for.
+                // ASCII, so that the bytes are also a valid string.
                 self.out.extend((0..len).map(|index| b'a' + index));
             }
             Kind::Array(element) => {
-                let count = if self.one_in(RARELY) { 0 } else { 1 + ((self.random)() % 2) as u8 };
+                let count =
+                    if self.one_in(EMPTY_ONE_IN) { 0 } else { 1 + ((self.random)() % 2) as u8 };
                 self.len(count);
                 for _ in 0..count {
                     self.value(element);
@@ -103,7 +103,7 @@ impl Sampler<'_> {
         }
     }
 
-    /// Half of the tagged fields of the version, and now and then one that nobody knows.
+    /// Writes about half of the version's tagged fields, and occasionally an unknown tag.
     fn tags(&mut self, shape: &Struct) {
         let at = self.out.len();
         self.out.push(0);

@@ -1,26 +1,26 @@
-//! What a request's shape is made of.
+//! The types and short constructors of the generated table of request shapes (wire schemas).
 //!
-//! Owns: the types of the generated table and its short constructors. Never: walks bytes.
-//! Invariant: everything is `const`, so the table costs no start-up and no heap.
+//! This module reads no bytes. Invariant: everything is `const`, so the table needs no initialization and no
+//! heap.
 
-/// Stands for a version range without an end.
+/// The upper bound of an open-ended version range.
 pub(super) const M: i16 = i16::MAX;
 
-/// A request: key, name, the versions that its definition has, its body.
+/// The shape of a request: API key, name, defined versions and body.
 #[derive(Debug)]
 pub struct Request {
     pub(super) key: i16,
     pub(super) name: &'static str,
     pub(super) from: i16,
     pub(super) to: i16,
-    /// From this version on it has compact lengths and tags.
+    /// The first version with compact lengths and tagged fields.
     pub(super) flexible: i16,
     pub(super) body: &'static Struct,
 }
 
 #[derive(Debug)]
 pub(super) struct Struct {
-    /// About what it takes in memory once decoded, with what is inline in it.
+    /// The approximate size of the decoded struct in memory, including its inline members.
     pub(super) memory: usize,
     pub(super) fields: &'static [Field],
 }
@@ -29,17 +29,17 @@ pub(super) struct Struct {
 pub(super) struct Field {
     pub(super) from: i16,
     pub(super) to: i16,
-    /// Versions in which it may be null; none when `null_to` is below `null_from`.
+    /// The versions in which the field is nullable. There are none if `null_to` is below `null_from`.
     pub(super) null_from: i16,
     pub(super) null_to: i16,
-    /// -1 for a field that always stands in its place.
+    /// -1 for an untagged field.
     pub(super) tag: i16,
     pub(super) kind: Kind,
 }
 
 #[derive(Debug)]
 pub(super) enum Kind {
-    /// This many bytes.
+    /// A fixed number of bytes.
     Fixed(u8),
     Text,
     Bytes,
@@ -114,8 +114,8 @@ impl Request {
         self.name
     }
 
-    /// The lowest and highest version that the definition has. What the broker serves is the
-    /// business of its API table.
+    /// The lowest and highest version in Kafka's definition. The broker's API table decides which of them are
+    /// supported.
     #[must_use]
     pub const fn versions(&self) -> (i16, i16) {
         (self.from, self.to)

@@ -1,10 +1,11 @@
-//! The guard on its own; what it lets pass is decoded in `tests/messages.rs` and `tests/malformed.rs`.
+//! Unit tests of the guard. `tests/messages.rs` and `tests/malformed.rs` also decode the bodies that it
+//! accepts.
 
 use super::shape::{Kind, Struct};
 use super::*;
 
-/// The fewest bytes a struct can have.
-fn smallest(shape: &Struct, version: i16, flexible: bool) -> usize {
+/// The minimum encoded size of a struct.
+fn min_size(shape: &Struct, version: i16, flexible: bool) -> usize {
     let fields: usize = shape
         .fields
         .iter()
@@ -12,7 +13,7 @@ fn smallest(shape: &Struct, version: i16, flexible: bool) -> usize {
         .map(|field| match &field.kind {
             Kind::Fixed(len) => usize::from(*len),
             Kind::Struct(_) if field.nullable(version) => 1,
-            Kind::Struct(shape) => smallest(shape, version, flexible),
+            Kind::Struct(shape) => min_size(shape, version, flexible),
             _ if flexible => 1,
             Kind::Text => 2,
             Kind::Bytes | Kind::Array(_) => 4,
@@ -21,14 +22,14 @@ fn smallest(shape: &Struct, version: i16, flexible: bool) -> usize {
     fields + usize::from(flexible)
 }
 
-fn elements_are_not_empty(shape: &Struct, version: i16, flexible: bool, path: &str) {
+fn assert_elements_not_empty(shape: &Struct, version: i16, flexible: bool, path: &str) {
     for field in shape.fields.iter().filter(|field| field.has(version)) {
         match &field.kind {
             Kind::Array(Kind::Struct(element)) => {
-                assert!(smallest(element, version, flexible) > 0, "{path} v{version}");
-                elements_are_not_empty(element, version, flexible, path);
+                assert!(min_size(element, version, flexible) > 0, "{path} v{version}");
+                assert_elements_not_empty(element, version, flexible, path);
             }
-            Kind::Struct(inner) => elements_are_not_empty(inner, version, flexible, path),
+            Kind::Struct(inner) => assert_elements_not_empty(inner, version, flexible, path),
             _ => {}
         }
     }
@@ -39,13 +40,13 @@ fn a_count_is_bounded_by_the_bytes_left() {
     for request in requests() {
         for version in request.from..=request.to {
             let flexible = request.is_flexible(version);
-            elements_are_not_empty(request.body, version, flexible, request.name);
+            assert_elements_not_empty(request.body, version, flexible, request.name);
         }
     }
 }
 
 #[test]
-fn the_table_is_sorted_and_whole() {
+fn the_table_is_sorted_and_complete() {
     assert!(requests().windows(2).all(|pair| pair[0].key < pair[1].key));
     assert_eq!(shape(0).map(RequestShape::name), Some("Produce"));
     assert_eq!(shape(18).map(RequestShape::versions), Some((0, 5)));
@@ -54,8 +55,8 @@ fn the_table_is_sorted_and_whole() {
 }
 
 #[test]
-fn a_four_byte_metadata_body_is_refused() {
-    // The count that aborts kafka-protocol.
+fn a_four_byte_metadata_body_is_rejected() {
+    // This count makes kafka-protocol abort the process.
     assert_eq!(
         check(3, 0, &[0x7f, 0xff, 0xff, 0xff]),
         Err(GuardError::TooLong { at: 0, len: 0x7fff_ffff, left: 0 })
@@ -76,7 +77,7 @@ fn a_four_byte_metadata_body_is_refused() {
 }
 
 #[test]
-fn texts_are_as_long_as_kafkas_in_every_version() {
+fn strings_have_kafkas_length_limit_in_every_version() {
     // FindCoordinator v4: a type and an array of keys.
     let body = |len: usize| {
         let mut length = Vec::new();
@@ -89,17 +90,17 @@ fn texts_are_as_long_as_kafkas_in_every_version() {
         [&[0, 2][..], &length, &vec![b'x'; len], &[0]].concat()
     };
     assert_eq!(check(10, 4, &body(32_767)).map(|cost| cost.trailing_bytes), Ok(0));
-    let refused = GuardError::LongText { at: 2, len: 32_768, max: 32_767 };
-    assert_eq!(check(10, 4, &body(32_768)), Err(refused));
+    let expected = GuardError::LongText { at: 2, len: 32_768, max: 32_767 };
+    assert_eq!(check(10, 4, &body(32_768)), Err(expected));
 }
 
 #[test]
-fn tags_are_walked() {
+fn tagged_fields_are_checked() {
     // ApiVersions v3: name, version, tags.
     let body = |tags: &[u8]| [&[2, b'a', 2, b'1'][..], tags].concat();
     assert_eq!(check(18, 3, &body(&[0])).map(|cost| cost.trailing_bytes), Ok(0));
     assert_eq!(check(18, 3, &body(&[0, 9, 9])).map(|cost| cost.trailing_bytes), Ok(2));
-    // Repeated and out of order, as Kafka takes them.
+    // Repeated and out-of-order tags, which Kafka accepts.
     let cost = check(18, 3, &body(&[3, 9, 1, 0, 7, 0, 9, 0])).expect("tolerated");
     assert_eq!(cost.trailing_bytes, 0);
     assert!(cost.decoded_bytes >= 3 * 512);
@@ -118,7 +119,7 @@ fn tags_are_walked() {
 }
 
 #[test]
-fn tags_of_another_version_are_refused() {
+fn tags_of_another_version_are_rejected() {
     // Fetch v12 has tag 0 (cluster id) but not tag 1 (replica state, v15).
     let head =
         [&[0; 4][..], &[0; 4], &[0; 4], &[0; 4], &[0], &[0; 4], &[0; 4], &[1], &[1], &[1]].concat();
@@ -132,7 +133,7 @@ fn tags_of_another_version_are_refused() {
 }
 
 #[test]
-fn memory_is_foreseen() {
+fn decoded_memory_is_estimated() {
     // Metadata v1 with 1,000 empty names.
     let body = [&1_000i32.to_be_bytes()[..], &[0; 2_000]].concat();
     let cost = check(3, 1, &body).expect("well formed");
@@ -140,17 +141,17 @@ fn memory_is_foreseen() {
 }
 
 #[test]
-fn text_that_is_not_utf8_is_made_readable_where_it_fits() {
+fn invalid_utf8_is_repaired_if_the_result_fits() {
     // Metadata v0: an array of names.
     let body = |name: &[u8]| {
         let length = u16::try_from(name.len()).unwrap().to_be_bytes();
         [&[0, 0, 0, 1][..], &length, name].concat()
     };
-    let mended = readable(3, 0, &body(b"caf\xe9s")).unwrap();
-    assert_eq!(mended, body("caf\u{fffd}s".as_bytes()));
-    assert_eq!(readable(3, 0, &body(b"cafes")), None, "nothing is wrong with it");
+    let repaired = repair_utf8(3, 0, &body(b"caf\xe9s")).unwrap();
+    assert_eq!(repaired, body("caf\u{fffd}s".as_bytes()));
+    assert_eq!(repair_utf8(3, 0, &body(b"cafes")), None, "nothing is wrong with it");
     assert_eq!(
-        readable(3, 0, &body(&[0xe9; 20_000])),
+        repair_utf8(3, 0, &body(&[0xe9; 20_000])),
         None,
         "three times as long, it has no length"
     );

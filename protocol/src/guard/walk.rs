@@ -1,40 +1,40 @@
-//! The walk over a body, guided by a shape.
+//! Walks a request body according to its shape: reads each length and skips the data.
 //!
-//! Owns: reading lengths and skipping what they measure. Never: allocates; recursion is as deep as
-//! the shape. Invariant: the position never passes the end.
+//! The walk does not allocate, and recurses only as deep as the shape. Invariant: the position never passes
+//! the end of the body.
 
 use std::ops::Range;
 
 use super::GuardError;
 use super::shape::{Field, Kind, Struct};
 
-/// Unknown tagged fields in one body. Each makes a node of a map, which is the one thing that
-/// costs hundreds of times its bytes; no client sends a dozen.
+/// The limit on unknown tagged fields in one body. Each becomes a map node, the only element whose memory is
+/// hundreds of times its wire size. Real clients send fewer than a dozen.
 const UNKNOWN_TAGS_MAX: usize = 1_024;
 
-/// No string of Kafka's is longer, in any version.
-const TEXT_BYTES_MAX: usize = i16::MAX as usize;
+/// Kafka's limit on the length of a string, in every version.
+const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
-/// What a map's first node takes, rounded up.
+/// The memory of a map's first node, rounded up.
 const TAG_MEMORY: usize = 512;
 
-/// A vector's allocation beyond its elements.
+/// The allocation overhead of a vector.
 const VECTOR_MEMORY: usize = 16;
 
-/// Who wants to see the strings that a walk passes.
-pub(super) trait Texts {
-    /// A string whose length stands at `length_at`.
-    fn passed(&mut self, length_at: usize, text: Range<usize>, bytes: &[u8]);
+/// Receives each string of the body during a walk.
+pub(super) trait StringVisitor {
+    /// Visits a string whose length prefix starts at `length_at`.
+    fn visit_string(&mut self, length_at: usize, text: Range<usize>, bytes: &[u8]);
 }
 
-/// Nobody: the walk of every request.
-impl Texts for () {
-    fn passed(&mut self, _: usize, _: Range<usize>, _: &[u8]) {}
+/// The no-op visitor, used for the normal check of every request.
+impl StringVisitor for () {
+    fn visit_string(&mut self, _: usize, _: Range<usize>, _: &[u8]) {}
 }
 
-pub(super) struct Walk<'a, T = ()> {
+pub(super) struct Walker<'a, T = ()> {
     bytes: &'a [u8],
-    texts: T,
+    visitor: T,
     position: usize,
     version: i16,
     flexible: bool,
@@ -42,22 +42,27 @@ pub(super) struct Walk<'a, T = ()> {
     memory: usize,
 }
 
-/// A length as it stands on the wire.
+/// A decoded length prefix.
 #[derive(Clone, Copy)]
 enum Length {
     Null,
     Of(usize),
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Walker<'a> {
     pub(super) const fn new(bytes: &'a [u8], version: i16, flexible: bool) -> Self {
-        Self::showing((), bytes, version, flexible)
+        Self::with_visitor((), bytes, version, flexible)
     }
 }
 
-impl<'a, T: Texts> Walk<'a, T> {
-    pub(super) const fn showing(texts: T, bytes: &'a [u8], version: i16, flexible: bool) -> Self {
-        Self { bytes, texts, position: 0, version, flexible, unknown_tags: 0, memory: 0 }
+impl<'a, T: StringVisitor> Walker<'a, T> {
+    pub(super) const fn with_visitor(
+        visitor: T,
+        bytes: &'a [u8],
+        version: i16,
+        flexible: bool,
+    ) -> Self {
+        Self { bytes, visitor, position: 0, version, flexible, unknown_tags: 0, memory: 0 }
     }
 
     pub(super) const fn position(&self) -> usize {
@@ -79,7 +84,7 @@ impl<'a, T: Texts> Walk<'a, T> {
 
     pub(super) fn tags(&mut self, shape: &Struct) -> Result<(), GuardError> {
         let count = self.varint()?;
-        // A tagged field takes two bytes at least.
+        // A tagged field takes at least two bytes.
         if count as usize > self.left() / 2 {
             return Err(self.too_long(count));
         }
@@ -92,7 +97,7 @@ impl<'a, T: Texts> Walk<'a, T> {
             }
             let known = shape.fields.iter().find(|f| f.tag >= 0 && f.tag as u32 == tag);
             match known {
-                // As Kafka and kafka-protocol: the field says how long it is, not its size.
+                // Like Kafka and kafka-protocol, read a known field by its type and ignore the declared size.
                 Some(field) if field.has(self.version) => self.field(field)?,
                 Some(_) => return Err(GuardError::Tag { at, tag }),
                 None => {
@@ -133,14 +138,14 @@ impl<'a, T: Texts> Walk<'a, T> {
                     _ => self.length()?,
                 };
                 match length {
-                    Length::Of(len) if len > TEXT_BYTES_MAX && matches!(kind, Kind::Text) => {
-                        Err(GuardError::LongText { at, len, max: TEXT_BYTES_MAX })
+                    Length::Of(len) if len > STRING_BYTES_MAX && matches!(kind, Kind::Text) => {
+                        Err(GuardError::LongText { at, len, max: STRING_BYTES_MAX })
                     }
                     Length::Of(len) => {
                         let start = self.position;
                         self.skip(len)?;
                         if matches!(kind, Kind::Text) {
-                            self.texts.passed(at, start..self.position, self.bytes);
+                            self.visitor.visit_string(at, start..self.position, self.bytes);
                         }
                         Ok(())
                     }
@@ -171,7 +176,7 @@ impl<'a, T: Texts> Walk<'a, T> {
                 self.skip(bytes)?;
                 usize::from(*len)
             }
-            // No element is empty, which a test makes sure of for every struct and version.
+            // Every element takes at least one byte. A test checks this for every struct and version.
             _ if count > left => return Err(too_long),
             Kind::Struct(shape) => {
                 for _ in 0..count {

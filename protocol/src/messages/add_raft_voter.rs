@@ -1,7 +1,6 @@
-//! AddRaftVoter up to v1, which kafka-protocol reads at v0.
+//! AddRaftVoter v1, in which the response may be sent before the new voter set is committed (KIP-1186).
 //!
-//! Owns: version 1, in which an answer may come before the new voters are committed (KIP-1186). Never:
-//! another version's encoding. Invariant: at v0, kafka-protocol's own.
+//! Version 0 is delegated to kafka-protocol.
 
 use std::ops::Deref;
 
@@ -13,19 +12,19 @@ use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, VersionRange,
 };
 
-use super::wire::{
+use super::primitives::{
     get_array, get_nullable_string, get_tags, get_uuid, put_array, put_nullable_string, put_tags,
 };
 
 const VERSIONS: VersionRange = VersionRange { min: 0, max: 1 };
-/// kafka-protocol's only version; parts that did not change since are its.
+/// The only version in kafka-protocol. Unchanged parts are encoded with it.
 const KAFKA_PROTOCOL: i16 = 0;
 
-/// Makes a node vote on the metadata.
+/// Adds a voter to the metadata quorum.
 #[derive(Clone, PartialEq, Debug)]
 pub struct AddRaftVoterRequest {
     pub fields: kafka::AddRaftVoterRequest,
-    /// Whether the answer waits until the new voters are committed; the only way before v1.
+    /// Whether the response waits until the new voter set is committed. Always true before v1.
     pub ack_when_committed: bool,
 }
 
@@ -98,7 +97,7 @@ impl Request for AddRaftVoterRequest {
     type Response = AddRaftVoterResponse;
 }
 
-/// The answer, which is the same in both versions.
+/// The response, which is the same in both versions.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct AddRaftVoterResponse(pub kafka::AddRaftVoterResponse);
 
@@ -138,7 +137,7 @@ mod tests {
     use kafka_protocol::protocol::StrBytes;
 
     #[test]
-    fn version_1_says_when_to_answer() {
+    fn version_1_has_ack_when_committed() {
         let listener = Listener::default()
             .with_name(StrBytes::from_static_str("C"))
             .with_host(StrBytes::from_static_str("h"))

@@ -1,7 +1,6 @@
-//! ApiVersions up to v5, which kafka-protocol reads up to v4.
+//! ApiVersions v5, in which a client names the cluster and broker that it expects to reach (KIP-1242).
 //!
-//! Owns: version 5, in which a client says whom it means to reach (KIP-1242). Never: another version's
-//! encoding. Invariant: up to v4, kafka-protocol's own.
+//! Versions up to v4 are delegated to kafka-protocol.
 
 use std::ops::Deref;
 
@@ -13,29 +12,29 @@ use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
 };
 
-use super::wire::{
+use super::primitives::{
     get_nullable_string, get_string, get_tags, put_nullable_string, put_string, put_tags,
 };
 
 const VERSIONS: VersionRange = VersionRange { min: 0, max: 5 };
-/// The newest version that kafka-protocol has; answers did not change since.
+/// The newest version in kafka-protocol. The response has not changed since.
 const KAFKA_PROTOCOL: i16 = 4;
-const NOBODY: i32 = -1;
+const NO_NODE_ID: i32 = -1;
 
-/// Asks what a broker serves.
+/// Requests the API versions that a broker supports.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ApiVersionsRequest {
     pub fields: kafka::ApiVersionsRequest,
-    /// The cluster that the client knows, since v5.
+    /// The cluster that the client expects. Since v5.
     pub cluster_id: Option<StrBytes>,
-    /// The broker that it means to reach, since v5; -1 before it knows one.
+    /// The broker that the client expects, or -1 if it knows none yet. Since v5.
     pub node_id: i32,
 }
 
 impl Default for ApiVersionsRequest {
     fn default() -> Self {
         let fields = kafka::ApiVersionsRequest::default();
-        Self { fields, cluster_id: None, node_id: NOBODY }
+        Self { fields, cluster_id: None, node_id: NO_NODE_ID }
     }
 }
 
@@ -97,7 +96,7 @@ impl Request for ApiVersionsRequest {
     type Response = ApiVersionsResponse;
 }
 
-/// The answer, which is the same in v4 and v5.
+/// The response, which is the same in v4 and v5.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ApiVersionsResponse(pub kafka::ApiVersionsResponse);
 
@@ -134,7 +133,7 @@ mod tests {
     use crate::messages::decode_request;
 
     #[test]
-    fn version_5_says_whom_the_client_means() {
+    fn version_5_has_the_expected_cluster_and_node_id() {
         let fields = kafka::ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("a"))
             .with_client_software_version(StrBytes::from_static_str("1"));
@@ -147,7 +146,7 @@ mod tests {
         assert_eq!(decoded, request);
         let mut wire = BytesMut::new();
         request.encode(&mut wire, 4).expect("encodes");
-        (request.cluster_id, request.node_id) = (None, NOBODY);
+        (request.cluster_id, request.node_id) = (None, NO_NODE_ID);
         let decoded: ApiVersionsRequest = decode_request(4, wire.freeze()).expect("sound");
         assert_eq!(decoded, request, "version 4 does not say it");
     }

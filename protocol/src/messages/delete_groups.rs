@@ -1,7 +1,6 @@
-//! DeleteGroups up to v3, which kafka-protocol reads up to v2.
+//! DeleteGroups v3, whose response has an error message for each group that was not deleted.
 //!
-//! Owns: version 3, in which the answer says in words why a group stays. Never: another version's encoding.
-//! Invariant: up to v2, kafka-protocol's own.
+//! Versions up to v2 are delegated to kafka-protocol.
 
 use std::ops::{Deref, DerefMut};
 
@@ -14,20 +13,20 @@ use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
 };
 
-use super::wire::{
+use super::primitives::{
     Tags, get_array_len, get_items, get_nullable_string, get_string, get_tags, put_len,
     put_nullable_string, put_string, put_tags,
 };
 
 const VERSIONS: VersionRange = VersionRange { min: 0, max: 3 };
-/// The newest version that kafka-protocol has; requests did not change since.
+/// The newest version in kafka-protocol. The request has not changed since.
 const KAFKA_PROTOCOL: i16 = 2;
 
 /// Deletes groups with their offsets.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct DeleteGroupsRequest(pub kafka::DeleteGroupsRequest);
 
-/// What became of each of them.
+/// The result for each group.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct DeleteGroupsResponse {
     pub throttle_time_ms: i32,
@@ -35,7 +34,7 @@ pub struct DeleteGroupsResponse {
     pub unknown_tagged_fields: Tags,
 }
 
-/// What became of one.
+/// The result for one group.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct DeletedGroupResult {
     pub group_id: GroupId,
@@ -93,11 +92,11 @@ impl Request for DeleteGroupsRequest {
 
 impl DeleteGroupsResponse {
     fn as_kafka(&self) -> kafka::DeleteGroupsResponse {
-        let result = |of: &DeletedGroupResult| {
+        let result = |group: &DeletedGroupResult| {
             kafka::delete_groups_response::DeletableGroupResult::default()
-                .with_group_id(of.group_id.clone())
-                .with_error_code(of.error_code)
-                .with_unknown_tagged_fields(of.unknown_tagged_fields.clone())
+                .with_group_id(group.group_id.clone())
+                .with_error_code(group.error_code)
+                .with_unknown_tagged_fields(group.unknown_tagged_fields.clone())
         };
         kafka::DeleteGroupsResponse::default()
             .with_throttle_time_ms(self.throttle_time_ms)
@@ -133,11 +132,11 @@ impl Decodable for DeleteGroupsResponse {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
         if version <= KAFKA_PROTOCOL {
             let kafka = kafka::DeleteGroupsResponse::decode(buf, version)?;
-            let results = kafka.results.into_iter().map(|of| DeletedGroupResult {
-                group_id: of.group_id,
-                error_code: of.error_code,
+            let results = kafka.results.into_iter().map(|group| DeletedGroupResult {
+                group_id: group.group_id,
+                error_code: group.error_code,
                 error_message: None,
-                unknown_tagged_fields: of.unknown_tagged_fields,
+                unknown_tagged_fields: group.unknown_tagged_fields,
             });
             return Ok(Self {
                 throttle_time_ms: kafka.throttle_time_ms,
@@ -175,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_3_says_why_a_group_stays() {
+    fn version_3_has_an_error_message() {
         let text = StrBytes::from_static_str;
         let mut response = DeleteGroupsResponse {
             throttle_time_ms: 5,

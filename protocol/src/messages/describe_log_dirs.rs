@@ -1,7 +1,7 @@
-//! DescribeLogDirs up to v5 (KIP-1066), which kafka-protocol has up to v4.
+//! DescribeLogDirs v5, which reports whether a log directory is cordoned (KIP-1066).
 //!
-//! Owns: the top level of request and response, and a directory's result with its cordon. Never:
-//! changes what lies below a result. Invariant: up to v4, kafka-protocol's own encoding.
+//! This module defines the request, the response and the per-directory result. The nested types, and versions
+//! up to v4, are delegated to kafka-protocol.
 
 use std::collections::BTreeMap;
 
@@ -16,29 +16,29 @@ use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
 };
 
-use super::wire::{
+use super::primitives::{
     get_array, get_len, get_string, get_tags, put_array, put_len, put_string, put_tags,
 };
 
 const VERSIONS: VersionRange = VersionRange { min: 1, max: 5 };
 
-/// The newest version that kafka-protocol has.
+/// The newest version in kafka-protocol.
 const KAFKA_PROTOCOL: i16 = 4;
 
-/// In requests, v5 is the same on the wire as v4.
-const fn alias(version: i16) -> i16 {
+/// The kafka-protocol version with the same encoding: a v5 request is identical to v4.
+const fn wire_version(version: i16) -> i16 {
     if version == 5 { KAFKA_PROTOCOL } else { version }
 }
 
-/// Asks what lies in the log directories of a broker.
+/// Requests the contents of a broker's log directories.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct DescribeLogDirsRequest {
-    /// Null asks for all topics.
+    /// Null means all topics.
     pub topics: Option<Vec<DescribableLogDirTopic>>,
     pub unknown_tagged_fields: BTreeMap<i32, Bytes>,
 }
 
-/// What lies in them.
+/// The contents of a broker's log directories.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct DescribeLogDirsResponse {
     pub throttle_time_ms: i32,
@@ -48,18 +48,18 @@ pub struct DescribeLogDirsResponse {
     pub unknown_tagged_fields: BTreeMap<i32, Bytes>,
 }
 
-/// One directory.
+/// The result for one log directory.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeLogDirsResult {
     pub error_code: i16,
-    /// Its absolute path.
+    /// The directory's absolute path.
     pub log_dir: StrBytes,
     pub topics: Vec<DescribeLogDirsTopic>,
-    /// Of the volume it lies on, in bytes; -1 is unknown. Since v4.
+    /// The size of the directory's volume, or -1 if unknown. Since v4.
     pub total_bytes: i64,
-    /// Of the volume it lies on, in bytes; -1 is unknown. Since v4.
+    /// The usable space on the directory's volume, or -1 if unknown. Since v4.
     pub usable_bytes: i64,
-    /// Whether no new replica is placed in it. Since v5.
+    /// Whether the directory is excluded from the placement of new replicas. Since v5.
     pub is_cordoned: bool,
     pub unknown_tagged_fields: BTreeMap<i32, Bytes>,
 }
@@ -168,17 +168,17 @@ impl Default for DescribeLogDirsResult {
 
 impl Encodable for DescribeLogDirsRequest {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        self.as_kafka().encode(buf, alias(version))
+        self.as_kafka().encode(buf, wire_version(version))
     }
 
     fn compute_size(&self, version: i16) -> Result<usize> {
-        self.as_kafka().compute_size(alias(version))
+        self.as_kafka().compute_size(wire_version(version))
     }
 }
 
 impl Decodable for DescribeLogDirsRequest {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        let request = kafka::DescribeLogDirsRequest::decode(buf, alias(version))?;
+        let request = kafka::DescribeLogDirsRequest::decode(buf, wire_version(version))?;
         Ok(Self { topics: request.topics, unknown_tagged_fields: request.unknown_tagged_fields })
     }
 }
@@ -253,13 +253,13 @@ impl Message for DescribeLogDirsResponse {
 
 impl HeaderVersion for DescribeLogDirsRequest {
     fn header_version(version: i16) -> i16 {
-        kafka::DescribeLogDirsRequest::header_version(alias(version))
+        kafka::DescribeLogDirsRequest::header_version(wire_version(version))
     }
 }
 
 impl HeaderVersion for DescribeLogDirsResponse {
     fn header_version(version: i16) -> i16 {
-        kafka::DescribeLogDirsResponse::header_version(alias(version))
+        kafka::DescribeLogDirsResponse::header_version(wire_version(version))
     }
 }
 
@@ -291,14 +291,14 @@ mod tests {
     }
 
     #[test]
-    fn version_5_is_version_4_and_a_cordon() {
+    fn version_5_is_version_4_plus_is_cordoned() {
         let mut out = BytesMut::new();
         sample().encode(&mut out, 5).expect("encodable");
         assert_eq!(sample().compute_size(5).expect("encodable"), out.len());
         assert_eq!(DescribeLogDirsResponse::decode(&mut out.clone(), 5).expect("sound"), sample());
         let mut older = BytesMut::new();
         sample().encode(&mut older, 4).expect("encodable");
-        // The cordon stands before the tags of the result, which stand before those of the whole.
+        // `is_cordoned` precedes the result's tagged fields, which precede those of the response.
         let tags = older.split_off(older.len() - 2);
         older.put_u8(1);
         older.extend_from_slice(&tags);

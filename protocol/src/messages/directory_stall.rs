@@ -1,6 +1,7 @@
 //! Ottla's tagged field in DescribeLogDirs for a log directory that hangs or is very slow.
 //!
-//! Owns: its tag and its one byte. Kafka's error code would say that the directory has failed for good.
+//! The value is one byte. Kafka's error code is not used, because it means that the directory has failed
+//! permanently.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ pub enum DirectoryStall {
 impl DirectoryStall {
     const TAG: i32 = 10_100;
 
-    /// Adds it to the tagged fields of a directory's result.
+    /// Adds the stall to the tagged fields of a directory's result.
     pub fn write(self, fields: &mut BTreeMap<i32, Bytes>) {
         fields.insert(Self::TAG, Bytes::copy_from_slice(&[self as u8]));
     }

@@ -1,25 +1,25 @@
-//! Messages that kafka-protocol lacks and whose every version is flexible: each is declared once, and read
-//! and written by its declaration.
+//! Macros that derive a message's encoding and decoding from its declaration, for messages that
+//! kafka-protocol lacks and whose versions are all flexible.
 //!
-//! Owns: how fields stand on the wire ([`Field`]), and the macros that declare structures and messages.
-//! Never: knows a message. Invariant: what `put` writes, `get` reads; unknown tags are skipped.
+//! [`Field`] defines the wire format of each field type. The messages themselves are declared elsewhere.
+//! Invariant: `get` is the inverse of `put`. Unknown tags are skipped.
 
 use anyhow::{Result, bail};
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 
-use super::wire::{
+use super::primitives::{
     get_array_len, get_items, get_nullable_array_len, get_nullable_string, get_string, put_len,
     put_nullable_string, put_string, put_varint,
 };
 
-/// Something that stands in a flexible message.
+/// A type that can be a field of a flexible message.
 pub(super) trait Field: Sized {
     fn put(&self, out: &mut impl ByteBufMut, version: i16) -> Result<()>;
     fn get(buf: &mut impl ByteBuf, version: i16) -> Result<Self>;
 }
 
-/// A field made of others, which may be missing as a whole.
+/// A field that is a nested struct, and may be null as a whole.
 pub(super) trait Structure: Field {}
 
 macro_rules! fixed {
@@ -123,7 +123,7 @@ impl<T: Structure> Field for Option<T> {
     }
 }
 
-/// Whether a field is part of a version: of each, unless its declaration names some.
+/// Whether a field exists in a version. A field without a version range exists in all versions.
 macro_rules! is_in {
     ($version:ident) => {
         true
@@ -133,7 +133,7 @@ macro_rules! is_in {
     };
 }
 
-/// Declares structures; a field that is not of all versions is followed by `= versions`.
+/// Declares structs. A field that exists only in some versions is followed by `= versions`.
 macro_rules! structures {
     ($(
         $(#[$about:meta])*
@@ -169,7 +169,7 @@ macro_rules! structures {
     )*};
 }
 
-/// Makes a request and its response of two structures.
+/// Implements the message traits for a request struct and its response struct.
 macro_rules! messages {
     ($key:literal, $versions:expr, $request:ident, $response:ident) => {
         messages!(@message $versions, $request, 2);

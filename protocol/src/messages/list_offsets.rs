@@ -1,7 +1,7 @@
-//! ListOffsets up to v11 (KIP-1023), which kafka-protocol has up to v10.
+//! ListOffsets v11 (KIP-1023), which gives timestamp -6 a meaning and has the same encoding as v10.
 //!
-//! Owns: the top level of request and response. Never: differs on the wire from v10, as v11 only
-//! gives timestamp -6 a meaning. Invariant: up to v10, kafka-protocol's own encoding.
+//! This module defines the top-level request and response. All encoding is delegated to kafka-protocol, which
+//! supports up to v10.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,13 @@ use kafka_protocol::protocol::{
 
 const VERSIONS: VersionRange = VersionRange { min: 1, max: 11 };
 
-/// The version of kafka-protocol's that is the same on the wire. Versions that do not exist stay
-/// as they are, for it to refuse.
-const fn alias(version: i16) -> i16 {
+/// The kafka-protocol version with the same encoding. Unknown versions are passed on unchanged, so that
+/// kafka-protocol rejects them.
+const fn wire_version(version: i16) -> i16 {
     if version == 11 { 10 } else { version }
 }
 
-/// Asks for offsets by time.
+/// Requests offsets by timestamp.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListOffsetsRequest {
     /// -1 from a client, a broker's id from a follower.
@@ -132,33 +132,33 @@ impl From<kafka::ListOffsetsResponse> for ListOffsetsResponse {
 
 impl Encodable for ListOffsetsRequest {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        self.as_kafka().encode(buf, alias(version))
+        self.as_kafka().encode(buf, wire_version(version))
     }
 
     fn compute_size(&self, version: i16) -> Result<usize> {
-        self.as_kafka().compute_size(alias(version))
+        self.as_kafka().compute_size(wire_version(version))
     }
 }
 
 impl Decodable for ListOffsetsRequest {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        kafka::ListOffsetsRequest::decode(buf, alias(version)).map(Self::from)
+        kafka::ListOffsetsRequest::decode(buf, wire_version(version)).map(Self::from)
     }
 }
 
 impl Encodable for ListOffsetsResponse {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        self.as_kafka().encode(buf, alias(version))
+        self.as_kafka().encode(buf, wire_version(version))
     }
 
     fn compute_size(&self, version: i16) -> Result<usize> {
-        self.as_kafka().compute_size(alias(version))
+        self.as_kafka().compute_size(wire_version(version))
     }
 }
 
 impl Decodable for ListOffsetsResponse {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        kafka::ListOffsetsResponse::decode(buf, alias(version)).map(Self::from)
+        kafka::ListOffsetsResponse::decode(buf, wire_version(version)).map(Self::from)
     }
 }
 
@@ -174,13 +174,13 @@ impl Message for ListOffsetsResponse {
 
 impl HeaderVersion for ListOffsetsRequest {
     fn header_version(version: i16) -> i16 {
-        kafka::ListOffsetsRequest::header_version(alias(version))
+        kafka::ListOffsetsRequest::header_version(wire_version(version))
     }
 }
 
 impl HeaderVersion for ListOffsetsResponse {
     fn header_version(version: i16) -> i16 {
-        kafka::ListOffsetsResponse::header_version(alias(version))
+        kafka::ListOffsetsResponse::header_version(wire_version(version))
     }
 }
 

@@ -1,7 +1,6 @@
-//! OffsetCommit requests up to v10, which kafka-protocol reads up to v9 (its responses are complete).
+//! The OffsetCommit request v10, which identifies topics by id instead of name (KIP-848).
 //!
-//! Owns: version 10, in which topics go by id instead of name (KIP-848). Never: another version's
-//! encoding. Invariant: up to v9, kafka-protocol's own.
+//! Requests up to v9, and all responses, are delegated to kafka-protocol.
 
 use std::ops::{Deref, DerefMut};
 
@@ -14,13 +13,13 @@ use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, VersionRange,
 };
 
-use super::wire::{
+use super::primitives::{
     get_array, get_array_len, get_items, get_nullable_string, get_string, get_tags, get_uuid,
     put_array, put_len, put_nullable_string, put_string, put_tags,
 };
 
 const VERSIONS: VersionRange = VersionRange { min: 2, max: 10 };
-/// kafka-protocol's last version; parts that did not change since are its.
+/// The newest version in kafka-protocol. Unchanged parts are encoded with it.
 const KAFKA_PROTOCOL: i16 = 9;
 
 /// Commits offsets of a group.

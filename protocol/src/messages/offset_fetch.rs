@@ -1,7 +1,6 @@
-//! OffsetFetch requests up to v10, which kafka-protocol reads up to v9 (its responses are complete).
+//! The OffsetFetch request v10, which identifies topics by id instead of name (KIP-848).
 //!
-//! Owns: version 10, in which topics go by id instead of name (KIP-848). Never: another version's
-//! encoding. Invariant: up to v9, kafka-protocol's own.
+//! Requests up to v9, and all responses, are delegated to kafka-protocol.
 
 use std::ops::{Deref, DerefMut};
 
@@ -16,14 +15,14 @@ use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, VersionRange,
 };
 
-use super::wire::{
+use super::primitives::{
     get_array_len, get_items, get_nullable_array_len, get_nullable_string, get_string, get_tags,
     get_uuid, put_len, put_nullable_string, put_string, put_tags, put_varint,
 };
 
 const VERSIONS: VersionRange = VersionRange { min: 1, max: 10 };
 
-/// Asks for the committed offsets of groups.
+/// Requests the committed offsets of groups.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct OffsetFetchRequest(pub kafka::OffsetFetchRequest);
 

@@ -1,7 +1,7 @@
-//! ShareFetch and ShareAcknowledge up to v2, which kafka-protocol reads up to v1.
+//! ShareFetch and ShareAcknowledge v2, which add a strict record limit (KIP-1206) and the renewal of
+//! acquisition locks (KIP-1222).
 //!
-//! Owns: version 2, in which a member may want no more records than it says (KIP-1206), and keep some for
-//! longer (KIP-1222). Never: another version's encoding. Invariant: in v1, kafka-protocol's own.
+//! Version 1 is delegated to kafka-protocol.
 
 use anyhow::Result;
 use bytes::BytesMut;
@@ -11,43 +11,43 @@ use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, VersionRange,
 };
 
-use super::wire::{
+use super::primitives::{
     get_array, get_nullable_string, get_tags, newer_message, put_array, put_nullable_string,
     put_tags,
 };
 
 const VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
-/// kafka-protocol's last version; parts that did not change since are its.
+/// The newest version in kafka-protocol. Unchanged parts are encoded with it.
 const KAFKA_PROTOCOL: i16 = 1;
 const RENEWALS_FROM: i16 = 2;
 
-/// Fetches records for a member of a share group, and says what became of others.
+/// Fetches records for a member of a share group, and acknowledges earlier records.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ShareFetchRequest {
     pub fields: kafka::ShareFetchRequest,
-    /// From v2 on: 1 where no more than `max_records` are wanted, 0 where whole batches suit better.
+    /// 1 makes `max_records` a strict limit; 0 prefers whole batches. Since v2.
     pub acquire_mode: i8,
-    /// From v2 on: records are kept for longer, and none are fetched.
-    pub renews: bool,
+    /// Whether the request renews acquisition locks. It fetches no records then. Since v2.
+    pub is_renew_ack: bool,
 }
 
 /// The same in both versions.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ShareFetchResponse(pub kafka::ShareFetchResponse);
 
-/// Says what became of records.
+/// Acknowledges acquired records.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ShareAcknowledgeRequest {
     pub fields: kafka::ShareAcknowledgeRequest,
-    /// From v2 on: records are kept for longer.
-    pub renews: bool,
+    /// Whether the request renews acquisition locks. Since v2.
+    pub is_renew_ack: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ShareAcknowledgeResponse {
     pub fields: kafka::ShareAcknowledgeResponse,
-    /// From v2 on: for how long records are locked.
-    pub lock_ms: i32,
+    /// The duration of an acquisition lock. Since v2.
+    pub lock_timeout_ms: i32,
 }
 
 newer_message!(ShareFetchRequest, VERSIONS, KAFKA_PROTOCOL);
@@ -67,21 +67,21 @@ impl Request for ShareAcknowledgeRequest {
 
 impl Encodable for ShareFetchRequest {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        let of = &self.fields;
+        let base = &self.fields;
         if version < RENEWALS_FROM {
-            return of.encode(buf, version);
+            return base.encode(buf, version);
         }
-        put_nullable_string(buf, of.group_id.as_ref().map(|id| &*id.0))?;
-        put_nullable_string(buf, of.member_id.as_deref())?;
-        let numbers = [of.share_session_epoch, of.max_wait_ms, of.min_bytes, of.max_bytes];
+        put_nullable_string(buf, base.group_id.as_ref().map(|id| &*id.0))?;
+        put_nullable_string(buf, base.member_id.as_deref())?;
+        let numbers = [base.share_session_epoch, base.max_wait_ms, base.min_bytes, base.max_bytes];
         numbers.into_iter().for_each(|number| buf.put_i32(number));
-        buf.put_i32(of.max_records);
-        buf.put_i32(of.batch_size);
+        buf.put_i32(base.max_records);
+        buf.put_i32(base.batch_size);
         buf.put_i8(self.acquire_mode);
-        buf.put_u8(self.renews.into());
-        put_array(buf, &of.topics, KAFKA_PROTOCOL)?;
-        put_array(buf, &of.forgotten_topics_data, KAFKA_PROTOCOL)?;
-        put_tags(buf, &of.unknown_tagged_fields)
+        buf.put_u8(self.is_renew_ack.into());
+        put_array(buf, &base.topics, KAFKA_PROTOCOL)?;
+        put_array(buf, &base.forgotten_topics_data, KAFKA_PROTOCOL)?;
+        put_tags(buf, &base.unknown_tagged_fields)
     }
 
     fn compute_size(&self, version: i16) -> Result<usize> {
@@ -106,11 +106,11 @@ impl Decodable for ShareFetchRequest {
             .with_max_bytes(buf.try_get_i32()?)
             .with_max_records(buf.try_get_i32()?)
             .with_batch_size(buf.try_get_i32()?);
-        let (acquire_mode, renews) = (buf.try_get_i8()?, buf.try_get_u8()? != 0);
+        let (acquire_mode, is_renew_ack) = (buf.try_get_i8()?, buf.try_get_u8()? != 0);
         fields.topics = get_array(buf, KAFKA_PROTOCOL)?;
         fields.forgotten_topics_data = get_array(buf, KAFKA_PROTOCOL)?;
         fields.unknown_tagged_fields = get_tags(buf)?;
-        Ok(Self { fields, acquire_mode, renews })
+        Ok(Self { fields, acquire_mode, is_renew_ack })
     }
 }
 
@@ -132,16 +132,16 @@ impl Decodable for ShareFetchResponse {
 
 impl Encodable for ShareAcknowledgeRequest {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        let of = &self.fields;
+        let base = &self.fields;
         if version < RENEWALS_FROM {
-            return of.encode(buf, version);
+            return base.encode(buf, version);
         }
-        put_nullable_string(buf, of.group_id.as_ref().map(|id| &*id.0))?;
-        put_nullable_string(buf, of.member_id.as_deref())?;
-        buf.put_i32(of.share_session_epoch);
-        buf.put_u8(self.renews.into());
-        put_array(buf, &of.topics, KAFKA_PROTOCOL)?;
-        put_tags(buf, &of.unknown_tagged_fields)
+        put_nullable_string(buf, base.group_id.as_ref().map(|id| &*id.0))?;
+        put_nullable_string(buf, base.member_id.as_deref())?;
+        buf.put_i32(base.share_session_epoch);
+        buf.put_u8(self.is_renew_ack.into());
+        put_array(buf, &base.topics, KAFKA_PROTOCOL)?;
+        put_tags(buf, &base.unknown_tagged_fields)
     }
 
     fn compute_size(&self, version: i16) -> Result<usize> {
@@ -155,32 +155,32 @@ impl Decodable for ShareAcknowledgeRequest {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
         if version < RENEWALS_FROM {
             let fields = kafka::ShareAcknowledgeRequest::decode(buf, version)?;
-            return Ok(Self { fields, renews: false });
+            return Ok(Self { fields, is_renew_ack: false });
         }
         let mut fields = kafka::ShareAcknowledgeRequest::default()
             .with_group_id(get_nullable_string(buf)?.map(Into::into))
             .with_member_id(get_nullable_string(buf)?)
             .with_share_session_epoch(buf.try_get_i32()?);
-        let renews = buf.try_get_u8()? != 0;
+        let is_renew_ack = buf.try_get_u8()? != 0;
         fields.topics = get_array(buf, KAFKA_PROTOCOL)?;
         fields.unknown_tagged_fields = get_tags(buf)?;
-        Ok(Self { fields, renews })
+        Ok(Self { fields, is_renew_ack })
     }
 }
 
 impl Encodable for ShareAcknowledgeResponse {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        let of = &self.fields;
+        let base = &self.fields;
         if version < RENEWALS_FROM {
-            return of.encode(buf, version);
+            return base.encode(buf, version);
         }
-        buf.put_i32(of.throttle_time_ms);
-        buf.put_i16(of.error_code);
-        put_nullable_string(buf, of.error_message.as_deref())?;
-        buf.put_i32(self.lock_ms);
-        put_array(buf, &of.responses, KAFKA_PROTOCOL)?;
-        put_array(buf, &of.node_endpoints, KAFKA_PROTOCOL)?;
-        put_tags(buf, &of.unknown_tagged_fields)
+        buf.put_i32(base.throttle_time_ms);
+        buf.put_i16(base.error_code);
+        put_nullable_string(buf, base.error_message.as_deref())?;
+        buf.put_i32(self.lock_timeout_ms);
+        put_array(buf, &base.responses, KAFKA_PROTOCOL)?;
+        put_array(buf, &base.node_endpoints, KAFKA_PROTOCOL)?;
+        put_tags(buf, &base.unknown_tagged_fields)
     }
 
     fn compute_size(&self, version: i16) -> Result<usize> {
@@ -194,17 +194,17 @@ impl Decodable for ShareAcknowledgeResponse {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
         if version < RENEWALS_FROM {
             let fields = kafka::ShareAcknowledgeResponse::decode(buf, version)?;
-            return Ok(Self { fields, lock_ms: 0 });
+            return Ok(Self { fields, lock_timeout_ms: 0 });
         }
         let mut fields = kafka::ShareAcknowledgeResponse::default()
             .with_throttle_time_ms(buf.try_get_i32()?)
             .with_error_code(buf.try_get_i16()?)
             .with_error_message(get_nullable_string(buf)?);
-        let lock_ms = buf.try_get_i32()?;
+        let lock_timeout_ms = buf.try_get_i32()?;
         fields.responses = get_array(buf, KAFKA_PROTOCOL)?;
         fields.node_endpoints = get_array(buf, KAFKA_PROTOCOL)?;
         fields.unknown_tagged_fields = get_tags(buf)?;
-        Ok(Self { fields, lock_ms })
+        Ok(Self { fields, lock_timeout_ms })
     }
 }
 
@@ -218,7 +218,7 @@ mod tests {
     use crate::model::Uuid;
 
     #[test]
-    fn requests_pass_the_guard_and_are_read_as_they_were_written() {
+    fn requests_pass_the_guard_and_round_trip() {
         let text = StrBytes::from_static_str;
         let topic = FetchTopic::default().with_topic_id(Uuid::from_u128(5));
         let fetch = ShareFetchRequest {
@@ -228,11 +228,11 @@ mod tests {
                 .with_max_records(500)
                 .with_topics(vec![topic]),
             acquire_mode: 1,
-            renews: true,
+            is_renew_ack: true,
         };
         let acknowledge = ShareAcknowledgeRequest {
             fields: kafka::ShareAcknowledgeRequest::default().with_share_session_epoch(3),
-            renews: true,
+            is_renew_ack: true,
         };
         let mut wire = BytesMut::new();
         fetch.encode(&mut wire, 2).expect("encodes");
@@ -244,10 +244,10 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read_as_they_were_written() {
-        for (version, lock_ms) in [(1, 0), (2, 30_000)] {
+    fn responses_round_trip() {
+        for (version, lock_timeout_ms) in [(1, 0), (2, 30_000)] {
             let fields = kafka::ShareAcknowledgeResponse::default().with_error_code(7);
-            let response = ShareAcknowledgeResponse { fields, lock_ms };
+            let response = ShareAcknowledgeResponse { fields, lock_timeout_ms };
             let mut wire = BytesMut::new();
             response.encode(&mut wire, version).expect("encodes");
             let read = ShareAcknowledgeResponse::decode(&mut wire.freeze(), version);

@@ -1,8 +1,7 @@
-//! The messages about share partitions that have a v1, which kafka-protocol reads up to v0.
+//! Version 1 of WriteShareGroupState, ReadShareGroupStateSummary and DescribeShareGroupOffsets, which adds
+//! the count of completed deliveries and the lag (KIP-1226).
 //!
-//! Owns: version 1, which tells how many records are done (KIP-1226): WriteShareGroupState,
-//! ReadShareGroupStateSummary, DescribeShareGroupOffsets. Never: another version's encoding. Invariant: in v0
-//! kafka-protocol's own, but for the new numbers.
+//! Invariant: v0 omits the new fields and is encoded exactly as by kafka-protocol, which only supports v0.
 
 use anyhow::Result;
 use bytes::BytesMut;
@@ -17,35 +16,35 @@ use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
 };
 
-use super::wire::{
+use super::primitives::{
     get_array, get_array_len, get_items, get_nullable_string, get_string, get_tags, get_uuid,
     newer_message, put_array, put_len, put_nullable_string, put_string, put_tags,
 };
 use crate::model::Uuid;
 
 const VERSIONS: VersionRange = VersionRange { min: 0, max: 1 };
-/// kafka-protocol's last version; parts that did not change since are its.
+/// The newest version in kafka-protocol. Unchanged parts are encoded with it.
 const KAFKA_PROTOCOL: i16 = 0;
 const COUNTS_FROM: i16 = 1;
-/// A number that is not known.
+/// The wire value of an unknown count or lag.
 const UNKNOWN: i32 = -1;
 
-/// Writes what a leader has decided about share partitions.
+/// Persists a leader's changes to the state of share partitions.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct WriteShareGroupStateRequest {
     pub group_id: StrBytes,
-    pub topics: Vec<(Uuid, Vec<WrittenState>)>,
+    pub topics: Vec<(Uuid, Vec<ShareStateWrite>)>,
 }
 
-/// One share partition.
+/// The state to write for one share partition.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct WrittenState {
+pub struct ShareStateWrite {
     pub partition: i32,
     pub state_epoch: i32,
     pub leader_epoch: i32,
-    /// -1 where it has not changed.
+    /// -1 if unchanged.
     pub start_offset: i64,
-    /// From v1 on; -1 if it is not known.
+    /// -1 if unknown. Since v1.
     pub delivery_complete_count: i32,
     pub batches: Vec<StateBatch>,
 }
@@ -63,7 +62,7 @@ pub struct ReadShareGroupStateSummaryResponse {
     pub results: Vec<(Uuid, Vec<StateSummary>)>,
 }
 
-/// Where a group is in a partition.
+/// A share group's position in a partition.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct StateSummary {
     pub partition: i32,
@@ -72,7 +71,7 @@ pub struct StateSummary {
     pub state_epoch: i32,
     pub leader_epoch: i32,
     pub start_offset: i64,
-    /// From v1 on; -1 if it is not known.
+    /// -1 if unknown. Since v1.
     pub delivery_complete_count: i32,
 }
 
@@ -80,49 +79,50 @@ pub struct StateSummary {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct DescribeShareGroupOffsetsRequest(pub kafka::DescribeShareGroupOffsetsRequest);
 
-/// With the lag of each partition, in the order of the answer: from v1 on.
+/// Since v1, `lags` holds the lag of each partition, in the order of the response.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct DescribeShareGroupOffsetsResponse {
     pub fields: kafka::DescribeShareGroupOffsetsResponse,
     pub lags: Vec<i64>,
 }
 
-/// What members of a share group have of a partition, as its leader knows it. Ottla tells it in a tagged
-/// field of its own, which other clients pass over.
+/// The delivery statistics of a share partition, as known to its leader. Ottla reports them in a custom
+/// tagged field, which other clients skip.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct ShareWork {
-    /// Records that a member has.
+pub struct ShareDeliveryStats {
+    /// Records that a member has acquired.
     pub locked: i64,
-    /// Records that wait for another try.
+    /// Records that await redelivery.
     pub waiting: i64,
-    /// The most deliveries of one of them.
-    pub deliveries: i64,
+    /// The highest delivery count among these records.
+    pub max_deliveries: i64,
     /// Records that this leader has written to the dead letter topic.
     pub dead_letters: i64,
-    /// Records that wait to be written there; `None` from brokers of earlier releases.
+    /// Records not yet written to the dead letter topic. `None` from brokers of earlier releases.
     pub pending_dead_letters: Option<i64>,
 }
 
-impl ShareWork {
-    /// Far from the numbers that Kafka gives, which begin at 0.
+impl ShareDeliveryStats {
+    /// Far above Kafka's tag numbers, which start at 0.
     const TAG: i32 = 10_000;
 
-    /// Puts it beside the fields of a partition.
-    pub fn tell(self, partition: &mut DescribeShareGroupOffsetsResponsePartition) {
-        let numbers = [self.locked, self.waiting, self.deliveries, self.dead_letters];
+    /// Adds the statistics to the partition's tagged fields.
+    pub fn write(self, partition: &mut DescribeShareGroupOffsetsResponsePartition) {
+        let numbers = [self.locked, self.waiting, self.max_deliveries, self.dead_letters];
         let numbers = numbers.into_iter().chain(self.pending_dead_letters);
         let bytes: Vec<u8> = numbers.flat_map(i64::to_be_bytes).collect();
         partition.unknown_tagged_fields.insert(Self::TAG, bytes.into());
     }
 
-    /// What stands beside the fields of a partition; `None` from brokers that do not tell.
+    /// Reads the statistics from the partition's tagged fields. Returns `None` if the broker does not report
+    /// them.
     #[must_use]
-    pub fn of(partition: &DescribeShareGroupOffsetsResponsePartition) -> Option<Self> {
+    pub fn read(partition: &DescribeShareGroupOffsetsResponsePartition) -> Option<Self> {
         let bytes = partition.unknown_tagged_fields.get(&Self::TAG)?;
-        let mut numbers = bytes.chunks_exact(8).filter_map(|of| of.try_into().ok());
+        let mut numbers = bytes.chunks_exact(8).filter_map(|chunk| chunk.try_into().ok());
         let mut next = || numbers.next().map(i64::from_be_bytes);
-        let (locked, waiting, deliveries, dead_letters) = (next()?, next()?, next()?, next()?);
-        Some(Self { locked, waiting, deliveries, dead_letters, pending_dead_letters: next() })
+        let (locked, waiting, max_deliveries, dead_letters) = (next()?, next()?, next()?, next()?);
+        Some(Self { locked, waiting, max_deliveries, dead_letters, pending_dead_letters: next() })
     }
 }
 
@@ -174,7 +174,7 @@ request!(
     DescribeShareGroupOffsetsRequest -> DescribeShareGroupOffsetsResponse,
 );
 
-fn measured<T: Encodable>(message: &T, version: i16) -> Result<usize> {
+fn encoded_size<T: Encodable>(message: &T, version: i16) -> Result<usize> {
     let mut out = BytesMut::new();
     message.encode(&mut out, version)?;
     Ok(out.len())
@@ -187,15 +187,15 @@ impl Encodable for WriteShareGroupStateRequest {
         for (topic, partitions) in &self.topics {
             buf.put_slice(topic.as_bytes());
             put_len(buf, partitions.len())?;
-            for of in partitions {
-                buf.put_i32(of.partition);
-                buf.put_i32(of.state_epoch);
-                buf.put_i32(of.leader_epoch);
-                buf.put_i64(of.start_offset);
+            for entry in partitions {
+                buf.put_i32(entry.partition);
+                buf.put_i32(entry.state_epoch);
+                buf.put_i32(entry.leader_epoch);
+                buf.put_i64(entry.start_offset);
                 if version >= COUNTS_FROM {
-                    buf.put_i32(of.delivery_complete_count);
+                    buf.put_i32(entry.delivery_complete_count);
                 }
-                put_array(buf, &of.batches, KAFKA_PROTOCOL)?;
+                put_array(buf, &entry.batches, KAFKA_PROTOCOL)?;
                 buf.put_u8(0);
             }
             buf.put_u8(0);
@@ -205,7 +205,7 @@ impl Encodable for WriteShareGroupStateRequest {
     }
 
     fn compute_size(&self, version: i16) -> Result<usize> {
-        measured(self, version)
+        encoded_size(self, version)
     }
 }
 
@@ -217,7 +217,7 @@ impl Decodable for WriteShareGroupStateRequest {
             let topic = get_uuid(buf)?;
             let partitions = get_array_len(buf)?;
             let partitions = get_items(buf, partitions, |buf| {
-                let state = WrittenState {
+                let state = ShareStateWrite {
                     partition: buf.try_get_i32()?,
                     state_epoch: buf.try_get_i32()?,
                     leader_epoch: buf.try_get_i32()?,
@@ -245,15 +245,15 @@ impl Encodable for ReadShareGroupStateSummaryResponse {
         for (topic, partitions) in &self.results {
             buf.put_slice(topic.as_bytes());
             put_len(buf, partitions.len())?;
-            for of in partitions {
-                buf.put_i32(of.partition);
-                buf.put_i16(of.error_code);
-                put_nullable_string(buf, of.error_message.as_deref())?;
-                buf.put_i32(of.state_epoch);
-                buf.put_i32(of.leader_epoch);
-                buf.put_i64(of.start_offset);
+            for entry in partitions {
+                buf.put_i32(entry.partition);
+                buf.put_i16(entry.error_code);
+                put_nullable_string(buf, entry.error_message.as_deref())?;
+                buf.put_i32(entry.state_epoch);
+                buf.put_i32(entry.leader_epoch);
+                buf.put_i64(entry.start_offset);
                 if version >= COUNTS_FROM {
-                    buf.put_i32(of.delivery_complete_count);
+                    buf.put_i32(entry.delivery_complete_count);
                 }
                 buf.put_u8(0);
             }
@@ -264,7 +264,7 @@ impl Encodable for ReadShareGroupStateSummaryResponse {
     }
 
     fn compute_size(&self, version: i16) -> Result<usize> {
-        measured(self, version)
+        encoded_size(self, version)
     }
 }
 
@@ -313,14 +313,14 @@ impl Encodable for DescribeShareGroupOffsetsResponse {
                 put_string(buf, &topic.topic_name.0)?;
                 buf.put_slice(topic.topic_id.as_bytes());
                 put_len(buf, topic.partitions.len())?;
-                for of in &topic.partitions {
-                    buf.put_i32(of.partition_index);
-                    buf.put_i64(of.start_offset);
-                    buf.put_i32(of.leader_epoch);
+                for entry in &topic.partitions {
+                    buf.put_i32(entry.partition_index);
+                    buf.put_i64(entry.start_offset);
+                    buf.put_i32(entry.leader_epoch);
                     buf.put_i64(lags.next().copied().unwrap_or_else(|| UNKNOWN.into()));
-                    buf.put_i16(of.error_code);
-                    put_nullable_string(buf, of.error_message.as_deref())?;
-                    put_tags(buf, &of.unknown_tagged_fields)?;
+                    buf.put_i16(entry.error_code);
+                    put_nullable_string(buf, entry.error_message.as_deref())?;
+                    put_tags(buf, &entry.unknown_tagged_fields)?;
                 }
                 put_tags(buf, &topic.unknown_tagged_fields)?;
             }
@@ -332,7 +332,7 @@ impl Encodable for DescribeShareGroupOffsetsResponse {
     }
 
     fn compute_size(&self, version: i16) -> Result<usize> {
-        measured(self, version)
+        encoded_size(self, version)
     }
 }
 
@@ -348,7 +348,7 @@ impl Decodable for DescribeShareGroupOffsetsResponse {
         let groups = get_items(buf, groups, |buf| {
             let group_id = get_string(buf)?;
             let topics = get_array_len(buf)?;
-            let topics = get_items(buf, topics, |buf| described_topic(buf, &mut lags))?;
+            let topics = get_items(buf, topics, |buf| decode_topic(buf, &mut lags))?;
             Ok(DescribeShareGroupOffsetsResponseGroup::default()
                 .with_group_id(group_id.into())
                 .with_topics(topics)
@@ -364,7 +364,7 @@ impl Decodable for DescribeShareGroupOffsetsResponse {
     }
 }
 
-fn described_topic<B: ByteBuf>(
+fn decode_topic<B: ByteBuf>(
     buf: &mut B,
     lags: &mut Vec<i64>,
 ) -> Result<DescribeShareGroupOffsetsResponseTopic> {
@@ -395,10 +395,10 @@ mod tests {
     use crate::messages::decode_request;
 
     #[test]
-    fn written_states_pass_the_guard_and_are_read_as_they_were_written() {
+    fn state_writes_pass_the_guard_and_round_trip() {
         let batch = StateBatch::default().with_first_offset(3).with_last_offset(9);
         for (version, delivery_complete_count) in [(0, -1), (1, 7)] {
-            let state = WrittenState {
+            let state = ShareStateWrite {
                 partition: 2,
                 state_epoch: 3,
                 leader_epoch: 4,
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read_as_they_were_written() {
+    fn responses_round_trip() {
         let summary =
             StateSummary { start_offset: 5, delivery_complete_count: 7, ..Default::default() };
         let results = vec![(Uuid::from_u128(5), vec![summary])];
@@ -431,15 +431,15 @@ mod tests {
         let mut partition =
             DescribeShareGroupOffsetsResponsePartition::default().with_start_offset(4);
         for pending_dead_letters in [None, Some(5)] {
-            let work = ShareWork {
+            let work = ShareDeliveryStats {
                 locked: 1,
                 waiting: 2,
-                deliveries: 3,
+                max_deliveries: 3,
                 dead_letters: 4,
                 pending_dead_letters,
             };
-            work.tell(&mut partition);
-            assert_eq!(ShareWork::of(&partition), Some(work));
+            work.write(&mut partition);
+            assert_eq!(ShareDeliveryStats::read(&partition), Some(work));
         }
         let topic = DescribeShareGroupOffsetsResponseTopic::default()
             .with_partitions(vec![partition.clone(), partition]);

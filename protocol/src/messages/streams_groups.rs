@@ -1,7 +1,7 @@
 //! The messages of streams groups (KIP-1071, KIP-1331), which kafka-protocol lacks.
 //!
-//! Owns: StreamsGroupHeartbeat, StreamsGroupDescribe and StreamsGroupTopologyDescriptionUpdate in all their
-//! versions. Never: says what a field does to a group.
+//! This module declares all versions of StreamsGroupHeartbeat, StreamsGroupDescribe and
+//! StreamsGroupTopologyDescriptionUpdate. It defines only their wire format, not their effect on a group.
 
 use anyhow::Result;
 use bytes::BytesMut;
@@ -11,7 +11,7 @@ use kafka_protocol::protocol::{
 };
 
 use super::flexible::{Field, Structure, is_in, messages, structures};
-use super::wire::{Tags, get_tags, put_tags};
+use super::primitives::{Tags, get_tags, put_tags};
 
 messages!(
     88,
@@ -33,13 +33,13 @@ messages!(
 );
 
 structures! {
-    /// A member speaks; what is null has not changed since it last did.
+    /// A member's heartbeat. A null field is unchanged since the previous heartbeat.
     pub struct StreamsGroupHeartbeatRequest {
         pub group_id: StrBytes,
         pub member_id: StrBytes,
-        /// 0 joins, -1 leaves, -2 leaves a place that a static member comes back to.
+        /// 0 to join, -1 to leave, -2 for a static member that leaves and will rejoin.
         pub member_epoch: i32,
-        /// Of the endpoints that the member was last told.
+        /// The epoch of the endpoint information that the member last received.
         pub endpoint_information_epoch: i32,
         pub instance_id: Option<StrBytes>,
         pub rack_id: Option<StrBytes>,
@@ -57,7 +57,7 @@ structures! {
         pub shutdown_application: bool,
     }
 
-    /// What an application consists of.
+    /// The topology of a streams application.
     pub struct StreamsTopology {
         pub epoch: i32,
         pub subtopologies: Vec<StreamsSubtopology>,
@@ -73,7 +73,7 @@ structures! {
         pub copartition_groups: Vec<StreamsCopartitionGroup>,
     }
 
-    /// Places in the lists of its subtopology.
+    /// Copartitioned topics, as indexes into the subtopology's lists.
     pub struct StreamsCopartitionGroup {
         pub source_topics: Vec<i16>,
         pub source_topic_regex: Vec<i16>,
@@ -82,7 +82,7 @@ structures! {
 
     pub struct StreamsTopicInfo {
         pub name: StrBytes,
-        /// 0 where the number follows from other topics.
+        /// 0 if the partition count is derived from other topics.
         pub partitions: i32,
         /// 0 is the broker's default.
         pub replication_factor: i16,
@@ -110,7 +110,7 @@ structures! {
         pub port: u16,
     }
 
-    /// What a member is told; tasks and endpoints are null if they have not changed.
+    /// The response to a heartbeat. Tasks and endpoints are null if unchanged.
     pub struct StreamsGroupHeartbeatResponse {
         pub throttle_time_ms: i32,
         pub error_code: i16,
@@ -168,7 +168,7 @@ structures! {
         pub members: Vec<DescribedStreamsMember>,
         pub authorized_operations: i32,
         pub topology_description: Option<StreamsTopologyDescription> = 1..,
-        /// 0 not asked for, 1 not stored, 2 an error, 3 there.
+        /// 0 = not requested, 1 = not stored, 2 = error, 3 = available.
         pub topology_description_status: i8 = 1..,
         pub assignor_name: Option<StrBytes> = 1..,
     }
@@ -210,7 +210,7 @@ structures! {
         pub warmup_tasks: Vec<StreamsTaskIds>,
     }
 
-    /// Every node of a topology, for people.
+    /// A human-readable description of every node of a topology.
     pub struct StreamsTopologyDescription {
         pub subtopologies: Vec<StreamsSubtopologyDescription>,
         pub global_stores: Vec<StreamsGlobalStore>,
@@ -223,7 +223,7 @@ structures! {
 
     pub struct StreamsNode {
         pub name: StrBytes,
-        /// 1 a source, 2 a processor, 3 a sink.
+        /// 1 = source, 2 = processor, 3 = sink.
         pub node_type: i8,
         pub source_topics: Vec<StrBytes>,
         pub sink_topic: Option<StrBytes>,

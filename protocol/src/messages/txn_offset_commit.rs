@@ -1,7 +1,6 @@
-//! TxnOffsetCommit up to v6, which kafka-protocol reads up to v5.
+//! TxnOffsetCommit v6, which identifies topics by id instead of name (KIP-1319).
 //!
-//! Owns: version 6, in which topics go by id instead of name (KIP-1319). Never: another version's encoding.
-//! Invariant: up to v5, kafka-protocol's own.
+//! Versions up to v5 are delegated to kafka-protocol.
 
 use anyhow::{Context as _, Result};
 use bytes::BytesMut;
@@ -13,37 +12,37 @@ use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, VersionRange,
 };
 
-use super::wire::{
+use super::primitives::{
     get_array, get_array_len, get_items, get_nullable_string, get_string, get_tags, get_uuid,
     put_array, put_len, put_nullable_string, put_string, put_tags,
 };
 use crate::model::Uuid;
 
 const VERSIONS: VersionRange = VersionRange { min: 0, max: 6 };
-/// kafka-protocol's last version; parts that did not change since are its.
+/// The newest version in kafka-protocol. Unchanged parts are encoded with it.
 const KAFKA_PROTOCOL: i16 = 5;
-const IDS_FROM: i16 = 6;
+const TOPIC_IDS_FROM: i16 = 6;
 
-/// Commits offsets with a transaction.
+/// Commits offsets as part of a transaction.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct TxnOffsetCommitRequest {
     pub fields: kafka::TxnOffsetCommitRequest,
-    /// From v6 on, the id of each topic, which has no name then.
+    /// The id of each topic, which replaces its name. Since v6.
     pub topic_ids: Vec<Uuid>,
 }
 
-/// What became of each offset.
+/// The result for each offset.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct TxnOffsetCommitResponse {
     pub fields: kafka::TxnOffsetCommitResponse,
-    /// From v6 on, the id of each topic.
+    /// The id of each topic. Since v6.
     pub topic_ids: Vec<Uuid>,
 }
 
 impl Encodable for TxnOffsetCommitRequest {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
         let fields = &self.fields;
-        if version < IDS_FROM {
+        if version < TOPIC_IDS_FROM {
             return fields.encode(buf, version);
         }
         put_string(buf, &fields.transactional_id.0)?;
@@ -72,7 +71,7 @@ impl Encodable for TxnOffsetCommitRequest {
 
 impl Decodable for TxnOffsetCommitRequest {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        if version < IDS_FROM {
+        if version < TOPIC_IDS_FROM {
             let fields = kafka::TxnOffsetCommitRequest::decode(buf, version)?;
             return Ok(Self { fields, topic_ids: Vec::new() });
         }
@@ -118,7 +117,7 @@ impl Request for TxnOffsetCommitRequest {
 impl Encodable for TxnOffsetCommitResponse {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
         let fields = &self.fields;
-        if version < IDS_FROM {
+        if version < TOPIC_IDS_FROM {
             return fields.encode(buf, version);
         }
         buf.put_i32(fields.throttle_time_ms);
@@ -141,7 +140,7 @@ impl Encodable for TxnOffsetCommitResponse {
 
 impl Decodable for TxnOffsetCommitResponse {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        if version < IDS_FROM {
+        if version < TOPIC_IDS_FROM {
             let fields = kafka::TxnOffsetCommitResponse::decode(buf, version)?;
             return Ok(Self { fields, topic_ids: Vec::new() });
         }
@@ -205,7 +204,7 @@ mod tests {
         let mut expected =
             vec![2, b't', 2, b'g', 0, 0, 0, 0, 0, 0, 0, 9, 0, 1, 0, 0, 0, 2, 1, 0, 2];
         expected.extend(Uuid::from_u128(5).as_bytes());
-        // Nothing is said of the metadata, which is then the empty string.
+        // The metadata is not set, so it defaults to the empty string.
         expected.extend([2, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 42, 0, 0, 0, 7, 1, 0, 0, 0]);
         assert_eq!(wire[..], expected);
         let decoded: TxnOffsetCommitRequest = decode_request(6, wire.freeze()).expect("sound");
@@ -213,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read_as_they_were_written() {
+    fn responses_round_trip() {
         let partition = TxnOffsetCommitResponsePartition::default().with_error_code(7);
         let topic = TxnOffsetCommitResponseTopic::default().with_partitions(vec![partition]);
         let fields = kafka::TxnOffsetCommitResponse::default().with_topics(vec![topic]);

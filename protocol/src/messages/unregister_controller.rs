@@ -1,6 +1,4 @@
-//! UnregisterController, which kafka-protocol does not have.
-//!
-//! Owns: its only version. Never: knows what a controller is.
+//! The wire format of UnregisterController, which kafka-protocol lacks. Its only version is v0.
 
 use anyhow::Result;
 use bytes::BytesMut;
@@ -9,18 +7,18 @@ use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
 };
 
-use super::wire::{Tags, get_nullable_string, get_tags, put_nullable_string, put_tags};
+use super::primitives::{Tags, get_nullable_string, get_tags, put_nullable_string, put_tags};
 
 const VERSIONS: VersionRange = VersionRange { min: 0, max: 0 };
 
-/// Takes a controller that is gone for good out of the cluster.
+/// Removes a permanently retired controller from the cluster.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct UnregisterControllerRequest {
     pub controller_id: i32,
     pub unknown_tagged_fields: Tags,
 }
 
-/// Whether it is out.
+/// The result of the removal.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct UnregisterControllerResponse {
     pub throttle_time_ms: i32,
@@ -108,7 +106,7 @@ mod tests {
     use crate::messages::decode_request;
 
     #[test]
-    fn both_are_read_as_they_are_written() {
+    fn request_and_response_round_trip() {
         let request = UnregisterControllerRequest { controller_id: 7, ..Default::default() };
         let mut wire = BytesMut::new();
         request.encode(&mut wire, 0).expect("encodes");

@@ -1,7 +1,6 @@
-//! WriteTxnMarkers up to v2, which kafka-protocol reads at v1.
+//! WriteTxnMarkers v2, in which each marker carries its transaction version (KIP-1228).
 //!
-//! Owns: version 2, in which a marker says by which version of transactions it was decided (KIP-1228).
-//! Never: another version's encoding. Invariant: at v1, kafka-protocol's own.
+//! Invariant: v1 is encoded exactly as by kafka-protocol, which only supports v1.
 
 use anyhow::Result;
 use bytes::BytesMut;
@@ -12,26 +11,27 @@ use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, VersionRange,
 };
 
-use super::wire::{Tags, get_array, get_array_len, get_items, get_tags};
-use super::wire::{put_array, put_len, put_tags};
+use super::primitives::{Tags, get_array, get_array_len, get_items, get_tags};
+use super::primitives::{put_array, put_len, put_tags};
 
 const VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
-/// kafka-protocol's only version; parts that did not change since are its.
+/// The only version in kafka-protocol. Unchanged parts are encoded with it.
 const KAFKA_PROTOCOL: i16 = 1;
 const TRANSACTION_VERSION_FROM: i16 = 2;
 
-/// Ends transactions in partitions.
+/// Writes commit or abort markers to partitions.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct WriteTxnMarkersRequest {
     pub markers: Vec<WritableTxnMarker>,
     pub unknown_tagged_fields: Tags,
 }
 
-/// The end of one producer's transaction.
+/// The marker that ends one producer's transaction.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct WritableTxnMarker {
     pub fields: markers::WritableTxnMarker,
-    /// The `transaction.version` by which the coordinator decided; before v2 it is not told, and 0.
+    /// The `transaction.version` under which the coordinator ended the transaction. 0 before v2, which lacks
+    /// the field.
     pub transaction_version: i8,
 }
 
@@ -70,8 +70,8 @@ impl Decodable for WriteTxnMarkersRequest {
                 .with_transaction_result(buf.try_get_i8()? != 0)
                 .with_topics(get_array(buf, KAFKA_PROTOCOL)?)
                 .with_coordinator_epoch(buf.try_get_i32()?);
-            let told = version >= TRANSACTION_VERSION_FROM;
-            let transaction_version = if told { buf.try_get_i8()? } else { 0 };
+            let present = version >= TRANSACTION_VERSION_FROM;
+            let transaction_version = if present { buf.try_get_i8()? } else { 0 };
             let fields = fields.with_unknown_tagged_fields(get_tags(buf)?);
             Ok(WritableTxnMarker { fields, transaction_version })
         })?;
@@ -95,7 +95,7 @@ impl Request for WriteTxnMarkersRequest {
     type Response = WriteTxnMarkersResponse;
 }
 
-/// The answer, which is the same in both versions.
+/// The response, which is the same in both versions.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct WriteTxnMarkersResponse(pub kafka::WriteTxnMarkersResponse);
 
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn version_2_says_by_which_version_of_transactions_a_marker_was_decided() {
+    fn version_2_has_the_transaction_version() {
         let mut request = request();
         let mut wire = BytesMut::new();
         request.encode(&mut wire, 2).expect("encodes");
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn version_1_is_that_of_kafka_protocol() {
+    fn version_1_matches_kafka_protocol() {
         let request = request();
         let fields = request.markers.iter().map(|marker| marker.fields.clone()).collect();
         let theirs = kafka::WriteTxnMarkersRequest::default().with_markers(fields);

@@ -1,22 +1,22 @@
-//! The attributes field of a batch.
+//! The bits of a record batch's attributes field.
 //!
-//! Owns: the meaning of its bits. Never: decides whether a combination is allowed.
-//! Invariant: bits without a meaning survive reading and writing.
+//! This module does not decide whether a combination is allowed. Invariant: reading and writing preserve
+//! undefined bits.
 
 use super::codec::Codec;
 
-/// Who set the records' timestamps (`message.timestamp.type`).
+/// The source of the records' timestamps (`message.timestamp.type`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum TimestampType {
-    /// The producer; each record has its own.
+    /// The producer sets each record's timestamp.
     #[default]
     CreateTime,
-    /// The broker; every record has the batch's `max_timestamp`.
+    /// The broker sets the batch's `max_timestamp`, which applies to every record.
     LogAppendTime,
 }
 
-/// The 16 bits. Six have a meaning: codec (0-2), timestamp type (3), transactional (4),
-/// control (5), delete horizon (6, KIP-534).
+/// The 16 attribute bits. Seven are defined: codec (0-2), timestamp type (3), transactional (4), control (5)
+/// and delete horizon (6, KIP-534).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Attributes(pub i16);
 
@@ -27,7 +27,7 @@ impl Attributes {
     const CONTROL: i16 = 0x20;
     const DELETE_HORIZON: i16 = 0x40;
 
-    /// The codec; `None` for the numbers 5 to 7, which no codec has.
+    /// The codec, or `None` for the unassigned ids 5 to 7.
     #[must_use]
     pub const fn codec(self) -> Option<Codec> {
         Codec::from_id((self.0 & Self::CODEC) as u8)
@@ -86,9 +86,9 @@ impl Attributes {
         Self(self.0 | Self::DELETE_HORIZON)
     }
 
-    /// Only the bits that have a meaning: what Kafka keeps when it rewrites a header.
+    /// Clears the undefined bits, as Kafka does when it rewrites a header.
     #[must_use]
-    pub const fn meaningful(self) -> Self {
+    pub const fn known_bits(self) -> Self {
         Self(self.0 & 0x7f)
     }
 }
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(all.codec(), Some(Codec::Zstd));
         assert_eq!(all.with_timestamp_type(TimestampType::CreateTime).0, 0x74);
         assert_eq!(Attributes(5).codec(), None);
-        assert_eq!(Attributes(0x7f80).meaningful(), Attributes(0));
+        assert_eq!(Attributes(0x7f80).known_bits(), Attributes(0));
         assert_eq!(Attributes(0x780f).with_codec(Codec::Gzip), Attributes(0x7809));
     }
 }

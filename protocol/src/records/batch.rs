@@ -1,7 +1,7 @@
-//! Batches in a buffer, one after another.
+//! Iterates over the record batches in a buffer, checks their CRC and gives access to their records.
 //!
-//! Owns: finding batches, checking their CRC, giving their records. Never: repairs anything.
-//! Invariant: a batch that the iterator yields lies wholly within the buffer.
+//! This module repairs nothing. Invariant: every batch that the iterator yields lies entirely within the
+//! buffer.
 
 use std::borrow::Cow;
 
@@ -11,14 +11,14 @@ use super::decompress::{DecompressError, decompress};
 use super::header::{BatchError, BatchHeader};
 use super::record::RecordIter;
 
-/// One whole batch within a buffer.
+/// One complete batch, borrowed from a buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch<'a> {
     header: BatchHeader,
     bytes: &'a [u8],
 }
 
-/// The records of a batch, expanded if need be.
+/// The records of a batch, decompressed if necessary.
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     header: BatchHeader,
@@ -26,10 +26,10 @@ pub struct Records<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// The batch at the start of `bytes`; what follows it is left alone.
+    /// Parses the batch at the start of `bytes` and ignores any bytes after it.
     ///
     /// # Errors
-    /// As [`BatchHeader::parse`], and `Truncated` when the records are not all there.
+    /// Those of [`BatchHeader::parse`], and `Truncated` if the payload is incomplete.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(bytes)?;
         let needed = header.size();
@@ -44,19 +44,19 @@ impl<'a> Batch<'a> {
         &self.header
     }
 
-    /// Header and payload, as they lie in the buffer.
+    /// The raw header and payload.
     #[must_use]
     pub const fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// What follows the header: records, or their compressed form.
+    /// The bytes after the header: the records, possibly compressed.
     #[must_use]
     pub fn payload(&self) -> &'a [u8] {
         self.bytes.get(HEADER..).unwrap_or_default()
     }
 
-    /// Compares the CRC with the bytes.
+    /// Compares the stored CRC with the computed one.
     ///
     /// # Errors
     /// `Crc`, with both values.
@@ -68,11 +68,11 @@ impl<'a> Batch<'a> {
         Err(BatchError::Crc { stored: self.header.crc, computed })
     }
 
-    /// The records. Those of an uncompressed batch stay where they are; others are expanded into
-    /// at most `bytes_max` bytes.
+    /// Returns the records. Uncompressed records are borrowed; others are decompressed into at most
+    /// `bytes_max` bytes.
     ///
     /// # Errors
-    /// Unknown codec, damaged data, or more than `bytes_max` bytes of records.
+    /// The codec is unknown, the data is corrupt, or it decompresses to more than `bytes_max` bytes.
     pub fn records(&self, bytes_max: usize) -> Result<Records<'a>, DecompressError> {
         let codec = self.header.attributes.codec().ok_or(DecompressError::UnknownCodec)?;
         let payload = match codec {
@@ -104,8 +104,8 @@ impl<'a> IntoIterator for &'a Records<'_> {
     }
 }
 
-/// The whole batches of a buffer, in order. A batch cut off by the buffer's end ends the
-/// iteration; see [`BatchIter::rest`]. Any other error is yielded once, then it ends as well.
+/// Iterates over the complete batches of a buffer. A truncated last batch ends the iteration; see
+/// [`BatchIter::rest`]. Any other error is yielded once and also ends it.
 #[derive(Clone, Debug)]
 pub struct BatchIter<'a> {
     bytes: &'a [u8],
@@ -119,13 +119,13 @@ impl<'a> BatchIter<'a> {
         Self { bytes, position: 0, failed: false }
     }
 
-    /// How many bytes the batches yielded so far take: where the next one begins.
+    /// The total size of the batches yielded so far, which is the position of the next one.
     #[must_use]
     pub const fn position(&self) -> usize {
         self.position
     }
 
-    /// The bytes that no yielded batch covers.
+    /// The bytes after the last yielded batch.
     #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         self.bytes.get(self.position..).unwrap_or_default()
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_every_codec_come_back() {
+    fn records_round_trip_with_every_codec() {
         for codec in Codec::ALL {
             let bytes = batch(&[7; 5_000], codec);
             let batch = Batch::parse(&bytes).expect("a batch");
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_found() {
+    fn corruption_is_detected() {
         let mut bytes = batch(b"one", Codec::None).to_vec();
         let last = bytes.len() - 1;
         bytes[last] ^= 1;

@@ -1,8 +1,8 @@
-//! Building a batch from records.
+//! Builds a record batch: encodes the records and fills in the header.
 //!
-//! Owns: encoding records and filling in the header. Never: gives offsets (the log does), or
-//! splits what is too large. Invariant: what is built passes the broker's own validation, unless
-//! the caller asked for control or gaps.
+//! The builder does not assign offsets (the log does) or split an oversized batch.
+//! Invariant: the result passes the broker's validation, unless the caller requested a control batch or
+//! offset gaps.
 
 use bytes::Bytes;
 
@@ -15,7 +15,7 @@ use super::{HEADER, LOG_OVERHEAD, NO_SEQUENCE};
 use crate::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use crate::varint::{len_signed, len_signed64, put_signed, put_signed64};
 
-/// A record to be built in.
+/// A record to add to a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct NewRecord<'a> {
     pub timestamp: Timestamp,
@@ -25,7 +25,7 @@ pub struct NewRecord<'a> {
 }
 
 impl NewRecord<'_> {
-    /// A record with nothing but a time.
+    /// A record with only a timestamp.
     #[must_use]
     pub const fn at(timestamp: Timestamp) -> Self {
         Self { timestamp, key: None, value: None, headers: &[] }
@@ -48,7 +48,7 @@ pub struct BatchBuilder {
     header: BatchHeader,
     base_timestamp: Option<Timestamp>,
     append_time: Option<Timestamp>,
-    /// The header's room, then the records.
+    /// Space reserved for the header, followed by the records.
     buffer: Vec<u8>,
 }
 
@@ -89,7 +89,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Makes it a batch of an idempotent producer.
+    /// Sets the id, epoch and base sequence of an idempotent producer.
     #[must_use]
     pub const fn with_producer(
         mut self,
@@ -115,15 +115,15 @@ impl BatchBuilder {
         self
     }
 
-    /// Gives every record the broker's time.
+    /// Sets the timestamp type to LogAppendTime, so that every record has the time `now`.
     #[must_use]
     pub const fn with_append_time(mut self, now: Timestamp) -> Self {
         self.append_time = Some(now);
         self
     }
 
-    /// Marks the batch with the time from which its tombstones may go (KIP-534). To be called
-    /// before the first record.
+    /// Sets the time from which compaction may drop the batch's tombstones (KIP-534). Call this before adding
+    /// the first record.
     #[must_use]
     pub const fn with_delete_horizon(mut self, horizon: Timestamp) -> Self {
         self.header.attributes = self.header.attributes.with_delete_horizon();
@@ -131,14 +131,14 @@ impl BatchBuilder {
         self
     }
 
-    /// The last offset delta when it is not the last record's: compaction keeps it after it
-    /// dropped that record. To be called after the last record.
+    /// Overrides the last offset delta, which compaction preserves when it drops the last record. Call this
+    /// after adding all records.
     pub const fn set_last_offset_delta(&mut self, delta: i32) {
         self.header.last_offset_delta = delta;
     }
 
-    /// The greatest timestamp when it is not a record's: compaction keeps it for a batch that it
-    /// emptied. To be called after the last record.
+    /// Overrides the max timestamp, which compaction preserves when it empties a batch. Call this after
+    /// adding all records.
     pub const fn set_max_timestamp(&mut self, max: Timestamp) {
         self.header.max_timestamp = max;
     }
@@ -168,7 +168,7 @@ impl BatchBuilder {
         self.begin_record(offset_delta, record.timestamp, tail)?;
         put_nullable(&mut self.buffer, record.key);
         put_nullable(&mut self.buffer, record.value);
-        // `begin_record` has refused what does not fit an i32.
+        // `begin_record` has rejected any size that does not fit an i32.
         put_signed(&mut self.buffer, record.headers.len() as i32);
         for (key, value) in record.headers {
             put_nullable(&mut self.buffer, Some(key.as_bytes()));
@@ -177,7 +177,7 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Takes over a record of another batch, with its time, at an offset delta of its own here.
+    /// Copies a record from another batch, with its timestamp and a new offset delta.
     ///
     /// # Errors
     /// `TooLarge`; the record is not added then.
@@ -225,26 +225,26 @@ impl BatchBuilder {
         self.header.records_count == 0
     }
 
-    /// Bytes so far, header included, before compression.
+    /// The current size in bytes, including the header, before compression.
     #[must_use]
     pub const fn size(&self) -> usize {
         self.buffer.len()
     }
 
-    /// The batch.
+    /// Compresses the records and returns the encoded batch.
     ///
     /// # Errors
-    /// `Compress` where an encoder fails, `TooLarge` where it made the batch grow over 2 GiB.
+    /// `Compress` if the encoder fails, `TooLarge` if compression grows the batch beyond 2 GiB.
     pub fn build(mut self) -> Result<Bytes, BuildError> {
         let mut out = match self.compression.codec() {
             Codec::None => self.buffer,
             _ => {
-                let mut packed = Vec::with_capacity(self.buffer.len() / 2 + HEADER);
-                packed.resize(HEADER, 0);
+                let mut compressed = Vec::with_capacity(self.buffer.len() / 2 + HEADER);
+                compressed.resize(HEADER, 0);
                 let records = self.buffer.get(HEADER..).unwrap_or_default();
-                compress_into(self.compression, records, &mut packed)
+                compress_into(self.compression, records, &mut compressed)
                     .map_err(|error| BuildError::Compress(error.to_string()))?;
-                packed
+                compressed
             }
         };
         let header = &mut self.header;
@@ -285,7 +285,7 @@ mod tests {
     use crate::records::Batch;
 
     #[test]
-    fn every_part_of_a_record_comes_back() {
+    fn every_record_field_round_trips() {
         let mut builder = BatchBuilder::new(Codec::Zstd.into())
             .with_base_offset(Offset(40))
             .with_leader_epoch(LeaderEpoch(2))

@@ -1,11 +1,10 @@
-//! The compression codecs by name, number and level.
+//! The names, ids and levels of the compression codecs.
 //!
-//! Owns: `Codec` and `Compression`. Never: compresses (`compress`) or expands (`decompress`).
-//! Invariant: a level lies within its codec's bounds.
+//! Their implementations are in `compress` and `decompress`. Invariant: a level is within its codec's range.
 
 use std::fmt;
 
-/// A compression codec, by its number in the attributes.
+/// A compression codec, numbered as in the batch attributes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 #[repr(u8)]
 pub enum Codec {
@@ -33,7 +32,7 @@ impl Codec {
         }
     }
 
-    /// Kafka's name, as `compression.type` takes it.
+    /// Kafka's name, as used in `compression.type`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -45,7 +44,7 @@ impl Codec {
         }
     }
 
-    /// The inverse of [`Codec::name`]; `uncompressed`, the topics' word for none, is taken too.
+    /// The inverse of [`Codec::name`]. Also accepts `uncompressed`, the topic config's name for none.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         if name == "uncompressed" {
@@ -61,7 +60,7 @@ impl fmt::Display for Codec {
     }
 }
 
-/// A codec with the level to compress at (KIP-780).
+/// A codec and its compression level (KIP-780).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Compression {
     codec: Codec,
@@ -71,8 +70,8 @@ pub struct Compression {
 impl Compression {
     pub const NONE: Self = Self { codec: Codec::None, level: 0 };
 
-    /// `level` is clamped to what the codec has; `None` takes the codec's default. lz4 accepts
-    /// Kafka's levels and compresses all of them alike: its encoder has one.
+    /// `level` is clamped to the codec's range, and `None` selects the codec's default. lz4 accepts Kafka's
+    /// levels but ignores them, because its encoder has only one level.
     #[must_use]
     pub fn new(codec: Codec, level: Option<i32>) -> Self {
         let level = match codec {

@@ -1,7 +1,7 @@
-//! Compressing the payload of a batch, as Kafka's Java clients lay it out.
+//! Compresses the payload of a batch in the same format as Kafka's Java clients.
 //!
-//! Owns: one function. Never: chooses a codec. Invariant: every client can expand the result:
-//! snappy in snappy-java's framing, lz4 in independent blocks of 64 KiB.
+//! The caller chooses the codec. Invariant: every client can decompress the result, so snappy uses
+//! snappy-java's framing and lz4 uses independent blocks of 64 KiB.
 
 use std::io::{self, Write};
 
@@ -13,10 +13,10 @@ use super::decompress::framing::XERIAL_MAGIC;
 /// The block size of snappy-java.
 const SNAPPY_BLOCK: usize = 32 * 1024;
 
-/// The compressed form of `payload`.
+/// Compresses `payload`.
 ///
 /// # Errors
-/// Where an encoder fails, which none does on sound input.
+/// The encoder fails, which does not happen for valid input.
 pub fn compress(compression: Compression, payload: &[u8]) -> io::Result<Vec<u8>> {
     let mut out = Vec::with_capacity(payload.len() / 2 + 64);
     compress_into(compression, payload, &mut out)?;
@@ -37,7 +37,7 @@ pub(super) fn compress_into(
             encoder.write_all(payload)?;
             encoder.finish()?;
         }
-        Codec::Snappy => snappy(payload, out)?,
+        Codec::Snappy => compress_snappy(payload, out)?,
         Codec::Lz4 => {
             let info =
                 FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
@@ -56,9 +56,9 @@ pub(super) fn compress_into(
     Ok(())
 }
 
-fn snappy(payload: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
+fn compress_snappy(payload: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     out.extend_from_slice(XERIAL_MAGIC);
-    // Version 1, readable from version 1 on.
+    // The format version and the lowest compatible version, both 1.
     out.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1]);
     let mut encoder = snap::raw::Encoder::new();
     for block in payload.chunks(SNAPPY_BLOCK) {

@@ -1,7 +1,7 @@
-//! Control records: what brokers, not producers, write into a log.
+//! The format of control records (KIP-98): their key and the end-of-transaction marker.
 //!
-//! Owns: their key (KIP-98) and the end-of-transaction marker. Never: decides when to write one.
-//! Invariant: versions above ours are read by their known leading fields, as Kafka does.
+//! Only brokers write control records, and this module does not decide when. Invariant: like Kafka, it reads
+//! a newer version by its known leading fields.
 
 use bytes::Bytes;
 
@@ -43,21 +43,21 @@ impl ControlType {
 pub struct EndTxnMarker {
     /// `Abort` or `Commit`.
     pub kind: ControlType,
-    /// Of the transaction coordinator that decided it.
+    /// The epoch of the transaction coordinator that ended the transaction.
     pub coordinator_epoch: i32,
 }
 
-/// What a control record says.
+/// A decoded control record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ControlRecord<'a> {
     EndTxn(EndTxnMarker),
-    /// A type that stands in metadata logs; the value is not read.
+    /// A type that occurs in metadata logs. The value is not decoded.
     Other(ControlType, Option<&'a [u8]>),
     /// A type from a newer broker, to be skipped.
     Unknown(i16),
 }
 
-/// Why bytes are not a control record.
+/// Why a control record cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MalformedControl {
     #[error("the control record has no readable key")]
@@ -67,10 +67,10 @@ pub enum MalformedControl {
 }
 
 impl<'a> ControlRecord<'a> {
-    /// Reads key and value of a record of a control batch.
+    /// Decodes the key and value of a record in a control batch.
     ///
     /// # Errors
-    /// Where they are shorter than their version says, or of a negative version.
+    /// The key or value is too short or has a negative version.
     pub fn decode(key: Option<&[u8]>, value: Option<&'a [u8]>) -> Result<Self, MalformedControl> {
         let (version, kind) = key
             .and_then(|key| key.first_chunk::<4>())
@@ -97,7 +97,7 @@ impl<'a> ControlRecord<'a> {
 }
 
 impl EndTxnMarker {
-    /// The control batch with this marker, at offset 0, for the log to place.
+    /// Builds the control batch for this marker at offset 0. The log assigns the real offset.
     ///
     /// # Errors
     /// None in practice: the batch has a fixed size.
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn oddities_are_told_apart() {
+    fn malformed_and_unknown_records_are_distinguished() {
         assert_eq!(ControlRecord::decode(None, None), Err(MalformedControl::Key));
         assert_eq!(ControlRecord::decode(Some(&[0; 3]), None), Err(MalformedControl::Key));
         assert_eq!(ControlRecord::decode(Some(&[0; 4]), None), Err(MalformedControl::Value));

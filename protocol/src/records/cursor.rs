@@ -1,7 +1,6 @@
-//! A place in a slice of records.
+//! A cursor that reads varints and length-prefixed bytes from a slice of records.
 //!
-//! Owns: taking integers and lengths off the front of a slice. Never: copies or allocates.
-//! Invariant: it never moves past the end of the slice.
+//! The cursor does not copy or allocate. Invariant: it never moves past the end of the slice.
 
 use super::record::MalformedRecord;
 use crate::varint::{unzigzag32, unzigzag64};
@@ -69,9 +68,9 @@ impl<'a> Cursor<'a> {
         Err(MalformedRecord::Overlong)
     }
 
-    /// Bytes with their length before them; any negative length is null, as Kafka reads it.
+    /// Reads length-prefixed bytes. As in Kafka, any negative length means null.
     #[inline]
-    pub(super) fn nullable(&mut self) -> Result<Option<&'a [u8]>, MalformedRecord> {
+    pub(super) fn nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, MalformedRecord> {
         match usize::try_from(self.varint()?) {
             Ok(len) => self.take(len).map(Some),
             Err(_) => Ok(None),

@@ -1,17 +1,15 @@
-//! The 61-byte header of a batch.
+//! The 61-byte header of a record batch: parsing, encoding, the CRC, and the fields that a broker patches.
 //!
-//! Owns: reading and writing its fields, its CRC, and the helpers that a broker patches it with.
-//! Never: touches the records. Invariant: `encode(parse(bytes)) == bytes`, bit for bit.
+//! This module never parses or changes the records. Invariant: `encode(parse(bytes)) == bytes`, bit for bit.
 
 use super::attributes::{Attributes, TimestampType};
 use super::{CRC_START, HEADER, LOG_OVERHEAD, MAGIC, NO_SEQUENCE, increment_sequence};
 use crate::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// The header of a batch, field by field. Nothing in it is checked beyond what
-/// [`BatchHeader::parse`] says.
+/// The fields of a batch header. They are validated only as far as [`BatchHeader::parse`] documents.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchHeader {
-    /// Offset of the first record that the batch was made with.
+    /// The offset of the batch's original first record.
     pub base_offset: Offset,
     /// Bytes of the batch after this field; at least 49.
     pub batch_length: i32,
@@ -19,9 +17,9 @@ pub struct BatchHeader {
     /// CRC32C over everything from the attributes on.
     pub crc: u32,
     pub attributes: Attributes,
-    /// Last offset less base offset. Compaction keeps it when it drops records.
+    /// The last offset minus the base offset. Compaction preserves it when it drops records.
     pub last_offset_delta: i32,
-    /// What the records' timestamp deltas count from; with a delete horizon, that horizon.
+    /// The base of the records' timestamp deltas. Also the delete horizon, if the batch has one.
     pub base_timestamp: Timestamp,
     pub max_timestamp: Timestamp,
     pub producer_id: ProducerId,
@@ -30,10 +28,10 @@ pub struct BatchHeader {
     pub records_count: i32,
 }
 
-/// Why bytes are not a batch.
+/// Why bytes are not a valid batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BatchError {
-    /// Not damage in itself: the end of a log that was cut, or of a fetch answer.
+    /// Not necessarily corruption: a truncated log or a fetch response may end in a partial batch.
     #[error("the batch needs {needed} bytes and {available} are there")]
     Truncated { needed: usize, available: usize },
     #[error("a batch length of {0} is below the 49 bytes that a header takes")]
@@ -49,12 +47,13 @@ pub enum BatchError {
 }
 
 impl BatchHeader {
-    /// Reads the header at the start of `bytes`, which need not hold the records.
+    /// Parses the header at the start of `bytes`, which need not include the records.
     ///
     /// # Errors
-    /// `Truncated` below 61 bytes, `Magic` for another magic than 2, `Length` below 49.
+    /// `Truncated` for fewer than 61 bytes, `Magic` for a magic other than 2, `Length` for a batch length
+    /// below 49.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
-        // The magic stands at the same place in all formats and says how to read the rest.
+        // The magic has the same position in all formats and determines the rest of the layout.
         if let Some(&magic) = bytes.get(LOG_OVERHEAD + 4)
             && magic as i8 != MAGIC
         {
@@ -103,22 +102,22 @@ impl BatchHeader {
         out
     }
 
-    /// The header as a broker stores it: with the offset and epoch it gives. Neither is part of
-    /// the CRC, which therefore stays.
+    /// Encodes the header with the base offset and leader epoch that the broker assigns. The CRC covers
+    /// neither, so it stays valid.
     #[must_use]
-    pub fn assign(&self, base_offset: Offset, leader_epoch: LeaderEpoch) -> [u8; HEADER] {
+    pub fn encode_at(&self, base_offset: Offset, leader_epoch: LeaderEpoch) -> [u8; HEADER] {
         Self { base_offset, leader_epoch, ..*self }.encode()
     }
 
-    /// Sets timestamp type and greatest timestamp, and the CRC that follows from them.
+    /// Sets the timestamp type and the max timestamp, and recomputes the CRC.
     ///
-    /// `payload` is what stands after the header. As Kafka's `setMaxTimestamp`, nothing changes
-    /// when both are already so, and attribute bits without a meaning are cleared otherwise.
+    /// `payload` is the data after the header. Like Kafka's `setMaxTimestamp`, this does nothing if both
+    /// values are unchanged, and otherwise clears undefined attribute bits.
     pub fn set_max_timestamp(&mut self, kind: TimestampType, max: Timestamp, payload: &[u8]) {
         if self.attributes.timestamp_type() == kind && self.max_timestamp == max {
             return;
         }
-        self.attributes = self.attributes.meaningful().with_timestamp_type(kind);
+        self.attributes = self.attributes.known_bits().with_timestamp_type(kind);
         self.max_timestamp = max;
         self.crc = self.compute_crc(payload);
     }
@@ -129,10 +128,10 @@ impl BatchHeader {
         crc32c::crc32c_append(crc32c::crc32c(&self.encode()[CRC_START..]), payload)
     }
 
-    /// Bytes of the whole batch.
+    /// The size of the whole batch in bytes.
     #[must_use]
     pub const fn size(&self) -> usize {
-        // `parse` refuses negative lengths; a header made by hand with one is a header alone.
+        // `parse` rejects negative lengths. A hand-built header with one counts as having no payload.
         if self.batch_length < 0 { HEADER } else { LOG_OVERHEAD + self.batch_length as usize }
     }
 
@@ -141,7 +140,7 @@ impl BatchHeader {
         Offset(self.base_offset.0.saturating_add(self.last_offset_delta as i64))
     }
 
-    /// The offset that the next batch begins with.
+    /// The offset after the batch's last offset.
     #[must_use]
     pub const fn next_offset(&self) -> Offset {
         self.last_offset().next()
@@ -152,7 +151,7 @@ impl BatchHeader {
         self.producer_id.0 > ProducerId::NONE.0
     }
 
-    /// The sequence of the last record, [`NO_SEQUENCE`] without one.
+    /// The sequence of the last record, or [`NO_SEQUENCE`] if the batch has no sequence numbers.
     #[must_use]
     pub const fn last_sequence(&self) -> i32 {
         if self.base_sequence == NO_SEQUENCE || self.last_offset_delta < 0 {
@@ -206,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_named() {
+    fn each_corruption_has_its_error() {
         let mut bytes = sample().encode();
         assert_eq!(
             BatchHeader::parse(&bytes[..60]),
@@ -221,18 +220,18 @@ mod tests {
     }
 
     #[test]
-    fn assigning_keeps_the_crc() {
+    fn assigning_offset_and_epoch_keeps_the_crc() {
         let mut header = sample();
         header.crc = header.compute_crc(b"payload");
         let assigned =
-            BatchHeader::parse(&header.assign(Offset(1_000), LeaderEpoch(8))).expect("a header");
+            BatchHeader::parse(&header.encode_at(Offset(1_000), LeaderEpoch(8))).expect("a header");
         assert_eq!(assigned.base_offset, Offset(1_000));
         assert_eq!(assigned.leader_epoch, LeaderEpoch(8));
         assert_eq!(assigned.compute_crc(b"payload"), assigned.crc);
     }
 
     #[test]
-    fn append_time_renews_the_crc() {
+    fn append_time_recomputes_the_crc() {
         let mut header = sample();
         header.attributes = Attributes(0x7f00);
         header.crc = header.compute_crc(b"payload");

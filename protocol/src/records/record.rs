@@ -1,7 +1,7 @@
-//! Single records of a batch, borrowed from its payload.
+//! Reads individual records and their headers, borrowed from the payload of a batch.
 //!
-//! Owns: reading a record and its headers. Never: copies a key or a value, or expands anything.
-//! Invariant: an iterator ends after its first error.
+//! This module does not copy keys or values, and does not decompress. Invariant: an iterator ends after its
+//! first error.
 
 use super::attributes::TimestampType;
 use super::cursor::Cursor;
@@ -11,10 +11,10 @@ use crate::model::{Offset, Timestamp};
 /// One record. Key and value are slices of the payload it was read from.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
-    /// No bit has a meaning yet.
+    /// No bits are defined yet.
     pub attributes: i8,
     pub offset: Offset,
-    /// The record's own time, or the batch's where the broker set it.
+    /// The record's timestamp, or the batch's under LogAppendTime.
     pub timestamp: Timestamp,
     pub offset_delta: i32,
     pub timestamp_delta: i64,
@@ -25,7 +25,7 @@ pub struct Record<'a> {
     tail: &'a [u8],
 }
 
-/// Why the payload of a batch is not the records that its header promises.
+/// Why the payload of a batch cannot be parsed as the records that its header declares.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MalformedRecord {
     #[error("the records end before the batch's count is reached")]
@@ -45,7 +45,7 @@ pub enum MalformedRecord {
 }
 
 impl<'a> Record<'a> {
-    /// The headers, read as they are asked for.
+    /// Iterates over the headers, parsing them lazily.
     #[must_use]
     pub const fn headers(&self) -> HeaderIter<'a> {
         HeaderIter { cursor: Cursor::new(self.headers), left: self.headers_count }
@@ -56,15 +56,15 @@ impl<'a> Record<'a> {
         self.headers_count
     }
 
-    /// Everything from the key's length on, for a builder to take over unread.
+    /// The encoded record from the key length on, which a builder can copy without parsing.
     pub(super) const fn tail(&self) -> &'a [u8] {
         self.tail
     }
 
-    /// Reads all headers and throws them away.
+    /// Parses all headers to validate them.
     ///
     /// # Errors
-    /// Where they do not fill the record exactly.
+    /// The headers do not fill the rest of the record exactly.
     pub(super) fn check_headers(&self) -> Result<(), MalformedRecord> {
         if self.headers_count == 0 && self.headers.is_empty() {
             return Ok(());
@@ -95,7 +95,7 @@ impl<'a> HeaderIter<'a> {
         let len = self.cursor.varint()?;
         let len = usize::try_from(len).map_err(|_| MalformedRecord::HeaderKey(len))?;
         let key = self.cursor.take(len)?;
-        Ok((key, self.cursor.nullable()?))
+        Ok((key, self.cursor.nullable_bytes()?))
     }
 }
 
@@ -115,7 +115,7 @@ impl<'a> Iterator for HeaderIter<'a> {
     }
 }
 
-/// The records of one batch, from its expanded payload.
+/// Iterates over the records in a batch's decompressed payload.
 #[derive(Clone, Debug)]
 pub struct RecordIter<'a> {
     cursor: Cursor<'a>,
@@ -123,13 +123,13 @@ pub struct RecordIter<'a> {
     base_timestamp: Timestamp,
     append_time: Option<Timestamp>,
     left: i32,
-    /// Set while the end of the payload is still to be checked.
+    /// Whether the check for trailing bytes is still pending.
     end_unchecked: bool,
-    refused_count: Option<i32>,
+    invalid_count: Option<i32>,
 }
 
 impl<'a> RecordIter<'a> {
-    /// `payload` is what follows the header, expanded when the batch is compressed.
+    /// `payload` is the data after the header, already decompressed.
     #[must_use]
     pub fn new(header: &BatchHeader, payload: &'a [u8]) -> Self {
         let count = header.records_count;
@@ -142,9 +142,9 @@ impl<'a> RecordIter<'a> {
                 TimestampType::LogAppendTime => Some(header.max_timestamp),
             },
             left: count.max(0),
-            // As Kafka, a batch without records is not looked into.
+            // Like Kafka, ignore the payload of a batch without records.
             end_unchecked: count > 0,
-            refused_count: (count < 0).then_some(count),
+            invalid_count: (count < 0).then_some(count),
         }
     }
 
@@ -159,8 +159,8 @@ impl<'a> RecordIter<'a> {
         let timestamp_delta = body.varlong()?;
         let offset_delta = body.varint()?;
         let tail = body.rest();
-        let key = body.nullable()?;
-        let value = body.nullable()?;
+        let key = body.nullable_bytes()?;
+        let value = body.nullable_bytes()?;
         let headers_count = body.varint()?;
         let headers = body.rest();
         // A header takes at least two bytes; Kafka's own bound is one.
@@ -198,7 +198,7 @@ impl<'a> Iterator for RecordIter<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.left == 0 {
-            if let Some(count) = self.refused_count.take() {
+            if let Some(count) = self.invalid_count.take() {
                 return self.fail(MalformedRecord::RecordCount(count));
             }
             if self.end_unchecked && !self.cursor.rest().is_empty() {

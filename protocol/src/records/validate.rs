@@ -1,27 +1,30 @@
-//! What a broker asks of a batch before it stores it.
+//! Validates a record batch before the broker appends it.
 //!
-//! Owns: the rules of Kafka's `ProduceRequest.validateRecords`, `UnifiedLog.analyze` and
-//! `LogValidator` for magic 2, in their order, so that the same input gets the same error code.
-//! Never: copies or allocates for a record of a sound batch, except where the topic asks for
-//! another codec. Invariant: what it returns passes every reader of the log.
+//! The rules are those of Kafka's `ProduceRequest.validateRecords`, `UnifiedLog.analyze` and `LogValidator`
+//! for magic 2. They run in Kafka's order, so that the same input gets the same error code. A valid batch
+//! needs no copy or allocation per record, unless the topic requires another codec.
+//! Invariant: every reader of the log can read a validated batch.
 //!
-//! Compared with a Kafka 4.3.1 batch by batch; it differs on purpose where Kafka
-//! - stores a compressed batch whose records have wrong lengths, and its consumers fail: refused;
-//! - means to heal the offset deltas of a compressed batch and fails with -1: refused with 87;
-//! - fails with -1 over an overlong record length: refused with 87;
-//! - fails with -1 to compress anew what has timestamps below -1, or producer id -2: stored.
+//! The results were compared with Kafka 4.3.1 batch by batch. These differences are deliberate:
+//!
+//! | input | Kafka | Ottla |
+//! |---|---|---|
+//! | wrong record lengths in a compressed batch | stores it; consumers fail | rejects it |
+//! | wrong offset deltas in a compressed batch | tries to repair them; error -1 | error 87 |
+//! | an overlong record length | error -1 | error 87 |
+//! | recompression with timestamps below -1 or producer id -2 | error -1 | stores it |
 
-mod outline;
-mod refusal;
-mod stream;
+mod compressed;
+mod error;
+mod summary;
 
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
 
-use self::outline::{Outline, outline};
-use self::stream::walk_compressed;
+use self::compressed::check_compressed;
+use self::summary::{RecordSummary, read_summary};
 use super::attributes::TimestampType;
 use super::builder::{BatchBuilder, BuildError};
 use super::codec::{Codec, Compression};
@@ -32,9 +35,9 @@ use super::record::{MalformedRecord, RecordIter};
 use super::{Batch, HEADER, LOG_OVERHEAD, MAGIC};
 use crate::model::{LeaderEpoch, Offset, Timestamp};
 
-pub use self::refusal::{RecordIssue, RecordIssueKind, ValidationError};
+pub use self::error::{RecordIssue, RecordIssueKind, ValidationError};
 
-/// Who appends.
+/// The source of an append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AppendOrigin {
     /// A Produce request of this version.
@@ -46,14 +49,14 @@ pub enum AppendOrigin {
 /// A topic's `compression.type`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum TopicCompression {
-    /// `producer`: whatever the producer chose.
+    /// `producer`: keep the producer's codec.
     #[default]
     Producer,
-    /// This codec, whatever the producer chose.
+    /// Use this codec, regardless of the producer's.
     Fixed(Compression),
 }
 
-/// Whether records may come without a key.
+/// Whether records must have a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum KeyRule {
     #[default]
@@ -62,7 +65,7 @@ pub enum KeyRule {
     Required,
 }
 
-/// The rules of a topic, and of who appends to it.
+/// The validation settings of a topic, and the origin of the append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ValidationRules {
     pub origin: AppendOrigin,
@@ -75,12 +78,12 @@ pub struct ValidationRules {
     pub timestamp_after_max_ms: i64,
     /// `max.message.bytes`
     pub batch_bytes_max: usize,
-    /// `max.decompressed.message.bytes`, of each record of a compressed batch.
+    /// `max.decompressed.message.bytes`, which applies to each record of a compressed batch.
     pub record_bytes_max: usize,
     pub keys: KeyRule,
-    /// How far a batch may expand. Kafka has no such bound; it costs time to check the records of
-    /// a compressed batch, and memory to compress them anew.
-    pub expanded_bytes_max: usize,
+    /// The limit on a batch's decompressed size. Kafka has none. It bounds the time to validate a compressed
+    /// batch and the memory to recompress it.
+    pub decompressed_bytes_max: usize,
 }
 
 impl Default for ValidationRules {
@@ -95,46 +98,46 @@ impl Default for ValidationRules {
             batch_bytes_max: 1_048_588,
             record_bytes_max: i32::MAX as usize - 8,
             keys: KeyRule::Optional,
-            expanded_bytes_max: 256 << 20,
+            decompressed_bytes_max: 256 << 20,
         }
     }
 }
 
-/// How the stored batch relates to the one that was sent.
+/// How the stored batch differs from the one that was sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stored {
-    /// The same but for what the log gives: base offset and leader epoch.
-    AsSent,
-    /// The same records under a header with another timestamp type or greatest timestamp.
+pub enum BatchRewrite {
+    /// Identical except for the base offset and leader epoch, which the log assigns.
+    Unchanged,
+    /// The records are the same, but the header has another timestamp type or max timestamp.
     HeaderChanged,
-    /// Records encoded anew, under another codec or with dense offsets.
+    /// The records were re-encoded, with another codec or with consecutive offsets.
     Rebuilt,
 }
 
-/// A batch that may be stored, less the offset and the epoch that the log gives it.
+/// A batch that is ready to append. The log still assigns its base offset and leader epoch.
 #[derive(Clone, Debug)]
 pub struct ValidatedBatch {
-    /// With `base_offset` and `leader_epoch` as sent; all else as it is to be stored.
+    /// `base_offset` and `leader_epoch` are as sent. All other fields are final.
     pub header: BatchHeader,
-    /// What follows the header: a slice of the request unless it was rebuilt.
+    /// The bytes after the header: a slice of the request, unless the batch was rebuilt.
     pub payload: Bytes,
-    pub stored: Stored,
+    pub rewrite: BatchRewrite,
 }
 
 impl ValidatedBatch {
     /// The header to write before the payload.
     #[must_use]
-    pub fn head(&self, base_offset: Offset, leader_epoch: LeaderEpoch) -> [u8; HEADER] {
-        self.header.assign(base_offset, leader_epoch)
+    pub fn encode_header(&self, base_offset: Offset, leader_epoch: LeaderEpoch) -> [u8; HEADER] {
+        self.header.encode_at(base_offset, leader_epoch)
     }
 
-    /// Header and payload in bytes.
+    /// The size of header and payload in bytes.
     #[must_use]
     pub const fn size(&self) -> usize {
         HEADER + self.payload.len()
     }
 
-    /// How many records it has; at least one.
+    /// The number of records, which is at least one.
     #[must_use]
     pub const fn records_count(&self) -> i32 {
         self.header.records_count
@@ -146,26 +149,26 @@ impl ValidatedBatch {
         self.header.max_timestamp
     }
 
-    /// One contiguous copy of the batch as stored; for logs that are not written vectored.
+    /// Copies the batch, as stored, into one buffer. For logs that do not use vectored writes.
     #[must_use]
     pub fn to_bytes(&self, base_offset: Offset, leader_epoch: LeaderEpoch) -> Bytes {
         let mut out = Vec::with_capacity(self.size());
-        out.extend_from_slice(&self.head(base_offset, leader_epoch));
+        out.extend_from_slice(&self.encode_header(base_offset, leader_epoch));
         out.extend_from_slice(&self.payload);
         Bytes::from(out)
     }
 }
 
-/// Checks the records of one partition of a Produce request, or of an internal append.
+/// Validates the records of one partition of a Produce request, or of an internal append.
 ///
 /// # Errors
-/// The first rule that is broken, or all records that break one; see [`ValidationError::code`].
+/// The first violated batch rule, or all records that violate a record rule; see [`ValidationError::code`].
 pub fn validate(
     records: &Bytes,
     rules: &ValidationRules,
     now: Timestamp,
 ) -> Result<ValidatedBatch, ValidationError> {
-    let size = only_batch(records)?;
+    let size = single_batch_size(records)?;
     let batch = records.slice(..size);
     // The magic is known to be 2; a batch below 61 bytes is Kafka's "smaller than the overhead".
     let header = BatchHeader::parse(&batch).map_err(|_| ValidationError::TooShort(size))?;
@@ -181,10 +184,10 @@ pub fn validate(
         return rebuild(&header, &payload, rules, now);
     }
     let checked = match source {
-        Codec::None => walk_plain(&header, &payload, rules, now)?,
-        codec => walk_compressed(codec, &header, &payload, rules, now)?,
+        Codec::None => check_uncompressed(&header, &payload, rules, now)?,
+        codec => check_compressed(codec, &header, &payload, rules, now)?,
     };
-    if source != Codec::None && !checked.dense {
+    if source != Codec::None && !checked.consecutive {
         return Err(ValidationError::OffsetDeltas);
     }
     let mut stored = header;
@@ -193,36 +196,37 @@ pub fn validate(
         TimestampType::LogAppendTime => now,
     };
     stored.set_max_timestamp(rules.timestamp_type, max_timestamp, &payload);
-    let changed = if stored == header { Stored::AsSent } else { Stored::HeaderChanged };
-    Ok(ValidatedBatch { header: stored, payload, stored: changed })
+    let changed =
+        if stored == header { BatchRewrite::Unchanged } else { BatchRewrite::HeaderChanged };
+    Ok(ValidatedBatch { header: stored, payload, rewrite: changed })
 }
 
-/// Finds the one batch that a Produce request may carry per partition; gives its size.
-fn only_batch(records: &[u8]) -> Result<usize, ValidationError> {
-    let size = frame(records)?.ok_or(ValidationError::NoBatch)?;
+/// Checks that the records hold exactly one batch, as Produce requires per partition, and returns its size.
+fn single_batch_size(records: &[u8]) -> Result<usize, ValidationError> {
+    let size = first_batch_size(records)?.ok_or(ValidationError::NoBatch)?;
     let magic = records.get(LOG_OVERHEAD + 4).map(|&magic| magic as i8);
     if let Some(magic) = magic
         && magic != MAGIC
     {
         return Err(ValidationError::OldMagic(magic));
     }
-    // Fewer bytes than a batch needs may follow, and are cut off.
-    match frame(records.get(size..).unwrap_or_default())? {
+    // An incomplete batch may follow, and is dropped.
+    match first_batch_size(records.get(size..).unwrap_or_default())? {
         Some(_) => Err(ValidationError::SeveralBatches),
         None => Ok(size),
     }
 }
 
-/// The size of the batch at the start of `bytes`, `None` when it is not all there. These are the
-/// checks of Kafka's `ByteBufferLogInputStream`, whose bound is that of magic 0.
-fn frame(bytes: &[u8]) -> Result<Option<usize>, ValidationError> {
-    const SMALLEST: i32 = 14;
+/// The size of the batch at the start of `bytes`, or `None` if it is incomplete. The checks are those of
+/// Kafka's `ByteBufferLogInputStream`, which uses the minimum length of magic 0.
+fn first_batch_size(bytes: &[u8]) -> Result<Option<usize>, ValidationError> {
+    const LENGTH_MIN: i32 = 14;
     let Some(length) = bytes.get(8..LOG_OVERHEAD).and_then(|length| length.first_chunk::<4>())
     else {
         return Ok(None);
     };
     let length = i32::from_be_bytes(*length);
-    if length < SMALLEST {
+    if length < LENGTH_MIN {
         return Err(ValidationError::BadLength(length));
     }
     let Some(&magic) = bytes.get(LOG_OVERHEAD + 4) else { return Ok(None) };
@@ -241,7 +245,7 @@ fn check_header(
     let client = match rules.origin {
         AppendOrigin::Client { produce_version } => {
             if produce_version < 7 && header.attributes.codec() == Some(Codec::Zstd) {
-                return Err(ValidationError::ZstdTooEarly { produce_version });
+                return Err(ValidationError::ZstdUnsupported { produce_version });
             }
             if header.base_offset != Offset::ZERO {
                 return Err(ValidationError::BaseOffset(header.base_offset));
@@ -260,7 +264,7 @@ fn check_header(
     if header.attributes.codec().is_none() {
         return Err(ValidationError::UnknownCodec);
     }
-    // Kafka asks this of clients only; no coordinator of ours writes an empty batch either.
+    // Kafka checks this only for clients, but Ottla's coordinators never write an empty batch either.
     let (count, last_delta) = (header.records_count, header.last_offset_delta);
     if last_delta < 0 || count <= 0 || i64::from(last_delta) + 1 != i64::from(count) {
         return Err(ValidationError::Count { count, last_offset_delta: last_delta });
@@ -277,30 +281,30 @@ fn check_header(
     Ok(())
 }
 
-/// What looking at every record found.
-struct Checked {
+/// The result of checking all records of a batch.
+struct CheckedRecords {
     max_timestamp: Timestamp,
-    /// Offset deltas are 0, 1, 2 and so on.
-    dense: bool,
+    /// Whether the offset deltas are 0, 1, 2 and so on.
+    consecutive: bool,
 }
 
-/// Judges records one by one and remembers what is wrong with them.
-struct Checker<'r> {
+/// Checks records one by one and collects the violations.
+struct RecordChecker<'r> {
     rules: &'r ValidationRules,
     now: Timestamp,
     base_timestamp: Timestamp,
-    /// The batch's time, where the producer claims to be a broker.
+    /// The batch's max timestamp, if the producer set LogAppendTime, which only a broker should do.
     sent_append_time: Option<Timestamp>,
     index: i32,
-    dense: bool,
+    consecutive: bool,
     max_timestamp: Timestamp,
     issues: Vec<RecordIssue>,
     issues_count: usize,
 }
 
-impl<'r> Checker<'r> {
-    /// Beyond these, records that break a rule are only counted: what a bad batch makes us keep
-    /// must not be larger than the batch.
+impl<'r> RecordChecker<'r> {
+    /// Invalid records beyond this number are only counted, so that an invalid batch cannot make the broker
+    /// retain more memory than the batch's size.
     const ISSUES_MAX: usize = 1_024;
 
     fn new(header: &BatchHeader, rules: &'r ValidationRules, now: Timestamp) -> Self {
@@ -313,7 +317,7 @@ impl<'r> Checker<'r> {
                 TimestampType::LogAppendTime => Some(header.max_timestamp),
             },
             index: 0,
-            dense: true,
+            consecutive: true,
             max_timestamp: Timestamp::NONE,
             issues: Vec::new(),
             issues_count: 0,
@@ -321,59 +325,63 @@ impl<'r> Checker<'r> {
     }
 
     #[inline]
-    fn on_record(&mut self, record: &Outline) {
+    fn on_record(&mut self, record: &RecordSummary) {
         let created = Timestamp(self.base_timestamp.0.wrapping_add(record.timestamp_delta));
         let timestamp = self.sent_append_time.unwrap_or(created);
-        self.dense &= record.offset_delta == self.index;
+        self.consecutive &= record.offset_delta == self.index;
         self.max_timestamp = self.max_timestamp.max(timestamp);
         if !record.has_key && self.rules.keys == KeyRule::Required {
-            self.refuse(RecordIssueKind::NoKey);
+            self.reject(RecordIssueKind::NoKey);
         } else if self.rules.timestamp_type == TimestampType::CreateTime
             && timestamp != Timestamp::NONE
         {
-            // Wrapping, as Kafka's: a time near the end of the type is out of bounds either way.
+            // Wrapping arithmetic, as in Kafka: a timestamp near the limits of i64 is out of range either
+            // way.
             let age = self.now.0.wrapping_sub(timestamp.0);
             if age > self.rules.timestamp_before_max_ms
                 || age.wrapping_neg() > self.rules.timestamp_after_max_ms
             {
-                self.refuse(RecordIssueKind::Timestamp {
+                self.reject(RecordIssueKind::Timestamp {
                     timestamp,
                     earliest: self.now.0.wrapping_sub(self.rules.timestamp_before_max_ms),
                     latest: self.now.0.wrapping_add(self.rules.timestamp_after_max_ms),
                 });
             }
         } else if self.sent_append_time.is_some() {
-            self.refuse(RecordIssueKind::AppendTimeFromClient);
+            self.reject(RecordIssueKind::AppendTimeFromClient);
         }
         self.index = self.index.wrapping_add(1);
     }
 
     #[cold]
-    fn refuse(&mut self, kind: RecordIssueKind) {
+    fn reject(&mut self, kind: RecordIssueKind) {
         self.issues_count += 1;
         if self.issues.len() < Self::ISSUES_MAX {
             self.issues.push(RecordIssue { index: self.index, kind });
         }
     }
 
-    fn finish(self) -> Result<Checked, ValidationError> {
+    fn finish(self) -> Result<CheckedRecords, ValidationError> {
         if self.issues.is_empty() {
-            return Ok(Checked { max_timestamp: self.max_timestamp, dense: self.dense });
+            return Ok(CheckedRecords {
+                max_timestamp: self.max_timestamp,
+                consecutive: self.consecutive,
+            });
         }
         Err(ValidationError::Records { issues: self.issues, count: self.issues_count })
     }
 }
 
-fn walk_plain(
+fn check_uncompressed(
     header: &BatchHeader,
     payload: &[u8],
     rules: &ValidationRules,
     now: Timestamp,
-) -> Result<Checked, ValidationError> {
-    let mut checker = Checker::new(header, rules, now);
+) -> Result<CheckedRecords, ValidationError> {
+    let mut checker = RecordChecker::new(header, rules, now);
     let mut cursor = Cursor::new(payload);
     for _ in 0..header.records_count {
-        checker.on_record(&outline(&mut cursor)?);
+        checker.on_record(&read_summary(&mut cursor)?);
     }
     if !cursor.rest().is_empty() {
         return Err(MalformedRecord::Trailing.into());
@@ -381,23 +389,23 @@ fn walk_plain(
     checker.finish()
 }
 
-/// Refuses records that are too large once they are expanded. What is wrong otherwise shows later.
-fn check_sizes(expanded: &[u8], rules: &ValidationRules) -> Result<(), ValidationError> {
-    let mut cursor = Cursor::new(expanded);
-    while expanded.len() > rules.record_bytes_max
-        && let Ok(record) = outline(&mut cursor)
+/// Rejects records that are too large after decompression. Other errors are detected later.
+fn check_record_sizes(decompressed: &[u8], rules: &ValidationRules) -> Result<(), ValidationError> {
+    let mut cursor = Cursor::new(decompressed);
+    while decompressed.len() > rules.record_bytes_max
+        && let Ok(record) = read_summary(&mut cursor)
     {
-        check_size(record.size, rules)?;
+        check_record_size(record.size, rules)?;
     }
     Ok(())
 }
 
-fn check_size(size: usize, rules: &ValidationRules) -> Result<(), ValidationError> {
+fn check_record_size(size: usize, rules: &ValidationRules) -> Result<(), ValidationError> {
     let max = rules.record_bytes_max;
     if size > max { Err(ValidationError::RecordTooLarge { size, max }) } else { Ok(()) }
 }
 
-/// Encodes the records anew with the codec of the topic and dense offsets.
+/// Re-encodes the records with the topic's codec and consecutive offsets.
 fn rebuild(
     header: &BatchHeader,
     payload: &[u8],
@@ -409,16 +417,17 @@ fn rebuild(
         TopicCompression::Producer => source.into(),
         TopicCompression::Fixed(compression) => compression,
     };
-    let expanded;
+    let decompressed;
     let records = match source {
         Codec::None => payload,
         codec => {
-            expanded = super::decompress::decompress(codec, payload, rules.expanded_bytes_max)?;
-            check_sizes(&expanded, rules)?;
-            &expanded[..]
+            decompressed =
+                super::decompress::decompress(codec, payload, rules.decompressed_bytes_max)?;
+            check_record_sizes(&decompressed, rules)?;
+            &decompressed[..]
         }
     };
-    let mut checker = Checker::new(header, rules, now);
+    let mut checker = RecordChecker::new(header, rules, now);
     let mut builder = BatchBuilder::new(compression).with_producer(
         header.producer_id,
         header.producer_epoch,
@@ -433,8 +442,8 @@ fn rebuild(
     for (index, record) in RecordIter::new(header, records).enumerate() {
         let record = record?;
         record.check_headers()?;
-        checker.on_record(&Outline {
-            // Judged above.
+        checker.on_record(&RecordSummary {
+            // Record sizes were checked above.
             size: 0,
             timestamp_delta: record.timestamp_delta,
             offset_delta: record.offset_delta,
@@ -449,5 +458,5 @@ fn rebuild(
         return Err(ValidationError::TooLarge { size: bytes.len(), max: rules.batch_bytes_max });
     }
     let header = BatchHeader::parse(&bytes).map_err(|_| ValidationError::TooShort(bytes.len()))?;
-    Ok(ValidatedBatch { header, payload: bytes.slice(HEADER..), stored: Stored::Rebuilt })
+    Ok(ValidatedBatch { header, payload: bytes.slice(HEADER..), rewrite: BatchRewrite::Rebuilt })
 }

@@ -1,10 +1,10 @@
 //! Decides which followers of one leader are in sync.
 //!
-//! Owns: the rules for staying in the ISR and for entering it. Never: what is committed; a majority decides
-//! that.
+//! Implements the rules for staying in the ISR and for entering it. It does not decide commits; a majority
+//! does.
 //!
 //! Invariant: a follower that is not in the ISR, or whose broker was suspected or restarted, enters it only
-//! after it has answered again and has every record that was committed at a moment after that.
+//! after it has responded again and has every record that was committed at a moment after that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,21 +15,21 @@ use ottla_protocol::model::{MonoTime, NodeId, Offset};
 /// for the slowest follower, so under load it may never have the current one.
 const TARGET_MAX_AGE: Duration = Duration::from_millis(450);
 
-/// What a leader knows of a follower.
+/// The leader's view of a follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Follower {
     pub node: NodeId,
-    /// It is in the last ISR, of this leader or of the one before.
+    /// The follower is in the latest ISR of this leader or of the previous one.
     pub was_in_sync: bool,
-    /// Everything below is durable there.
+    /// All records below this offset are durable on the follower.
     pub matched: Offset,
-    /// When it last had the leader's whole log, or else when this leader was elected.
+    /// When the follower last had the leader's whole log, or else when this leader was elected.
     pub caught_up: MonoTime,
-    /// When the last request that it has answered was sent.
-    pub answered: Option<MonoTime>,
+    /// The send time of the last request that the follower responded to.
+    pub last_acked: Option<MonoTime>,
 }
 
-/// The state of those decisions during one leader epoch.
+/// Tracks ISR membership during one leader epoch.
 #[derive(Debug, Default)]
 pub struct IsrTracker {
     /// When contact was lost with each follower that has not entered the ISR since.
@@ -40,13 +40,13 @@ pub struct IsrTracker {
 
 impl IsrTracker {
     /// The broker `node` is suspected or has restarted.
-    pub fn lose(&mut self, node: NodeId, now: MonoTime) {
+    pub fn on_peer_lost(&mut self, node: NodeId, now: MonoTime) {
         self.lost.insert(node, now);
         self.targets.remove(&node);
     }
 
-    /// Whether the follower is in sync now. `lag_max` is `replica.lag.time.max.ms`.
-    pub fn judge(
+    /// Returns whether the follower is in sync now. `lag_max` is `replica.lag.time.max.ms`.
+    pub fn update(
         &mut self,
         follower: Follower,
         high_watermark: Offset,
@@ -58,7 +58,7 @@ impl IsrTracker {
         if follower.was_in_sync && lost.is_none() && now.since(follower.caught_up) <= lag_max {
             return true;
         }
-        if follower.answered <= lost {
+        if follower.last_acked <= lost {
             return false;
         }
         let (target, set) = *self.targets.entry(node).or_insert((high_watermark, now));
@@ -86,35 +86,35 @@ mod tests {
         MonoTime::from_start(Duration::from_millis(half_seconds * 500))
     }
 
-    /// It was in sync and had everything at time 0.
-    fn judge(
+    /// Evaluates a follower that was in sync and caught up at time 0.
+    fn update(
         tracker: &mut IsrTracker,
         (matched, high): (i64, i64),
-        answered: u64,
+        last_acked: u64,
         now: u64,
     ) -> bool {
-        let (matched, answered) = (Offset(matched), Some(at(answered)));
+        let (matched, last_acked) = (Offset(matched), Some(at(last_acked)));
         let follower =
-            Follower { node: NODE, was_in_sync: true, matched, caught_up: at(0), answered };
-        tracker.judge(follower, Offset(high), Duration::from_secs(15), at(now))
+            Follower { node: NODE, was_in_sync: true, matched, caught_up: at(0), last_acked };
+        tracker.update(follower, Offset(high), Duration::from_secs(15), at(now))
     }
 
     #[test]
     fn a_member_may_lag_for_the_configured_time() {
         let tracker = &mut IsrTracker::default();
-        assert!(judge(tracker, (1, 59), 30, 30));
-        assert!(!judge(tracker, (1, 59), 31, 31));
+        assert!(update(tracker, (1, 59), 30, 30));
+        assert!(!update(tracker, (1, 59), 31, 31));
     }
 
     #[test]
-    fn a_follower_that_was_away_needs_what_is_committed() {
+    fn a_returning_follower_needs_all_committed_records() {
         let tracker = &mut IsrTracker::default();
-        tracker.lose(NODE, at(1));
-        assert!(!judge(tracker, (1, 1), 0, 2), "it has not answered since");
-        assert!(!judge(tracker, (1, 59), 3, 3));
-        assert!(!judge(tracker, (58, 70), 4, 4));
-        assert!(!judge(tracker, (69, 80), 5, 5), "more than half a second behind");
-        assert!(!judge(tracker, (80, 90), 9, 9), "that target is too old to count");
-        assert!(judge(tracker, (99, 100), 10, 10), "it keeps up with a steady load");
+        tracker.on_peer_lost(NODE, at(1));
+        assert!(!update(tracker, (1, 1), 0, 2), "it has not answered since");
+        assert!(!update(tracker, (1, 59), 3, 3));
+        assert!(!update(tracker, (58, 70), 4, 4));
+        assert!(!update(tracker, (69, 80), 5, 5), "more than half a second behind");
+        assert!(!update(tracker, (80, 90), 9, 9), "that target is too old to count");
+        assert!(update(tracker, (99, 100), 10, 10), "it keeps up with a steady load");
     }
 }

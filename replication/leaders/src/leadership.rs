@@ -1,11 +1,10 @@
-//! Who leads which partition, in the whole cluster, as far as this broker has heard.
+//! This broker's view of the leader and ISR of every replicated partition in the cluster.
 //!
-//! Owns: the claims of leaders, and what has changed for whom. Never: who should lead, or anything that
-//! must survive a restart: this is soft state, fed by local groups and by the peers' heartbeats, so that a
-//! failover writes nothing to the metadata log.
+//! Stores leadership claims and the local changes to announce to peers. It does not choose leaders. The table
+//! is soft state, fed by local groups and by peer heartbeats, so a failover writes nothing to the metadata
+//! log.
 //!
-//! Invariant: of two claims the one with the higher epoch stands; a node's claims go when it starts
-//! anew.
+//! Invariants: of two claims the one with the higher epoch wins. A node's claims end when it restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,16 +16,16 @@ use tokio::sync::watch;
 
 use crate::GroupId;
 
-/// A leader's word.
+/// A node's claim to lead a group in an epoch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Claim {
     pub leader: NodeId,
     pub epoch: LeaderEpoch,
-    /// The nodes whose replicas are in sync; the leader's own first.
+    /// The nodes whose replicas are in sync, including the leader.
     pub isr: Vec<NodeId>,
 }
 
-/// What a node says of one group: it leads in this epoch, or it no longer does.
+/// A node's announcement that it leads a group in an epoch, or no longer does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Announcement {
     pub group: GroupId,
@@ -35,10 +34,10 @@ pub struct Announcement {
     pub isr: Option<Vec<NodeId>>,
 }
 
-/// Announcements up to a number of this node's own counting.
+/// Announcements up to a sequence number of the sending node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Announcements {
-    /// Everything up to here is in these or in earlier ones.
+    /// This batch and earlier ones contain all announcements up to this sequence number.
     pub upto: u64,
     pub changes: Vec<Announcement>,
 }
@@ -48,31 +47,31 @@ struct State {
     claims: BTreeMap<GroupId, Claim>,
     /// The ended claims of groups that have no new one yet. The next leader starts from their ISR.
     ended: BTreeMap<GroupId, Claim>,
-    /// What this node has to tell: the latest of each group, by number.
-    told: BTreeMap<u64, Announcement>,
-    number_of: BTreeMap<GroupId, u64>,
-    last_number: u64,
+    /// This node's latest announcement for each group, by sequence number.
+    announced: BTreeMap<u64, Announcement>,
+    sequence_by_group: BTreeMap<GroupId, u64>,
+    last_sequence: u64,
     suspected: BTreeSet<NodeId>,
 }
 
-/// What became of the groups that this node leads, counted since it started.
+/// Counters for the groups that this node leads, since startup.
 #[derive(Debug, Default)]
 pub struct LeadershipCounts {
     /// Elections that this node won.
     pub elected: AtomicU64,
-    /// In-sync sets that lost a replica, and
+    /// ISR shrinks.
     pub shrunk: AtomicU64,
-    /// that got one back.
+    /// ISR expansions.
     pub expanded: AtomicU64,
 }
 
-/// The table.
+/// The leadership claims of all groups.
 pub struct LeadershipTable {
     me: NodeId,
     state: RwLock<State>,
     version: watch::Sender<u64>,
-    /// Changes when this node has something new to tell.
-    news: watch::Sender<u64>,
+    /// Changes when this node has a new announcement.
+    local_changes: watch::Sender<u64>,
     counts: LeadershipCounts,
 }
 
@@ -86,34 +85,33 @@ impl fmt::Debug for LeadershipTable {
 impl LeadershipTable {
     #[must_use]
     pub fn new(me: NodeId) -> Self {
-        let (version, news) = (watch::Sender::new(0), watch::Sender::new(0));
+        let (version, local_changes) = (watch::Sender::new(0), watch::Sender::new(0));
         let counts = LeadershipCounts::default();
-        Self { me, state: RwLock::default(), version, news, counts }
+        Self { me, state: RwLock::default(), version, local_changes, counts }
     }
 
-    /// The leader of a group; none while nobody claims it, or while the one who does is suspected to be
-    /// gone.
+    /// The leader of a group; `None` while the group is unclaimed or the claiming node is suspected.
     #[must_use]
     pub fn leader(&self, group: &GroupId) -> Option<Claim> {
         let state = self.state.read();
         state.claims.get(group).filter(|claim| !state.suspected.contains(&claim.leader)).cloned()
     }
 
-    /// The last claim, whether or not the one who made it is alive.
+    /// The last claim, whether or not its leader is alive.
     #[must_use]
     pub fn last_claim(&self, group: &GroupId) -> Option<Claim> {
         self.state.read().claims.get(group).cloned()
     }
 
-    /// The last claim, even if its leader has resigned or restarted since.
+    /// The last claim, even if its leader has withdrawn it or restarted since.
     #[must_use]
     pub fn last_known(&self, group: &GroupId) -> Option<Claim> {
         let state = self.state.read();
         state.claims.get(group).or_else(|| state.ended.get(group)).cloned()
     }
 
-    /// Drops the ended claims of groups that have a new leader. Those of deleted topics never get one, so
-    /// when there are many, those that are not `wanted` go too.
+    /// Drops the ended claims of groups that have a new leader. Groups of deleted topics never get one, so
+    /// when there are many ended claims, those that are not `wanted` are dropped too.
     pub fn prune_ended(&self, wanted: impl Fn(&GroupId) -> bool) {
         let State { claims, ended, .. } = &mut *self.state.write();
         let are_few = ended.len() <= 4_096;
@@ -121,8 +119,8 @@ impl LeadershipTable {
     }
 
     /// As [`Self::last_claim`], without a copy.
-    pub fn look<T>(&self, group: &GroupId, look: impl FnOnce(Option<&Claim>) -> T) -> T {
-        look(self.state.read().claims.get(group))
+    pub fn with_claim<T>(&self, group: &GroupId, read: impl FnOnce(Option<&Claim>) -> T) -> T {
+        read(self.state.read().claims.get(group))
     }
 
     /// The groups that `node` claims, in order.
@@ -132,24 +130,24 @@ impl LeadershipTable {
         state.claims.iter().filter(|(_, claim)| claim.leader == node).map(|(id, _)| *id).collect()
     }
 
-    /// Changes whenever an answer of this table may have changed.
+    /// The receiver is notified whenever the result of a lookup may have changed.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.version.subscribe()
     }
 
-    /// How often that has happened.
+    /// The number of changes to the table so far.
     #[must_use]
-    pub fn changes(&self) -> u64 {
+    pub fn version(&self) -> u64 {
         *self.version.borrow()
     }
 
     #[must_use]
-    pub fn news(&self) -> watch::Receiver<u64> {
-        self.news.subscribe()
+    pub fn local_changes(&self) -> watch::Receiver<u64> {
+        self.local_changes.subscribe()
     }
 
-    /// This node leads `group`. Told to the others when it is new to them.
+    /// Records that this node leads `group`. A new or changed claim is announced to the peers.
     pub fn claim(&self, group: GroupId, epoch: LeaderEpoch, isr: Vec<NodeId>) {
         let mut state = self.state.write();
         let claim = Claim { leader: self.me, epoch, isr };
@@ -157,48 +155,51 @@ impl LeadershipTable {
             Some(old) if *old == claim || old.epoch > epoch => return,
             old => self.counts.count(old, &claim),
         }
-        state.tell(Announcement { group, epoch, isr: Some(claim.isr.clone()) });
+        state.announce(Announcement { group, epoch, isr: Some(claim.isr.clone()) });
         state.claims.insert(group, claim);
         drop(state);
-        self.bump(&self.news);
+        self.bump(&self.local_changes);
         self.bump(&self.version);
     }
 
-    /// This node no longer leads `group`, if it did; or it has no replica of it any more.
-    pub fn resign(&self, group: &GroupId) {
+    /// Withdraws this node's claim on `group`, if any: the node no longer leads it or no longer has a
+    /// replica.
+    pub fn withdraw_claim(&self, group: &GroupId) {
         let mut state = self.state.write();
-        let Some(told) = state.number_of.get(group).and_then(|number| state.told.get(number))
+        let Some(announced) =
+            state.sequence_by_group.get(group).and_then(|sequence| state.announced.get(sequence))
         else {
             return;
         };
-        if told.isr.is_none() {
+        if announced.isr.is_none() {
             return;
         }
-        let epoch = told.epoch;
-        state.tell(Announcement { group: *group, epoch, isr: None });
+        let epoch = announced.epoch;
+        state.announce(Announcement { group: *group, epoch, isr: None });
         if state.claims.get(group).is_some_and(|claim| claim.leader == self.me) {
-            state.end(*group);
+            state.end_claim(*group);
         }
         drop(state);
-        self.bump(&self.news);
+        self.bump(&self.local_changes);
         self.bump(&self.version);
     }
 
-    /// What changed after number `after` of this node's counting, at most `most` of it.
+    /// Returns up to `limit` local announcements that follow sequence number `after`.
     #[must_use]
-    pub fn announcements(&self, after: u64, most: usize) -> Announcements {
+    pub fn announcements(&self, after: u64, limit: usize) -> Announcements {
         let state = self.state.read();
-        let mut news = state.told.range(after.saturating_add(1)..);
-        let changes: Vec<_> = news.by_ref().take(most).map(|(number, it)| (*number, it)).collect();
-        let upto = match (news.next(), changes.last()) {
-            (Some(_), Some((number, _))) => *number,
-            _ => state.last_number,
+        let mut pending = state.announced.range(after.saturating_add(1)..);
+        let changes: Vec<_> =
+            pending.by_ref().take(limit).map(|(sequence, it)| (*sequence, it)).collect();
+        let upto = match (pending.next(), changes.last()) {
+            (Some(_), Some((sequence, _))) => *sequence,
+            _ => state.last_sequence,
         };
         Announcements { upto, changes: changes.into_iter().map(|(_, it)| it.clone()).collect() }
     }
 
-    /// Takes in what `from` says.
-    pub fn hear(&self, from: NodeId, changes: Vec<Announcement>) {
+    /// Applies the announcements received from node `from`.
+    pub fn apply_announcements(&self, from: NodeId, changes: Vec<Announcement>) {
         if changes.is_empty() || from == self.me {
             return;
         }
@@ -213,7 +214,7 @@ impl LeadershipTable {
                 }
                 None => {
                     if old.is_some_and(|old| old.leader == from && old.epoch <= epoch) {
-                        state.end(group);
+                        state.end_claim(group);
                     }
                 }
             }
@@ -222,13 +223,13 @@ impl LeadershipTable {
         self.bump(&self.version);
     }
 
-    /// `node` has started anew, or is no longer of the cluster: it leads nothing that it led before.
-    pub fn forget(&self, node: NodeId) {
+    /// Ends all claims of `node`, which has restarted or left the cluster.
+    pub fn forget_node(&self, node: NodeId) {
         let mut state = self.state.write();
         let before = state.claims.len();
         let State { claims, ended, .. } = &mut *state;
         ended.extend(claims.extract_if(.., |_, claim| claim.leader == node));
-        // It may have come back with an empty disk.
+        // The node may have restarted with an empty disk.
         ended.values_mut().for_each(|claim| claim.isr.retain(|member| *member != node));
         let changed = state.claims.len() != before;
         drop(state);
@@ -237,21 +238,21 @@ impl LeadershipTable {
         }
     }
 
-    /// `node` is silent: its claims stand, and are not believed.
+    /// Marks `node` as suspected: its claims are kept but ignored.
     pub fn suspect(&self, node: NodeId) {
         if self.state.write().suspected.insert(node) {
             self.bump(&self.version);
         }
     }
 
-    /// `node` is heard again.
-    pub fn trust(&self, node: NodeId) {
+    /// Marks `node` as responsive again.
+    pub fn clear_suspicion(&self, node: NodeId) {
         if self.state.write().suspected.remove(&node) {
             self.bump(&self.version);
         }
     }
 
-    /// What happened to the groups that this node leads.
+    /// Election and ISR counters of the groups that this node leads.
     #[must_use]
     pub const fn counts(&self) -> &LeadershipCounts {
         &self.counts
@@ -280,19 +281,19 @@ impl LeadershipCounts {
 }
 
 impl State {
-    fn end(&mut self, group: GroupId) {
+    fn end_claim(&mut self, group: GroupId) {
         if let Some(claim) = self.claims.remove(&group) {
             self.ended.insert(group, claim);
         }
     }
 
-    fn tell(&mut self, announcement: Announcement) {
-        self.last_number += 1;
-        let number = self.last_number;
-        if let Some(old) = self.number_of.insert(announcement.group, number) {
-            self.told.remove(&old);
+    fn announce(&mut self, announcement: Announcement) {
+        self.last_sequence += 1;
+        let sequence = self.last_sequence;
+        if let Some(old) = self.sequence_by_group.insert(announcement.group, sequence) {
+            self.announced.remove(&old);
         }
-        self.told.insert(number, announcement);
+        self.announced.insert(sequence, announcement);
     }
 }
 
@@ -310,7 +311,7 @@ mod tests {
     const OTHER: NodeId = NodeId(2);
     const THIRD: NodeId = NodeId(3);
 
-    fn says(n: i32, epoch: i32, isr: Option<Vec<NodeId>>) -> Vec<Announcement> {
+    fn announcement(n: i32, epoch: i32, isr: Option<Vec<NodeId>>) -> Vec<Announcement> {
         vec![Announcement { group: group(n), epoch: LeaderEpoch(epoch), isr }]
     }
 
@@ -322,29 +323,29 @@ mod tests {
     fn the_isr_outlasts_its_leader_but_not_a_members_restart() {
         let table = LeadershipTable::new(ME);
         let says = |isr| vec![Announcement { group: group(0), epoch: LeaderEpoch(1), isr }];
-        table.hear(OTHER, says(Some(vec![ME, OTHER])));
-        table.hear(OTHER, says(None));
+        table.apply_announcements(OTHER, says(Some(vec![ME, OTHER])));
+        table.apply_announcements(OTHER, says(None));
         assert_eq!(table.last_known(&group(0)).unwrap().isr, [ME, OTHER]);
-        table.forget(OTHER);
+        table.forget_node(OTHER);
         assert_eq!(table.last_known(&group(0)).unwrap().isr, [ME]);
     }
 
     #[test]
-    fn the_higher_epoch_stands() {
+    fn the_higher_epoch_wins() {
         let table = LeadershipTable::new(ME);
-        table.hear(OTHER, says(0, 3, Some(vec![OTHER])));
-        table.hear(THIRD, says(0, 2, Some(vec![THIRD])));
+        table.apply_announcements(OTHER, announcement(0, 3, Some(vec![OTHER])));
+        table.apply_announcements(THIRD, announcement(0, 2, Some(vec![THIRD])));
         assert_eq!(leader(&table, 0), Some((OTHER, 3)));
-        // A resignation that comes late takes nothing from a successor.
-        table.hear(THIRD, says(0, 4, Some(vec![THIRD])));
-        table.hear(OTHER, says(0, 3, None));
+        // A late withdrawal does not affect the successor's claim.
+        table.apply_announcements(THIRD, announcement(0, 4, Some(vec![THIRD])));
+        table.apply_announcements(OTHER, announcement(0, 3, None));
         assert_eq!(leader(&table, 0), Some((THIRD, 4)));
-        table.hear(THIRD, says(0, 4, None));
+        table.apply_announcements(THIRD, announcement(0, 4, None));
         assert_eq!(leader(&table, 0), None);
     }
 
     #[test]
-    fn only_news_is_told_and_each_group_once() {
+    fn only_changes_are_announced_once_per_group() {
         let table = LeadershipTable::new(ME);
         table.claim(group(0), LeaderEpoch(1), vec![ME]);
         table.claim(group(1), LeaderEpoch(1), vec![ME]);
@@ -355,17 +356,20 @@ mod tests {
 
         table.claim(group(0), LeaderEpoch(1), vec![ME, OTHER]);
         let news = table.announcements(all.upto, 100);
-        assert_eq!(news, Announcements { upto: 3, changes: says(0, 1, Some(vec![ME, OTHER])) });
-        // One who has heard nothing is told each group once.
+        assert_eq!(
+            news,
+            Announcements { upto: 3, changes: announcement(0, 1, Some(vec![ME, OTHER])) }
+        );
+        // A peer that has received nothing gets one announcement per group.
         assert_eq!(table.announcements(0, 100).changes.len(), 2);
-        // In pieces it comes to the same.
+        // Paging gives the same result.
         let first = table.announcements(0, 1);
         assert_eq!((first.upto, first.changes.len()), (2, 1));
         assert_eq!(table.announcements(first.upto, 1).upto, 3);
     }
 
     #[test]
-    fn what_happens_to_led_groups_is_counted() {
+    fn elections_and_isr_changes_are_counted() {
         let table = LeadershipTable::new(ME);
         let counts = || {
             let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -379,40 +383,40 @@ mod tests {
         table.claim(group(0), LeaderEpoch(1), vec![ME, OTHER]);
         table.claim(group(0), LeaderEpoch(1), vec![ME, OTHER]);
         assert_eq!(counts(), [1, 1, 1]);
-        table.hear(OTHER, says(0, 2, Some(vec![OTHER, ME])));
+        table.apply_announcements(OTHER, announcement(0, 2, Some(vec![OTHER, ME])));
         assert_eq!(counts(), [1, 1, 1], "not this node's");
         table.claim(group(0), LeaderEpoch(3), vec![ME]);
         assert_eq!(counts(), [2, 1, 1]);
     }
 
     #[test]
-    fn a_resignation_is_told_once() {
+    fn a_withdrawn_claim_is_announced_once() {
         let table = LeadershipTable::new(ME);
-        table.resign(&group(0));
+        table.withdraw_claim(&group(0));
         assert_eq!(table.announcements(0, 10).upto, 0);
         table.claim(group(0), LeaderEpoch(5), vec![ME]);
-        table.resign(&group(0));
-        table.resign(&group(0));
+        table.withdraw_claim(&group(0));
+        table.withdraw_claim(&group(0));
         assert_eq!(
             table.announcements(0, 10),
-            Announcements { upto: 2, changes: says(0, 5, None) }
+            Announcements { upto: 2, changes: announcement(0, 5, None) }
         );
         assert_eq!(leader(&table, 0), None);
     }
 
     #[test]
-    fn a_suspected_node_leads_nothing_until_it_is_heard() {
+    fn claims_of_a_suspected_node_are_ignored_until_it_responds() {
         let table = LeadershipTable::new(ME);
-        table.hear(OTHER, says(0, 3, Some(vec![OTHER])));
+        table.apply_announcements(OTHER, announcement(0, 3, Some(vec![OTHER])));
         let mut version = table.subscribe();
         version.mark_unchanged();
         table.suspect(OTHER);
         assert!(version.has_changed().unwrap());
         assert_eq!(leader(&table, 0), None);
         assert_eq!(table.last_claim(&group(0)).unwrap().leader, OTHER);
-        table.trust(OTHER);
+        table.clear_suspicion(OTHER);
         assert_eq!(leader(&table, 0), Some((OTHER, 3)));
-        table.forget(OTHER);
+        table.forget_node(OTHER);
         assert_eq!(leader(&table, 0), None);
         assert_eq!(table.last_claim(&group(0)), None);
     }

@@ -1,21 +1,21 @@
-//! Which brokers are alive, who leads each group, who stands for election next, and how fast others catch up.
+//! Failure detection, leadership tracking, election scheduling, ISR rules and replication throttling.
 //!
-//! Owns: what this broker has heard of the others, and what follows from it, over time that is given. Never:
-//! a socket, a log, or Raft: `ottla-replication` carries out what is decided here.
+//! This crate holds the broker's view of its peers and makes decisions from it. Time is an argument. It uses
+//! no socket, log or Raft instance: `ottla-replication` executes the decisions.
 
-pub mod driver;
+pub mod elections;
 pub mod isr;
 pub mod leadership;
 pub mod liveness;
-pub mod pace;
 pub mod spare;
 pub mod throttle;
+pub mod token_bucket;
 
 use std::fmt;
 
 use ottla_protocol::model::{PartitionId, Uuid};
 
-/// A Raft group: one partition of one topic. The cluster's metadata is one of them.
+/// Identifies a Raft group: one partition of one topic. The metadata log is also a group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct GroupId {
     pub topic: Uuid,

@@ -1,36 +1,36 @@
-//! Which brokers are alive, judged by when they were last heard.
+//! The failure detector: decides which peers are alive from the time of their last contact.
 //!
-//! Owns: the judgement. Never: a clock, a socket, or what follows from a suspicion.
+//! It reads no clock, uses no socket and does not act on a suspicion.
 //!
-//! Invariant: after this process itself stood still (stopped, swapped out, a long pause of the machine)
-//! nobody is suspected for the time in which it could not have heard anyone.
+//! Invariant: time during which this process was paused (stopped, swapped out, or the machine frozen) does
+//! not count as silence of a peer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::model::{MonoTime, NodeId};
 
-/// What is known of a peer.
+/// The liveness status of a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Liveness {
-    /// It was never heard.
+    /// There has been no contact yet.
     Unknown,
     Alive,
-    /// It was heard once, and not for too long since.
+    /// There was contact once, but the peer has been silent for too long.
     Suspected {
         since: MonoTime,
     },
 }
 
-/// When a peer is suspected.
+/// Timeouts of the failure detector.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LivenessSettings {
     /// Silence after which a peer is suspected.
     pub suspect_after: Duration,
-    /// The same when nobody listens at its address any more, so that its process is gone.
-    pub suspect_gone_after: Duration,
-    /// How much silence a tick counts at most. What passes between two ticks beyond that is a pause of
-    /// this process, or a machine so busy that it hears late as well.
+    /// The shorter timeout after a refused connection, which shows that the peer's process is not running.
+    pub suspect_refused_after: Duration,
+    /// The maximum silence that one tick counts. A longer gap between ticks means that this process was
+    /// paused, or is so overloaded that it also reads its sockets late.
     pub tick_max: Duration,
 }
 
@@ -38,78 +38,78 @@ impl Default for LivenessSettings {
     fn default() -> Self {
         Self {
             suspect_after: Duration::from_millis(1_000),
-            suspect_gone_after: Duration::from_millis(200),
+            suspect_refused_after: Duration::from_millis(200),
             tick_max: Duration::from_millis(200),
         }
     }
 }
 
-/// What a tick found.
+/// A status change detected by a tick.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LivenessEvent {
     Suspected(NodeId),
-    /// Heard for the first time, or again.
-    Returned(NodeId),
+    /// The peer responded for the first time, or after a suspicion.
+    Connected(NodeId),
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Peer {
-    heard: MonoTime,
-    /// Nobody listened at its address at this time, and it was not heard since.
-    gone: Option<MonoTime>,
-    judged: Liveness,
+    last_contact: MonoTime,
+    /// When a connection to the peer was refused, if there has been no contact since.
+    refused_at: Option<MonoTime>,
+    status: Liveness,
 }
 
-/// The judge.
+/// Tracks the liveness of all peers.
 #[derive(Clone, Debug)]
-pub struct PeerLiveness {
+pub struct FailureDetector {
     settings: LivenessSettings,
     peers: BTreeMap<NodeId, Peer>,
-    ticked: Option<MonoTime>,
+    last_tick: Option<MonoTime>,
 }
 
-impl PeerLiveness {
+impl FailureDetector {
     #[must_use]
     pub fn new(settings: LivenessSettings) -> Self {
-        Self { settings, peers: BTreeMap::new(), ticked: None }
+        Self { settings, peers: BTreeMap::new(), last_tick: None }
     }
 
     /// The links to and from `node` both worked at this time.
-    pub fn on_heard(&mut self, node: NodeId, at: MonoTime) {
-        let fresh = Peer { heard: at, gone: None, judged: Liveness::Unknown };
+    pub fn on_contact(&mut self, node: NodeId, at: MonoTime) {
+        let fresh = Peer { last_contact: at, refused_at: None, status: Liveness::Unknown };
         let peer = self.peers.entry(node).or_insert(fresh);
-        if at > peer.heard {
-            peer.heard = at;
-            peer.gone = None;
+        if at > peer.last_contact {
+            peer.last_contact = at;
+            peer.refused_at = None;
         }
     }
 
     /// A connection to `node` was refused by its machine: its process does not run.
-    pub fn on_nobody_there(&mut self, node: NodeId, at: MonoTime) {
+    pub fn on_connection_refused(&mut self, node: NodeId, at: MonoTime) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.gone.get_or_insert(at);
+            peer.refused_at.get_or_insert(at);
         }
     }
 
-    /// `node` is no longer of the cluster.
+    /// Forgets `node`, which has left the cluster.
     pub fn forget(&mut self, node: NodeId) {
         self.peers.remove(&node);
     }
 
     #[must_use]
-    pub fn of(&self, node: NodeId) -> Liveness {
-        self.peers.get(&node).map_or(Liveness::Unknown, |peer| peer.judged)
+    pub fn status(&self, node: NodeId) -> Liveness {
+        self.peers.get(&node).map_or(Liveness::Unknown, |peer| peer.status)
     }
 
     #[must_use]
     pub fn is_alive(&self, node: NodeId) -> bool {
-        self.of(node) == Liveness::Alive
+        self.status(node) == Liveness::Alive
     }
 
-    /// Whether no majority of `voters` is left without those that were suspected at `since` and still are.
+    /// Whether `voters` lack a majority without the nodes that were suspected at `since` and still are.
     #[must_use]
     pub fn lacks_majority(&self, voters: &[NodeId], since: MonoTime) -> bool {
-        let is_lost = |node: &&NodeId| match self.of(**node) {
+        let is_lost = |node: &&NodeId| match self.status(**node) {
             Liveness::Suspected { since: at } => at <= since,
             Liveness::Alive | Liveness::Unknown => false,
         };
@@ -119,35 +119,36 @@ impl PeerLiveness {
     /// When the latest of the current suspicions began.
     #[must_use]
     pub fn last_suspicion(&self) -> Option<MonoTime> {
-        let since = |peer: &Peer| match peer.judged {
+        let since = |peer: &Peer| match peer.status {
             Liveness::Suspected { since } => Some(since),
             Liveness::Alive | Liveness::Unknown => None,
         };
         self.peers.values().filter_map(since).max()
     }
 
-    /// Judges anew; to be called more often than every [`LivenessSettings::tick_max`].
+    /// Re-evaluates all peers. Call it at intervals shorter than [`LivenessSettings::tick_max`].
     pub fn tick(&mut self, now: MonoTime) -> Vec<LivenessEvent> {
-        let stood_still = self
-            .ticked
+        let paused = self
+            .last_tick
             .map(|last| now.since(last).saturating_sub(self.settings.tick_max))
             .unwrap_or_default();
-        self.ticked = Some(now);
+        self.last_tick = Some(now);
         let mut events = Vec::new();
         for (node, peer) in &mut self.peers {
-            peer.heard = peer.heard.plus(stood_still).min(now);
-            peer.gone = peer.gone.map(|at| at.plus(stood_still).min(now));
-            let silent = now.since(peer.heard) >= self.settings.suspect_after;
-            let gone =
-                peer.gone.is_some_and(|at| now.since(at) >= self.settings.suspect_gone_after);
-            match (silent || gone, peer.judged) {
+            peer.last_contact = peer.last_contact.plus(paused).min(now);
+            peer.refused_at = peer.refused_at.map(|at| at.plus(paused).min(now));
+            let silent = now.since(peer.last_contact) >= self.settings.suspect_after;
+            let refused = peer
+                .refused_at
+                .is_some_and(|at| now.since(at) >= self.settings.suspect_refused_after);
+            match (silent || refused, peer.status) {
                 (true, Liveness::Alive | Liveness::Unknown) => {
-                    peer.judged = Liveness::Suspected { since: now };
+                    peer.status = Liveness::Suspected { since: now };
                     events.push(LivenessEvent::Suspected(*node));
                 }
                 (false, Liveness::Suspected { .. } | Liveness::Unknown) => {
-                    peer.judged = Liveness::Alive;
-                    events.push(LivenessEvent::Returned(*node));
+                    peer.status = Liveness::Alive;
+                    events.push(LivenessEvent::Connected(*node));
                 }
                 _ => {}
             }
@@ -167,93 +168,93 @@ mod tests {
         MonoTime::from_start(Duration::from_millis(millis))
     }
 
-    fn judge() -> PeerLiveness {
-        PeerLiveness::new(LivenessSettings::default())
+    fn new_detector() -> FailureDetector {
+        FailureDetector::new(LivenessSettings::default())
     }
 
     /// Ticks every 100 ms up to `to`.
-    fn run(judge: &mut PeerLiveness, from: u64, to: u64) -> Vec<(u64, LivenessEvent)> {
+    fn run(detector: &mut FailureDetector, from: u64, to: u64) -> Vec<(u64, LivenessEvent)> {
         (from..=to)
             .step_by(100)
-            .flat_map(|ms| judge.tick(at(ms)).into_iter().map(move |event| (ms, event)))
+            .flat_map(|ms| detector.tick(at(ms)).into_iter().map(move |event| (ms, event)))
             .collect()
     }
 
     #[test]
-    fn silence_is_suspected_and_ends_when_something_is_heard() {
-        let mut judge = judge();
-        assert_eq!(judge.of(A), Liveness::Unknown);
-        judge.on_heard(A, at(0));
+    fn a_silent_peer_is_suspected_until_the_next_contact() {
+        let mut detector = new_detector();
+        assert_eq!(detector.status(A), Liveness::Unknown);
+        detector.on_contact(A, at(0));
         assert_eq!(
-            run(&mut judge, 0, 2_000),
-            [(0, LivenessEvent::Returned(A)), (1_000, LivenessEvent::Suspected(A))]
+            run(&mut detector, 0, 2_000),
+            [(0, LivenessEvent::Connected(A)), (1_000, LivenessEvent::Suspected(A))]
         );
-        assert_eq!(judge.of(A), Liveness::Suspected { since: at(1_000) });
-        judge.on_heard(A, at(2_050));
-        assert_eq!(run(&mut judge, 2_100, 2_200), [(2_100, LivenessEvent::Returned(A))]);
-        assert!(judge.is_alive(A));
+        assert_eq!(detector.status(A), Liveness::Suspected { since: at(1_000) });
+        detector.on_contact(A, at(2_050));
+        assert_eq!(run(&mut detector, 2_100, 2_200), [(2_100, LivenessEvent::Connected(A))]);
+        assert!(detector.is_alive(A));
     }
 
     #[test]
-    fn one_who_is_heard_is_not_suspected() {
-        let mut judge = judge();
+    fn a_responsive_peer_is_not_suspected() {
+        let mut detector = new_detector();
         for ms in (0..10_000).step_by(100) {
             if ms % 900 == 0 {
-                judge.on_heard(A, at(ms));
+                detector.on_contact(A, at(ms));
             }
-            judge.on_heard(B, at(ms));
-            let events = judge.tick(at(ms));
+            detector.on_contact(B, at(ms));
+            let events = detector.tick(at(ms));
             assert!(ms == 0 || events.is_empty(), "{ms}: {events:?}");
         }
     }
 
     #[test]
-    fn a_process_that_is_gone_is_suspected_sooner_unless_it_is_heard() {
-        let mut judge = judge();
-        judge.on_heard(A, at(0));
-        judge.on_heard(B, at(0));
-        run(&mut judge, 0, 100);
-        judge.on_nobody_there(A, at(120));
-        judge.on_nobody_there(A, at(220));
-        judge.on_nobody_there(B, at(120));
-        judge.on_heard(B, at(150));
-        assert_eq!(run(&mut judge, 200, 600), [(400, LivenessEvent::Suspected(A))]);
+    fn a_refused_connection_speeds_up_suspicion_unless_contact_follows() {
+        let mut detector = new_detector();
+        detector.on_contact(A, at(0));
+        detector.on_contact(B, at(0));
+        run(&mut detector, 0, 100);
+        detector.on_connection_refused(A, at(120));
+        detector.on_connection_refused(A, at(220));
+        detector.on_connection_refused(B, at(120));
+        detector.on_contact(B, at(150));
+        assert_eq!(run(&mut detector, 200, 600), [(400, LivenessEvent::Suspected(A))]);
     }
 
     #[test]
-    fn an_own_pause_is_not_held_against_others() {
-        let mut judge = judge();
-        judge.on_heard(A, at(0));
-        run(&mut judge, 0, 500);
+    fn a_local_pause_does_not_count_as_peer_silence() {
+        let mut detector = new_detector();
+        detector.on_contact(A, at(0));
+        run(&mut detector, 0, 500);
         // Stopped for an hour; half a second of silence was counted before.
         let resumed = 3_600_000;
-        assert_eq!(judge.tick(at(resumed)), []);
+        assert_eq!(detector.tick(at(resumed)), []);
         assert_eq!(
-            run(&mut judge, resumed + 100, resumed + 1_000),
+            run(&mut detector, resumed + 100, resumed + 1_000),
             [(resumed + 300, LivenessEvent::Suspected(A))]
         );
     }
 
-    /// A machine that is too busy hears late: it must not take its own lateness for others' silence, and
-    /// must still find out who is gone.
+    /// An overloaded machine reads heartbeats late. It must not mistake that for peer silence, but must still
+    /// detect dead peers.
     #[test]
-    fn a_process_that_is_late_itself_waits_longer() {
-        let mut judge = judge();
-        judge.on_heard(A, at(0));
+    fn an_overloaded_process_suspects_later() {
+        let mut detector = new_detector();
+        detector.on_contact(A, at(0));
         let suspected = (0..20_000)
             .step_by(600)
-            .find(|ms| judge.tick(at(*ms)).contains(&LivenessEvent::Suspected(A)));
+            .find(|ms| detector.tick(at(*ms)).contains(&LivenessEvent::Suspected(A)));
         // Five ticks count 200 ms each.
         assert_eq!(suspected, Some(3_000));
     }
 
     #[test]
-    fn one_who_left_is_forgotten() {
-        let mut judge = judge();
-        judge.on_heard(A, at(0));
-        run(&mut judge, 0, 0);
-        judge.forget(A);
-        assert_eq!(run(&mut judge, 100, 3_000), []);
-        assert_eq!(judge.of(A), Liveness::Unknown);
+    fn a_removed_peer_is_forgotten() {
+        let mut detector = new_detector();
+        detector.on_contact(A, at(0));
+        run(&mut detector, 0, 0);
+        detector.forget(A);
+        assert_eq!(run(&mut detector, 100, 3_000), []);
+        assert_eq!(detector.status(A), Liveness::Unknown);
     }
 }

@@ -1,10 +1,10 @@
-//! What catching up may cost (KIP-73).
+//! Replication throttling for replicas that catch up (KIP-73).
 //!
-//! Owns: the rates of a leader and of followers, which partitions they hold for, and the wait. Never: who is
-//! in sync, which is never held back, or where the numbers come from.
+//! Holds the leader and follower rates and the throttled replicas, and makes senders wait. The caller
+//! supplies the settings and exempts in-sync replicas.
 //!
-//! Both rates are kept where records are sent from. A follower's is kept by each leader that sends to it,
-//! where Kafka's follower keeps one for all: with as many leaders as that, more may arrive.
+//! Both rates are enforced on the sending side. Each leader enforces a follower's rate separately, whereas a
+//! Kafka follower enforces one rate for all leaders. So several leaders together may exceed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,35 +13,35 @@ use ottla_protocol::model::{MonoTime, NodeId, PartitionId, Uuid};
 use parking_lot::Mutex;
 
 use crate::GroupId;
-use crate::pace::Pace;
+use crate::token_bucket::TokenBucket;
 
-/// A wait is looked at again this often, so that another rate is felt.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How often a wait is recomputed, so that a rate change takes effect.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Replicas of one topic (`*.replication.throttled.replicas`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ThrottledReplicas {
     All,
-    These(BTreeSet<(PartitionId, NodeId)>),
+    Listed(BTreeSet<(PartitionId, NodeId)>),
 }
 
 impl ThrottledReplicas {
-    fn has(&self, partition: PartitionId, node: NodeId) -> bool {
+    fn contains(&self, partition: PartitionId, node: NodeId) -> bool {
         match self {
             Self::All => true,
-            Self::These(these) => these.contains(&(partition, node)),
+            Self::Listed(replicas) => replicas.contains(&(partition, node)),
         }
     }
 }
 
-/// What holds now; no rate is no bound.
+/// The current throttle configuration. A missing rate means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ThrottleSettings {
-    /// Bytes a second that this node sends as a leader to replicas that catch up.
+    /// Bytes per second that this node sends as a leader to replicas that catch up.
     pub leader_rate: Option<u64>,
-    /// Bytes a second that go from here to each node whose replicas catch up.
+    /// Bytes per second that this node sends to each node whose replicas catch up.
     pub follower_rates: BTreeMap<NodeId, u64>,
-    /// By topic: leaders and followers that are held back.
+    /// The throttled leader and follower replicas, by topic.
     pub leaders: BTreeMap<Uuid, ThrottledReplicas>,
     pub followers: BTreeMap<Uuid, ThrottledReplicas>,
 }
@@ -49,8 +49,8 @@ pub struct ThrottleSettings {
 #[derive(Debug, Default)]
 struct State {
     settings: ThrottleSettings,
-    as_leader: Option<Pace>,
-    to: BTreeMap<NodeId, Pace>,
+    leader_bucket: Option<TokenBucket>,
+    follower_buckets: BTreeMap<NodeId, TokenBucket>,
 }
 
 /// The throttle of one broker.
@@ -61,13 +61,13 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Of this node; it holds back nothing yet.
+    /// Creates the throttle of node `me`, without limits.
     #[must_use]
     pub fn new(me: NodeId) -> Self {
         Self { me, state: Mutex::default() }
     }
 
-    /// Puts settings in force; what was waited for at another rate is forgotten.
+    /// Applies new settings. Debt accumulated at the old rates is dropped.
     pub fn set(&self, settings: ThrottleSettings) {
         let mut state = self.state.lock();
         if state.settings == settings {
@@ -76,27 +76,33 @@ impl Throttle {
         *state = State { settings, ..State::default() };
     }
 
-    /// Takes `bytes` that go to `node` to catch up, and says how long to wait before they do.
+    /// Accounts for `bytes` of catch-up traffic to `node`, and returns how long to wait before sending.
     fn take(&self, group: &GroupId, node: NodeId, bytes: u64, now: MonoTime) -> Duration {
         let mut state = self.state.lock();
-        let State { settings, as_leader, to } = &mut *state;
-        let named = |of: &BTreeMap<Uuid, ThrottledReplicas>, node| {
-            of.get(&group.topic).is_some_and(|these| these.has(group.partition, node))
+        let State { settings, leader_bucket, follower_buckets } = &mut *state;
+        let is_throttled = |by_topic: &BTreeMap<Uuid, ThrottledReplicas>, node| {
+            by_topic
+                .get(&group.topic)
+                .is_some_and(|replicas| replicas.contains(group.partition, node))
         };
         let mut wait = Duration::ZERO;
-        if let Some(rate) = settings.leader_rate.filter(|_| named(&settings.leaders, self.me)) {
-            let pace = as_leader.get_or_insert_with(|| Pace::new(rate, rate, now));
-            wait = pace.take(bytes, now);
+        if let Some(rate) =
+            settings.leader_rate.filter(|_| is_throttled(&settings.leaders, self.me))
+        {
+            let bucket = leader_bucket.get_or_insert_with(|| TokenBucket::new(rate, rate, now));
+            wait = bucket.take(bytes, now);
         }
-        let rate = settings.follower_rates.get(&node).filter(|_| named(&settings.followers, node));
+        let rate =
+            settings.follower_rates.get(&node).filter(|_| is_throttled(&settings.followers, node));
         if let Some(rate) = rate {
-            let pace = to.entry(node).or_insert_with(|| Pace::new(*rate, *rate, now));
-            wait = wait.max(pace.take(bytes, now));
+            let bucket =
+                follower_buckets.entry(node).or_insert_with(|| TokenBucket::new(*rate, *rate, now));
+            wait = wait.max(bucket.take(bytes, now));
         }
         wait
     }
 
-    /// Waits until `bytes` more may go to `node`.
+    /// Waits until `bytes` more may be sent to `node`.
     pub async fn wait(
         &self,
         group: &GroupId,
@@ -106,7 +112,7 @@ impl Throttle {
     ) {
         let mut left = self.take(group, node, bytes, clock());
         while !left.is_zero() {
-            tokio::time::sleep(left.min(LOOK_EVERY)).await;
+            tokio::time::sleep(left.min(RECHECK_INTERVAL)).await;
             left = self.take(group, node, 0, clock());
         }
     }
@@ -127,9 +133,9 @@ mod tests {
         GroupId { topic: TOPIC, partition: PartitionId(partition) }
     }
 
-    fn these(of: &[(i32, i32)]) -> BTreeMap<Uuid, ThrottledReplicas> {
+    fn listed(of: &[(i32, i32)]) -> BTreeMap<Uuid, ThrottledReplicas> {
         let of = of.iter().map(|(partition, node)| (PartitionId(*partition), NodeId(*node)));
-        BTreeMap::from([(TOPIC, ThrottledReplicas::These(of.collect()))])
+        BTreeMap::from([(TOPIC, ThrottledReplicas::Listed(of.collect()))])
     }
 
     #[test]
@@ -137,7 +143,7 @@ mod tests {
         let throttle = Throttle::new(ME);
         throttle.set(ThrottleSettings {
             leader_rate: Some(1_000),
-            leaders: these(&[(0, 1), (1, 1)]),
+            leaders: listed(&[(0, 1), (1, 1)]),
             ..ThrottleSettings::default()
         });
         assert_eq!(throttle.take(&group(0), NodeId(2), 1_000, at(0)), Duration::ZERO, "a burst");
@@ -152,7 +158,7 @@ mod tests {
             leader_rate: Some(1_000_000),
             follower_rates: BTreeMap::from([(NodeId(2), 100)]),
             leaders: BTreeMap::from([(TOPIC, ThrottledReplicas::All)]),
-            followers: these(&[(0, 2)]),
+            followers: listed(&[(0, 2)]),
         });
         throttle.take(&group(0), NodeId(2), 100, at(0));
         assert_eq!(throttle.take(&group(0), NodeId(2), 100, at(0)), Duration::from_secs(1));

@@ -1,23 +1,25 @@
-//! Flushes of one partition's log.
+//! Requests flushes of one partition's log and handles their completion.
 //!
-//! Owns: asking for one, what a flush thread calls back, and the high watermark's move when it is done.
-//! Never: syncs. Invariant: a flush of a log that the partition has left (it moved to another directory), or
-//! of a partition that is deleted, changes nothing.
+//! Implements the flush thread's callbacks and advances the high watermark after a flush. The flush
+//! coordinator does the syncing.
+//!
+//! Invariant: a flush has no effect if the partition was deleted or no longer uses that log, as after a move
+//! to another directory.
 
 use std::io;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 
 use ottla_protocol::model::{MonoTime, Now, Offset};
-use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket, Left};
+use ottla_storage::flush::{DeferredFlush, FlushJob, FlushTarget, FlushTicket};
 use ottla_storage::{LogError, LogHealth};
 
-use super::group::Rule;
-use super::{Partition, Serving, State, Woken};
-use crate::home::Home;
-use ottla_turns::turn;
+use super::group::CommitRule;
+use super::{Partition, ServingStatus, State, Wakeups};
+use crate::dir_handle::LogDirHandle;
+use ottla_turns::inline_scope;
 
-/// The log that a partition has now, to its flush thread.
+/// The flush target for a partition's current log.
 #[derive(Debug)]
 pub(super) struct LogFlush {
     partition: Weak<Partition>,
@@ -29,29 +31,29 @@ impl LogFlush {
         Self { partition, ticket: FlushTicket::new() }
     }
 
-    /// Whether this is the partition's log still, and anybody cares: a deleted one has its folder under
-    /// another name, or none.
-    fn is_wanted(&self, state: &State) -> bool {
-        let is_of = std::ptr::eq(&raw const *self, &raw const *state.flush);
-        is_of && state.serving != Serving::Deleted
+    /// Whether this is still the partition's log and the partition is not deleted. A deleted partition's
+    /// directory has been renamed or removed.
+    fn is_current(&self, state: &State) -> bool {
+        let is_same = std::ptr::eq(&raw const *self, &raw const *state.flush);
+        is_same && state.serving != ServingStatus::Deleted
     }
 }
 
-/// A flush to be asked for once the lock is released.
+/// A flush to request once the lock is released.
 pub(super) struct FlushRequest {
-    home: Home,
+    dir_handle: LogDirHandle,
     pub(super) target: Arc<dyn FlushTarget>,
-    /// What was appended since the last one began.
+    /// Bytes appended since the last flush began.
     bytes: u64,
 }
 
 impl FlushRequest {
     pub(super) fn send(self) {
-        self.home.flusher.request(&self.target);
+        self.dir_handle.flusher.request(&self.target);
     }
 
-    pub(super) fn leave(self) -> Option<Left> {
-        self.home.flusher.leave(&self.target, self.bytes)
+    pub(super) fn defer(self) -> Option<DeferredFlush> {
+        self.dir_handle.flusher.request_deferred(&self.target, self.bytes)
     }
 }
 
@@ -59,68 +61,69 @@ impl State {
     pub(super) fn flush_request(&self) -> FlushRequest {
         let target: Arc<dyn FlushTarget> = Arc::<LogFlush>::clone(&self.flush);
         let bytes = self.bytes_appended.saturating_sub(self.bytes_flushing);
-        FlushRequest { home: self.home.clone(), target, bytes }
+        FlushRequest { dir_handle: self.dir_handle.clone(), target, bytes }
     }
 }
 
-/// How long a log has been left alone: of thousands most are, and looking at them is most of what an idle
-/// broker does.
+/// Tracks how long a log has been idle. Most of a broker's thousands of logs are, and checking them is most
+/// of an idle broker's work.
 #[derive(Debug, Default)]
-pub(super) struct Rest {
-    /// Where the log ended at the last look.
+pub(super) struct IdleTracker {
+    /// The log end at the last check.
     end: AtomicI64,
-    /// Looks since then that found nothing to do.
-    looks: AtomicU32,
+    /// Checks since the last activity that found nothing to do.
+    idle_checks: AtomicU32,
 }
 
-impl Rest {
-    /// What follows from the last append is done after so many looks.
-    const DEEP: u32 = 4;
-    /// One in so many looks is a whole one, however deep the rest.
-    const SELDOM: u32 = 15;
+impl IdleTracker {
+    /// After this many checks, all work caused by the last append is done.
+    const IDLE_AFTER_CHECKS: u32 = 4;
+    /// One in this many checks runs, however long the log has been idle.
+    const FULL_CHECK_EVERY: u32 = 15;
 
-    /// Whether a look may be left out, of a log that ends at `end`.
-    fn is_deep(&self, end: Offset) -> bool {
+    /// Whether the check of a log that ends at `end` can be skipped.
+    fn can_skip_check(&self, end: Offset) -> bool {
         if self.end.swap(end.get(), Ordering::Relaxed) != end.get() {
             self.end();
         }
-        let looks = self.looks.fetch_add(1, Ordering::Relaxed);
-        looks > Self::DEEP && !looks.is_multiple_of(Self::SELDOM)
+        let checks = self.idle_checks.fetch_add(1, Ordering::Relaxed);
+        checks > Self::IDLE_AFTER_CHECKS && !checks.is_multiple_of(Self::FULL_CHECK_EVERY)
     }
 
     fn end(&self) {
-        self.looks.store(0, Ordering::Relaxed);
+        self.idle_checks.store(0, Ordering::Relaxed);
     }
 }
 
 impl Partition {
-    /// Asks for a flush when `flush.ms` or `flush.messages` want one, when somebody still waits for one (the
-    /// disk was full when it was to begin), or when only epochs or new files are missing: nobody else flushes
-    /// a log that is not written to, its recovery point would stay behind, and its files open.
+    /// Requests a flush if `flush.ms` or `flush.messages` require one, if a waiter still needs one (the disk
+    /// was full at the last attempt), or if only epochs or new files are unsynced. Nothing else flushes an
+    /// idle log, so its recovery point would lag and its files would stay open.
     pub fn flush_if_due(self: &Arc<Self>, now: MonoTime) {
-        if self.rest.is_deep(self.log_end()) {
+        if self.idle.can_skip_check(self.log_end()) {
             return;
         }
-        // Before the lock: the group looks at the log under its own.
-        let group = match &self.state.lock().rule {
-            Rule::Solo => None,
-            Rule::Group(events) => Some(events.clone()),
+        // Call the group without the lock: it accesses the log while holding its own lock.
+        let group = match &self.state.lock().commit_rule {
+            CommitRule::Unreplicated => None,
+            CommitRule::Group(events) => Some(events.clone()),
         };
         let events = group.map(|events| events.upgrade());
-        events.iter().flatten().for_each(|events| events.passed());
+        events.iter().flatten().for_each(|events| events.on_tick());
         let awaited = events.map(|of| of.is_some_and(|events| events.awaits_flush()));
         let mut state = self.state.lock();
         let since = now.since(state.flush_checked);
         let awaited =
             awaited.unwrap_or_else(|| !(state.acks.is_empty() && state.submissions.is_empty()));
-        let epochs = state.log.recovery_point() < state.log.flushed();
-        let left = epochs || state.log.holds_new_files();
-        let due = state.serving == Serving::Yes && (awaited || left || state.log.flush_due(since));
+        let epochs_dirty = state.log.recovery_point() < state.log.flushed();
+        let metadata_dirty = epochs_dirty || state.log.holds_new_files();
+        let due = state.serving == ServingStatus::Online
+            && (awaited || metadata_dirty || state.log.flush_due(since));
         if due || !state.log.needs_flush() {
             state.flush_checked = now;
         }
         if due || state.log.needs_flush() {
-            self.rest.end();
+            self.idle.end();
         }
         let flush = due.then(|| state.flush_request());
         drop(state);
@@ -129,24 +132,24 @@ impl Partition {
         }
     }
 
-    /// Opens a log anew whose last flush found no room. What is still there is made durable, and who waits
-    /// for the rest is told.
+    /// Reopens a log whose last flush ran out of disk space. The surviving records are made durable, and
+    /// waiters for the others are notified.
     ///
     /// # Errors
-    /// There is still no room, or the disk fails.
+    /// There is still no space, or the disk fails.
     pub(crate) fn reopen_if_full(self: &Arc<Self>, now: Now) -> Result<(), LogError> {
         if !self.is_full() {
             return Ok(());
         }
         let mut state = self.state.lock();
-        if *state.log.health() != LogHealth::Full || state.serving != Serving::Yes {
+        if *state.log.health() != LogHealth::Full || state.serving != ServingStatus::Online {
             return Ok(());
         }
         let reopened = state.log.reopen(now).and_then(|mut log| log.flush_now().map(|()| log));
         let log = match reopened {
             Ok(log) => log,
             Err(error) => {
-                self.after(state, &error);
+                self.handle_log_error(state, &error);
                 return Err(error);
             }
         };
@@ -154,40 +157,45 @@ impl Partition {
         let end = log.log_end();
         tracing::info!(partition = %self.name, %end, "there is room again: the log goes on");
         state.log = log;
-        // What is left of the flushes of the log before is not this one's.
+        // Pending flushes of the old log must not apply to the reopened one.
         state.flush = Arc::new(LogFlush::new(Arc::downgrade(self)));
         self.log_end.store(end.get(), Ordering::Release);
         let high_watermark = state.high_watermark.min(end);
         state.high_watermark = high_watermark;
         state.log.on_high_watermark(high_watermark);
         self.high_watermark.store(high_watermark.get(), Ordering::Release);
-        let (solo, bytes) = (matches!(state.rule, Rule::Solo), state.bytes_appended);
-        // Of several replicas the group says what is committed, once it runs again.
-        let mut woken = if solo { self.advance(&mut state, end, bytes) } else { Woken::default() };
-        woken.lost.extend(state.submissions.drain(..).map(|(_, submission)| submission));
-        woken.acks.extend(state.acks.drain(..).map(|(_, wait)| wait));
+        let (unreplicated, bytes) =
+            (matches!(state.commit_rule, CommitRule::Unreplicated), state.bytes_appended);
+        // With several replicas the group decides commits, once it has restarted.
+        let mut wakeups = if unreplicated {
+            self.advance_high_watermark(&mut state, end, bytes)
+        } else {
+            Wakeups::default()
+        };
+        wakeups.lost.extend(state.submissions.drain(..).map(|(_, submission)| submission));
+        wakeups.acks.extend(state.acks.drain(..).map(|(_, wait)| wait));
         drop(state);
-        woken.tell();
+        wakeups.notify();
         Ok(())
     }
 
-    /// Whether the last flush found no room.
+    /// Whether the last flush ran out of disk space.
     pub(crate) fn is_full(&self) -> bool {
         self.full.load(Ordering::Acquire)
     }
 
-    /// Asks for a flush of everything appended so far, whatever the durability says.
+    /// Requests a flush of everything appended so far, regardless of the durability setting.
     pub fn request_flush(self: &Arc<Self>) {
         let flush = self.state.lock().flush_request();
         flush.send();
     }
 
-    /// The same from a task of a group: what it has to send goes out first, and where nothing else is to
-    /// be done the flush needs no other thread.
+    /// Requests a flush from a group's task. Its outgoing messages are sent first, and on an otherwise idle
+    /// disk the flush needs no other thread.
     pub(crate) fn flush_after_sending(self: &Arc<Self>) {
         let flush = self.state.lock().flush_request();
-        if let Some(left) = flush.leave() {
-            turn::flush_last(left);
+        if let Some(deferred) = flush.defer() {
+            inline_scope::defer_flush(deferred);
         }
     }
 }
@@ -200,7 +208,7 @@ impl FlushTarget for LogFlush {
     fn begin(&self) -> FlushJob {
         let Some(partition) = self.partition.upgrade() else { return FlushJob::default() };
         let mut state = partition.state.lock();
-        if !self.is_wanted(&state) {
+        if !self.is_current(&state) {
             return FlushJob::default();
         }
         state.bytes_flushing = state.bytes_appended;
@@ -209,8 +217,8 @@ impl FlushTarget for LogFlush {
             Err(error) => {
                 tracing::error!(partition = %partition.name, %error, "flush did not begin");
                 let job = FlushJob { up_to: state.log.flushed(), ..FlushJob::default() };
-                // A full disk is waited out: the next append asks for a flush again, or upkeep does.
-                partition.after(state, &error);
+                // On a full disk, the next append or periodic maintenance retries the flush.
+                partition.handle_log_error(state, &error);
                 job
             }
         }
@@ -219,7 +227,7 @@ impl FlushTarget for LogFlush {
     fn complete(&self, job: FlushJob, result: io::Result<()>) {
         let Some(partition) = self.partition.upgrade() else { return };
         let mut state = partition.state.lock();
-        if !self.is_wanted(&state) {
+        if !self.is_current(&state) {
             return;
         }
         let completed = match result {
@@ -234,37 +242,37 @@ impl FlushTarget for LogFlush {
             }
         };
         match completed {
-            Ok(()) => match state.rule.clone() {
-                Rule::Solo => {
+            Ok(()) => match state.commit_rule.clone() {
+                CommitRule::Unreplicated => {
                     let bytes = state.bytes_flushing;
-                    let woken = partition.advance(&mut state, job.up_to, bytes);
+                    let wakeups = partition.advance_high_watermark(&mut state, job.up_to, bytes);
                     drop(state);
-                    woken.tell();
+                    wakeups.notify();
                 }
-                Rule::Group(events) => {
+                CommitRule::Group(events) => {
                     let flushed = state.log.flushed();
                     drop(state);
                     if let Some(events) = events.upgrade() {
-                        events.flushed(flushed);
+                        events.on_flushed(flushed);
                     }
                 }
             },
             Err(_) if *state.log.health() == LogHealth::Full => {
                 partition.full.store(true, Ordering::Release);
-                state.home.health.note_missing();
-                let rule = state.rule.clone();
+                state.dir_handle.health.record_failed_sync();
+                let rule = state.commit_rule.clone();
                 drop(state);
-                if let Rule::Group(events) = rule
+                if let CommitRule::Group(events) = rule
                     && let Some(events) = events.upgrade()
                 {
-                    // Started again, the replica opens its log anew.
-                    events.failed();
+                    // The replica reopens its log when it is restarted.
+                    events.on_flush_failed();
                 }
             }
             Err(error) => {
                 tracing::error!(partition = %partition.name, %error, "flush failed");
-                // Whatever the error: what lies past the last good flush is unknown for good.
-                state.home.sync_failed(&error.to_string());
+                // After any other error, the data past the last successful flush is permanently unknown.
+                state.dir_handle.sync_failed(&error.to_string());
                 drop(state);
                 partition.take_offline();
             }
@@ -289,38 +297,37 @@ mod tests {
     use ottla_storage::{LogResources, LogSettings, OpenContext, PartitionLog};
 
     use super::*;
-    use crate::home::Home;
-    use crate::partition::{Copies, PartitionParts};
+    use crate::dir_handle::LogDirHandle;
+    use crate::partition::{PartitionParts, ReplicationMode};
 
-    const FOLDER: &str = "/data/topic-0";
+    const DIR: &str = "/data/topic-0";
 
     fn now() -> Now {
         Now { mono: MonoTime::from_start(std::time::Duration::ZERO), wall: Timestamp(0) }
     }
 
     /// A new partition, of which nothing is durable yet.
-    fn fresh(fs: &SimFileSystem) -> (Arc<Partition>, Home) {
+    fn new_partition(fs: &SimFileSystem) -> (Arc<Partition>, LogDirHandle) {
         let fs: Arc<dyn FileSystem> = Arc::new(fs.clone());
         let dir = Path::new("/data");
-        let policy = SyncPolicy { single_max: 100, single_limit: 100 };
-        let home = Home {
+        let policy = SyncPolicy { always_per_file_max: 100, per_file_max: 100 };
+        let home = LogDirHandle {
             flusher: FlushCoordinator::manual(Arc::clone(&fs), dir.into(), policy),
             health: Arc::new(DirHealth::new(dir.into())),
-            alarm: Arc::default(),
+            failure_signal: Arc::default(),
         };
         let now = Now { mono: MonoTime::from_start(std::time::Duration::ZERO), wall: Timestamp(0) };
         let context = OpenContext::new(now, LogResources::new(8, 1 << 20));
-        let log =
-            PartitionLog::create(fs, FOLDER.into(), LogSettings::default(), &context).unwrap();
+        let log = PartitionLog::create(fs, DIR.into(), LogSettings::default(), &context).unwrap();
         let partition = Partition::new(PartitionParts {
             name: TopicPartition::new("topic", 0),
             topic_id: Uuid::from_u128(1),
             node: NodeId(1),
             log,
             epoch: LeaderEpoch(0),
-            copies: Copies::One,
+            replication: ReplicationMode::Single,
             durability: Durability::Fsync,
-            home: home.clone(),
+            dir_handle: home.clone(),
             flush_is_free: false,
         });
         (partition, home)
@@ -333,28 +340,29 @@ mod tests {
         log.roll(now()).unwrap();
     }
 
-    /// As a partition's removal does: its folder gets another name.
+    /// Renames the partition's directory, as a deletion does.
     fn delete(fs: &SimFileSystem, partition: &Partition) {
         partition.mark_deleted();
-        fs.rename(Path::new(FOLDER), Path::new("/data/topic-0.1-delete")).unwrap();
+        fs.rename(Path::new(DIR), Path::new("/data/topic-0.1-delete")).unwrap();
     }
 
     #[test]
-    fn a_log_that_is_left_alone_is_looked_at_now_and_then() {
-        let rest = Rest::default();
-        let looked = |looks: u32, end| (0..looks).filter(|_| !rest.is_deep(Offset(end))).count();
-        assert_eq!(looked(5, 7), 5, "the last append may leave something to do");
-        assert_eq!(looked(60, 7), 4);
-        assert_eq!(looked(5, 8), 5, "it has grown");
-        assert_eq!(looked(60, 8), 4);
-        rest.end();
-        assert_eq!(looked(5, 8), 5, "there was something to do");
+    fn an_idle_log_is_checked_less_often() {
+        let idle = IdleTracker::default();
+        let checked =
+            |checks: u32, end| (0..checks).filter(|_| !idle.can_skip_check(Offset(end))).count();
+        assert_eq!(checked(5, 7), 5, "the last append may leave something to do");
+        assert_eq!(checked(60, 7), 4);
+        assert_eq!(checked(5, 8), 5, "it has grown");
+        assert_eq!(checked(60, 8), 4);
+        idle.end();
+        assert_eq!(checked(5, 8), 5, "there was something to do");
     }
 
-    /// With ten thousand partitions a process would have no file left for its clients.
+    /// Otherwise ten thousand partitions would leave no file descriptors for clients.
     #[test]
-    fn a_new_log_that_nobody_writes_to_lets_go_of_its_files() {
-        let (partition, home) = fresh(&SimFileSystem::new(1, SimOptions::default()));
+    fn an_unused_new_log_closes_its_files() {
+        let (partition, home) = new_partition(&SimFileSystem::new(1, SimOptions::default()));
         let holds = || partition.maintain(|log, _| log.holds_new_files()).unwrap();
         assert!(holds());
         partition.flush_if_due(now().mono);
@@ -365,12 +373,12 @@ mod tests {
     #[test]
     fn a_flush_of_a_deleted_partition_does_not_fail_its_directory() {
         let fs = SimFileSystem::new(1, SimOptions::default());
-        let (partition, home) = fresh(&fs);
+        let (partition, home) = new_partition(&fs);
         partition.request_flush();
         while home.flusher.waiting() > 0 {
             home.flusher.flush_pending();
         }
-        // The names of its new segment are not durable.
+        // The directory entries of the new segment are not durable.
         partition.maintain(|log, _| roll(log)).unwrap();
         partition.request_flush();
         delete(&fs, &partition);
@@ -378,7 +386,7 @@ mod tests {
         assert_eq!(home.health.reason(), None, "it was to begin when the folder was gone");
 
         let fs = SimFileSystem::new(2, SimOptions::default());
-        let (partition, home) = fresh(&fs);
+        let (partition, home) = new_partition(&fs);
         let flush = Arc::clone(&partition.state.lock().flush);
         let job = flush.begin();
         delete(&fs, &partition);

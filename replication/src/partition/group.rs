@@ -1,7 +1,7 @@
-//! A partition whose commit rule is a Raft group.
+//! The partition operations that a Raft group uses: append, truncate, commit and retention.
 //!
-//! Owns: what the group does to the log and the marks, under the partition's lock. Never: decides what
-//! is committed, or speaks with Raft.
+//! They change the log and the watermarks under the partition's lock. This module does not decide commits or
+//! call openraft.
 //!
 //! Invariant: nothing below the high watermark is ever truncated.
 
@@ -19,46 +19,46 @@ use ottla_storage::{
 };
 use parking_lot::MutexGuard;
 
-use super::submission::{Submission, Until};
-use super::{Partition, PartitionError, Serving, State, SubmittedBatch, Watermarks, Woken};
+use super::submission::{AckLevel, Submission};
+use super::{Partition, PartitionError, ServingStatus, State, SubmittedBatch, Wakeups, Watermarks};
 use crate::raft::defects::Defect;
 use crate::raft::{Group, GroupLog, Proposal};
 use ottla_turns::wait::Countdown;
 
-/// What a group hears from its partition.
+/// Callbacks from a partition to its group.
 pub(crate) trait GroupLogEvents: Send + Sync {
-    /// Everything below is durable.
-    fn flushed(&self, flushed: Offset);
-    /// Time passes, whether or not anything is flushed.
-    fn passed(&self);
-    /// Somebody waits for more of the log to be durable.
+    /// All records below this offset are durable.
+    fn on_flushed(&self, flushed: Offset);
+    /// Called periodically, whether or not anything was flushed.
+    fn on_tick(&self);
+    /// Whether Raft is waiting for more of the log to become durable.
     fn awaits_flush(&self) -> bool;
     /// A flush failed: nothing more becomes durable in this process.
-    fn failed(&self);
-    /// A batch in this range was read and is not as it was written.
-    fn damaged(&self, base: Offset);
-    /// The end of the last entry that is purged.
-    fn purged(&self) -> Offset;
+    fn on_flush_failed(&self);
+    /// A read at or after this offset found a corrupt batch.
+    fn on_damage(&self, base: Offset);
+    /// The end offset of the last purged entry.
+    fn purged_offset(&self) -> Offset;
 }
 
-/// Who decides what is committed.
+/// How a partition's records are committed.
 #[derive(Clone)]
-pub(super) enum Rule {
-    /// One replica: what is flushed is committed.
-    Solo,
+pub(super) enum CommitRule {
+    /// One replica: flushed records are committed.
+    Unreplicated,
     Group(std::sync::Weak<dyn GroupLogEvents>),
 }
 
-impl Rule {
-    /// Of a group that does not run.
-    pub(super) fn nobody() -> Self {
+impl CommitRule {
+    /// The rule for a group that is not running.
+    pub(super) fn stopped_group() -> Self {
         Self::Group(std::sync::Weak::<GroupLog>::new())
     }
 }
 
-/// Why a group may not cut the log there.
+/// Why a group cannot truncate the log.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CutError {
+pub(crate) enum TruncateError {
     #[error("the log of {name} would be cut at {at}, below its high watermark {high_watermark}")]
     Committed { name: String, at: Offset, high_watermark: Offset },
     #[error(transparent)]
@@ -66,7 +66,8 @@ pub(crate) enum CutError {
 }
 
 impl Partition {
-    /// From now on the group decides. The high watermark is what the replica knows to be committed.
+    /// Lets the group decide commits from now on. The high watermark becomes the replica's known commit
+    /// point.
     pub(crate) fn join_group(
         &self,
         events: std::sync::Weak<dyn GroupLogEvents>,
@@ -74,21 +75,21 @@ impl Partition {
         epoch: Option<LeaderEpoch>,
     ) {
         let mut state = self.state.lock();
-        state.rule = Rule::Group(events);
+        state.commit_rule = CommitRule::Group(events);
         *self.leader.lock() = None;
         state.epoch = epoch.or_else(|| state.log.latest_epoch()).unwrap_or(state.epoch);
         let committed = committed.max(state.log.log_start()).min(state.log.log_end());
         state.high_watermark = committed;
         self.high_watermark.store(committed.get(), Ordering::Release);
-        if let Err(error) = state.log.recall_undecided(committed) {
+        if let Err(error) = state.log.reload_unreplicated_txns(committed) {
             tracing::error!(partition = %self.name, %error, "transactions cannot be read again");
-            self.after(state, &error);
+            self.handle_log_error(state, &error);
         }
     }
 
-    /// Ends the time of a single replica: from now on nobody leads until a group runs.
-    pub(crate) fn suspend(&self) {
-        self.state.lock().rule = Rule::nobody();
+    /// Ends unreplicated operation: the partition has no leader until a group runs.
+    pub(crate) fn require_group(&self) {
+        self.state.lock().commit_rule = CommitRule::stopped_group();
         self.set_leader(None, None);
     }
 
@@ -96,7 +97,7 @@ impl Partition {
         *self.group.write() = Some(Arc::downgrade(group));
     }
 
-    /// The group has ended: nobody leads, and nobody may append.
+    /// Detaches a stopped group: the partition has no leader and rejects appends.
     pub(crate) fn leave_group(&self) {
         *self.group.write() = None;
         self.set_leader(None, None);
@@ -108,7 +109,7 @@ impl Partition {
         self.group.read().as_ref()?.upgrade()
     }
 
-    /// Who leads now, as far as this replica knows. Producers that wait here for another are told.
+    /// Sets the leader as known to this replica. Unless that is this node, waiting producers are notified.
     pub(crate) fn set_leader(&self, leader: Option<NodeId>, epoch: Option<LeaderEpoch>) {
         let mut state = self.state.lock();
         *self.leader.lock() = leader;
@@ -118,47 +119,48 @@ impl Partition {
 
     /// Wakes all waiting requests, unless this replica leads.
     pub(super) fn release_waiters(&self, mut state: MutexGuard<'_, State>) {
-        let mut woken = Woken::default();
+        let mut wakeups = Wakeups::default();
         if !self.is_leader() {
-            woken.lost = state.submissions.drain(..).map(|(_, submission)| submission).collect();
-            woken.acks = state.acks.drain(..).map(|(_, wait)| wait).collect();
-            woken.watches = state.watches.take();
+            wakeups.lost = state.submissions.drain(..).map(|(_, submission)| submission).collect();
+            wakeups.acks = state.acks.drain(..).map(|(_, wait)| wait).collect();
+            wakeups.watches = state.watches.take();
         }
         drop(state);
-        woken.tell();
+        wakeups.notify();
     }
 
-    /// What a reader that has come to the end of `marks` is told of them. A leader that was just elected
-    /// has all that was ever committed, but how far that goes it knows only once an entry of its own is:
-    /// a consumer that took what is known by then for the end would stop before it.
+    /// The watermarks to report to a reader that has reached the end of `marks`. A newly elected leader has
+    /// all committed records, but learns the commit point only once an entry of its term commits. A consumer
+    /// that took the stale high watermark for the end would stop too early.
     #[must_use]
-    pub fn expected(&self, marks: Watermarks) -> Watermarks {
-        let unsure = marks.high_watermark < marks.log_end
+    pub fn reported_watermarks(&self, marks: Watermarks) -> Watermarks {
+        let commit_unknown = marks.high_watermark < marks.log_end
             && self.group().is_some_and(|group| {
                 let leadership = group.leadership();
-                leadership.leader == Some(group.replica()) && !leadership.here
+                leadership.leader == Some(group.replica()) && !leadership.leads_here
             });
-        if !unsure {
+        if !commit_unknown {
             return marks;
         }
-        // Committed or not: transactions that are open by the end stay open.
+        // Transactions that are open at the log end count as open, whether or not their records are
+        // committed.
         let stable = self.inspect(|log, _| log.last_stable(marks.log_end));
         let last_stable = stable.unwrap_or(marks.last_stable).min(marks.log_end);
         Watermarks { high_watermark: marks.log_end, last_stable, ..marks }
     }
 
-    /// Appends what was proposed, as the leader of `epoch`. Refusals that leave the log as it was are
-    /// in the inner result; the outer one is an unusable log.
+    /// Appends a proposal as the leader of `epoch`. The inner error is a rejection that leaves the log
+    /// unchanged; the outer error means that the log is unusable.
     pub(crate) fn append_proposed(
         &self,
         proposal: &Proposal,
         epoch: LeaderEpoch,
     ) -> Result<Result<AppendInfo, PartitionError>, PartitionError> {
-        self.append_under(self.state.lock(), proposal, epoch)
+        self.append_locked(self.state.lock(), proposal, epoch)
     }
 
-    /// The same for whoever holds the lock.
-    pub(super) fn append_under(
+    /// As `append_proposed`, for a caller that holds the lock.
+    pub(super) fn append_locked(
         &self,
         mut state: MutexGuard<'_, State>,
         proposal: &Proposal,
@@ -178,29 +180,29 @@ impl Partition {
         };
         let info = match state.log.append_as_leader(&append, epoch, proposal.now) {
             Ok(info) => info,
-            Err(error @ AppendError::Log(_)) => return Err(self.failed(state, error.into())),
-            Err(refusal) => return Ok(Err(refusal.into())),
+            Err(error @ AppendError::Log(_)) => return Err(self.handle_error(state, error.into())),
+            Err(rejection) => return Ok(Err(rejection.into())),
         };
         self.log_end.store(state.log.log_end().get(), Ordering::Release);
         if !info.duplicate {
             state.bytes_appended += (HEADER + proposal.batch.payload.len()) as u64;
         }
-        // Appended before it can be committed: the high watermark moves under this lock.
-        proposal.submission.appended(info);
-        if proposal.submission.until() == Until::Committed {
+        // Mark it appended before it can be committed: the high watermark moves under this lock.
+        proposal.submission.mark_appended(info);
+        if proposal.submission.ack_level() == AckLevel::Committed {
             let at = info.last_offset.next();
             if at <= state.high_watermark {
                 drop(state);
-                proposal.submission.committed();
+                proposal.submission.mark_committed();
             } else {
-                let place = state.submissions.partition_point(|(offset, _)| *offset <= at);
-                state.submissions.insert(place, (at, Arc::clone(&proposal.submission)));
+                let position = state.submissions.partition_point(|(offset, _)| *offset <= at);
+                state.submissions.insert(position, (at, Arc::clone(&proposal.submission)));
             }
         }
         Ok(Ok(info))
     }
 
-    /// Appends batches as the leader has them, as many as go in one write; answers with those.
+    /// Appends as many of the leader's batches as fit in one write, unchanged, and returns those.
     pub(crate) fn append_received<'a>(
         &self,
         batches: &'a [LeaderBatch],
@@ -210,22 +212,23 @@ impl Partition {
         self.check_writable(&state)?;
         let taken = match state.log.append_checked(batches, now) {
             Ok(count) => batches.get(..count).unwrap_or(batches),
-            Err(error) => return Err(self.failed(state, error.into())),
+            Err(error) => return Err(self.handle_error(state, error.into())),
         };
-        state.bytes_appended += taken.iter().map(|of| of.header.size() as u64).sum::<u64>();
+        state.bytes_appended += taken.iter().map(|batch| batch.header.size() as u64).sum::<u64>();
         self.log_end.store(state.log.log_end().get(), Ordering::Release);
         Ok(taken)
     }
 
-    /// Whether an append counts as durable at once. Where something outside relies on it (`is_relied_on`),
-    /// the topic's `ottla.durability` does not say so.
-    pub(crate) fn flushes_are_free(&self, is_relied_on: bool) -> bool {
+    /// Whether an append counts as durable at once. With `force_sync`, external state depends on the append,
+    /// so the topic's `ottla.durability` cannot waive the sync.
+    pub(crate) fn flushes_are_free(&self, force_sync: bool) -> bool {
         let is_relaxed = || self.state.lock().durability == Durability::PageCache;
-        self.flush_is_free || (!is_relied_on && is_relaxed())
+        self.flush_is_free || (!force_sync && is_relaxed())
     }
 
-    /// Asks for a flush of closed segments that wait for one, where appends ask for none. As Kafka after
-    /// each roll: else a kill would have recovery read the whole log, and every closed file stay open.
+    /// Requests a flush of unflushed closed segments, for logs whose appends request none. Kafka also flushes
+    /// after each roll. Otherwise recovery after a kill would read the whole log, and all closed files would
+    /// stay open.
     pub(crate) fn flush_closed(&self) {
         let state = self.state.lock();
         let wanted = !self.flush_is_free && state.log.closed_needs_flush();
@@ -236,7 +239,7 @@ impl Partition {
         }
     }
 
-    /// A leader of `epoch` begins at the log's end.
+    /// Starts leader epoch `epoch` at the log end.
     pub(crate) fn begin_epoch(&self, epoch: LeaderEpoch) {
         let mut state = self.state.lock();
         if state.log.latest_epoch() < Some(epoch) {
@@ -245,81 +248,81 @@ impl Partition {
         }
     }
 
-    /// Removes what lies at or behind `offset`. Durable on return.
-    pub(crate) fn cut(&self, offset: Offset, now: Now) -> Result<(), CutError> {
+    /// Removes the records at and after `offset`. Durable on return.
+    pub(crate) fn truncate(&self, offset: Offset, now: Now) -> Result<(), TruncateError> {
         let mut state = self.state.lock();
         if offset < state.high_watermark {
-            return Err(CutError::Committed {
+            return Err(TruncateError::Committed {
                 name: self.name.to_string(),
                 at: offset,
                 high_watermark: state.high_watermark,
             });
         }
         if let Err(error) = state.log.truncate_to(offset, now) {
-            self.after(state, &error);
+            self.handle_log_error(state, &error);
             return Err(error.into());
         }
         self.log_end.store(state.log.log_end().get(), Ordering::Release);
         Ok(())
     }
 
-    /// Makes a damaged log whole again by cutting it at `offset`, before a group runs on it.
-    pub(crate) fn cut_damage(&self, offset: Offset, now: Now) -> Result<(), LogError> {
+    /// Repairs a damaged log by truncating it at `offset`, before a group runs on it.
+    pub(crate) fn truncate_damaged(&self, offset: Offset, now: Now) -> Result<(), LogError> {
         let mut state = self.state.lock();
         let end = match state.log.truncate_to(offset, now) {
             Ok(end) => end,
             Err(error) => {
-                self.after(state, &error);
+                self.handle_log_error(state, &error);
                 return Err(error);
             }
         };
         self.log_end.store(end.get(), Ordering::Release);
-        self.exchanged.store(true, Ordering::Release);
+        self.log_replaced.store(true, Ordering::Release);
         state.high_watermark = state.high_watermark.min(end).max(state.log.log_start());
         self.high_watermark.store(state.high_watermark.get(), Ordering::Release);
         Ok(())
     }
 
-    /// What retention and compaction may touch: below it no follower is sent entries.
+    /// The offset below which retention and compaction may work: no entries below it are sent to followers.
     #[must_use]
-    pub fn settled(&self) -> Offset {
+    pub fn cleanable_end(&self) -> Offset {
         let state = self.state.lock();
-        match &state.rule {
-            Rule::Solo => state.high_watermark,
-            Rule::Group(events) => {
-                let purged = events.upgrade().map_or(Offset::ZERO, |events| events.purged());
+        match &state.commit_rule {
+            CommitRule::Unreplicated => state.high_watermark,
+            CommitRule::Group(events) => {
+                let purged = events.upgrade().map_or(Offset::ZERO, |events| events.purged_offset());
                 purged.min(state.high_watermark)
             }
         }
     }
 
-    /// Lets go of what retention says. A group has to let go of the entries first: the segments follow
-    /// when it has. Of a topic with a second tier the leader also says what is to go although it was not
-    /// copied, so that a store that is away fills no disk.
+    /// Deletes segments according to retention. A group must purge the entries first; the segments are
+    /// deleted afterwards. With tiered storage the leader also deletes expired records that were never
+    /// uploaded, so that an unavailable object store cannot fill the disk.
     ///
     /// # Errors
-    /// The log's; or the partition is deleted.
+    /// A log error, or the partition is deleted.
     pub fn apply_retention(&self, now: Now) -> Result<Vec<DeletedSegment>, PartitionError> {
         self.expire(now)?;
-        let settled = self.settled();
+        let cleanable_end = self.cleanable_end();
         let (deleted, wanted) = self.maintain(|log, marks| {
-            let deleted = log.delete_old_segments(now, settled)?;
-            // What others need not get must not be among the entries.
-            let needless = log.start_for_others().min(marks.high_watermark);
-            let wanted = log.retention_end(now, marks.high_watermark)?.max(needless);
+            let deleted = log.delete_old_segments(now, cleanable_end)?;
+            // Also purge the entries that new replicas do not need to receive.
+            let replication_start = log.new_replica_start().min(marks.high_watermark);
+            let wanted = log.retention_end(now, marks.high_watermark)?.max(replication_start);
             Ok::<_, LogError>((deleted, wanted))
         })??;
         // A segment that was rolled for its upload has to be durable first.
         self.flush_closed();
-        if wanted > settled
+        if wanted > cleanable_end
             && let Some(group) = self.group()
         {
-            group.settle(wanted);
+            group.purge_below(wanted);
         }
         Ok(deleted)
     }
 
-    /// Deletes, on all replicas, what `retention.*` no longer keeps and no other tier has.
+    /// Deletes, on all replicas, records that have expired under `retention.*` and were not uploaded.
     fn expire(&self, now: Now) -> Result<(), PartitionError> {
         let (start, end) = self.inspect(|log, marks| {
             log.expired_end(now, marks.high_watermark).map(|end| (log.log_start(), end))
@@ -337,9 +340,9 @@ impl Partition {
         Ok(())
     }
 
-    /// Lets a group let go of the entries in the closed segments of a compacted topic, which can then be
-    /// compacted. They follow when it has.
-    pub(crate) fn settle_closed(&self) {
+    /// Makes the group purge the entries in the closed segments of a compacted topic. The segments can be
+    /// compacted once it has.
+    pub(crate) fn purge_closed_segments(&self) {
         let Some(group) = self.group() else { return };
         let wanted = self.inspect(|log, marks| {
             let closed = log.segments().last().map_or(Offset::ZERO, |(active, _)| active);
@@ -347,21 +350,21 @@ impl Partition {
                 .then_some(closed)
         });
         if let Ok(Some(wanted)) = wanted
-            && wanted > self.settled()
+            && wanted > self.cleanable_end()
         {
-            group.settle_when_passed(wanted);
+            group.purge_if_replicated(wanted);
         }
     }
 
-    /// Empties the log, which goes on at `start`, of which everything below is committed elsewhere.
-    pub(crate) fn restart_log(&self, start: Offset, now: Now) -> Result<(), LogError> {
+    /// Empties the log and restarts it at `start`. All earlier records are committed elsewhere.
+    pub(crate) fn reset_log(&self, start: Offset, now: Now) -> Result<(), LogError> {
         let mut state = self.state.lock();
         if let Err(error) = state.log.truncate_fully_and_start_at(start, now) {
-            self.after(state, &error);
+            self.handle_log_error(state, &error);
             return Err(error);
         }
         self.log_end.store(start.get(), Ordering::Release);
-        self.exchanged.store(true, Ordering::Release);
+        self.log_replaced.store(true, Ordering::Release);
         state.high_watermark = start;
         state.log.on_high_watermark(start);
         self.high_watermark.store(start.get(), Ordering::Release);
@@ -373,16 +376,16 @@ impl Partition {
         let mut state = self.state.lock();
         let to = to.min(state.log.log_end());
         let total = state.bytes_committed + bytes;
-        let woken = self.advance(&mut state, to, total);
+        let wakeups = self.advance_high_watermark(&mut state, to, total);
         drop(state);
-        woken.tell();
+        wakeups.notify();
     }
 
-    /// Records below `offset` are deleted, because the group said so.
-    pub(crate) fn trim(&self, offset: Offset) -> Result<(), LogError> {
+    /// Deletes the records below `offset`, as decided by the group.
+    pub(crate) fn advance_log_start(&self, offset: Offset) -> Result<(), LogError> {
         let mut state = self.state.lock();
         let offset = offset.min(state.high_watermark);
-        if offset > state.log.log_start() && state.serving == Serving::Yes {
+        if offset > state.log.log_start() && state.serving == ServingStatus::Online {
             let advanced = state.log.advance_log_start(offset).map_err(|error| match error {
                 ottla_storage::ReadError::Log(error) => error,
                 other => LogError::Io {
@@ -392,27 +395,27 @@ impl Partition {
                 },
             });
             if let Err(error) = advanced {
-                self.after(state, &error);
+                self.handle_log_error(state, &error);
                 return Err(error);
             }
         }
         Ok(())
     }
 
-    /// The batches of `base..end` as they stand in the log, in order: the parts of what a follower
-    /// gets. Whoever asked by an entry compares the batches' leader epoch with the entry's term: the
-    /// log may have been cut and written anew since.
+    /// The stored batches of `base..end`, in order, as buffers to send to a follower. A caller that reads for
+    /// an entry must compare the batches' leader epoch with the entry's term: the log may have been truncated
+    /// and rewritten since.
     ///
     /// # Errors
-    /// The range is not, or no longer, there as whole batches.
+    /// The range does not exist, or no longer exists, as whole batches.
     pub fn batches(&self, base: Offset, end: Offset) -> io::Result<Vec<Bytes>> {
         let read = {
             let state = self.state.lock();
-            // A new leader sends from before the log's start, too, until it knows what a follower has.
+            // A new leader also sends batches below the log start, until it knows the follower's position.
             let read = state.log.read_stored(base, u32::MAX, end, MinOneBatch::Yes);
             read.map_err(|error| {
                 let text = error.to_string();
-                self.failed(state, error.into());
+                self.handle_error(state, error.into());
                 io::Error::other(text)
             })?
         };
@@ -422,15 +425,15 @@ impl Partition {
                 format!("{} has no batches {base}..{end} any more", self.name),
             ));
         }
-        read.slices.iter().map(|slice| self.checked(slice, base)).collect()
+        read.slices.iter().map(|slice| self.read_verified(slice, base)).collect()
     }
 
-    /// The bytes of a slice. What comes from the disk is checked, lest rot travels, or stops a group
-    /// whose followers refuse it.
-    fn checked(&self, slice: &LogSlice, base: Offset) -> io::Result<Bytes> {
+    /// The bytes of a slice. Data from disk is verified, so that corruption neither spreads nor blocks a
+    /// group whose followers reject it.
+    fn read_verified(&self, slice: &LogSlice, base: Offset) -> io::Result<Bytes> {
         let bytes = slice.to_bytes().inspect_err(|error| {
-            let home = self.state.lock().home.clone();
-            home.unreadable(error);
+            let dir_handle = self.state.lock().dir_handle.clone();
+            dir_handle.on_read_error(error);
         })?;
         if matches!(slice, LogSlice::Memory(_)) {
             return Ok(bytes);
@@ -439,11 +442,11 @@ impl Partition {
         while !rest.is_empty() {
             let batch = Batch::parse(rest).ok().filter(|batch| batch.check_crc().is_ok());
             let Some(batch) = batch else {
-                let rule = self.state.lock().rule.clone();
-                if let Rule::Group(events) = rule
+                let rule = self.state.lock().commit_rule.clone();
+                if let CommitRule::Group(events) = rule
                     && let Some(events) = events.upgrade()
                 {
-                    events.damaged(base);
+                    events.on_damage(base);
                 }
                 let text = format!("{} is damaged at or after offset {base}", self.name);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));
@@ -453,7 +456,7 @@ impl Partition {
         Ok(bytes)
     }
 
-    /// One batch in one piece, as [`Self::batches`].
+    /// As [`Self::batches`], for one batch in one buffer.
     ///
     /// # Errors
     /// As [`Self::batches`].
@@ -469,27 +472,27 @@ impl Partition {
 
     /// Whether this node leads, and has led without a break since `epoch` began.
     #[must_use]
-    pub fn leads_in(&self, epoch: LeaderEpoch) -> bool {
+    pub fn leads_in_epoch(&self, epoch: LeaderEpoch) -> bool {
         let state = self.state.lock_unless(|| !self.is_leader());
         state.is_some_and(|state| self.is_leader() && state.epoch == epoch)
     }
 
-    /// As [`Self::submit`] until it is committed, for what follows from everything that was in the log
-    /// in `epoch`: it is refused where another epoch has begun by the time of its turn.
+    /// As [`Self::submit`] with a wait for the commit, for a batch derived from the log's state in `epoch`.
+    /// The batch is rejected if another epoch begins before it is appended.
     #[must_use]
-    pub fn submit_in(
+    pub fn submit_in_epoch(
         self: &Arc<Self>,
         epoch: LeaderEpoch,
         batch: SubmittedBatch,
         now: Now,
         wait: &Arc<Countdown>,
     ) -> Arc<Submission> {
-        let submission = Submission::new(Until::Committed, Some(wait));
-        self.give(batch, now, &submission, Some(epoch));
+        let submission = Submission::new(AckLevel::Committed, Some(wait));
+        self.dispatch_batch(batch, now, &submission, Some(epoch));
         submission
     }
 
-    pub(super) fn give(
+    pub(super) fn dispatch_batch(
         self: &Arc<Self>,
         batch: SubmittedBatch,
         now: Now,
@@ -502,18 +505,18 @@ impl Partition {
         if self.group.read().is_some() {
             self.propose(proposal);
         } else {
-            self.submit_alone(&proposal);
+            self.submit_unreplicated(&proposal);
         }
     }
 
     pub(super) fn propose(&self, proposal: Arc<Proposal>) {
         match self.group() {
             Some(group) => group.propose(proposal),
-            None => proposal.submission.not_leader(),
+            None => proposal.submission.mark_not_leader(),
         }
     }
 
-    pub(super) fn lose(submissions: Vec<Arc<Submission>>) {
-        submissions.iter().for_each(|submission| submission.lost());
+    pub(super) fn fail_submissions(submissions: Vec<Arc<Submission>>) {
+        submissions.iter().for_each(|submission| submission.mark_leader_lost());
     }
 }

@@ -1,61 +1,62 @@
-//! A partition's log goes to another log directory while it is served.
+//! Switches a running partition to a copy of its log in another log directory.
 //!
-//! Owns: the moment of the change, under the partition's lock. Never: copies. Invariant: the new log
-//! has every record of the old one, durably, before it takes its place; so what was acknowledged
-//! stays acknowledged, and what waited for a flush is committed.
+//! The switch happens under the partition's lock. This module does not make the copy.
+//!
+//! Invariant: the new log durably holds every record of the old one before the switch. So acknowledged
+//! records are kept, and records that waited for a flush are committed.
 
 use std::sync::Arc;
 
 use ottla_storage::{LogError, PartitionLog};
 
 use super::flushing::LogFlush;
-use super::group::Rule;
-use super::{Partition, PartitionError, Woken};
-use crate::home::Home;
+use super::group::CommitRule;
+use super::{Partition, PartitionError, Wakeups};
+use crate::dir_handle::LogDirHandle;
 
-/// The log that takes the place of another one.
+/// The new log and its log directory.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     pub log: PartitionLog,
-    pub home: Home,
+    pub dir_handle: LogDirHandle,
 }
 
 /// Why a log was not replaced.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RelocateError {
-    /// The partition goes on with the log that it has.
+    /// The partition keeps using its current log.
     #[error(transparent)]
-    Kept(LogError),
-    /// The log it has is not to be used any more: the partition is offline until the next start,
-    /// which finds the other one.
+    Unchanged(LogError),
+    /// The current log must no longer be used. The partition is offline until the next startup, which finds
+    /// the new log.
     #[error("half way: {0}")]
-    HalfWay(LogError),
+    Incomplete(LogError),
     #[error(transparent)]
     Partition(#[from] PartitionError),
 }
 
 impl Partition {
-    /// Puts what `make` gives in the place of the log, of which no group runs. Appends and reads wait
+    /// Replaces the log with the result of `make`. No group may be running on it. Appends and reads wait
     /// meanwhile.
     pub(crate) fn relocate(
         self: &Arc<Self>,
         make: impl FnOnce(&PartitionLog) -> Result<Replacement, RelocateError>,
     ) -> Result<(), RelocateError> {
-        // A mark that is being written belongs beside the log that moves.
-        let _turn = self.marking.lock();
+        // A remote state file that is being written must move with the log.
+        let _guard = self.saved_remote_state.lock();
         let mut state = self.state.lock();
         self.check_writable(&state)?;
-        let solo = match &state.rule {
-            Rule::Solo => true,
-            // Whoever runs a group stops it first.
-            Rule::Group(_) if self.group.read().is_none() => false,
-            Rule::Group(_) => return Err(PartitionError::NotLeader(self.name.clone()).into()),
+        let unreplicated = match &state.commit_rule {
+            CommitRule::Unreplicated => true,
+            // The caller must have stopped the group.
+            CommitRule::Group(_) if self.group.read().is_none() => false,
+            CommitRule::Group(_) => return Err(PartitionError::NotLeader(self.name.clone()).into()),
         };
-        let Replacement { mut log, home } = match make(&state.log) {
+        let Replacement { mut log, dir_handle } = match make(&state.log) {
             Ok(replacement) => replacement,
             Err(error) => {
                 drop(state);
-                if matches!(error, RelocateError::HalfWay(_)) {
+                if matches!(error, RelocateError::Incomplete(_)) {
                     self.take_offline();
                 }
                 return Err(error);
@@ -64,16 +65,16 @@ impl Partition {
         log.on_high_watermark(state.high_watermark);
         state.log.release_files();
         state.log = log;
-        state.home = home;
+        state.dir_handle = dir_handle;
         state.flush = Arc::new(LogFlush::new(Arc::downgrade(self)));
         let (end, bytes) = (state.log.log_end(), state.bytes_appended);
-        let woken = match solo {
-            true => self.advance(&mut state, end, bytes),
-            // The group says what is committed, once it runs again.
-            false => Woken::default(),
+        let wakeups = match unreplicated {
+            true => self.advance_high_watermark(&mut state, end, bytes),
+            // The group decides commits, once it has restarted.
+            false => Wakeups::default(),
         };
         drop(state);
-        woken.tell();
+        wakeups.notify();
         Ok(())
     }
 }

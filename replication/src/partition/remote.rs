@@ -1,10 +1,10 @@
-//! What the replicas of a partition agree on about its second tier: one small mark.
+//! The remote state: the small value about tiered storage that a partition's replicas agree on.
 //!
-//! Owns: the mark, which mark follows which, and where a partition with one replica keeps it. Never: what
-//! is in the second tier, or the mark's way through a group (`raft/remote_marks.rs`).
+//! Defines the state, the order of its updates, and its file for unreplicated partitions. It does not access
+//! the object store. `raft/remote_state.rs` replicates updates through a group.
 //!
-//! Invariants: of two marks that follow the same one the first holds, at every replica; `start` never goes
-//! back; a mark that was made to hold is there after any crash.
+//! Invariants: of two updates to the same generation the first wins, on every replica. `start` never
+//! decreases. An accepted update survives any crash.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,60 +12,60 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes};
 use ottla_protocol::model::{LeaderEpoch, Now, Offset};
 use ottla_storage::leader_epoch::EpochEntry;
-use ottla_storage::{AbortedTxn, ClosedRange, LogError, LogSlice, Tier, TierFile};
+use ottla_storage::{AbortedTxn, ClosedRange, LogError, LogSlice, RemoteStateFile, TieredRange};
 
 use super::{Partition, PartitionError, State};
 use crate::raft::journal::{self, GroupRecords};
 use crate::raft::{GroupError, GroupId};
 
-/// What the replicas of a partition agree on about its second tier. The newest generation holds.
+/// The tiered storage state that a partition's replicas agree on. The newest generation is in effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RemoteMark {
-    /// One more than that of the mark that this one follows, from 1 on; any other is void, at every replica
-    /// alike.
+pub struct RemoteState {
+    /// The previous state's generation plus one, starting at 1. An update with any other generation is void
+    /// on every replica.
     pub generation: u64,
-    /// Nothing below may be read any more, in either tier. Never goes back.
+    /// Records below this offset are no longer readable, locally or remotely. Never decreases.
     pub start: Offset,
-    /// All records below, from `start` on, are in the store: the disks may let go of them. It may go back
-    /// only once the topic has no second tier any more, to `start`: then there is nothing to be read in the
-    /// store.
-    pub copied: Offset,
-    /// What `ottla-tiering` keeps here; at most [`RemoteMark::NOTE_BYTES_MAX`], not read here.
-    pub note: Bytes,
+    /// All records from `start` up to this offset are in the object store, so disks may delete them. It may
+    /// decrease only after tiered storage is disabled for the topic, and then to `start`: nothing is read
+    /// from the store any more.
+    pub uploaded: Offset,
+    /// The upload state of `ottla-tiering`, opaque here; at most [`RemoteState::UPLOAD_STATE_BYTES_MAX`].
+    pub upload_state: Bytes,
 }
 
-/// Why a mark does not hold.
+/// Why a remote state update failed.
 #[derive(Debug, thiserror::Error)]
-pub enum RemoteMarkError {
-    /// Another mark came first: this one holds.
+pub enum RemoteStateError {
+    /// Another update came first. Contains the current state.
     #[error("another replica, or another task, has set a mark before")]
-    Stale(Option<RemoteMark>),
+    Stale(Option<RemoteState>),
     #[error("this mark cannot be: {0}")]
     Invalid(&'static str),
-    /// Not the leader, offline, deleted; or the disk failed, and the next start may find the mark.
+    /// Not the leader, offline or deleted; or the disk failed, and the next startup may find the update.
     #[error(transparent)]
     Partition(#[from] PartitionError),
-    /// The group did not answer, or has another leader: the mark may hold later, or never.
+    /// The group did not respond or has another leader. The update may still take effect later.
     #[error(transparent)]
     Group(#[from] GroupError),
 }
 
-impl RemoteMark {
-    /// The longest note.
-    pub const NOTE_BYTES_MAX: usize = 1 << 10;
+impl RemoteState {
+    /// The maximum size of the upload state.
+    pub const UPLOAD_STATE_BYTES_MAX: usize = 1 << 10;
     /// Generation, two offsets.
-    const HEAD: usize = 3 * 8;
+    const HEADER_BYTES: usize = 3 * 8;
 
-    /// What the log has to know of it.
-    pub(crate) const fn tier(&self) -> Tier {
-        Tier { start: self.start, copied: self.copied }
+    /// The part of the state that the log needs.
+    pub(crate) const fn tier(&self) -> TieredRange {
+        TieredRange { start: self.start, uploaded: self.uploaded }
     }
 
-    /// The mark that holds after `next`, where `before` held until now; `None` where `next` is void.
+    /// The state that results from applying `next` to `before`; `None` if `next` is stale.
     ///
-    /// Whoever sets a mark has seen the one before it. A replica may not have: of those that were followed by
-    /// others only the last one is sent.
-    pub(crate) fn after(before: Option<&Self>, next: &Self) -> Option<Self> {
+    /// A proposer has always seen the previous generation. A replica may not have, because superseded updates
+    /// are not sent.
+    pub(crate) fn apply(before: Option<&Self>, next: &Self) -> Option<Self> {
         if next.generation <= before.map_or(0, |before| before.generation) {
             return None;
         }
@@ -74,19 +74,22 @@ impl RemoteMark {
         Some(Self { start, ..next.clone() })
     }
 
-    /// Whether it may be proposed, with `before` and the high watermark as they are.
-    fn check(&self, before: Option<&Self>, high_watermark: Offset) -> Result<(), RemoteMarkError> {
+    /// Checks that this state may be proposed, given the current state `before` and the high watermark.
+    fn check(&self, before: Option<&Self>, high_watermark: Offset) -> Result<(), RemoteStateError> {
         if self.generation != before.map_or(0, |before| before.generation) + 1 {
-            return Err(RemoteMarkError::Stale(before.cloned()));
+            return Err(RemoteStateError::Stale(before.cloned()));
         }
-        let wrong = [
-            (self.note.len() > Self::NOTE_BYTES_MAX, "its note is longer than 1 KiB"),
-            (self.start < Offset::ZERO || self.copied < Offset::ZERO, "an offset is negative"),
-            (self.copied > high_watermark, "not all that it says is copied is committed"),
+        let violations = [
+            (
+                self.upload_state.len() > Self::UPLOAD_STATE_BYTES_MAX,
+                "its note is longer than 1 KiB",
+            ),
+            (self.start < Offset::ZERO || self.uploaded < Offset::ZERO, "an offset is negative"),
+            (self.uploaded > high_watermark, "not all that it says is copied is committed"),
             (self.start > high_watermark, "it begins behind the high watermark"),
         ];
-        match wrong.into_iter().find(|(is_so, _)| *is_so) {
-            Some((_, text)) => Err(RemoteMarkError::Invalid(text)),
+        match violations.into_iter().find(|(violated, _)| *violated) {
+            Some((_, text)) => Err(RemoteStateError::Invalid(text)),
             None => Ok(()),
         }
     }
@@ -94,62 +97,69 @@ impl RemoteMark {
     pub(crate) fn put(&self, out: &mut impl BufMut) {
         out.put_u64_le(self.generation);
         out.put_i64_le(self.start.get());
-        out.put_i64_le(self.copied.get());
-        out.put_slice(&self.note);
+        out.put_i64_le(self.uploaded.get());
+        out.put_slice(&self.upload_state);
     }
 
     pub(crate) fn encoded(&self) -> Bytes {
-        let mut out = Vec::with_capacity(Self::HEAD + self.note.len());
+        let mut out = Vec::with_capacity(Self::HEADER_BYTES + self.upload_state.len());
         self.put(&mut out);
         out.into()
     }
 
-    /// The mark that all of `bytes` are, unless they are none.
+    /// Decodes a state that spans all of `bytes`; `None` if they are invalid.
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
-        if !(Self::HEAD..=Self::HEAD + Self::NOTE_BYTES_MAX).contains(&bytes.len()) {
+        if !(Self::HEADER_BYTES..=Self::HEADER_BYTES + Self::UPLOAD_STATE_BYTES_MAX)
+            .contains(&bytes.len())
+        {
             return None;
         }
         let (generation, start) = (bytes.get_u64_le(), Offset(bytes.get_i64_le()));
-        let copied = Offset(bytes.get_i64_le());
-        let is_one = generation > 0 && start >= Offset::ZERO && copied >= Offset::ZERO;
-        is_one.then(|| Self { generation, start, copied, note: Bytes::copy_from_slice(bytes) })
+        let uploaded = Offset(bytes.get_i64_le());
+        let is_valid = generation > 0 && start >= Offset::ZERO && uploaded >= Offset::ZERO;
+        is_valid.then(|| Self {
+            generation,
+            start,
+            uploaded,
+            upload_state: Bytes::copy_from_slice(bytes),
+        })
     }
 }
 
-/// The mark that was made durable last where there is one replica, and in which folder.
-pub(super) type SavedMark = Option<(PathBuf, RemoteMark)>;
+/// The last durably saved remote state of an unreplicated partition, with its directory.
+pub(super) type SavedRemoteState = Option<(PathBuf, RemoteState)>;
 
-/// What of a replica's log may be copied to the second tier.
+/// The part of a replica's log that can be uploaded.
 #[derive(Clone, Debug)]
-pub struct RemoteSource {
-    /// The mark that holds.
-    pub mark: Option<RemoteMark>,
-    /// Where copying goes on: at the mark's `copied`, or at the beginning of this disk's log where that is
-    /// later. Then what lies between is gone for good, and the mark's `start` has to follow.
+pub struct UploadSource {
+    /// The current remote state.
+    pub remote_state: Option<RemoteState>,
+    /// Where uploading continues: at `uploaded`, or at the local log start if that is later. In that case the
+    /// records in between are lost, and the remote state's `start` must advance.
     pub from: Offset,
-    /// From there on, oldest first, as far as it is closed, durable and below the last stable offset.
+    /// The closed, durable ranges from that offset up to the last stable offset, oldest first.
     pub closed: Vec<ClosedRange>,
-    /// Bytes of batches on this disk from there on, with those of the segment that is written to.
+    /// The size of the local batches from that offset on, including the active segment.
     pub bytes: u64,
 }
 
 /// How long committed records have been waiting for their upload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct UploadLag {
-    /// Of the oldest one, in any segment; zero where the object store has them all.
+    /// The age of the oldest waiting record, in any segment; zero if all are uploaded.
     pub age: Duration,
     /// Its segment is closed, and an open transaction keeps it from being uploaded.
     pub is_blocked_by_transaction: bool,
 }
 
-/// What one copy is made of.
+/// The contents of one upload.
 #[derive(Clone, Debug)]
-pub struct RemoteRange {
+pub struct UploadRange {
     /// The batches, in order, as ranges of files that stay readable.
     pub batches: Vec<LogSlice>,
     /// The leader epochs of all records that are kept, up to the end of the range.
     pub epochs: Vec<EpochEntry>,
-    /// The latest of them; of the last record.
+    /// The latest of those epochs, which is that of the last record.
     pub last_epoch: LeaderEpoch,
     /// A producer snapshot as of the end of the range, as in a `.snapshot` file.
     pub producers: Bytes,
@@ -158,96 +168,101 @@ pub struct RemoteRange {
 }
 
 impl Partition {
-    /// The mark that holds; `None` where the partition never had a second tier.
+    /// The current remote state; `None` if the partition never used tiered storage.
     #[must_use]
-    pub fn remote(&self) -> Option<RemoteMark> {
+    pub fn remote_state(&self) -> Option<RemoteState> {
         self.state.lock().remote.clone()
     }
 
-    /// Makes `mark` hold, which has to follow the one that holds now, where the partition has a group. Only
-    /// the leader can. It is durable on return, and known to a majority.
+    /// Updates the remote state of a replicated partition. `remote` must follow the current state, and this
+    /// node must be the leader. On return the update is durable on a majority.
     ///
     /// # Errors
-    /// `Stale` with the mark that holds where another one came first. See [`RemoteMarkError`].
-    pub async fn set_remote(&self, mark: RemoteMark) -> Result<(), RemoteMarkError> {
+    /// `Stale` with the current state if another update came first. See [`RemoteStateError`].
+    pub async fn propose_remote_state(&self, remote: RemoteState) -> Result<(), RemoteStateError> {
         {
             let state = self.state.lock();
             self.check_writable(&state)?;
-            mark.check(state.remote.as_ref(), state.high_watermark)?;
+            remote.check(state.remote.as_ref(), state.high_watermark)?;
         }
         let Some(group) = self.group() else {
             return Err(PartitionError::NotLeader(self.name.clone()).into());
         };
-        if group.set_remote(mark).await? {
+        if group.propose_remote_state(remote).await? {
             Ok(())
         } else {
-            Err(RemoteMarkError::Stale(self.remote()))
+            Err(RemoteStateError::Stale(self.remote_state()))
         }
     }
 
-    /// The same where there is one replica, whose folder keeps the mark: waits for a disk. `None` where a
-    /// group has to agree.
-    pub fn set_remote_alone(&self, mark: &RemoteMark) -> Option<Result<(), RemoteMarkError>> {
+    /// Updates the remote state of an unreplicated partition, which keeps it in its directory. Blocks on the
+    /// disk. Returns `None` if the partition has a group.
+    pub fn set_remote_state_unreplicated(
+        &self,
+        remote: &RemoteState,
+    ) -> Option<Result<(), RemoteStateError>> {
         let is_grouped = self.group.read().is_some();
-        (!is_grouped).then(|| self.keep_remote(mark))
+        (!is_grouped).then(|| self.update_remote_state(remote))
     }
 
-    fn keep_remote(&self, mark: &RemoteMark) -> Result<(), RemoteMarkError> {
-        let mut saved = self.marking.lock();
+    fn update_remote_state(&self, remote: &RemoteState) -> Result<(), RemoteStateError> {
+        let mut saved = self.saved_remote_state.lock();
         loop {
             let (file, next) = {
                 let state = self.state.lock();
                 self.check_writable(&state)?;
-                self.check_solo(&state)?;
-                mark.check(state.remote.as_ref(), state.high_watermark)?;
-                let next = RemoteMark::after(state.remote.as_ref(), mark)
-                    .ok_or_else(|| RemoteMarkError::Stale(state.remote.clone()))?;
-                (state.log.tier_file(), next)
+                self.check_unreplicated(&state)?;
+                remote.check(state.remote.as_ref(), state.high_watermark)?;
+                let next = RemoteState::apply(state.remote.as_ref(), remote)
+                    .ok_or_else(|| RemoteStateError::Stale(state.remote.clone()))?;
+                (state.log.remote_state_file(), next)
             };
-            self.write_mark(&mut saved, &file, &next)?;
+            self.write_remote_state(&mut saved, &file, &next)?;
             let mut state = self.state.lock();
             self.check_writable(&state)?;
-            // Else it moved to another directory meanwhile, and may have left the mark behind.
+            // Retry if the log moved to another directory meanwhile: the file may have been left behind.
             if state.log.dir() == file.dir() {
-                self.check_solo(&state)?;
-                let start = next.start.max(state.remote.as_ref().map_or(next.start, |of| of.start));
-                state.hold_remote(Some(RemoteMark { start, ..next }));
+                self.check_unreplicated(&state)?;
+                let start = next
+                    .start
+                    .max(state.remote.as_ref().map_or(next.start, |current| current.start));
+                state.install_remote_state(Some(RemoteState { start, ..next }));
                 return Ok(());
             }
         }
     }
 
-    /// Makes what the mark says by now durable, where there is one replica and a mark.
-    pub(super) fn save_remote(&self) -> Result<(), PartitionError> {
-        let mut saved = self.marking.lock();
+    /// Makes the current remote state of an unreplicated partition durable, if it has one.
+    pub(super) fn save_remote_state(&self) -> Result<(), PartitionError> {
+        let mut saved = self.saved_remote_state.lock();
         loop {
-            let (file, mark) = {
+            let (file, remote) = {
                 let state = self.state.lock();
-                let Some(mark) = state.remote.clone() else { return Ok(()) };
-                (state.log.tier_file(), mark)
+                let Some(remote) = state.remote.clone() else { return Ok(()) };
+                (state.log.remote_state_file(), remote)
             };
-            if saved.as_ref().is_some_and(|known| known.0 == file.dir() && known.1 == mark) {
+            if saved.as_ref().is_some_and(|known| known.0 == file.dir() && known.1 == remote) {
                 return Ok(());
             }
-            self.write_mark(&mut saved, &file, &mark)?;
+            self.write_remote_state(&mut saved, &file, &remote)?;
             if self.state.lock().log.dir() == file.dir() {
                 return Ok(());
             }
         }
     }
 
-    fn write_mark(
+    fn write_remote_state(
         &self,
-        saved: &mut SavedMark,
-        file: &TierFile,
-        mark: &RemoteMark,
+        saved: &mut SavedRemoteState,
+        file: &RemoteStateFile,
+        remote: &RemoteState,
     ) -> Result<(), PartitionError> {
         *saved = None;
-        note_mark(file, self.group_id(), mark).map_err(|error| {
-            self.note(&error);
+        write_remote_state_file(file, self.group_id(), remote).map_err(|error| {
+            self.report_log_error(&error);
             PartitionError::Log(error)
         })?;
-        *saved = Some((file.dir().to_path_buf(), mark.clone()));
+        *saved = Some((file.dir().to_path_buf(), remote.clone()));
         Ok(())
     }
 
@@ -255,43 +270,43 @@ impl Partition {
         GroupId { topic: self.topic_id, partition: self.name.partition }
     }
 
-    /// From now on this mark holds here, as the journal, the folder or a group's entry says.
-    pub(crate) fn hold_remote(&self, mark: Option<RemoteMark>) {
-        self.state.lock().hold_remote(mark);
+    /// Sets the in-memory remote state, as read from the journal, the state file or a Raft entry.
+    pub(crate) fn install_remote_state(&self, remote: Option<RemoteState>) {
+        self.state.lock().install_remote_state(remote);
     }
 
-    /// What of this replica's log may be copied to the second tier now. Only the leader copies.
+    /// The part of this replica's log that can be uploaded now. Only the leader uploads.
     ///
     /// # Errors
-    /// The log's; or the partition is offline or deleted.
-    pub fn remote_source(&self) -> Result<RemoteSource, PartitionError> {
+    /// A log error, or the partition is offline or deleted.
+    pub fn upload_source(&self) -> Result<UploadSource, PartitionError> {
         let state = self.state.lock();
         self.check_readable(&state)?;
-        let (marks, log) = (state.marks(), &state.log);
+        let (marks, log) = (state.watermarks(), &state.log);
         let from = state.upload_from();
-        let look = || {
-            // What a power cut can take is none of the store's: other records would get its offsets.
+        let collect = || {
+            // Never upload records that a power cut can destroy: their offsets would be reused.
             let closed = log.closed_ranges(from, marks.last_stable.min(log.flushed()))?;
-            Ok(RemoteSource {
-                mark: state.remote.clone(),
+            Ok(UploadSource {
+                remote_state: state.remote.clone(),
                 from,
                 closed,
                 bytes: log.bytes_from(from)?,
             })
         };
-        look().map_err(|error: LogError| self.failed(state, error.into()))
+        collect().map_err(|error: LogError| self.handle_error(state, error.into()))
     }
 
     /// Rolls the active segment if it has records to upload and is as old as `age` or `segment.ms`.
     ///
     /// # Errors
-    /// As [`Self::remote_source`].
+    /// As [`Self::upload_source`].
     pub fn roll_for_upload(&self, age: Option<Duration>, now: Now) -> Result<(), PartitionError> {
         let mut state = self.state.lock();
         self.check_writable(&state)?;
         let from = state.upload_from();
         match state.log.roll_for_upload(from, age, now) {
-            Err(error) => return Err(self.failed(state, error.into())),
+            Err(error) => return Err(self.handle_error(state, error.into())),
             Ok(false) => return Ok(()),
             Ok(true) => drop(state),
         }
@@ -303,11 +318,11 @@ impl Partition {
     /// How long the oldest committed record has been waiting for its upload, for whatever reason.
     ///
     /// # Errors
-    /// As [`Self::remote_source`].
+    /// As [`Self::upload_source`].
     pub fn upload_lag(&self, now: Now) -> Result<UploadLag, PartitionError> {
         let state = self.state.lock();
         self.check_readable(&state)?;
-        let (marks, from) = (state.marks(), state.upload_from());
+        let (marks, from) = (state.watermarks(), state.upload_from());
         if from >= marks.high_watermark {
             return Ok(UploadLag::default());
         }
@@ -316,22 +331,22 @@ impl Partition {
             segment_end.is_some_and(|end| marks.last_stable < end.min(marks.high_watermark));
         match state.log.age_at(from, now) {
             Ok(age) => Ok(UploadLag { age: age.unwrap_or_default(), is_blocked_by_transaction }),
-            Err(error) => Err(self.failed(state, error.into())),
+            Err(error) => Err(self.handle_error(state, error.into())),
         }
     }
 
-    /// What a copy of the batches from `from` up to `to` is made of; a batch begins at each of them.
+    /// The contents of an upload of the batches from `from` up to `to`. Both are batch boundaries.
     ///
     /// # Errors
-    /// As [`Self::remote_source`].
-    pub fn remote_range(&self, from: Offset, to: Offset) -> Result<RemoteRange, PartitionError> {
+    /// As [`Self::upload_source`].
+    pub fn upload_range(&self, from: Offset, to: Offset) -> Result<UploadRange, PartitionError> {
         let state = self.state.lock();
         self.check_readable(&state)?;
         let log = &state.log;
-        let look = || {
+        let collect = || {
             let epochs = log.epochs().entries().iter().filter(|entry| entry.start < to);
             let epochs: Vec<EpochEntry> = epochs.copied().collect();
-            Ok(RemoteRange {
+            Ok(UploadRange {
                 batches: log.file_ranges(from, to)?,
                 last_epoch: epochs.last().map_or(LeaderEpoch::NONE, |last| last.epoch),
                 epochs,
@@ -339,55 +354,65 @@ impl Partition {
                 aborted: log.aborted_within(from, to)?,
             })
         };
-        look().map_err(|error: LogError| self.failed(state, error.into()))
+        collect().map_err(|error: LogError| self.handle_error(state, error.into()))
     }
 }
 
 impl State {
     /// The first offset on this disk that the object store lacks.
     fn upload_from(&self) -> Offset {
-        let copied = self.remote.as_ref().map_or(Offset::ZERO, |mark| mark.copied);
+        let copied = self.remote.as_ref().map_or(Offset::ZERO, |remote| remote.uploaded);
         copied.max(self.log.log_start())
     }
 
-    fn hold_remote(&mut self, mark: Option<RemoteMark>) {
-        self.log.set_tier(mark.as_ref().map(RemoteMark::tier));
-        self.remote = mark;
+    fn install_remote_state(&mut self, remote: Option<RemoteState>) {
+        self.log.set_tiered_range(remote.as_ref().map(RemoteState::tier));
+        self.remote = remote;
     }
 
     /// Records below `offset` are deleted, in both tiers.
-    pub(super) fn raise_remote(&mut self, offset: Offset) {
-        if let Some(mark) = self.remote.clone().filter(|mark| mark.start < offset) {
-            self.hold_remote(Some(RemoteMark { start: offset, ..mark }));
+    pub(super) fn advance_remote_start(&mut self, offset: Offset) {
+        if let Some(remote) = self.remote.clone().filter(|remote| remote.start < offset) {
+            self.install_remote_state(Some(RemoteState { start: offset, ..remote }));
         }
     }
 }
 
-/// Puts a mark into a log's folder. Durable on return.
-pub(crate) fn note_mark(file: &TierFile, of: GroupId, mark: &RemoteMark) -> Result<(), LogError> {
-    file.write(&journal::sealed_mark(of, mark))
+/// Writes the remote state file in a log's directory. Durable on return.
+pub(crate) fn write_remote_state_file(
+    file: &RemoteStateFile,
+    group: GroupId,
+    remote: &RemoteState,
+) -> Result<(), LogError> {
+    file.write(&journal::encode_remote_state(group, remote))
 }
 
-/// What is known of a second tier before the log is opened. Of a group the journal knows, but where the log
-/// came from elsewhere and the journal had no time to hear of it.
+/// Loads the remote state before the log is opened. For a group the journal has it, unless the log came from
+/// elsewhere and the journal was not updated yet.
 ///
 /// # Errors
-/// The file in the log's folder cannot be read, or is not as it was written.
-pub(crate) fn known_mark(
-    file: &TierFile,
-    of: GroupId,
+/// The file in the log's directory is unreadable or corrupt.
+pub(crate) fn load_remote_state(
+    file: &RemoteStateFile,
+    group: GroupId,
     known: Option<&GroupRecords>,
-) -> Result<Option<RemoteMark>, LogError> {
+) -> Result<Option<RemoteState>, LogError> {
     let known = known.and_then(|known| known.remote.as_deref().cloned());
-    Ok(noted_mark(file, of)?.into_iter().chain(known).max_by_key(|mark| mark.generation))
+    Ok(read_remote_state_file(file, group)?
+        .into_iter()
+        .chain(known)
+        .max_by_key(|remote| remote.generation))
 }
 
-/// The mark that a log's folder has; `None` where it has none.
-fn noted_mark(file: &TierFile, of: GroupId) -> Result<Option<RemoteMark>, LogError> {
+/// Reads the remote state file in a log's directory; `None` if there is none.
+fn read_remote_state_file(
+    file: &RemoteStateFile,
+    group: GroupId,
+) -> Result<Option<RemoteState>, LogError> {
     let Some(bytes) = file.read()? else { return Ok(None) };
-    let found = journal::opened_mark(&bytes);
-    // One of an older topic of the same name is put aside with its log.
-    let found = found.map(|(whose, mark)| (whose == of).then_some(mark));
+    let found = journal::decode_remote_state(&bytes);
+    // The file of an older topic with the same name is moved away with its log.
+    let found = found.map(|(owner, remote)| (owner == group).then_some(remote));
     found.ok_or_else(|| LogError::Io {
         action: "read the remote-mark of",
         path: file.dir().to_path_buf(),

@@ -1,8 +1,9 @@
-//! A partition whose disk hangs.
+//! Suspends a partition whose disk hangs, and provides accessors that do not wait for that disk.
 //!
-//! Owns: whether the replica is suspended, and the ways to ask it that do not wait for that disk. Never:
-//! judges the disk (`replicas/stalls`). Invariant: suspending and resuming wait for no lock that is held
-//! across a file operation, and change nothing on the disk.
+//! `replicas/stalls` detects the hang.
+//!
+//! Invariant: suspending and resuming wait for no lock that is held across a file operation, and change
+//! nothing on the disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -36,16 +37,16 @@ impl Partition {
     /// The partition is suspended, offline or deleted.
     pub fn try_inspect<T>(
         &self,
-        look: impl FnOnce(&PartitionLog, Watermarks) -> T,
+        read: impl FnOnce(&PartitionLog, Watermarks) -> T,
     ) -> Result<T, PartitionError> {
         let state = self.lock_unless_suspended()?;
         self.check_readable(&state)?;
-        Ok(look(&state.log, state.marks()))
+        Ok(read(&state.log, state.watermarks()))
     }
 
     /// Waits until the partition's lock is free; false if the replica is suspended instead.
     #[must_use]
-    pub fn responds(&self) -> bool {
+    pub fn is_responsive(&self) -> bool {
         !self.is_suspended() && self.lock_unless_suspended().is_ok()
     }
 
@@ -57,7 +58,7 @@ impl Partition {
     }
 
     pub(crate) fn disk(&self) -> Arc<DiskActivity> {
-        Arc::clone(self.state.lock().home.health.activity())
+        Arc::clone(self.state.lock().dir_handle.health.activity())
     }
 
     /// Whether commits wait for syncs; `None` while the lock is taken.
@@ -65,9 +66,9 @@ impl Partition {
         Some(self.state.try_lock()?.durability != Durability::PageCache)
     }
 
-    /// Called at each sample while the disk hangs. If `only_syncs` do, a replica goes on that needs none, or
-    /// that no other can replace.
-    pub(crate) fn disk_hangs(&self, only_syncs: bool) {
+    /// Called at each sample while the disk hangs. With `only_syncs`, a replica keeps running if it needs no
+    /// syncs or no other replica can replace it.
+    pub(crate) fn on_disk_hang(&self, only_syncs: bool) {
         let (needs_syncs, samples) = (self.needs_syncs(), &self.stall.locked_samples);
         let before = samples.load(Ordering::Relaxed);
         let locked = if needs_syncs.is_none() { before.saturating_add(1) } else { 0 };
@@ -77,12 +78,12 @@ impl Partition {
             return;
         }
         if let Some(group) = group {
-            group.abdicate();
+            group.give_up_leadership();
         }
         self.stall.suspended.store(true, Ordering::Release);
     }
 
-    /// The disk responds again.
+    /// Resumes the replica once the disk responds again.
     pub(crate) fn resume(&self) {
         self.stall.locked_samples.store(0, Ordering::Relaxed);
         self.stall.suspended.store(false, Ordering::Release);

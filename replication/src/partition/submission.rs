@@ -1,9 +1,9 @@
-//! What becomes of a batch that was given to a partition.
+//! Tracks the outcome of a batch that was submitted to a partition, and notifies its producer.
 //!
-//! Owns: the answer, which comes in steps, and who is told. Never: decides it.
+//! The outcome advances in steps, which the partition and its group decide.
 //!
-//! Invariant: a batch is `Committed` only if the leader that appended it saw it committed; one that
-//! outlived its leader is `Unknown` for good, whatever the log holds by then.
+//! Invariant: a batch is `CommittedLeaderId` only if the leader that appended it saw it commit. If the
+//! leadership ends first, the batch stays `PendingGuard`, whatever the log holds later.
 
 use std::sync::Arc;
 
@@ -14,36 +14,36 @@ use parking_lot::Mutex;
 use super::PartitionError;
 use ottla_turns::wait::Countdown;
 
-/// How far a batch has to come before its producer is told.
+/// The stage that a batch must reach before its producer is notified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Until {
+pub enum AckLevel {
     /// In the leader's log (acks=1).
     Appended,
-    /// As durable as the topic asks for, on a majority (acks=all).
+    /// On a majority, with the topic's durability (acks=all).
     Committed,
 }
 
-/// What became of a batch.
+/// The outcome of a batch.
 #[derive(Debug)]
 pub enum Outcome {
-    /// Its turn has not come yet.
+    /// The batch has not been processed yet.
     Pending,
-    /// It stands in the leader's log and is not committed yet.
+    /// The batch is in the leader's log but not committed yet.
     Appended(AppendInfo),
     Committed(AppendInfo),
     /// Nothing was appended.
-    Refused(PartitionError),
+    Rejected(PartitionError),
     /// This node does not lead; nothing was appended.
     NotLeader,
-    /// It was appended, and then another leader came, or the log became unusable: it may be
-    /// committed in the end or not. The producer has to send it again.
+    /// The batch was appended, and then the leader changed or the log became unusable. It may or may not be
+    /// committed eventually. The producer must retry.
     Unknown(AppendInfo),
 }
 
-/// A batch's way to its answer.
+/// The progress of one submitted batch.
 #[derive(Debug)]
 pub struct Submission {
-    until: Until,
+    ack_level: AckLevel,
     state: Mutex<State>,
 }
 
@@ -54,23 +54,23 @@ struct State {
 }
 
 impl Submission {
-    /// `wait` is added to here, and told once the batch has come as far as `until` or no further.
+    /// Adds one count to `wait`, and releases it once the batch reaches `ack_level` or fails.
     #[must_use]
-    pub fn new(until: Until, wait: Option<&Arc<Countdown>>) -> Arc<Self> {
+    pub fn new(ack_level: AckLevel, wait: Option<&Arc<Countdown>>) -> Arc<Self> {
         let wait = wait.cloned();
         if let Some(wait) = &wait {
             wait.add();
         }
         let outcome = Outcome::Pending;
-        Arc::new(Self { until, state: Mutex::new(State { outcome, wait }) })
+        Arc::new(Self { ack_level, state: Mutex::new(State { outcome, wait }) })
     }
 
     #[must_use]
-    pub const fn until(&self) -> Until {
-        self.until
+    pub const fn ack_level(&self) -> AckLevel {
+        self.ack_level
     }
 
-    /// Takes the answer as it is now; an error is given once.
+    /// Returns the current outcome. An error is returned only once.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         let mut state = self.state.lock();
@@ -80,11 +80,11 @@ impl Submission {
             Outcome::Committed(info) => Outcome::Committed(*info),
             Outcome::Unknown(info) => Outcome::Unknown(*info),
             Outcome::NotLeader => Outcome::NotLeader,
-            Outcome::Refused(_) => std::mem::replace(&mut state.outcome, Outcome::NotLeader),
+            Outcome::Rejected(_) => std::mem::replace(&mut state.outcome, Outcome::NotLeader),
         }
     }
 
-    /// The offset after the batch, once it stands in a log.
+    /// The offset after the batch, once it has been appended.
     #[must_use]
     pub fn committed_at(&self) -> Option<Offset> {
         match &self.state.lock().outcome {
@@ -99,36 +99,36 @@ impl Submission {
         matches!(self.state.lock().outcome, Outcome::Pending)
     }
 
-    /// Whether another replica leads, as far as the batch is concerned.
+    /// Whether the batch failed because this replica does not lead, or no longer does.
     #[must_use]
     pub fn lost_leader(&self) -> bool {
         matches!(self.state.lock().outcome, Outcome::NotLeader | Outcome::Unknown(_))
     }
 
-    pub(crate) fn appended(&self, info: AppendInfo) {
-        self.step(|outcome| match outcome {
+    pub(crate) fn mark_appended(&self, info: AppendInfo) {
+        self.transition(|outcome| match outcome {
             Outcome::Pending => Some(Outcome::Appended(info)),
             _ => None,
         });
     }
 
-    pub(crate) fn committed(&self) {
-        self.step(|outcome| match outcome {
+    pub(crate) fn mark_committed(&self) {
+        self.transition(|outcome| match outcome {
             Outcome::Appended(info) => Some(Outcome::Committed(*info)),
             _ => None,
         });
     }
 
-    pub(crate) fn refused(&self, error: PartitionError) {
+    pub(crate) fn reject(&self, error: PartitionError) {
         let mut error = Some(error);
-        self.step(|outcome| match outcome {
-            Outcome::Pending => error.take().map(Outcome::Refused),
+        self.transition(|outcome| match outcome {
+            Outcome::Pending => error.take().map(Outcome::Rejected),
             _ => None,
         });
     }
 
-    pub(crate) fn not_leader(&self) {
-        self.step(|outcome| match outcome {
+    pub(crate) fn mark_not_leader(&self) {
+        self.transition(|outcome| match outcome {
             Outcome::Pending => Some(Outcome::NotLeader),
             _ => None,
         });
@@ -137,28 +137,28 @@ impl Submission {
     /// Ends the producer's wait, if it still waits, because the replica no longer leads.
     pub fn abandon(&self) {
         if self.state.lock().wait.is_some() {
-            self.lost();
+            self.mark_leader_lost();
         }
     }
 
-    /// Its leader leads no more.
-    pub(crate) fn lost(&self) {
-        self.step(|outcome| match outcome {
+    /// Records that the batch's leader has lost its leadership.
+    pub(crate) fn mark_leader_lost(&self) {
+        self.transition(|outcome| match outcome {
             Outcome::Pending => Some(Outcome::NotLeader),
             Outcome::Appended(info) => Some(Outcome::Unknown(*info)),
             _ => None,
         });
     }
 
-    fn step(&self, next: impl FnOnce(&Outcome) -> Option<Outcome>) {
+    fn transition(&self, next: impl FnOnce(&Outcome) -> Option<Outcome>) {
         let mut state = self.state.lock();
         let Some(outcome) = next(&state.outcome) else { return };
-        let goes_on = match &outcome {
-            Outcome::Appended(_) => self.until == Until::Committed,
+        let keeps_waiting = match &outcome {
+            Outcome::Appended(_) => self.ack_level == AckLevel::Committed,
             _ => false,
         };
         state.outcome = outcome;
-        let wait = if goes_on { None } else { state.wait.take() };
+        let wait = if keeps_waiting { None } else { state.wait.take() };
         drop(state);
         if let Some(wait) = wait {
             wait.done();

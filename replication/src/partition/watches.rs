@@ -1,7 +1,7 @@
-//! Who waits in a partition, for more to read or for what was written, and when they are woken.
+//! Wakes the fetches and produces that wait on a partition.
 //!
-//! Owns: the registered watches, how many bytes became readable for each isolation, and whom to tell once the
-//! lock is released. Never: reads, or knows how much a reader asked for.
+//! Holds the registered watches, counts newly readable bytes per isolation level, and collects the waiters to
+//! notify after the lock is released. It does not read, or know how many bytes a reader requested.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use ottla_turns::wait::{Countdown, Watch};
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     waiting: BTreeMap<u64, (Isolation, Arc<Watch>)>,
-    next: u64,
-    /// Committed bytes that open transactions keep from readers of committed records, and what was written
-    /// between them.
+    next_key: u64,
+    /// Committed bytes that open transactions hide from `read_committed` readers, including interleaved
+    /// records.
     held_back: u64,
     last_stable: Offset,
 }
 
 impl Watches {
-    /// Gives the key to take it off by.
+    /// Registers a watch and returns the key for removing it.
     pub(super) fn add(&mut self, isolation: Isolation, watch: &Arc<Watch>) -> u64 {
-        let key = self.next;
-        self.next += 1;
+        let key = self.next_key;
+        self.next_key += 1;
         self.waiting.insert(key, (isolation, Arc::clone(watch)));
         key
     }
@@ -34,24 +34,24 @@ impl Watches {
         self.waiting.remove(&key);
     }
 
-    /// Takes all of them off, for the caller to fire.
+    /// Removes all watches, for the caller to fire.
     pub(super) fn take(&mut self) -> Vec<Arc<Watch>> {
         std::mem::take(&mut self.waiting).into_values().map(|(_, watch)| watch).collect()
     }
 
-    /// The high watermark has moved by `fresh` bytes. Runs under the partition's lock: a wake-up only marks a
-    /// task as runnable.
-    pub(super) fn advance(&mut self, fresh: u64, last_stable: Offset, high_watermark: Offset) {
-        self.held_back += fresh;
-        let is_settled = last_stable == high_watermark;
-        let committed = if is_settled { std::mem::take(&mut self.held_back) } else { 0 };
+    /// The high watermark has moved by `new_bytes` bytes. Runs under the partition's lock: a wake-up only
+    /// marks a task as runnable.
+    pub(super) fn advance(&mut self, new_bytes: u64, last_stable: Offset, high_watermark: Offset) {
+        self.held_back += new_bytes;
+        let is_stable = last_stable == high_watermark;
+        let committed = if is_stable { std::mem::take(&mut self.held_back) } else { 0 };
         let has_moved = last_stable > self.last_stable;
         self.last_stable = last_stable;
         self.waiting.retain(|_, (isolation, watch)| match isolation {
-            Isolation::ReadUncommitted | Isolation::LogEnd => !watch.credit(fresh),
-            Isolation::ReadCommitted if is_settled => !watch.credit(committed),
+            Isolation::ReadUncommitted | Isolation::LogEnd => !watch.credit(new_bytes),
+            Isolation::ReadCommitted if is_stable => !watch.credit(committed),
             Isolation::ReadCommitted => {
-                // How much lies before the next open transaction a reader finds out by itself.
+                // The reader itself finds out how many bytes precede the next open transaction.
                 if has_moved {
                     watch.fire();
                 }
@@ -61,29 +61,29 @@ impl Watches {
     }
 }
 
-/// Who is told once the lock is released.
+/// The waiters to notify once the lock is released.
 #[derive(Default)]
-pub(super) struct Woken {
+pub(super) struct Wakeups {
     pub(super) acks: Vec<Arc<Countdown>>,
     pub(super) committed: Vec<Arc<Submission>>,
     pub(super) lost: Vec<Arc<Submission>>,
     pub(super) watches: Vec<Arc<Watch>>,
 }
 
-impl Woken {
-    pub(super) fn tell(self) {
+impl Wakeups {
+    pub(super) fn notify(self) {
         for wait in self.acks {
             wait.done();
         }
-        self.committed.iter().for_each(|submission| submission.committed());
-        Partition::lose(self.lost);
+        self.committed.iter().for_each(|submission| submission.mark_committed());
+        Partition::fail_submissions(self.lost);
         for watch in self.watches {
             watch.fire();
         }
     }
 }
 
-/// Takes a watch off its partition on drop.
+/// Unregisters a watch from its partition on drop.
 #[derive(Debug)]
 pub struct WatchGuard {
     pub(super) partition: Arc<Partition>,
@@ -103,7 +103,7 @@ impl Drop for WatchGuard {
 mod tests {
     use super::*;
 
-    /// Watches for 1,000 bytes, one of them of committed records.
+    /// Registers two watches for 1,000 bytes: `read_uncommitted` and `read_committed`.
     fn waiting(watches: &mut Watches) -> [Arc<Watch>; 2] {
         [Isolation::ReadUncommitted, Isolation::ReadCommitted].map(|isolation| {
             let watch = Watch::for_bytes(1_000);
@@ -122,7 +122,7 @@ mod tests {
         let first = waiting(&mut watches);
         watches.advance(2_000, Offset(0), Offset(5));
         assert_eq!(fired(&first), [true, false]);
-        // Whoever comes now waits for the same records.
+        // A reader that arrives now waits for the same records.
         let second = waiting(&mut watches);
         watches.advance(78, Offset(6), Offset(6));
         assert_eq!((fired(&first), fired(&second)), ([true, true], [false, true]));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_look_when_one_of_several_transactions_ends() {
+    fn readers_wake_when_one_of_several_transactions_ends() {
         let mut watches = Watches::default();
         watches.advance(4_000, Offset(0), Offset(10));
         let waiting = waiting(&mut watches);

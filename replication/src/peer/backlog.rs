@@ -1,18 +1,18 @@
-//! The bytes of a peer's requests that are not answered yet.
+//! Counts the bytes of a peer's in-flight requests, and decides when its connection stops reading.
 //!
-//! Owns: when a connection stops reading. Appends that wait for an overdue disk have a budget of their own
-//! and are refused beyond it, so that heartbeats and the appends for other disks still come through.
+//! Appends that wait for an overdue disk have a separate budget and are rejected beyond it, so that
+//! heartbeats and appends for other disks still get through.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_storage::activity::DiskActivity;
 
-const RECHECK_EVERY: Duration = Duration::from_millis(50);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// By the disk that they wait for, if any.
+    /// In-flight bytes by the disk that they wait for, if any.
     accounts: Vec<(Option<Arc<DiskActivity>>, usize)>,
 }
 
@@ -40,7 +40,7 @@ impl Backlog {
     /// Completes once a full backlog turns out to wait for an overdue disk.
     pub(super) async fn unblocked(&self, bytes_max: usize) {
         while self.is_full(bytes_max) {
-            tokio::time::sleep(RECHECK_EVERY).await;
+            tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }
 }
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn appends_for_an_overdue_disk_leave_room_for_other_requests() {
+    fn appends_for_an_overdue_disk_do_not_block_other_requests() {
         let (mut backlog, disk) = (Backlog::default(), Arc::new(DiskActivity::default()));
         let (late, other) = (backlog.account(Some(&disk)), backlog.account(None));
         *backlog.bytes(late) += 10;

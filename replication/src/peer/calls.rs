@@ -1,6 +1,6 @@
-//! The calls of one connection that wait for their answers.
+//! Tracks the calls on one connection that wait for a response.
 //!
-//! Owns: correlation ids, deadlines, and who is told what. Never: sends or reads.
+//! Assigns correlation ids, enforces deadlines and delivers results. It does no I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,113 +13,113 @@ use ottla_wire::primitives::WireReader;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::outbound::Room;
+use super::outbound::QueuePermit;
 
-/// What a call came to: the head of the answer, as there are no payloads in answers.
-pub(crate) type Answer = Result<bytes::Bytes, PeerError>;
+/// The result of a call: the response's head, since responses have no payload.
+pub(crate) type CallResult = Result<bytes::Bytes, PeerError>;
 
-/// Gets the answer of one call.
-pub(crate) type Waiting = oneshot::Receiver<Answer>;
+/// Receives the result of one call.
+pub(crate) type ResponseReceiver = oneshot::Receiver<CallResult>;
 
 #[derive(Debug)]
 struct Call {
-    tell: oneshot::Sender<Answer>,
+    sender: oneshot::Sender<CallResult>,
     deadline: MonoTime,
-    allowed: Duration,
-    /// What it takes of the connection's bound until it has ended.
-    _room: Option<Room>,
+    timeout: Duration,
+    /// The call's share of the connection's byte budget, held until the call ends.
+    _permit: Option<QueuePermit>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    last: u64,
+    last_correlation: u64,
     waiting: BTreeMap<u64, Call>,
     broken: Option<Arc<LinkError>>,
 }
 
-/// The calls.
+/// The in-flight calls of a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Calls(Mutex<State>);
+pub(crate) struct PendingCalls(Mutex<State>);
 
-impl Calls {
-    /// A new call, with its correlation id.
+impl PendingCalls {
+    /// Registers a call and returns its correlation id.
     ///
     /// # Errors
     /// The connection is broken.
     pub(crate) fn begin(
         &self,
         now: MonoTime,
-        allowed: Duration,
-        room: Option<Room>,
-    ) -> Result<(u64, Waiting), PeerError> {
+        timeout: Duration,
+        permit: Option<QueuePermit>,
+    ) -> Result<(u64, ResponseReceiver), PeerError> {
         let mut state = self.0.lock();
         if let Some(error) = &state.broken {
             return Err(PeerError::Broken(Arc::clone(error)));
         }
-        let (tell, waiting) = oneshot::channel();
-        state.last += 1;
-        let correlation = state.last;
-        let call = Call { tell, deadline: now.plus(allowed), allowed, _room: room };
+        let (sender, waiting) = oneshot::channel();
+        state.last_correlation += 1;
+        let correlation = state.last_correlation;
+        let call = Call { sender, deadline: now.plus(timeout), timeout, _permit: permit };
         state.waiting.insert(correlation, call);
         Ok((correlation, waiting))
     }
 
-    /// Tells the caller of an answer, if it still waits.
+    /// Delivers a response to its caller, if that is still waiting.
     ///
     /// # Errors
-    /// The frame is no answer.
-    pub(crate) fn end(&self, frame: Frame) -> Result<(), LinkError> {
-        let answer = match frame.kind {
-            FrameKind::Answer => Ok(frame.head),
+    /// The frame is not a response.
+    pub(crate) fn complete(&self, frame: Frame) -> Result<(), LinkError> {
+        let result = match frame.kind {
+            FrameKind::Response => Ok(frame.head),
             FrameKind::Fault => Err(Fault::read(&mut WireReader::new(frame.head))?.into()),
-            _ => return Err(LinkError::OutOfPlace),
+            _ => return Err(LinkError::UnexpectedFrame),
         };
         let call = self.0.lock().waiting.remove(&frame.correlation);
         if let Some(call) = call {
-            // A caller that has gone needs no answer.
-            let _gone = call.tell.send(answer);
+            // The caller may have stopped waiting.
+            let _ignored = call.sender.send(result);
         }
         Ok(())
     }
 
-    /// How many calls wait for their answers.
+    /// The number of calls that wait for a response.
     pub(crate) fn waiting(&self) -> usize {
         self.0.lock().waiting.len()
     }
 
-    /// The caller has gone.
+    /// Drops a call whose caller has stopped waiting.
     pub(crate) fn forget(&self, correlation: u64) {
         self.0.lock().waiting.remove(&correlation);
     }
 
-    /// Ends the calls whose time is over.
+    /// Fails the calls whose deadline has passed.
     pub(crate) fn expire(&self, now: MonoTime) {
         let mut state = self.0.lock();
         if state.waiting.values().all(|call| call.deadline > now) {
             return;
         }
-        let (over, waiting) = std::mem::take(&mut state.waiting)
+        let (expired, waiting) = std::mem::take(&mut state.waiting)
             .into_iter()
             .partition(|(_, call)| call.deadline <= now);
         state.waiting = waiting;
         drop(state);
-        tell_all(over, |call| PeerError::Timeout(call.allowed));
+        fail_calls(expired, |call| PeerError::Timeout(call.timeout));
     }
 
-    /// The connection is broken: ends all calls, and those to come.
-    pub(crate) fn break_off(&self, error: &Arc<LinkError>) {
+    /// Fails all current and future calls because the connection is broken.
+    pub(crate) fn fail_all(&self, error: &Arc<LinkError>) {
         let mut state = self.0.lock();
         state.broken = Some(Arc::clone(error));
         let waiting = std::mem::take(&mut state.waiting);
         drop(state);
-        tell_all(waiting, |_| PeerError::Broken(Arc::clone(error)));
+        fail_calls(waiting, |_| PeerError::Broken(Arc::clone(error)));
     }
 }
 
-fn tell_all(calls: BTreeMap<u64, Call>, error: impl Fn(&Call) -> PeerError) {
+fn fail_calls(calls: BTreeMap<u64, Call>, error: impl Fn(&Call) -> PeerError) {
     for call in calls.into_values() {
         let error = error(&call);
-        let _gone = call.tell.send(Err(error));
+        let _ignored = call.sender.send(Err(error));
     }
 }
 
@@ -133,33 +133,33 @@ mod tests {
         MonoTime::from_start(Duration::from_millis(millis))
     }
 
-    fn answer(correlation: u64, text: &'static [u8]) -> Frame {
+    fn response_frame(correlation: u64, text: &'static [u8]) -> Frame {
         let (head, payload) = (Bytes::from_static(text), Bytes::new());
-        Frame { correlation, kind: FrameKind::Answer, head, payload }
+        Frame { correlation, kind: FrameKind::Response, head, payload }
     }
 
     #[test]
-    fn each_call_gets_its_own_answer_in_any_order() {
-        let calls = Calls::default();
+    fn responses_match_their_calls_in_any_order() {
+        let calls = PendingCalls::default();
         let (a, mut first) = calls.begin(at(0), Duration::from_secs(1), None).unwrap();
         let (b, mut second) = calls.begin(at(0), Duration::from_secs(1), None).unwrap();
-        calls.end(answer(b, b"b")).unwrap();
-        calls.end(answer(a, b"a")).unwrap();
-        // An answer that nobody waits for is dropped.
-        calls.end(answer(77, b"?")).unwrap();
+        calls.complete(response_frame(b, b"b")).unwrap();
+        calls.complete(response_frame(a, b"a")).unwrap();
+        // A response with an unknown correlation id is dropped.
+        calls.complete(response_frame(77, b"?")).unwrap();
         assert_eq!(first.try_recv().unwrap().unwrap(), "a");
         assert_eq!(second.try_recv().unwrap().unwrap(), "b");
     }
 
     #[test]
     fn calls_end_at_their_deadline_or_with_the_connection() {
-        let calls = Calls::default();
+        let calls = PendingCalls::default();
         let (_, mut short) = calls.begin(at(0), Duration::from_millis(10), None).unwrap();
         let (_, mut long) = calls.begin(at(0), Duration::from_millis(100), None).unwrap();
         calls.expire(at(10));
         assert!(matches!(short.try_recv(), Ok(Err(PeerError::Timeout(_)))));
         assert!(long.try_recv().is_err());
-        calls.break_off(&Arc::new(LinkError::Ended));
+        calls.fail_all(&Arc::new(LinkError::Closed));
         assert!(matches!(long.try_recv(), Ok(Err(PeerError::Broken(_)))));
         assert!(matches!(calls.begin(at(0), Duration::ZERO, None), Err(PeerError::Broken(_))));
     }

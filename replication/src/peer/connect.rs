@@ -1,14 +1,12 @@
-//! Making a connection and introducing oneself.
-//!
-//! Owns: the first exchange on a connection that this node makes. Never: what is sent afterwards.
+//! Opens an outbound peer connection and performs the handshake. Later traffic is handled elsewhere.
 
 use std::collections::VecDeque;
 
 use ottla_protocol::model::NodeId;
-use ottla_wire::error::{LinkError, Refusal};
+use ottla_wire::error::{HandshakeRejection, LinkError};
 use ottla_wire::frame::{FrameKind, FrameReader, OutFrame};
-use ottla_wire::hello::{
-    HELLO_BYTES_MAX, Hello, Lane, MAGIC, PeerInfo, VERSION, check_answer, read_info,
+use ottla_wire::handshake::{
+    HELLO_BYTES_MAX, Hello, MAGIC, PeerChannel, PeerInfo, VERSION, check_welcome, read_info,
 };
 use ottla_wire::primitives::WireReader;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
@@ -17,7 +15,7 @@ use super::dial::PeerStream;
 use super::outbound::write_all;
 use super::shared::Shared;
 
-/// A connection whose two ends know each other.
+/// A connection that has completed the handshake.
 pub(crate) struct Connected {
     pub(crate) info: PeerInfo,
     pub(crate) read: ReadHalf<Box<dyn PeerStream>>,
@@ -25,65 +23,67 @@ pub(crate) struct Connected {
     pub(crate) frames: FrameReader,
 }
 
-/// The sequence of the first frame behind the introduction, in both directions.
+/// The sequence number of the first frame after the handshake, in both directions.
 pub(crate) const FIRST_SEQUENCE: u32 = 1;
 
-/// Connects to `address` and introduces this node.
+/// Connects to `address` and performs the handshake.
 ///
 /// # Errors
-/// The address leads nowhere, to the wrong peer, or the peer refuses.
+/// The address is unreachable or belongs to the wrong peer, or the peer rejects the handshake.
 pub(crate) async fn connect(
     shared: &Shared,
     address: &str,
     to: Option<NodeId>,
-    lane: Lane,
+    channel: PeerChannel,
 ) -> Result<Connected, LinkError> {
     let limit = shared.settings.connect_timeout;
-    let connecting = async { introduce(shared, shared.dial.dial(address).await?, to, lane).await };
+    let connecting =
+        async { handshake(shared, shared.dial.dial(address).await?, to, channel).await };
     tokio::time::timeout(limit, connecting).await.unwrap_or(Err(LinkError::ConnectTimeout(limit)))
 }
 
-/// The same through the node `relay`.
+/// Connects through the node `relay` and performs the handshake.
 ///
 /// # Errors
-/// Also when the relay has no route to `to`, or runs a release that does not relay.
+/// As `connect`, or the relay has no route to `to` or runs a release that does not relay.
 pub(crate) async fn connect_via(
     shared: &Shared,
     relay: NodeId,
     to: NodeId,
-    lane: Lane,
+    channel: PeerChannel,
 ) -> Result<Connected, LinkError> {
     let address = shared.addresses.address(relay).ok_or(LinkError::NoRoute)?;
-    let Connected { read, write, .. } = connect(shared, &address, Some(to), Lane::Relay).await?;
+    let Connected { read, write, .. } =
+        connect(shared, &address, Some(to), PeerChannel::Relay).await?;
     let limit = shared.settings.connect_timeout;
-    let connecting = introduce(shared, read.unsplit(write), Some(to), lane);
+    let connecting = handshake(shared, read.unsplit(write), Some(to), channel);
     tokio::time::timeout(limit, connecting).await.unwrap_or(Err(LinkError::ConnectTimeout(limit)))
 }
 
-async fn introduce(
+async fn handshake(
     shared: &Shared,
     stream: Box<dyn PeerStream>,
     to: Option<NodeId>,
-    lane: Lane,
+    channel: PeerChannel,
 ) -> Result<Connected, LinkError> {
     let (mut read, mut write) = tokio::io::split(stream);
     let me = shared.info();
     let mut head = OutFrame::buffer();
-    Hello { version: VERSION, lane, to, from: me.clone() }.put(&mut head);
-    let mut pieces = VecDeque::from([bytes::Bytes::from_static(&MAGIC)]);
-    pieces.extend(OutFrame::new(FrameKind::Hello, 0, head, Vec::new()).into_pieces(0));
-    write_all(&mut write, &mut pieces).await?;
+    Hello { version: VERSION, channel, to, from: me.clone() }.put(&mut head);
+    let mut buffers = VecDeque::from([bytes::Bytes::from_static(&MAGIC)]);
+    buffers.extend(OutFrame::new(FrameKind::Hello, 0, head, Vec::new()).into_buffers(0));
+    write_all(&mut write, &mut buffers).await?;
     write.flush().await?;
 
     let mut frames = FrameReader::new(HELLO_BYTES_MAX);
-    let answer = frames.next(&mut read, || {}).await?;
-    let mut words = WireReader::new(answer.head);
-    let info = match answer.kind {
-        FrameKind::Welcome => read_info(&mut words)?,
-        FrameKind::Refused => return Err(Refusal::read(&mut words)?.into()),
-        _ => return Err(LinkError::OutOfPlace),
+    let response = frames.next(&mut read, || {}).await?;
+    let mut reader = WireReader::new(response.head);
+    let info = match response.kind {
+        FrameKind::Welcome => read_info(&mut reader)?,
+        FrameKind::Rejected => return Err(HandshakeRejection::read(&mut reader)?.into()),
+        _ => return Err(LinkError::UnexpectedFrame),
     };
-    check_answer(&me, to.filter(|_| lane != Lane::Relay), &info)?;
+    check_welcome(&me, to.filter(|_| channel != PeerChannel::Relay), &info)?;
     frames.set_frame_bytes_max(shared.settings.frame_bytes_max);
     Ok(Connected { info, read, write, frames })
 }

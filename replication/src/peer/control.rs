@@ -1,30 +1,31 @@
-//! Calls between brokers that are not Raft's: forwarded requests, forming, registration.
+//! Control calls: the non-Raft requests between brokers, such as forwarding, cluster formation and
+//! registration.
 //!
-//! Owns: their form. Never: what they mean; the broker defines the kinds and handles them.
+//! This module defines only their shape. The broker defines the kinds and handles them.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_protocol::model::NodeId;
 
-/// What a control call asks for; the numbers are the broker's.
+/// The type of a control call. The broker assigns the numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ControlKind(pub u16);
 
-/// Why a control call was not carried out.
+/// Why a control call failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message} (code {code})")]
 pub struct ControlError {
-    /// The broker's, as the kinds are.
+    /// An error code defined by the broker.
     pub code: u16,
     pub message: String,
 }
 
-/// Answers control calls.
+/// Handles control calls.
 pub trait ControlService: Send + Sync {
-    /// Words about this node for whoever connects or is connected to. Asked anew for each connection.
-    fn card(&self) -> Bytes;
+    /// The node info to send in a handshake. Called for each inbound and outbound connection.
+    fn node_info(&self) -> Bytes;
 
-    /// Carries a call out, in a task of its own. The caller may be gone before it ends.
+    /// Handles a call, in a separate task. The caller may stop waiting before it ends.
     fn handle(
         &self,
         from: NodeId,

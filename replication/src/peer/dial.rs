@@ -1,16 +1,15 @@
-//! The seam to the network.
+//! The network abstraction for peer links: opening connections and looking up addresses.
 //!
-//! Owns: how a connection to an address is made, and where addresses come from. Never: what is said on
-//! a connection. In a simulation another [`Dial`] takes the place of [`TcpDial`].
+//! It is independent of the protocol. A simulation replaces [`TcpDial`] with another [`Dial`].
 
 use std::io;
 
 use futures_util::future::BoxFuture;
 use ottla_protocol::model::NodeId;
-use ottla_wire::hello::PeerInfo;
+use ottla_wire::handshake::PeerInfo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A connection to a peer: TCP, TLS over it, or anything that a test makes.
+/// A connection to a peer: TCP, TLS over TCP, or a test stream.
 pub trait PeerStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> PeerStream for T {}
@@ -21,17 +20,17 @@ pub trait Dial: Send + Sync {
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn PeerStream>>>;
 }
 
-/// Says where the other brokers are.
+/// Provides the addresses of the other brokers.
 pub trait AddressBook: Send + Sync {
     /// All brokers that this one should be connected to. This node itself may be among them.
     fn nodes(&self) -> Vec<NodeId>;
     /// `host:port` of a node's controller listener.
     fn address(&self, node: NodeId) -> Option<String>;
-    /// A node has connected, and says this of itself.
-    fn visited(&self, _by: &PeerInfo) {}
+    /// Called with the handshake information of a node that has connected.
+    fn on_peer_connected(&self, _peer: &PeerInfo) {}
 }
 
-/// TCP of the operating system.
+/// Connects with the operating system's TCP.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TcpDial;
 
@@ -39,7 +38,7 @@ impl Dial for TcpDial {
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn PeerStream>>> {
         Box::pin(async move {
             let stream = tokio::net::TcpStream::connect(address).await?;
-            // Frames are gathered before they are written: waiting for more only adds latency.
+            // Frames are already batched before they are written, so Nagle's algorithm only adds latency.
             stream.set_nodelay(true)?;
             Ok(Box::new(stream) as Box<dyn PeerStream>)
         })

@@ -1,6 +1,7 @@
-//! The groups of this broker, as the peers' transport and the election driver see them.
+//! The registry of this broker's Raft groups, and their interface to the peer transport and the election
+//! driver.
 //!
-//! Owns: which groups run here, and what is asked of each. Never: how a group works.
+//! The groups themselves are implemented in `raft`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,23 +24,23 @@ use tokio::sync::watch;
 use super::raft_codec::SnapshotMeta;
 use crate::raft::{GroupId, ReplicaId, TypeConfig, Vote};
 
-/// Who leads a group, as its local replica knows it.
+/// A group's leader according to its local replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GroupLeadership {
     /// The term.
     pub epoch: LeaderEpoch,
     pub leader: Option<ReplicaId>,
     /// This replica leads, and the first entry of its term is committed.
-    pub here: bool,
+    pub leads_here: bool,
 }
 
-/// Why a group does not answer: it has stopped.
+/// The error of a group that cannot respond because it has stopped.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct GroupFault(pub String);
 
-/// The future of an answer of a group.
-pub type GroupAnswer<T> = BoxFuture<'static, Result<T, GroupFault>>;
+/// The future of a group's response.
+pub type GroupFuture<T> = BoxFuture<'static, Result<T, GroupFault>>;
 
 /// A local replica of a group.
 pub trait GroupRpc: Send + Sync + 'static {
@@ -47,30 +48,28 @@ pub trait GroupRpc: Send + Sync + 'static {
     fn leadership(&self) -> GroupLeadership;
     /// The nodes that hold replicas, the preferred leader first.
     fn preference(&self) -> Vec<NodeId>;
-    /// Only asked of a leader: the nodes whose replicas are in sync, this one among them. Those who were
-    /// `before` stay until they lag; others have to catch up. `still` ago the log ended where
-    /// it did when this was asked last, or earlier.
-    fn isr(&self, still: Duration, before: &[NodeId]) -> Vec<NodeId>;
+    /// The nodes whose replicas are in sync, including this one. Called only on a leader. Members of
+    /// `previous_isr` stay until they lag; others must catch up. At `since_idle` before now, the log had not
+    /// grown since the previous call.
+    fn isr(&self, since_idle: Duration, previous_isr: &[NodeId]) -> Vec<NodeId>;
 
-    /// The first poll hands the request to the group. Requests of one connection are polled first in the
-    /// order in which they came and then waited for side by side: so they keep their order, without a
-    /// task for each group.
+    /// The first poll passes the request to the group. The requests of a connection are first polled in
+    /// arrival order and then awaited concurrently, which keeps their order without a task per group.
     fn append_entries(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> GroupAnswer<AppendEntriesResponse<TypeConfig>>;
-    fn vote(&self, request: VoteRequest<TypeConfig>) -> GroupAnswer<VoteResponse<TypeConfig>>;
-    fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> GroupAnswer<VoteResponse<TypeConfig>>;
+    ) -> GroupFuture<AppendEntriesResponse<TypeConfig>>;
+    fn vote(&self, request: VoteRequest<TypeConfig>) -> GroupFuture<VoteResponse<TypeConfig>>;
+    fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> GroupFuture<VoteResponse<TypeConfig>>;
     fn transfer_leader(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
-    ) -> GroupAnswer<TransferLeaderResponse<TypeConfig>>;
+    ) -> GroupFuture<TransferLeaderResponse<TypeConfig>>;
 
-    /// The batches from `base` up to and without `end`, as they stand in the log, in one piece or in
-    /// several.
+    /// The stored batches of `base..end`, in one or more buffers.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk error.
     fn batches(&self, base: Offset, end: Offset) -> io::Result<Vec<Bytes>>;
 
     /// The index of the newest entry here; `None` where it is not known.
@@ -95,15 +94,15 @@ pub trait GroupRpc: Send + Sync + 'static {
     }
 
     /// How many replicas a producer waits for.
-    fn copies_wanted(&self) -> usize;
+    fn required_replicas(&self) -> usize;
 
-    /// Takes in a snapshot of which `head` has come and `bytes` bytes are to come.
+    /// Starts receiving a snapshot whose `head` has arrived and whose `bytes` bytes will follow.
     ///
     /// # Errors
-    /// The disk's, or the head is none.
+    /// A disk error, or the head is invalid.
     fn snapshot_sink(&self, snapshot: IncomingSnapshot) -> io::Result<Box<dyn SnapshotSink>>;
 
-    /// For how long a leader's word still keeps this replica from standing for election.
+    /// How much longer a leader's lease keeps this replica from campaigning.
     fn lease_left(&self) -> Duration {
         Duration::ZERO
     }
@@ -113,27 +112,27 @@ pub trait GroupRpc: Send + Sync + 'static {
         self.preference()
     }
 
-    /// The same without those whose vote is not committed yet: they are no successors of the leader.
+    /// The voters, except those whose promotion is not committed yet: they cannot succeed the leader.
     fn established_voters(&self) -> Vec<NodeId> {
         self.voters()
     }
 
-    /// The sets of which a leader needs a majority each: two while the voters change.
+    /// The voter sets in each of which a leader needs a majority: two during a membership change.
     fn voter_sets(&self) -> Vec<Vec<NodeId>> {
         vec![self.voters()]
     }
 
-    /// Asks for an election, with pre-vote. A no-op where this replica leads or has no vote.
+    /// Starts an election, with pre-vote. A no-op if this replica leads or is not a voter.
     fn elect(&self) -> BoxFuture<'static, ()>;
-    /// Gives up the leadership of `epoch`, and tells waiting clients. A no-op in any later epoch.
+    /// Gives up the leadership of `epoch`, and notifies waiting clients. A no-op in any later epoch.
     fn step_down(&self, epoch: LeaderEpoch) -> BoxFuture<'static, ()>;
 
-    /// Has the followers answer, where this replica leads.
+    /// Sends a heartbeat to make the followers respond, if this replica leads.
     fn probe_followers(&self) -> BoxFuture<'static, ()>;
 
-    /// A node can be reached again: what waits to retry may retry now.
+    /// Called when a node is reachable again, to end the retry backoff.
     fn peer_up(&self, node: NodeId) -> BoxFuture<'static, ()>;
-    /// A node is silent: its replicas count as in sync only once they have everything again.
+    /// Called when a node is suspected. Its replicas count as in sync only once they have caught up again.
     fn peer_down(&self, node: NodeId);
 }
 
@@ -148,38 +147,38 @@ pub struct IncomingSnapshot {
     pub bytes: u64,
 }
 
-/// What a snapshot is written to.
+/// The destination of an incoming snapshot.
 pub trait SnapshotSink: Send {
-    /// The next bytes, in order.
+    /// Writes the next bytes, in order.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk error.
     fn write(&mut self, bytes: Bytes) -> io::Result<()>;
-    /// All has come: installs the snapshot. Dropping the sink instead discards it.
-    fn finish(self: Box<Self>) -> GroupAnswer<SnapshotResponse<TypeConfig>>;
+    /// Installs the completely received snapshot. Dropping the sink instead discards it.
+    fn finish(self: Box<Self>) -> GroupFuture<SnapshotResponse<TypeConfig>>;
 }
 
 /// A snapshot to be sent: a small head, and a stream of bytes that may be empty.
 pub trait SnapshotSource: Send + Sync + 'static {
-    /// Called before anything else, once it is to be sent.
+    /// Called first, when the transfer starts.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk error.
     fn open(&mut self) -> io::Result<()> {
         Ok(())
     }
     fn head(&self) -> Bytes;
     fn bytes(&self) -> u64;
-    /// At most `bytes_max` bytes from position `at`; none only at the end.
+    /// Reads at most `bytes_max` bytes from position `at`. The result is empty only at the end.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk error.
     fn read(&mut self, at: u64, bytes_max: usize) -> io::Result<Bytes>;
 }
 
-/// Starts groups again that have stopped, e.g. for want of space.
+/// Restarts groups that have stopped, for example on a full disk.
 pub trait GroupStarter: Send + Sync {
-    /// Tries to start `group`; success is its [`Groups::insert`].
+    /// Tries to start `group`, and calls [`GroupRegistry::insert`] on success.
     fn restart(&self, group: GroupId) -> BoxFuture<'static, ()>;
 }
 
@@ -188,66 +187,66 @@ struct Entry {
     stopped: Option<Arc<str>>,
 }
 
-/// What has changed since the driver asked last.
+/// The changes that the election driver has not processed yet.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct News {
-    /// Groups that have come, gone or stopped.
-    pub(crate) others: bool,
-    /// Running groups with another leader than before.
-    pub(crate) led: BTreeSet<GroupId>,
+pub(crate) struct GroupChanges {
+    /// Groups were added, removed or stopped.
+    pub(crate) needs_scan: bool,
+    /// Running groups whose leader changed.
+    pub(crate) leader_changed: BTreeSet<GroupId>,
 }
 
-/// The registry.
-pub struct Groups {
+/// The running and stopped groups of this broker.
+pub struct GroupRegistry {
     entries: RwLock<BTreeMap<GroupId, Entry>>,
     changes: watch::Sender<u64>,
-    news: Mutex<News>,
-    /// How many groups that are not new have begun to run here since the start.
-    begun: AtomicU64,
+    pending: Mutex<GroupChanges>,
+    /// How many pre-existing groups have started here since startup.
+    resumed_count: AtomicU64,
 }
 
-impl Default for Groups {
+impl Default for GroupRegistry {
     fn default() -> Self {
-        let (entries, begun) = (RwLock::default(), AtomicU64::new(0));
-        Self { entries, changes: watch::Sender::new(0), news: Mutex::default(), begun }
+        let (entries, resumed_count) = (RwLock::default(), AtomicU64::new(0));
+        Self { entries, changes: watch::Sender::new(0), pending: Mutex::default(), resumed_count }
     }
 }
 
-impl fmt::Debug for Groups {
+impl fmt::Debug for GroupRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Groups").field("len", &self.entries.read().len()).finish_non_exhaustive()
     }
 }
 
-impl Groups {
-    /// A group that runs, in the place of what was known of it.
+impl GroupRegistry {
+    /// Registers a running group, replacing any previous entry.
     pub fn insert(&self, id: GroupId, group: Arc<dyn GroupRpc>) {
-        // A new one was sent nothing yet.
-        let comes_back = group.leadership().epoch > LeaderEpoch::ZERO;
+        // A new group cannot have missed any request.
+        let is_resumed = group.leadership().epoch > LeaderEpoch::ZERO;
         self.entries.write().insert(id, Entry { group: Some(group), stopped: None });
-        self.begun.fetch_add(u64::from(comes_back), Ordering::Relaxed);
-        self.changed();
+        self.resumed_count.fetch_add(u64::from(is_resumed), Ordering::Relaxed);
+        self.request_scan();
     }
 
-    /// A group that should run and could not be started. It is tried again as one that stopped.
+    /// Registers a group that failed to start. It is retried like a stopped group.
     pub fn insert_stopped(&self, id: GroupId, reason: &str) {
         self.entries.write().insert(id, Entry { group: None, stopped: Some(Arc::from(reason)) });
-        self.changed();
+        self.request_scan();
     }
 
-    /// The group is no longer this broker's.
+    /// Removes a group that no longer belongs on this broker.
     pub fn remove(&self, id: &GroupId) {
         self.entries.write().remove(id);
-        self.changed();
+        self.request_scan();
     }
 
-    /// The group has stopped by itself. It is started again after a while, if there is a
+    /// Records that the group has stopped by itself. It is restarted after a delay if there is a
     /// [`GroupStarter`].
     pub fn stopped(&self, id: &GroupId, reason: &str) {
         if let Some(entry) = self.entries.write().get_mut(id) {
             *entry = Entry { group: None, stopped: Some(Arc::from(reason)) };
         }
-        self.changed();
+        self.request_scan();
     }
 
     #[must_use]
@@ -261,11 +260,11 @@ impl Groups {
         self.entries.read().get(id)?.stopped.clone()
     }
 
-    /// How many groups that are not new have begun to run since the start. Peers are told, as what they
-    /// sent to a group before it ran was lost.
+    /// How many pre-existing groups have started since startup. Heartbeats report this, because requests sent
+    /// to a group before it started were lost.
     #[must_use]
-    pub fn begun(&self) -> u64 {
-        self.begun.load(Ordering::Relaxed)
+    pub fn resumed_count(&self) -> u64 {
+        self.resumed_count.load(Ordering::Relaxed)
     }
 
     /// All groups that run, in order.
@@ -282,35 +281,35 @@ impl Groups {
         entries.iter().filter(|(_, entry)| entry.stopped.is_some()).map(|(id, _)| *id).collect()
     }
 
-    /// Changes when a group comes, goes, or changes its leader.
+    /// The receiver is notified when a group is added or removed, or changes its leader.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// How often what [`Self::subscribe`] tells of has happened.
+    /// The number of changes that [`Self::subscribe`] has signalled.
     #[must_use]
     pub fn changes(&self) -> u64 {
         *self.changes.borrow()
     }
 
-    /// Tells the driver that something about a running group's leadership is new. Cheap; never blocks.
-    pub fn led_anew(&self, id: GroupId) {
-        self.news.lock().led.insert(id);
-        self.tell();
+    /// Notifies the driver that a running group's leadership changed. Cheap; never blocks.
+    pub fn notify_leader_change(&self, id: GroupId) {
+        self.pending.lock().leader_changed.insert(id);
+        self.bump_version();
     }
 
-    pub(crate) fn take_news(&self) -> News {
-        std::mem::take(&mut *self.news.lock())
+    pub(crate) fn take_changes(&self) -> GroupChanges {
+        std::mem::take(&mut *self.pending.lock())
     }
 
-    /// Has the driver look at all groups.
-    pub fn changed(&self) {
-        self.news.lock().others = true;
-        self.tell();
+    /// Makes the driver scan all groups.
+    pub fn request_scan(&self) {
+        self.pending.lock().needs_scan = true;
+        self.bump_version();
     }
 
-    fn tell(&self) {
+    fn bump_version(&self) {
         self.changes.send_modify(|count| *count = count.wrapping_add(1));
     }
 }

@@ -1,27 +1,25 @@
-//! All links of this node.
-//!
-//! Owns: which links there are, and their tasks. Never: what is sent on them.
+//! Creates and removes this node's peer links and their tasks, independently of what they carry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_leaders::pace::Pace;
+use ottla_leaders::token_bucket::TokenBucket;
 use ottla_protocol::model::NodeId;
-use ottla_wire::hello::Lane;
+use ottla_wire::handshake::PeerChannel;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::link::Link;
-use super::network::BulkPace;
+use super::network::BulkRateLimiter;
 use super::shared::Shared;
-use ottla_turns::crew;
+use ottla_turns::task_group;
 
-/// The links.
+/// All links, by node and channel.
 pub(crate) struct Links {
     pub(crate) shared: Arc<Shared>,
-    links: Mutex<BTreeMap<(NodeId, Lane), Arc<Link>>>,
-    paces: Mutex<BTreeMap<NodeId, Arc<BulkPace>>>,
-    turns: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+    links: Mutex<BTreeMap<(NodeId, PeerChannel), Arc<Link>>>,
+    bulk_limiters: Mutex<BTreeMap<NodeId, Arc<BulkRateLimiter>>>,
+    bulk_permits: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
     runtime: tokio::runtime::Handle,
 }
 
@@ -30,32 +28,32 @@ impl Links {
         Self {
             shared,
             links: Mutex::default(),
-            paces: Mutex::default(),
-            turns: Mutex::default(),
+            bulk_limiters: Mutex::default(),
+            bulk_permits: Mutex::default(),
             runtime,
         }
     }
 
-    /// The link to a node, which begins to connect when it is first asked for.
-    pub(crate) fn link(&self, node: NodeId, lane: Lane) -> Arc<Link> {
+    /// The link to a node. It is created and starts connecting on first use.
+    pub(crate) fn link(&self, node: NodeId, channel: PeerChannel) -> Arc<Link> {
         let mut links = self.links.lock();
-        if let Some(link) = links.get(&(node, lane)) {
+        if let Some(link) = links.get(&(node, channel)) {
             return Arc::clone(link);
         }
-        let link = Arc::new(Link::new(node, lane));
+        let link = Arc::new(Link::new(node, channel));
         if !self.shared.is_stopping() {
-            links.insert((node, lane), Arc::clone(&link));
-            // Whoever has a frame for it writes that, too.
+            links.insert((node, channel), Arc::clone(&link));
+            // As a task group, so that the thread that queues a frame also writes it.
             let running = Arc::clone(&link).run(Arc::clone(&self.shared));
-            self.runtime.spawn(crew::alone(running));
+            self.runtime.spawn(task_group::run_as_group(running));
         }
         link
     }
 
     /// Keeps a link to each of `nodes`, and none to others.
-    pub(crate) fn keep(&self, nodes: &[NodeId]) {
+    pub(crate) fn set_peers(&self, nodes: &[NodeId]) {
         for node in nodes.iter().filter(|node| **node != self.shared.me) {
-            self.link(*node, Lane::Requests).wake();
+            self.link(*node, PeerChannel::Requests).wake();
         }
         let mut links = self.links.lock();
         links.retain(|(node, _), link| {
@@ -68,9 +66,9 @@ impl Links {
         });
     }
 
-    /// A peer has shown itself: if it is not connected, it can be now.
-    pub(crate) fn met(&self, node: NodeId) {
-        let link = self.links.lock().get(&(node, Lane::Requests)).cloned();
+    /// Called when a peer has connected to this node. If the link to that peer is down, it reconnects now.
+    pub(crate) fn on_peer_connected(&self, node: NodeId) {
+        let link = self.links.lock().get(&(node, PeerChannel::Requests)).cloned();
         if let Some(link) = link.filter(|link| !link.is_connected()) {
             link.wake();
         }
@@ -78,31 +76,30 @@ impl Links {
 
     pub(crate) fn is_connected(&self, node: NodeId) -> bool {
         let links = self.links.lock();
-        links.get(&(node, Lane::Requests)).is_some_and(|link| link.is_connected())
+        links.get(&(node, PeerChannel::Requests)).is_some_and(|link| link.is_connected())
     }
 
-    /// Waits until another snapshot may be sent to `node`, in the order of asking. It may as long as what is
-    /// given is kept.
-    pub(crate) async fn bulk_turn(&self, node: NodeId) -> Option<OwnedSemaphorePermit> {
-        let turns = {
-            let mut turns = self.turns.lock();
-            let fresh = || Arc::new(Semaphore::new(self.shared.settings.bulk_at_once));
-            Arc::clone(turns.entry(node).or_insert_with(fresh))
+    /// Waits, in FIFO order, for a permit to send a snapshot to `node`. Hold the permit during the transfer.
+    pub(crate) async fn acquire_bulk_permit(&self, node: NodeId) -> Option<OwnedSemaphorePermit> {
+        let permits = {
+            let mut permits = self.bulk_permits.lock();
+            let fresh = || Arc::new(Semaphore::new(self.shared.settings.bulk_concurrency));
+            Arc::clone(permits.entry(node).or_insert_with(fresh))
         };
-        // Nobody closes it.
-        turns.acquire_owned().await.ok()
+        // The semaphore is never closed.
+        permits.acquire_owned().await.ok()
     }
 
     /// Waits until `bytes` more may be sent to `node` in bulk.
-    pub(crate) async fn pace_bulk(&self, node: NodeId, bytes: usize) {
+    pub(crate) async fn throttle_bulk(&self, node: NodeId, bytes: usize) {
         let now = self.shared.now();
-        let pace = {
-            let mut paces = self.paces.lock();
-            Arc::clone(paces.entry(node).or_insert_with(|| {
+        let limiter = {
+            let mut limiters = self.bulk_limiters.lock();
+            Arc::clone(limiters.entry(node).or_insert_with(|| {
                 let rate = self.shared.settings.bulk_bytes_per_second;
-                Arc::new(BulkPace::new(Pace::new(rate, rate / 8, now)))
+                Arc::new(BulkRateLimiter::new(TokenBucket::new(rate, rate / 8, now)))
             }))
         };
-        pace.wait(bytes, now).await;
+        limiter.wait(bytes, now).await;
     }
 }

@@ -1,7 +1,7 @@
-//! openraft's view of the links: a client for each replica of a group.
+//! Implements openraft's network traits over the peer links, with one client per target replica.
 //!
-//! Owns: how a group's requests become frames and answers become results. Never: connections, or which
-//! appends are under way (`appends.rs`).
+//! Turns a group's requests into frames and responses into results. It does not manage connections or
+//! in-flight appends (`appends.rs`).
 
 use std::future::Future;
 use std::io;
@@ -20,18 +20,18 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
-use ottla_leaders::pace::Pace;
 use ottla_leaders::spare::is_spare;
+use ottla_leaders::token_bucket::TokenBucket;
 use ottla_wire::error::PeerError;
 use ottla_wire::frame::{FrameKind, OutFrame};
-use ottla_wire::hello::{BY_KEY, Lane};
+use ottla_wire::handshake::{BY_KEY, PeerChannel};
 use ottla_wire::primitives::{CodecError, WireReader, WireWrite};
 use parking_lot::Mutex;
 
-use super::appends::{Appends, payload_bytes};
-use super::calls::Waiting;
+use super::appends::{AppendStream, payload_bytes};
+use super::calls::ResponseReceiver;
 use super::groups::SnapshotSource;
-use super::link::{Connection, answer};
+use super::link::{Connection, await_response};
 use super::links::Links;
 use super::raft_codec::{self as codec, AppendPart};
 use crate::leadership::Claim;
@@ -41,7 +41,7 @@ use crate::raft::{GroupId, ReplicaId, TypeConfig, Vote};
 pub struct GroupNetwork<S> {
     links: Arc<Links>,
     group: GroupId,
-    commit_news_after: Duration,
+    commit_notify_delay: Duration,
     snapshot: PhantomData<fn() -> S>,
 }
 
@@ -50,8 +50,8 @@ pub struct ReplicaClient<S> {
     pub(super) links: Arc<Links>,
     pub(super) group: GroupId,
     target: ReplicaId,
-    /// [`PeerSettings::commit_news_after`](super::PeerSettings::commit_news_after), or nothing.
-    pub(super) commit_news_after: Duration,
+    /// [`PeerSettings::commit_notify_delay`](super::PeerSettings::commit_notify_delay), or zero.
+    pub(super) commit_notify_delay: Duration,
     snapshot: PhantomData<fn() -> S>,
 }
 
@@ -72,14 +72,14 @@ impl<S> std::fmt::Debug for ReplicaClient<S> {
 
 impl<S> GroupNetwork<S> {
     pub(crate) fn new(links: Arc<Links>, group: GroupId) -> Self {
-        let commit_news_after = links.shared.settings.commit_news_after;
-        Self { links, group, commit_news_after, snapshot: PhantomData }
+        let commit_notify_delay = links.shared.settings.commit_notify_delay;
+        Self { links, group, commit_notify_delay, snapshot: PhantomData }
     }
 
-    /// The same for a group whose followers act on what is committed: they hear of it at once.
+    /// Notifies followers of commits at once, for a group whose followers act on committed records.
     #[must_use]
-    pub fn telling_commits(self) -> Self {
-        Self { commit_news_after: Duration::ZERO, ..self }
+    pub fn with_eager_commit_notify(self) -> Self {
+        Self { commit_notify_delay: Duration::ZERO, ..self }
     }
 }
 
@@ -87,12 +87,12 @@ impl<S: SnapshotSource> RaftNetworkFactory<TypeConfig> for GroupNetwork<S> {
     type Network = ReplicaClient<S>;
 
     async fn new_client(&mut self, target: ReplicaId, _node: &EmptyNode) -> ReplicaClient<S> {
-        let Self { links, group, commit_news_after, .. } = &*self;
+        let Self { links, group, commit_notify_delay, .. } = &*self;
         ReplicaClient {
             links: Arc::clone(links),
             group: *group,
             target,
-            commit_news_after: *commit_news_after,
+            commit_notify_delay: *commit_notify_delay,
             snapshot: PhantomData,
         }
     }
@@ -101,8 +101,8 @@ impl<S: SnapshotSource> RaftNetworkFactory<TypeConfig> for GroupNetwork<S> {
 pub(super) type RpcError = RPCError<TypeConfig>;
 pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RpcError>;
 
-/// How openraft is to take a failure: it waits before the next attempt, since the links connect again by
-/// themselves and tell the groups when they have.
+/// Converts a failure for openraft, which backs off before retrying. The links reconnect by themselves and
+/// then notify the groups.
 pub(super) fn rpc_error(error: &PeerError) -> RpcError {
     match error {
         PeerError::Broken(_) | PeerError::Timeout(_) => RPCError::Network(NetworkError::new(error)),
@@ -111,14 +111,14 @@ pub(super) fn rpc_error(error: &PeerError) -> RpcError {
 }
 
 impl<S: SnapshotSource> ReplicaClient<S> {
-    /// The head of a request, addressed, and the connection to send it on.
-    fn address(&self, connection: &Connection) -> Result<Vec<u8>, PeerError> {
+    /// Starts a request's head with the target group and replica.
+    fn request_head(&self, connection: &Connection) -> Result<Vec<u8>, PeerError> {
         let mut head = OutFrame::buffer();
         head.put_group(&self.group);
-        let place = connection.info.directories.iter().position(|id| *id == self.target.directory);
-        // Most replicas go by the id of a directory that the peer has told of.
-        match place.and_then(|place| u8::try_from(place).ok()).filter(|place| *place != BY_KEY) {
-            Some(place) => head.push(place),
+        let index = connection.info.directories.iter().position(|id| *id == self.target.directory);
+        // Most replicas are identified by a directory id that the peer sent in its handshake.
+        match index.and_then(|index| u8::try_from(index).ok()).filter(|index| *index != BY_KEY) {
+            Some(index) => head.push(index),
             None => {
                 head.push(BY_KEY);
                 head.put_uuid(self.target.directory);
@@ -132,63 +132,66 @@ impl<S: SnapshotSource> ReplicaClient<S> {
         kind: FrameKind,
         put: impl FnOnce(&mut Vec<u8>),
         read: impl FnOnce(&mut WireReader) -> Result<T, CodecError>,
-        allowed: Duration,
+        timeout: Duration,
     ) -> Result<T, PeerError> {
-        let connection = self.links.link(self.target.node, Lane::Requests).current()?;
-        let mut head = self.address(&connection)?;
+        let connection = self.links.link(self.target.node, PeerChannel::Requests).current()?;
+        let mut head = self.request_head(&connection)?;
         put(&mut head);
         let shared = &self.links.shared;
-        let waiting = connection.request(shared, kind, (head, Vec::new()), allowed).await?;
-        Ok(read(&mut WireReader::new(answer(waiting).await?))?)
+        let waiting = connection.request(shared, kind, (head, Vec::new()), timeout).await?;
+        Ok(read(&mut WireReader::new(await_response(waiting).await?))?)
     }
 
     /// A replica that catches up waits for the throttle; one that is in sync never does.
-    pub(super) async fn hold_back(&self, part: &AppendPart<'_>) {
+    pub(super) async fn throttle(&self, part: &AppendPart<'_>) {
         let bytes: usize = part.entries.iter().map(payload_bytes).sum();
         let (shared, node) = (&self.links.shared, self.target.node);
         let in_sync = |claim: Option<&Claim>| claim.is_some_and(|it| it.isr.contains(&node));
-        if bytes == 0 || shared.table.look(&self.group, in_sync) {
+        if bytes == 0 || shared.table.with_claim(&self.group, in_sync) {
             return;
         }
         shared.throttle.wait(&self.group, node, bytes as u64, || shared.now()).await;
     }
 
-    /// For how long records may wait: not at all where followers act on what is committed.
-    pub(super) fn gather_for(&self) -> Duration {
-        let is_told = self.commit_news_after.is_zero();
-        if is_told { Duration::ZERO } else { self.links.shared.settings.gather_for }
+    /// How long records may be held for a spare follower: zero if followers act on committed records.
+    pub(super) fn spare_linger(&self) -> Duration {
+        let is_eager = self.commit_notify_delay.is_zero();
+        if is_eager { Duration::ZERO } else { self.links.shared.settings.spare_linger }
     }
 
-    /// Whether the group commits without this replica, and has another to take the leader's place.
+    /// Whether the group commits without this replica, and has another one to succeed the leader.
     pub(super) fn is_spare(&self) -> bool {
         let (shared, node) = (&self.links.shared, self.target.node);
-        let in_sync = shared.table.look(&self.group, |claim| claim.map(|it| it.isr.clone()));
+        let in_sync = shared.table.with_claim(&self.group, |claim| claim.map(|it| it.isr.clone()));
         let group = shared.groups.get(&self.group).zip(in_sync);
         group.is_some_and(|(group, in_sync)| {
-            is_spare(node, shared.me, &group.preference(), &in_sync, group.copies_wanted())
+            is_spare(node, shared.me, &group.preference(), &in_sync, group.required_replicas())
         })
     }
 
-    /// See [`PeerSettings::near_below`](super::PeerSettings::near_below).
+    /// See [`PeerSettings::near_round_trip`](super::PeerSettings::near_round_trip).
     pub(super) fn is_near(&self) -> bool {
-        let connection = self.links.link(self.target.node, Lane::Requests).current();
-        connection.is_ok_and(|it| it.least_round_trip() < self.links.shared.settings.near_below)
+        let connection = self.links.link(self.target.node, PeerChannel::Requests).current();
+        connection.is_ok_and(|it| it.min_round_trip() < self.links.shared.settings.near_round_trip)
     }
 
     /// Sends one append, or a part of one.
-    pub(super) async fn send_append(&self, part: &AppendPart<'_>) -> Result<Waiting, PeerError> {
+    pub(super) async fn send_append(
+        &self,
+        part: &AppendPart<'_>,
+    ) -> Result<ResponseReceiver, PeerError> {
         let shared = &self.links.shared;
-        let connection = self.links.link(self.target.node, Lane::Requests).current()?;
-        let mut head = self.address(&connection)?;
+        let connection = self.links.link(self.target.node, PeerChannel::Requests).current()?;
+        let mut head = self.request_head(&connection)?;
         let mut payload = Vec::new();
         let group = || {
             shared.groups.get(&self.group).ok_or_else(|| io::Error::other("the group has stopped"))
         };
         codec::put_append(&mut head, &mut payload, part, |base, end| group()?.batches(base, end))
             .map_err(|error| PeerError::Unsendable(error.to_string()))?;
-        let allowed = shared.settings.append_timeout;
-        shared.note_append();
-        connection.request(shared, FrameKind::Append, (head, payload), allowed).await
+        let timeout = shared.settings.append_timeout;
+        shared.count_append();
+        connection.request(shared, FrameKind::Append, (head, payload), timeout).await
     }
 }
 
@@ -201,16 +204,16 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let input = futures_util::stream::iter([request]);
-        let mut answers = self.stream_append(input, option).await?;
+        let mut responses = self.stream_append(input, option).await?;
         let mut last = AppendEntriesResponse::Success;
-        while let Some(answer) = answers.next().await {
-            last = answer?.into();
+        while let Some(response) = responses.next().await {
+            last = response?.into();
         }
         Ok(last)
     }
 
-    /// The deadline of `option` is that of a heartbeat; a disk that is slow for a moment must not make
-    /// the leader send everything again, so appends have one of their own.
+    /// The timeout in the options is meant for heartbeats. Appends have their own, so that a briefly slow
+    /// disk does not make the leader resend everything.
     fn stream_append<'s, I>(
         &'s mut self,
         input: I,
@@ -219,7 +222,7 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
     where
         I: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let appends = Appends::new(self, input);
+        let appends = AppendStream::new(self, input);
         let stream = futures_util::stream::unfold(appends, |mut appends| async move {
             let result = appends.next().await?;
             Some((result, appends))
@@ -233,7 +236,7 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let put = |head: &mut Vec<u8>| codec::put_vote_request(head, &request);
-        self.call(FrameKind::Vote, put, codec::vote_answer, option.hard_ttl())
+        self.call(FrameKind::Vote, put, codec::read_vote_response, option.hard_ttl())
             .await
             .map_err(|error| rpc_error(&error))
     }
@@ -244,7 +247,7 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let put = |head: &mut Vec<u8>| codec::put_vote_request(head, &request);
-        self.call(FrameKind::PreVote, put, codec::vote_answer, option.hard_ttl())
+        self.call(FrameKind::PreVote, put, codec::read_vote_response, option.hard_ttl())
             .await
             .map_err(|error| rpc_error(&error))
     }
@@ -255,7 +258,7 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let put = |head: &mut Vec<u8>| codec::put_transfer(head, &request);
-        self.call(FrameKind::Transfer, put, codec::transfer_answer, option.soft_ttl())
+        self.call(FrameKind::Transfer, put, codec::read_transfer_response, option.soft_ttl())
             .await
             .map_err(|error| rpc_error(&error))
     }
@@ -275,7 +278,7 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
         sent.map_err(|error| rpc_error(&error).into())
     }
 
-    /// Short, and then longer: when the link comes back, the groups are told and do not wait it out.
+    /// An exponential backoff. It is cut short when the link reconnects.
     fn backoff(&self) -> Option<Backoff> {
         let waits = [50, 100, 200, 400, 800, 1_600].map(Duration::from_millis);
         Some(Backoff::new(waits.into_iter().chain(std::iter::repeat(Duration::from_secs(3)))))
@@ -287,25 +290,25 @@ impl<S: SnapshotSource> ReplicaClient<S> {
         &self,
         vote: Vote,
         snapshot: openraft::alias::SnapshotOf<TypeConfig, S>,
-        allowed: Duration,
+        timeout: Duration,
     ) -> Result<SnapshotResponse<TypeConfig>, PeerError> {
         let shared = &self.links.shared;
-        // No time is allowed for it: the others are timed.
-        let _turn = self.links.bulk_turn(self.target.node).await;
-        let link = self.links.link(self.target.node, Lane::Bulk);
-        let connection = link.connected(allowed).await?;
+        // This wait needs no timeout, because the transfers that hold permits have their own.
+        let _permit = self.links.acquire_bulk_permit(self.target.node).await;
+        let link = self.links.link(self.target.node, PeerChannel::Bulk);
+        let connection = link.connected(timeout).await?;
         let mut source = snapshot.snapshot;
         source.open().map_err(|error| PeerError::Unsendable(error.to_string()))?;
         let bytes = source.bytes();
-        let mut head = self.address(&connection)?;
+        let mut head = self.request_head(&connection)?;
         codec::put_vote(&mut head, &vote);
         codec::put_snapshot_meta(&mut head, &snapshot.meta);
         head.put_varint(bytes);
         head.put_bytes(&source.head());
-        // The answer comes after the last byte: what is allowed is the time without progress, below.
+        // The response follows the last byte, so `timeout` limits only the time without progress, below.
         let (correlation, waiting) =
-            connection.begin(shared, FrameKind::SnapshotBegin, head, SNAPSHOT_MAX).await?;
-        let mut sending = Sending { connection: &connection, correlation, whole: false };
+            connection.begin(shared, FrameKind::SnapshotBegin, head, SNAPSHOT_TIMEOUT).await?;
+        let mut sending = TransferGuard { connection: &connection, correlation, complete: false };
         let mut at = 0;
         while at < bytes {
             let chunk = source
@@ -317,53 +320,54 @@ impl<S: SnapshotSource> ReplicaClient<S> {
                 ));
             }
             at += chunk.len() as u64;
-            self.links.pace_bulk(self.target.node, chunk.len()).await;
+            self.links.throttle_bulk(self.target.node, chunk.len()).await;
             link.touch(shared.now());
             let step = connection.follow_up(FrameKind::SnapshotChunk, correlation, chunk);
-            tokio::time::timeout(allowed, step)
+            tokio::time::timeout(timeout, step)
                 .await
-                .map_err(|_| PeerError::Timeout(allowed))??;
+                .map_err(|_| PeerError::Timeout(timeout))??;
         }
         connection.follow_up(FrameKind::SnapshotEnd, correlation, Bytes::new()).await?;
-        sending.whole = true;
+        sending.complete = true;
         link.touch(shared.now());
-        let head = tokio::time::timeout(SNAPSHOT_INSTALL_MAX.max(allowed), answer(waiting))
-            .await
-            .map_err(|_| PeerError::Timeout(allowed))??;
-        Ok(codec::snapshot_answer(&mut WireReader::new(head))?)
+        let head =
+            tokio::time::timeout(SNAPSHOT_INSTALL_TIMEOUT.max(timeout), await_response(waiting))
+                .await
+                .map_err(|_| PeerError::Timeout(timeout))??;
+        Ok(codec::read_snapshot_response(&mut WireReader::new(head))?)
     }
 }
 
-/// A snapshot of any size is through by then, at any sensible rate.
-const SNAPSHOT_MAX: Duration = Duration::from_secs(6 * 3_600);
-/// For the last pieces to arrive, which may wait behind a whole queue, and for all to be synced to the disk.
-/// A peer that is gone is noticed by silence.
-const SNAPSHOT_INSTALL_MAX: Duration = Duration::from_secs(600);
+/// Long enough for a snapshot of any size at any sensible rate.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
+/// The time for the last chunks to arrive, possibly behind a full queue, and for the snapshot to be synced.
+/// Heartbeats detect a dead peer.
+const SNAPSHOT_INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A snapshot on its way. At its end nobody waits for an answer any more, and the peer is told where no more
-/// of it will come.
-struct Sending<'a> {
+/// Guards a snapshot transfer. On drop it stops waiting for the response, and cancels an incomplete transfer
+/// at the peer.
+struct TransferGuard<'a> {
     connection: &'a Connection,
     correlation: u64,
-    whole: bool,
+    complete: bool,
 }
 
-impl Drop for Sending<'_> {
+impl Drop for TransferGuard<'_> {
     fn drop(&mut self) {
         self.connection.forget(self.correlation);
-        if !self.whole {
+        if !self.complete {
             self.connection.cancel(FrameKind::SnapshotCancel, self.correlation);
         }
     }
 }
 
-/// The pace of snapshots to one peer.
+/// The rate limit for snapshots to one peer.
 #[derive(Debug)]
-pub(crate) struct BulkPace(Mutex<Pace>);
+pub(crate) struct BulkRateLimiter(Mutex<TokenBucket>);
 
-impl BulkPace {
-    pub(crate) fn new(pace: Pace) -> Self {
-        Self(Mutex::new(pace))
+impl BulkRateLimiter {
+    pub(crate) fn new(bucket: TokenBucket) -> Self {
+        Self(Mutex::new(bucket))
     }
 
     pub(crate) async fn wait(&self, bytes: usize, now: ottla_protocol::model::MonoTime) {

@@ -1,10 +1,7 @@
-//! The sending side of one connection.
+//! The bounded send queue of one peer connection.
 //!
-//! Owns: the queue of frames, its bound, and writing what has gathered in one vectored write. Never: what
-//! is in a frame.
-//!
-//! Frames of all groups gather here while a write is under way, and leave together: under load there are
-//! many frames to a write, and none waits for more to come.
+//! Frames of all groups accumulate while a write is in progress, and leave in one vectored write. Under load
+//! a write carries many frames, and no frame waits for others to arrive. Frame contents are opaque here.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -16,39 +13,39 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use super::traffic::Counts;
+use super::traffic::TrafficCounters;
 
-/// What is taken out of the queue for one round of writing, so that an urgent frame waits for no more.
+/// The bytes taken from the queue for one round of writing, which bounds the wait of an urgent frame.
 const ROUND_BYTES: usize = 1024 * 1024;
-/// Pieces of one vectored write.
-const PIECES_MAX: usize = 128;
+/// The maximum number of buffers in one vectored write.
+const IO_SLICES_MAX: usize = 128;
 
 #[derive(Debug)]
 struct Queued {
     frame: OutFrame,
-    /// Given back when the frame was written.
-    room: Option<Room>,
+    /// Released once the frame is written.
+    permit: Option<QueuePermit>,
 }
 
 #[derive(Debug, Default)]
 struct Queues {
     urgent: VecDeque<Queued>,
-    others: VecDeque<Queued>,
+    normal: VecDeque<Queued>,
 }
 
-/// The queue.
+/// The send queue.
 #[derive(Debug)]
 pub(crate) struct Outbound {
     queue: Mutex<Queues>,
     ready: Notify,
-    room: Arc<Semaphore>,
+    reserve: Arc<Semaphore>,
     bytes_max: usize,
-    counts: Option<Arc<Counts>>,
+    counters: Option<Arc<TrafficCounters>>,
 }
 
-/// Room for a frame, given back when it is dropped: for a request with its answer, so that what a peer
-/// has taken in and not answered is bounded too, and its reader never has to stand still.
-pub(crate) type Room = OwnedSemaphorePermit;
+/// Queue capacity for a frame, released on drop. A request holds it until its response arrives. That also
+/// bounds the peer's unprocessed requests, so the peer never has to stop reading.
+pub(crate) type QueuePermit = OwnedSemaphorePermit;
 
 /// The connection has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,97 +57,97 @@ impl Outbound {
         Self {
             queue: Mutex::default(),
             ready: Notify::new(),
-            room: Arc::new(Semaphore::new(bytes_max)),
+            reserve: Arc::new(Semaphore::new(bytes_max)),
             bytes_max,
-            counts: None,
+            counters: None,
         }
     }
 
-    /// What leaves is counted there.
-    pub(crate) fn counted(self, counts: &Arc<Counts>) -> Self {
-        Self { counts: Some(Arc::clone(counts)), ..self }
+    /// Counts sent frames in `counters`.
+    pub(crate) fn with_counters(self, counters: &Arc<TrafficCounters>) -> Self {
+        Self { counters: Some(Arc::clone(counters)), ..self }
     }
 
-    /// Waits until `bytes` fit, in the order of asking. A frame larger than the whole bound goes alone.
-    pub(crate) async fn room(&self, bytes: usize) -> Result<Room, Closed> {
+    /// Waits, in FIFO order, for `bytes` of capacity. A frame larger than the whole limit is sent alone.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Result<QueuePermit, Closed> {
         let bytes = bytes.clamp(1, self.bytes_max);
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        Arc::clone(&self.room).acquire_many_owned(permits).await.map_err(|_| Closed)
+        Arc::clone(&self.reserve).acquire_many_owned(permits).await.map_err(|_| Closed)
     }
 
-    /// Sends a frame whose room is free again when it was written.
-    pub(crate) fn push(&self, frame: OutFrame, room: Room) {
-        self.queue.lock().others.push_back(Queued { frame, room: Some(room) });
+    /// Queues a frame whose permit is released once it is written.
+    pub(crate) fn push(&self, frame: OutFrame, permit: QueuePermit) {
+        self.queue.lock().normal.push_back(Queued { frame, permit: Some(permit) });
         self.ready.notify_one();
     }
 
-    /// For what must not wait behind others, and is small: heartbeats.
+    /// Queues a small frame ahead of all others. Used for heartbeats.
     pub(crate) fn push_urgent(&self, frame: OutFrame) {
-        self.queue.lock().urgent.push_back(Queued { frame, room: None });
+        self.queue.lock().urgent.push_back(Queued { frame, permit: None });
         self.ready.notify_one();
     }
 
-    /// For frames whose number is bounded by others': requests that hold their room until they are
-    /// answered, and answers, which are bounded by the requests.
+    /// Queues a frame that is bounded elsewhere: a request that holds its permit until the response, or a
+    /// response, which is bounded by the requests.
     pub(crate) fn push_bounded(&self, frame: OutFrame) {
-        self.queue.lock().others.push_back(Queued { frame, room: None });
+        self.queue.lock().normal.push_back(Queued { frame, permit: None });
         self.ready.notify_one();
     }
 
-    /// Nobody waits for room any more.
+    /// Fails all waits for capacity.
     pub(crate) fn close(&self) {
-        self.room.close();
+        self.reserve.close();
     }
 
-    fn take(&self, sequence: &mut u32, pieces: &mut VecDeque<Bytes>) -> Vec<Room> {
+    fn take_round(&self, sequence: &mut u32, buffers: &mut VecDeque<Bytes>) -> Vec<QueuePermit> {
         let mut queue = self.queue.lock();
-        let (mut frames, mut bytes, mut room) = (0, 0, Vec::new());
+        let (mut frames, mut bytes, mut permits) = (0, 0, Vec::new());
         while bytes < ROUND_BYTES {
             let urgent = queue.urgent.pop_front();
-            let Some(queued) = urgent.or_else(|| queue.others.pop_front()) else { break };
+            let Some(queued) = urgent.or_else(|| queue.normal.pop_front()) else { break };
             frames += 1;
             bytes += queued.frame.size();
-            room.extend(queued.room);
-            pieces.extend(queued.frame.into_pieces(*sequence));
+            permits.extend(queued.permit);
+            buffers.extend(queued.frame.into_buffers(*sequence));
             *sequence = sequence.wrapping_add(1);
         }
-        if let Some(counts) = &self.counts {
-            counts.sent(frames, bytes);
+        if let Some(counters) = &self.counters {
+            counters.record_sent(frames, bytes);
         }
-        room
+        permits
     }
 
-    /// Writes what is pushed, until the stream breaks. `sequence` is that of the next frame.
+    /// Writes queued frames until the stream fails. `sequence` is that of the next frame.
     pub(crate) async fn write<W: AsyncWrite + Unpin>(
         &self,
         stream: &mut W,
         mut sequence: u32,
     ) -> io::Result<()> {
-        let mut pieces = VecDeque::new();
+        let mut buffers = VecDeque::new();
         loop {
-            let room = self.take(&mut sequence, &mut pieces);
-            if pieces.is_empty() {
+            let permits = self.take_round(&mut sequence, &mut buffers);
+            if buffers.is_empty() {
                 self.ready.notified().await;
                 continue;
             }
-            write_all(stream, &mut pieces).await?;
+            write_all(stream, &mut buffers).await?;
             stream.flush().await?;
-            drop(room);
+            drop(permits);
         }
     }
 }
 
-/// Writes all pieces, many at a time.
+/// Writes all buffers with vectored writes.
 pub(crate) async fn write_all<W: AsyncWrite + Unpin>(
     stream: &mut W,
-    pieces: &mut VecDeque<Bytes>,
+    buffers: &mut VecDeque<Bytes>,
 ) -> io::Result<()> {
-    while !pieces.is_empty() {
+    while !buffers.is_empty() {
         let written = {
-            let mut slices = [IoSlice::new(&[]); PIECES_MAX];
+            let mut slices = [IoSlice::new(&[]); IO_SLICES_MAX];
             let mut count = 0;
-            for (slice, piece) in slices.iter_mut().zip(&*pieces) {
-                *slice = IoSlice::new(piece);
+            for (slice, buffer) in slices.iter_mut().zip(&*buffers) {
+                *slice = IoSlice::new(buffer);
                 count += 1;
             }
             stream.write_vectored(slices.get(..count).unwrap_or_default()).await?
@@ -158,19 +155,19 @@ pub(crate) async fn write_all<W: AsyncWrite + Unpin>(
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        advance(pieces, written);
+        advance(buffers, written);
     }
     Ok(())
 }
 
-fn advance(pieces: &mut VecDeque<Bytes>, mut written: usize) {
-    while let Some(first) = pieces.front_mut() {
+fn advance(buffers: &mut VecDeque<Bytes>, mut written: usize) {
+    while let Some(first) = buffers.front_mut() {
         if first.len() > written {
             first.advance(written);
             return;
         }
         written -= first.len();
-        pieces.pop_front();
+        buffers.pop_front();
     }
 }
 
@@ -185,13 +182,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_gather_and_an_urgent_one_goes_first() {
+    async fn frames_are_batched_and_urgent_ones_go_first() {
         let (mut ours, mut theirs) = tokio::io::duplex(64);
         let out = Outbound::new(1_000_000);
         for correlation in 1..=200 {
             let frame = frame(correlation, &[correlation as u8; 100]);
-            let room = out.room(frame.size()).await.unwrap();
-            out.push(frame, room);
+            let permit = out.reserve(frame.size()).await.unwrap();
+            out.push(frame, permit);
         }
         out.push_urgent(frame(999, b""));
         let read = async {
@@ -212,14 +209,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_queue_makes_wait_until_something_was_written() {
+    async fn a_full_queue_blocks_senders_until_a_write() {
         let out = Outbound::new(500);
         let large = frame(1, &[0; 10_000]);
-        let room = out.room(large.size()).await.unwrap();
-        out.push(large, room);
+        let permit = out.reserve(large.size()).await.unwrap();
+        out.push(large, permit);
         let mut sink = tokio::io::sink();
         let taken = {
-            let mut waiting = std::pin::pin!(out.room(1));
+            let mut waiting = std::pin::pin!(out.reserve(1));
             assert!(futures_util::poll!(waiting.as_mut()).is_pending());
             tokio::select! {
                 biased;
@@ -228,7 +225,7 @@ mod tests {
             }
         };
         assert!(taken.is_ok());
-        let mut second = std::pin::pin!(out.room(500));
+        let mut second = std::pin::pin!(out.reserve(500));
         assert!(futures_util::poll!(second.as_mut()).is_pending());
         out.close();
         assert_eq!(second.await.err(), Some(Closed));

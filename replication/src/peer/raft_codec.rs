@@ -1,10 +1,9 @@
-//! openraft's messages as bytes.
+//! Encodes and decodes openraft's requests and responses.
 //!
-//! Owns: the encoding of requests and answers between the replicas of a group. Never: frames, sockets,
-//! or where the bytes of a batch come from.
+//! Framing and sockets are handled elsewhere, and the caller supplies the bytes of batches.
 //!
-//! An append is written as a head and a payload: the head has vote, log ids and one line per entry, the
-//! payload has the batches one after another, as they stand in the leader's log. So batches go out by
+//! An append consists of a head and a payload. The head has the vote, the log ids and a descriptor per entry.
+//! The payload has the batches back to back, as stored in the leader's log. So the leader sends batches by
 //! reference, and the follower takes them as slices of the frame.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,18 +20,18 @@ use openraft::raft::{
 use ottla_protocol::model::Offset;
 use ottla_wire::primitives::{CodecError, WireReader, WireWrite, put_option};
 
-use crate::partition::remote::RemoteMark;
+use crate::partition::remote::RemoteState;
 use crate::raft::{
-    Batch, Committed, Entry, LogId, Membership, Payload, ReplicaId, TypeConfig, Vote,
+    Batch, CommittedLeaderId, Entry, LogId, Membership, Payload, ReplicaId, TypeConfig, Vote,
 };
 
-/// What a snapshot covers.
+/// The last entry and the membership of a snapshot.
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 
-/// Entries in one append at most; a sender splits longer ones.
+/// The maximum number of entries in one append. The sender splits longer ones.
 pub(crate) const APPEND_ENTRIES_MAX: usize = 1_024;
 
-/// The least bytes of a [`ReplicaId`].
+/// The minimum encoded size of a [`ReplicaId`].
 const REPLICA_BYTES_MIN: usize = 17;
 
 type Decoded<T> = Result<T, CodecError>;
@@ -42,7 +41,7 @@ fn put_replica(out: &mut Vec<u8>, replica: &ReplicaId) {
     out.put_uuid(replica.directory);
 }
 
-fn replica(read: &mut WireReader) -> Decoded<ReplicaId> {
+fn read_replica(read: &mut WireReader) -> Decoded<ReplicaId> {
     Ok(ReplicaId { node: read.node()?, directory: read.uuid()? })
 }
 
@@ -50,10 +49,10 @@ const BLANK: u8 = 0;
 const MEMBERSHIP: u8 = 1;
 const BATCH: u8 = 2;
 const LOG_START: u8 = 3;
-/// Sent only where a topic has a second tier: an older release refuses it.
+/// Sent only for topics with tiered storage: older releases reject it.
 const REMOTE: u8 = 4;
 
-/// Why an append cannot be written.
+/// Why an append cannot be encoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EncodeError {
     #[error(transparent)]
@@ -62,7 +61,7 @@ pub(crate) enum EncodeError {
     Read { base: Offset, end: Offset, source: io::Error },
     #[error("the log gave {got} bytes for the batches {base}..{end}, which have {expected}")]
     Size { base: Offset, end: Offset, expected: usize, got: usize },
-    /// The log was cut and written anew between the reading of the entry and that of its bytes.
+    /// The log was truncated and rewritten between reading the entry and reading its bytes.
     #[error("the log no longer has the batch of term {term} at offset {base}")]
     Replaced { base: Offset, term: u64 },
 }
@@ -73,9 +72,9 @@ pub(crate) fn put_vote(out: &mut Vec<u8>, vote: &Vote) {
     out.put_flag(vote.committed);
 }
 
-pub(crate) fn vote(read: &mut WireReader) -> Decoded<Vote> {
+pub(crate) fn read_vote(read: &mut WireReader) -> Decoded<Vote> {
     let term = read.varint("a term")?;
-    let voted_for = replica(read)?;
+    let voted_for = read_replica(read)?;
     let committed = read.flag("a vote")?;
     Ok(Vote { leader_id: leader_id_std::LeaderId { term, voted_for }, committed })
 }
@@ -85,17 +84,17 @@ pub(crate) fn put_log_id(out: &mut Vec<u8>, id: &LogId) {
     out.put_varint(id.index);
 }
 
-fn log_id(read: &mut WireReader) -> Decoded<LogId> {
+fn read_log_id(read: &mut WireReader) -> Decoded<LogId> {
     let term = read.varint("a term")?;
-    Ok(LogId::new(Committed::new(term), read.varint("an index")?))
+    Ok(LogId::new(CommittedLeaderId::new(term), read.varint("an index")?))
 }
 
 fn put_log_id_option(out: &mut Vec<u8>, id: Option<&LogId>) {
     put_option(out, id, put_log_id);
 }
 
-fn log_id_option(read: &mut WireReader) -> Decoded<Option<LogId>> {
-    read.option("a log id", log_id)
+fn read_log_id_option(read: &mut WireReader) -> Decoded<Option<LogId>> {
+    read.option("a log id", read_log_id)
 }
 
 pub(crate) fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
@@ -113,27 +112,27 @@ pub(crate) fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
     }
 }
 
-pub(crate) fn membership(read: &mut WireReader) -> Decoded<Membership> {
+pub(crate) fn read_membership(read: &mut WireReader) -> Decoded<Membership> {
     let configs = read.list("configurations", 1, |read| {
-        let voters = read.list("voters", REPLICA_BYTES_MIN, replica)?;
+        let voters = read.list("voters", REPLICA_BYTES_MIN, read_replica)?;
         Ok(voters.into_iter().collect::<BTreeSet<ReplicaId>>())
     })?;
-    let nodes = read.list("replicas", REPLICA_BYTES_MIN, replica)?;
+    let nodes = read.list("replicas", REPLICA_BYTES_MIN, read_replica)?;
     let nodes: BTreeMap<_, _> = nodes.into_iter().map(|id| (id, EmptyNode {})).collect();
     Membership::new(configs, nodes).map_err(|error| CodecError::Membership(error.to_string()))
 }
 
-/// One append, or a part of one: the entries `from..to` of `request`.
+/// One append, or a part of one: consecutive entries of `request`.
 pub(crate) struct AppendPart<'a> {
     pub request: &'a AppendEntriesRequest<TypeConfig>,
     pub prev: Option<LogId>,
     pub entries: &'a [Entry],
 }
 
-/// Writes an append. `fetch` gives the bytes of all batches from one offset up to another.
+/// Encodes an append. `fetch` returns the bytes of all batches between two offsets.
 ///
 /// # Errors
-/// A batch without offsets, entries with gaps, or a log that does not give what it holds.
+/// A batch has no offsets, the entries have gaps, or the log does not return the expected bytes.
 pub(crate) fn put_append(
     head: &mut Vec<u8>,
     payload: &mut Vec<Bytes>,
@@ -144,19 +143,23 @@ pub(crate) fn put_append(
     put_log_id_option(head, part.prev.as_ref());
     put_log_id_option(head, part.request.leader_commit.as_ref());
     head.put_len(part.entries.len());
-    let mut run = Run { fetch, payload, stretch: Vec::new() };
+    let mut fetcher = BatchFetcher { fetch, payload, pending: Vec::new() };
     let Some(first) = part.entries.first() else { return Ok(()) };
     head.put_varint(first.index);
     for (entry, index) in part.entries.iter().zip(first.index..) {
         if entry.index != index {
             return Err(CodecError::Unsendable("its index leaves a gap").into());
         }
-        put_entry(head, entry, &mut run)?;
+        put_entry(head, entry, &mut fetcher)?;
     }
-    run.end()
+    fetcher.flush()
 }
 
-fn put_entry<F>(head: &mut Vec<u8>, entry: &Entry, run: &mut Run<'_, F>) -> Result<(), EncodeError>
+fn put_entry<F>(
+    head: &mut Vec<u8>,
+    entry: &Entry,
+    fetcher: &mut BatchFetcher<'_, F>,
+) -> Result<(), EncodeError>
 where
     F: FnMut(Offset, Offset) -> io::Result<Vec<Bytes>>,
 {
@@ -178,20 +181,20 @@ where
         Payload::Batch(Batch::Stored { base, end, bytes }) => {
             head.put_varint(u64::from(*bytes));
             let term = entry.term.term;
-            run.add(Stored { base: *base, end: *end, bytes: *bytes as usize, term })
+            fetcher.add(StoredBatch { base: *base, end: *end, bytes: *bytes as usize, term })
         }
         Payload::Batch(Batch::LogStart(offset)) => {
             head.put_offset(*offset);
             Ok(())
         }
-        Payload::Batch(Batch::Remote(mark)) => {
-            head.put_bytes(&mark.encoded());
+        Payload::Batch(Batch::Remote(remote)) => {
+            head.put_bytes(&remote.encoded());
             Ok(())
         }
         Payload::Batch(Batch::Received(bytes)) => {
             head.put_len(bytes.len());
-            run.end()?;
-            run.payload.push(bytes.clone());
+            fetcher.flush()?;
+            fetcher.payload.push(bytes.clone());
             Ok(())
         }
         Payload::Batch(Batch::Proposed(_) | Batch::Probe(_)) => {
@@ -201,76 +204,80 @@ where
 }
 
 /// A batch to be fetched.
-struct Stored {
+struct StoredBatch {
     base: Offset,
     end: Offset,
     bytes: usize,
     term: u64,
 }
 
-/// Batches that follow one another in the log are fetched at once.
-struct Run<'a, F> {
+/// Fetches consecutive batches from the log in one read.
+struct BatchFetcher<'a, F> {
     fetch: F,
     payload: &'a mut Vec<Bytes>,
-    stretch: Vec<Stored>,
+    pending: Vec<StoredBatch>,
 }
 
-impl<F: FnMut(Offset, Offset) -> io::Result<Vec<Bytes>>> Run<'_, F> {
-    fn add(&mut self, batch: Stored) -> Result<(), EncodeError> {
-        if self.stretch.last().is_some_and(|last| last.end != batch.base) {
-            self.end()?;
+impl<F: FnMut(Offset, Offset) -> io::Result<Vec<Bytes>>> BatchFetcher<'_, F> {
+    fn add(&mut self, batch: StoredBatch) -> Result<(), EncodeError> {
+        if self.pending.last().is_some_and(|last| last.end != batch.base) {
+            self.flush()?;
         }
-        self.stretch.push(batch);
+        self.pending.push(batch);
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), EncodeError> {
-        let (Some(first), Some(last)) = (self.stretch.first(), self.stretch.last()) else {
+    fn flush(&mut self) -> Result<(), EncodeError> {
+        let (Some(first), Some(last)) = (self.pending.first(), self.pending.last()) else {
             return Ok(());
         };
         let (base, end) = (first.base, last.end);
-        let pieces =
+        let buffers =
             (self.fetch)(base, end).map_err(|source| EncodeError::Read { base, end, source })?;
-        let expected = self.stretch.iter().map(|batch| batch.bytes).sum();
-        let got = pieces.iter().map(Bytes::len).sum();
+        let expected = self.pending.iter().map(|batch| batch.bytes).sum();
+        let got = buffers.iter().map(Bytes::len).sum();
         if got != expected {
             return Err(EncodeError::Size { base, end, expected, got });
         }
         let mut at = 0;
-        for batch in self.stretch.drain(..) {
-            check_start(&pieces, at, &batch)?;
+        for batch in self.pending.drain(..) {
+            check_batch_prefix(&buffers, at, &batch)?;
             at += batch.bytes;
         }
-        self.payload.extend(pieces);
+        self.payload.extend(buffers);
         Ok(())
     }
 }
 
-/// The first fields of a batch: base offset, length of what follows it, leader epoch.
-const START: usize = 8 + 4 + 4;
+/// The size of a batch's first fields: base offset, length and leader epoch.
+const BATCH_PREFIX_BYTES: usize = 8 + 4 + 4;
 
-/// Whether the bytes at `at` are those of `batch`, and not of one that came in its place.
-fn check_start(pieces: &[Bytes], at: usize, batch: &Stored) -> Result<(), EncodeError> {
-    let Stored { base, term, bytes, .. } = *batch;
+/// Checks that the bytes at `at` belong to `batch`, and not to a batch that replaced it.
+fn check_batch_prefix(
+    buffers: &[Bytes],
+    at: usize,
+    batch: &StoredBatch,
+) -> Result<(), EncodeError> {
+    let StoredBatch { base, term, bytes, .. } = *batch;
     let replaced = EncodeError::Replaced { base, term };
-    let mut start = [0; START];
-    if bytes < START || copy_from(pieces, at, &mut start).is_none() {
+    let mut start = [0; BATCH_PREFIX_BYTES];
+    if bytes < BATCH_PREFIX_BYTES || copy_from(buffers, at, &mut start).is_none() {
         return Err(replaced);
     }
     let mut fields = &start[..];
-    let right = fields.get_i64() == base.get()
+    let is_match = fields.get_i64() == base.get()
         && usize::try_from(fields.get_i32()).ok().and_then(|len| len.checked_add(12))
             == Some(bytes)
         && u64::try_from(fields.get_i32()).ok() == Some(term);
-    if right { Ok(()) } else { Err(replaced) }
+    if is_match { Ok(()) } else { Err(replaced) }
 }
 
-/// Fills `into` from position `at` of `pieces`, one after another.
-fn copy_from(pieces: &[Bytes], mut at: usize, into: &mut [u8]) -> Option<()> {
+/// Fills `into` from position `at` of the concatenated `buffers`.
+fn copy_from(buffers: &[Bytes], mut at: usize, into: &mut [u8]) -> Option<()> {
     let mut left = into;
-    for piece in pieces {
-        let Some(here) = piece.get(at..) else {
-            at -= piece.len();
+    for buffer in buffers {
+        let Some(here) = buffer.get(at..) else {
+            at -= buffer.len();
             continue;
         };
         at = 0;
@@ -286,14 +293,15 @@ fn copy_from(pieces: &[Bytes], mut at: usize, into: &mut [u8]) -> Option<()> {
 }
 
 /// Reads an append: `read` has the head, `payload` the batches.
-pub(crate) fn append(
+pub(crate) fn read_append(
     read: &mut WireReader,
     payload: Bytes,
 ) -> Decoded<AppendEntriesRequest<TypeConfig>> {
-    let vote = vote(read)?;
-    let prev_log_id = log_id_option(read)?;
-    let leader_commit = log_id_option(read)?;
-    // A blank entry takes two bytes here and fifty times as many as a value: hence a bound of its own.
+    let vote = read_vote(read)?;
+    let prev_log_id = read_log_id_option(read)?;
+    let leader_commit = read_log_id_option(read)?;
+    // A blank entry takes two bytes on the wire and fifty times that in memory, so the count has its own
+    // limit.
     let count = read.count("entries", 2)?;
     if count > APPEND_ENTRIES_MAX {
         return Err(CodecError::Count { what: "entries", count: count as u64 });
@@ -304,35 +312,35 @@ pub(crate) fn append(
         let first = read.varint("an index")?;
         let last = first.checked_add(count as u64).ok_or(CodecError::Overflow("an index"))?;
         for index in first..last {
-            entries.push(entry(read, &mut payload, index)?);
+            entries.push(read_entry(read, &mut payload, index)?);
         }
     }
     payload.finish()?;
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-fn entry(read: &mut WireReader, payload: &mut WireReader, index: u64) -> Decoded<Entry> {
+fn read_entry(read: &mut WireReader, payload: &mut WireReader, index: u64) -> Decoded<Entry> {
     let kind = read.u8("an entry")?;
-    let term = Committed::new(read.varint("a term")?);
+    let term = CommittedLeaderId::new(read.varint("a term")?);
     let payload = match kind {
         BLANK => Payload::Blank,
-        MEMBERSHIP => Payload::Membership(membership(read)?),
+        MEMBERSHIP => Payload::Membership(read_membership(read)?),
         BATCH => {
             let len = read.u32("a batch")?;
             Payload::Batch(Batch::Received(payload.take(len as usize, "a batch")?))
         }
         LOG_START => Payload::Batch(Batch::LogStart(read.offset()?)),
         REMOTE => {
-            let mark = RemoteMark::decode(&read.bytes("a mark")?);
-            Payload::Batch(Batch::Remote(Arc::new(mark.ok_or(CodecError::Short("a mark"))?)))
+            let remote = RemoteState::decode(&read.bytes("a mark")?);
+            Payload::Batch(Batch::Remote(Arc::new(remote.ok_or(CodecError::Truncated("a mark"))?)))
         }
         tag => return Err(CodecError::Tag { what: "an entry", tag }),
     };
     Ok(Entry { term, index, payload })
 }
 
-pub(crate) fn put_append_answer(out: &mut Vec<u8>, answer: &AppendEntriesResponse<TypeConfig>) {
-    match answer {
+pub(crate) fn put_append_response(out: &mut Vec<u8>, response: &AppendEntriesResponse<TypeConfig>) {
+    match response {
         AppendEntriesResponse::Success => out.push(0),
         AppendEntriesResponse::PartialSuccess(upto) => {
             out.push(1);
@@ -346,12 +354,14 @@ pub(crate) fn put_append_answer(out: &mut Vec<u8>, answer: &AppendEntriesRespons
     }
 }
 
-pub(crate) fn append_answer(read: &mut WireReader) -> Decoded<AppendEntriesResponse<TypeConfig>> {
+pub(crate) fn read_append_response(
+    read: &mut WireReader,
+) -> Decoded<AppendEntriesResponse<TypeConfig>> {
     match read.u8("an answer")? {
         0 => Ok(AppendEntriesResponse::Success),
-        1 => Ok(AppendEntriesResponse::PartialSuccess(log_id_option(read)?)),
+        1 => Ok(AppendEntriesResponse::PartialSuccess(read_log_id_option(read)?)),
         2 => Ok(AppendEntriesResponse::Conflict),
-        3 => Ok(AppendEntriesResponse::HigherVote(vote(read)?)),
+        3 => Ok(AppendEntriesResponse::HigherVote(read_vote(read)?)),
         tag => Err(CodecError::Tag { what: "an answer to an append", tag }),
     }
 }
@@ -362,22 +372,22 @@ pub(crate) fn put_vote_request(out: &mut Vec<u8>, request: &VoteRequest<TypeConf
     out.put_flag(request.leadership_transfer);
 }
 
-pub(crate) fn vote_request(read: &mut WireReader) -> Decoded<VoteRequest<TypeConfig>> {
-    let mut request = VoteRequest::new(vote(read)?, log_id_option(read)?);
+pub(crate) fn read_vote_request(read: &mut WireReader) -> Decoded<VoteRequest<TypeConfig>> {
+    let mut request = VoteRequest::new(read_vote(read)?, read_log_id_option(read)?);
     request.leadership_transfer = read.flag("a vote request")?;
     Ok(request)
 }
 
-pub(crate) fn put_vote_answer(out: &mut Vec<u8>, answer: &VoteResponse<TypeConfig>) {
-    put_vote(out, &answer.vote);
-    out.put_flag(answer.vote_granted);
-    put_log_id_option(out, answer.last_log_id.as_ref());
+pub(crate) fn put_vote_response(out: &mut Vec<u8>, response: &VoteResponse<TypeConfig>) {
+    put_vote(out, &response.vote);
+    out.put_flag(response.vote_granted);
+    put_log_id_option(out, response.last_log_id.as_ref());
 }
 
-pub(crate) fn vote_answer(read: &mut WireReader) -> Decoded<VoteResponse<TypeConfig>> {
-    let vote = vote(read)?;
+pub(crate) fn read_vote_response(read: &mut WireReader) -> Decoded<VoteResponse<TypeConfig>> {
+    let vote = read_vote(read)?;
     let vote_granted = read.flag("a vote")?;
-    Ok(VoteResponse { vote, vote_granted, last_log_id: log_id_option(read)? })
+    Ok(VoteResponse { vote, vote_granted, last_log_id: read_log_id_option(read)? })
 }
 
 pub(crate) fn put_transfer(out: &mut Vec<u8>, request: &TransferLeaderRequest<TypeConfig>) {
@@ -386,14 +396,17 @@ pub(crate) fn put_transfer(out: &mut Vec<u8>, request: &TransferLeaderRequest<Ty
     put_log_id_option(out, request.last_log_id());
 }
 
-pub(crate) fn transfer(read: &mut WireReader) -> Decoded<TransferLeaderRequest<TypeConfig>> {
-    let from = vote(read)?;
-    let to = replica(read)?;
-    Ok(TransferLeaderRequest::new(from, to, log_id_option(read)?))
+pub(crate) fn read_transfer(read: &mut WireReader) -> Decoded<TransferLeaderRequest<TypeConfig>> {
+    let from = read_vote(read)?;
+    let to = read_replica(read)?;
+    Ok(TransferLeaderRequest::new(from, to, read_log_id_option(read)?))
 }
 
-pub(crate) fn put_transfer_answer(out: &mut Vec<u8>, answer: &TransferLeaderResponse<TypeConfig>) {
-    match answer {
+pub(crate) fn put_transfer_response(
+    out: &mut Vec<u8>,
+    response: &TransferLeaderResponse<TypeConfig>,
+) {
+    match response {
         Ok(()) => out.push(0),
         Err(TransferLeaderError::VoteChanged { expected, actual }) => {
             out.push(1);
@@ -408,17 +421,18 @@ pub(crate) fn put_transfer_answer(out: &mut Vec<u8>, answer: &TransferLeaderResp
     }
 }
 
-pub(crate) fn transfer_answer(
+pub(crate) fn read_transfer_response(
     read: &mut WireReader,
 ) -> Decoded<TransferLeaderResponse<TypeConfig>> {
     match read.u8("an answer")? {
         0 => Ok(Ok(())),
-        1 => {
-            Ok(Err(TransferLeaderError::VoteChanged { expected: vote(read)?, actual: vote(read)? }))
-        }
+        1 => Ok(Err(TransferLeaderError::VoteChanged {
+            expected: read_vote(read)?,
+            actual: read_vote(read)?,
+        })),
         2 => Ok(Err(TransferLeaderError::LogNotFlushed {
-            expected: log_id_option(read)?,
-            actual: log_id_option(read)?,
+            expected: read_log_id_option(read)?,
+            actual: read_log_id_option(read)?,
         })),
         tag => Err(CodecError::Tag { what: "an answer to a transfer", tag }),
     }
@@ -430,19 +444,21 @@ pub(crate) fn put_snapshot_meta(out: &mut Vec<u8>, meta: &SnapshotMeta) {
     put_membership(out, meta.last_membership.membership());
 }
 
-pub(crate) fn snapshot_meta(read: &mut WireReader) -> Decoded<SnapshotMeta> {
-    let last_log_id = log_id_option(read)?;
-    let stored_at = log_id_option(read)?;
-    let last_membership = StoredMembership::new(stored_at, membership(read)?);
+pub(crate) fn read_snapshot_meta(read: &mut WireReader) -> Decoded<SnapshotMeta> {
+    let last_log_id = read_log_id_option(read)?;
+    let stored_at = read_log_id_option(read)?;
+    let last_membership = StoredMembership::new(stored_at, read_membership(read)?);
     Ok(SnapshotMeta { last_log_id, last_membership })
 }
 
-pub(crate) fn put_snapshot_answer(out: &mut Vec<u8>, answer: &SnapshotResponse<TypeConfig>) {
-    put_vote(out, &answer.vote);
+pub(crate) fn put_snapshot_response(out: &mut Vec<u8>, response: &SnapshotResponse<TypeConfig>) {
+    put_vote(out, &response.vote);
 }
 
-pub(crate) fn snapshot_answer(read: &mut WireReader) -> Decoded<SnapshotResponse<TypeConfig>> {
-    vote(read).map(SnapshotResponse::new)
+pub(crate) fn read_snapshot_response(
+    read: &mut WireReader,
+) -> Decoded<SnapshotResponse<TypeConfig>> {
+    read_vote(read).map(SnapshotResponse::new)
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Carries a link through a third node while the direct route between two nodes is cut.
+//! Relays a peer link through a third node while the direct route between two nodes is cut.
 //!
-//! Owns: when a link changes its route, and copying the bytes of other nodes' links. Never: reads those
-//! bytes.
+//! Decides when a link changes its route, and forwards the bytes of other nodes' links without inspecting
+//! them.
 //!
-//! Without a relay, two nodes that both reach a majority but not each other disagree on who leads, the
+//! Without a relay, two nodes that both reach a majority but not each other disagree on the leaders, the
 //! controller fences a working broker, and coordinators cannot reach partition leaders. With one, nothing
 //! above the links notices the cut.
 
@@ -11,28 +11,33 @@ use std::time::Duration;
 
 use ottla_protocol::model::NodeId;
 use ottla_wire::error::LinkError;
-use ottla_wire::hello::{Hello, Lane};
+use ottla_wire::handshake::{Hello, PeerChannel};
 
 use super::connect::{Connected, connect, connect_via};
 use super::dial::PeerStream;
-use super::shared::{Pulse, Shared};
+use super::shared::{PeerContact, Shared};
 use crate::liveness::Liveness;
 use crate::raft::defects::Defect;
 
-/// Between attempts to find a relay, at most, and between checks of the direct route.
+/// The maximum interval between attempts to find a relay, and the interval between checks of the direct
+/// route.
 const RETRY_MAX: Duration = Duration::from_secs(2);
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Waits until `node` is silent on the direct route and answers through another node, which is returned.
-pub(super) async fn find(shared: &Shared, node: NodeId, pulse: &Pulse) -> (NodeId, Connected) {
-    let beat = shared.settings.heartbeat_every;
-    // Early enough that the new route stands before the node is suspected.
+/// Waits until `node` is silent on the direct route and responds through another node, which is returned.
+pub(super) async fn find(
+    shared: &Shared,
+    node: NodeId,
+    contact: &PeerContact,
+) -> (NodeId, Connected) {
+    let interval = shared.settings.heartbeat_interval;
+    // Early enough to establish the new route before the node is suspected.
     let timeout = shared.settings.liveness.suspect_after * 2 / 5;
-    let is_cut = || shared.unanswered_for(pulse) >= timeout && !pulse.refuses();
+    let is_cut = || shared.since_last_response(contact) >= timeout && !contact.rejected();
     let mut failures = 0;
     loop {
-        let backoff = (beat * 2).saturating_mul(1 << (failures / 4).min(4)).min(RETRY_MAX);
-        tokio::time::sleep_until(shared.next_beat(backoff)).await;
+        let backoff = (interval * 2).saturating_mul(1 << (failures / 4).min(4)).min(RETRY_MAX);
+        tokio::time::sleep_until(shared.next_tick(backoff)).await;
         if !is_cut() || Defect::NoRelay.is_active() {
             failures = 0;
             continue;
@@ -41,12 +46,12 @@ pub(super) async fn find(shared: &Shared, node: NodeId, pulse: &Pulse) -> (NodeI
         relays.retain(|relay| *relay != node && is_direct(shared, *relay));
         let Some(&relay) = relays.get(failures % relays.len().max(1)) else { continue };
         failures += 1;
-        if let Ok(connected) = connect_via(shared, relay, node, Lane::Requests).await {
-            // A node that was only paused answers on both routes at once. Its heartbeats cannot tell the
-            // routes apart, so only an answer on the direct connection counts here.
-            let answers = pulse.answers();
-            tokio::time::sleep(beat * 5 / 4).await;
-            if pulse.answers() == answers {
+        if let Ok(connected) = connect_via(shared, relay, node, PeerChannel::Requests).await {
+            // A node that was only paused responds on both routes at once. Its heartbeats do not distinguish
+            // the routes, so only a response on the direct connection counts here.
+            let reads = contact.response_reads();
+            tokio::time::sleep(interval * 5 / 4).await;
+            if contact.response_reads() == reads {
                 return (relay, connected);
             }
         }
@@ -54,11 +59,12 @@ pub(super) async fn find(shared: &Shared, node: NodeId, pulse: &Pulse) -> (NodeI
 }
 
 /// Waits until `node` can be reached directly again.
-pub(super) async fn healed(shared: &Shared, node: NodeId) -> Connected {
+pub(super) async fn wait_for_direct_route(shared: &Shared, node: NodeId) -> Connected {
     loop {
         tokio::time::sleep(RETRY_MAX).await;
         if let Some(address) = shared.addresses.address(node)
-            && let Ok(connected) = connect(shared, &address, Some(node), Lane::Requests).await
+            && let Ok(connected) =
+                connect(shared, &address, Some(node), PeerChannel::Requests).await
         {
             return connected;
         }
@@ -66,17 +72,17 @@ pub(super) async fn healed(shared: &Shared, node: NodeId) -> Connected {
 }
 
 fn is_direct(shared: &Shared, node: NodeId) -> bool {
-    shared.liveness(node) == Liveness::Alive && shared.pulse(node).relay().is_none()
+    shared.liveness(node) == Liveness::Alive && shared.contact(node).relay().is_none()
 }
 
-/// Connects to the node that `hello` asks to be relayed to.
+/// Connects to the relay target named in `handshake`.
 ///
 /// # Errors
-/// Both ends must be live members of this cluster, so a caller chooses no address of its own.
+/// Both ends must be live members of this cluster, so a caller cannot choose an arbitrary address.
 pub(super) async fn open(shared: &Shared, hello: &Hello) -> Result<Box<dyn PeerStream>, LinkError> {
     let is_member = hello.from.cluster.is_some()
         && hello.from.cluster == shared.info().cluster
-        && shared.has_met(&hello.from)
+        && shared.knows_incarnation(&hello.from)
         && shared.liveness(hello.from.node) == Liveness::Alive;
     let target = hello.to.filter(|to| is_member && is_direct(shared, *to));
     let address = target.and_then(|to| shared.addresses.address(to)).ok_or(LinkError::NoRoute)?;
@@ -86,7 +92,7 @@ pub(super) async fn open(shared: &Shared, hello: &Hello) -> Result<Box<dyn PeerS
 }
 
 /// Copies bytes in both directions until either end closes or is suspected.
-pub(super) async fn carry(
+pub(super) async fn forward(
     shared: &Shared,
     hello: &Hello,
     mut caller: Box<dyn PeerStream>,
@@ -95,7 +101,7 @@ pub(super) async fn carry(
     let ends = [Some(hello.from.node), hello.to];
     let lost = async {
         while ends.iter().flatten().all(|node| shared.liveness(*node) == Liveness::Alive) {
-            tokio::time::sleep_until(shared.next_beat(shared.settings.heartbeat_every)).await;
+            tokio::time::sleep_until(shared.next_tick(shared.settings.heartbeat_interval)).await;
         }
     };
     let copying = tokio::io::copy_bidirectional_with_sizes(
@@ -108,6 +114,6 @@ pub(super) async fn carry(
         biased;
         () = shared.stopped() => LinkError::Stopping,
         () = lost => LinkError::NoRoute,
-        copied = copying => copied.err().map_or(LinkError::Ended, LinkError::Io),
+        copied = copying => copied.err().map_or(LinkError::Closed, LinkError::Io),
     }
 }

@@ -1,11 +1,9 @@
-//! The connections that peers make to this node.
+//! Serves inbound peer connections: responds to the handshake, and dispatches requests to groups and to the
+//! control service.
 //!
-//! Owns: the answer to an introduction, and the way of a request to a group or to the control service and
-//! of its answer back. Never: what a group does with a request.
-//!
-//! One task runs a connection: it reads requests, hands each to its group in the order in which they
-//! came, and waits for all of them side by side. So a group keeps its order, a slow group delays no
-//! other, and an idle group costs nothing.
+//! One task runs a connection. It reads requests, passes each to its group in arrival order, and awaits all
+//! of them concurrently. So each group's requests stay ordered, a slow group delays no other, and an idle
+//! group costs nothing.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -19,10 +17,10 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use ottla_protocol::model::{NodeId, Uuid};
-use ottla_wire::error::{Fault, LinkError, Refusal};
+use ottla_wire::error::{Fault, HandshakeRejection, LinkError};
 use ottla_wire::frame::{Frame, FrameKind, FrameReader, OutFrame};
-use ottla_wire::heartbeat::{Heartbeat, HeartbeatAnswer};
-use ottla_wire::hello::{BY_KEY, HELLO_BYTES_MAX, Hello, Lane, PeerInfo, put_info};
+use ottla_wire::handshake::{BY_KEY, HELLO_BYTES_MAX, Hello, PeerChannel, PeerInfo, put_info};
+use ottla_wire::heartbeat::{Heartbeat, HeartbeatAck};
 use ottla_wire::primitives::{CodecError, WireReader, WireWrite};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -31,59 +29,63 @@ use super::backlog::Backlog;
 use super::connect::FIRST_SEQUENCE;
 use super::control::ControlKind;
 use super::dial::PeerStream;
-use super::groups::{GroupRpc, Groups, IncomingSnapshot, SnapshotSink};
+use super::groups::{GroupRegistry, GroupRpc, IncomingSnapshot, SnapshotSink};
 use super::outbound::{Outbound, write_all};
 use super::raft_codec as codec;
 use super::relay;
-use super::shared::{PeerProblem, Pulse, Shared, Trouble};
+use super::shared::{PeerContact, PeerProblem, ProblemKind, Shared};
 use crate::raft::GroupId;
 
-/// The head of an answer.
+/// The head of a response, or an error.
 type Outcome = Result<Vec<u8>, Fault>;
 
-/// The process that speaks for each node at present, so that a second one with the same id is noticed.
+/// The process that currently represents each node, for detecting duplicate node ids.
 #[derive(Debug, Default)]
-pub(crate) struct Visitors(Mutex<BTreeMap<NodeId, Visitor>>);
+pub(crate) struct InboundPeers(Mutex<BTreeMap<NodeId, InboundPeer>>);
 
 #[derive(Debug)]
-struct Visitor {
+struct InboundPeer {
     incarnation: u64,
     connections: usize,
-    /// When one of these connections brought something last. Not the node's pulse: that is also heard
-    /// where its successor answers us.
-    heard: Arc<Pulse>,
+    /// When data last arrived on this process's connections. Separate from the node's contact times, which
+    /// responses from a successor process also update.
+    contact: Arc<PeerContact>,
 }
 
-impl Visitor {
+impl InboundPeer {
     fn new(incarnation: u64) -> Self {
-        Self { incarnation, connections: 0, heard: Arc::default() }
+        Self { incarnation, connections: 0, contact: Arc::default() }
     }
 }
 
-impl Visitors {
-    /// A node introduced itself. Another process that speaks for the same node and is still heard makes
-    /// it an impostor; one that has fallen silent was its predecessor.
-    fn admit(&self, shared: &Shared, hello: &Hello) -> Result<Arc<Pulse>, Refusal> {
+impl InboundPeers {
+    /// Admits a node after its hello. It is rejected as a duplicate if another process with the same node id
+    /// is still active. A silent process is taken to be its predecessor.
+    fn admit(
+        &self,
+        shared: &Shared,
+        hello: &Hello,
+    ) -> Result<Arc<PeerContact>, HandshakeRejection> {
         let (node, incarnation) = (hello.from.node, hello.from.incarnation);
-        let mut visitors = self.0.lock();
-        let visitor = visitors.entry(node).or_insert_with(|| Visitor::new(incarnation));
-        if visitor.incarnation != incarnation {
-            let silent = shared.silent_for(&visitor.heard);
-            if visitor.connections > 0 && silent < shared.settings.liveness.suspect_after {
-                return Err(Refusal::DuplicateNode { node });
+        let mut peers = self.0.lock();
+        let peer = peers.entry(node).or_insert_with(|| InboundPeer::new(incarnation));
+        if peer.incarnation != incarnation {
+            let silent = shared.silent_for(&peer.contact);
+            if peer.connections > 0 && silent < shared.settings.liveness.suspect_after {
+                return Err(HandshakeRejection::DuplicateNode { node });
             }
-            *visitor = Visitor::new(incarnation);
+            *peer = InboundPeer::new(incarnation);
         }
-        visitor.connections += 1;
-        shared.heard(&visitor.heard);
-        Ok(Arc::clone(&visitor.heard))
+        peer.connections += 1;
+        shared.record_inbound(&peer.contact);
+        Ok(Arc::clone(&peer.contact))
     }
 
     fn leave(&self, hello: &Hello) {
-        let mut visitors = self.0.lock();
-        let visitor = visitors.get_mut(&hello.from.node);
-        if let Some(visitor) = visitor.filter(|it| it.incarnation == hello.from.incarnation) {
-            visitor.connections = visitor.connections.saturating_sub(1);
+        let mut peers = self.0.lock();
+        let peer = peers.get_mut(&hello.from.node);
+        if let Some(peer) = peer.filter(|it| it.incarnation == hello.from.incarnation) {
+            peer.connections = peer.connections.saturating_sub(1);
         }
     }
 }
@@ -91,53 +93,54 @@ impl Visitors {
 /// Serves a connection whose magic was read, until it ends.
 pub(crate) async fn serve(
     shared: &Arc<Shared>,
-    visitors: &Visitors,
+    peers: &InboundPeers,
     stream: impl PeerStream,
-    met: impl Fn(&PeerInfo),
+    on_connected: impl Fn(&PeerInfo),
 ) -> LinkError {
     let (mut read, mut write) = tokio::io::split(stream);
     let mut frames = FrameReader::new(HELLO_BYTES_MAX);
     let limit = shared.settings.connect_timeout;
-    let (correlation, hello) = match listen(&mut frames, &mut read, limit).await {
+    let (correlation, hello) = match read_hello(&mut frames, &mut read, limit).await {
         Ok(hello) => hello,
         Err(error) => return error,
     };
-    if hello.lane == Lane::Relay {
+    if hello.channel == PeerChannel::Relay {
         return Box::pin(serve_relay(shared, (correlation, &hello), Box::new(read.unsplit(write))))
             .await;
     }
     let me = shared.info();
-    let checked = if shared.is_stopping() { Err(Refusal::Stopping) } else { hello.check(&me) };
-    let probe = hello.lane == Lane::Probe;
+    let checked =
+        if shared.is_stopping() { Err(HandshakeRejection::Stopping) } else { hello.check(&me) };
+    let probe = hello.channel == PeerChannel::Probe;
     let admitted = checked.and_then(|()| match probe {
         true => Ok(Arc::default()),
-        false => visitors.admit(shared, &hello),
+        false => peers.admit(shared, &hello),
     });
-    let written = reply(&mut write, correlation, admitted.as_ref().map(|_| &me)).await;
-    let heard_here = match admitted {
-        Ok(heard) => heard,
-        Err(refusal) => {
+    let written = respond_to_hello(&mut write, correlation, admitted.as_ref().map(|_| &me)).await;
+    let process_contact = match admitted {
+        Ok(admitted_contact) => admitted_contact,
+        Err(rejection) => {
             let _closing = write.shutdown().await;
-            report_refusal(shared, &hello, &refusal);
-            return refusal.into();
+            report_rejection(shared, &hello, &rejection);
+            return rejection.into();
         }
     };
     frames.set_frame_bytes_max(shared.settings.frame_bytes_max);
-    let pulse = shared.pulse(hello.from.node);
+    let contact = shared.contact(hello.from.node);
     if !probe {
-        shared.heard(&pulse);
-        shared.meet(&hello.from);
-        shared.settle(hello.from.node, Trouble::BeingReached);
-        met(&hello.from);
+        shared.record_inbound(&contact);
+        shared.on_handshake(&hello.from);
+        shared.clear_problem(hello.from.node, ProblemKind::Inbound);
+        on_connected(&hello.from);
     }
-    let visit = Visit {
+    let connection = InboundConnection {
         shared: Arc::clone(shared),
         from: hello.from.node,
         probe,
         directories: me.directories,
-        pulse,
-        heard_here,
-        idle_max: idle_max(shared, hello.lane),
+        contact,
+        process_contact,
+        idle_timeout: idle_timeout(shared, hello.channel),
         running: FuturesUnordered::new(),
         backlog: Backlog::default(),
         sinks: BTreeMap::new(),
@@ -147,26 +150,28 @@ pub(crate) async fn serve(
         Ok(()) => tokio::select! {
             biased;
             () = shared.stopped() => LinkError::Stopping,
-            error = visit.run(read, write, frames) => error,
+            error = connection.run(read, write, frames) => error,
         },
     };
     if !probe {
-        visitors.leave(&hello);
+        peers.leave(&hello);
     }
     error
 }
 
-fn report_refusal(shared: &Shared, hello: &Hello, refusal: &Refusal) {
-    if *refusal != Refusal::Stopping {
-        let problem = PeerProblem::Refused(refusal.clone());
-        shared.report(hello.from.node, Trouble::BeingReached, problem);
+fn report_rejection(shared: &Shared, hello: &Hello, rejection: &HandshakeRejection) {
+    if *rejection != HandshakeRejection::Stopping {
+        let problem = PeerProblem::Rejected(rejection.clone());
+        shared.report(hello.from.node, ProblemKind::Inbound, problem);
     }
 }
 
-fn idle_max(shared: &Shared, lane: Lane) -> Duration {
-    match lane {
-        Lane::Requests => shared.settings.silent_max * 2,
-        Lane::Bulk | Lane::Probe | Lane::Relay => shared.settings.bulk_idle_max * 2,
+fn idle_timeout(shared: &Shared, channel: PeerChannel) -> Duration {
+    match channel {
+        PeerChannel::Requests => shared.settings.silence_timeout * 2,
+        PeerChannel::Bulk | PeerChannel::Probe | PeerChannel::Relay => {
+            shared.settings.bulk_idle_timeout * 2
+        }
     }
 }
 
@@ -179,14 +184,14 @@ async fn serve_relay(
         Ok(target) => target,
         Err(error) => return error,
     };
-    match reply(&mut caller, correlation, Ok(&shared.info())).await {
-        Ok(()) => relay::carry(shared, hello, caller, target).await,
+    match respond_to_hello(&mut caller, correlation, Ok(&shared.info())).await {
+        Ok(()) => relay::forward(shared, hello, caller, target).await,
         Err(error) => error.into(),
     }
 }
 
-/// Waits for the introduction of the one who connected.
-async fn listen<R: AsyncRead + Unpin>(
+/// Waits for the connecting peer's hello.
+async fn read_hello<R: AsyncRead + Unpin>(
     frames: &mut FrameReader,
     read: &mut R,
     limit: Duration,
@@ -194,74 +199,74 @@ async fn listen<R: AsyncRead + Unpin>(
     let first = tokio::time::timeout(limit, frames.next(read, || {})).await;
     let first = first.unwrap_or(Err(LinkError::ConnectTimeout(limit)))?;
     if first.kind != FrameKind::Hello {
-        return Err(LinkError::OutOfPlace);
+        return Err(LinkError::UnexpectedFrame);
     }
     Ok((first.correlation, Hello::read(first.head)?))
 }
 
-/// Introduces this node in turn, or says why it does not.
-async fn reply<W: AsyncWrite + Unpin>(
+/// Responds to a hello with this node's information or with a rejection.
+async fn respond_to_hello<W: AsyncWrite + Unpin>(
     write: &mut W,
     correlation: u64,
-    answer: Result<&PeerInfo, &Refusal>,
+    response: Result<&PeerInfo, &HandshakeRejection>,
 ) -> std::io::Result<()> {
     let mut head = OutFrame::buffer();
-    let kind = match answer {
+    let kind = match response {
         Ok(me) => {
             put_info(&mut head, me);
             FrameKind::Welcome
         }
-        Err(refusal) => {
-            refusal.put(&mut head);
-            FrameKind::Refused
+        Err(rejection) => {
+            rejection.put(&mut head);
+            FrameKind::Rejected
         }
     };
-    let mut pieces = OutFrame::new(kind, correlation, head, Vec::new()).into_pieces(0).collect();
-    write_all(write, &mut pieces).await?;
+    let mut buffers = OutFrame::new(kind, correlation, head, Vec::new()).into_buffers(0).collect();
+    write_all(write, &mut buffers).await?;
     write.flush().await
 }
 
-/// A request that is being carried out.
-type Running = Pin<Box<dyn Future<Output = Done> + Send>>;
+/// A request in progress.
+type RequestFuture = Pin<Box<dyn Future<Output = CompletedRequest> + Send>>;
 
-struct Done {
+struct CompletedRequest {
     correlation: u64,
     bytes: usize,
     account: usize,
     outcome: Outcome,
 }
 
-/// One connection.
-struct Visit {
+/// An inbound connection after the handshake.
+struct InboundConnection {
     shared: Arc<Shared>,
     from: NodeId,
     probe: bool,
-    /// As they were told to the peer, which names them by their place.
+    /// The directory ids as sent in the handshake. The peer refers to them by index.
     directories: Vec<Uuid>,
-    pulse: Arc<Pulse>,
-    /// What came on the connections of this process of the peer.
-    heard_here: Arc<Pulse>,
-    /// Silence after which nobody is there: a machine that lost its power ends no connection.
-    idle_max: Duration,
-    running: FuturesUnordered<Running>,
+    contact: Arc<PeerContact>,
+    /// The last contact with this incarnation of the peer.
+    process_contact: Arc<PeerContact>,
+    /// The silence after which the peer counts as dead: a machine that loses power closes no connections.
+    idle_timeout: Duration,
+    running: FuturesUnordered<RequestFuture>,
     backlog: Backlog,
-    /// Snapshots that are coming in, by their correlation ids.
+    /// Incoming snapshots, by correlation id.
     sinks: BTreeMap<u64, Result<Box<dyn SnapshotSink>, Fault>>,
 }
 
-/// How long the first question to a replica waits for it to begin: a topic's replicas are not made at the
-/// same moment everywhere, and whoever asks in vain asks again only after a pause.
-const ARRIVAL_MAX: Duration = Duration::from_millis(500);
+/// How long a pre-vote waits for its target replica to start. A topic's replicas are not created
+/// simultaneously on all brokers, and a failed candidate retries only after a backoff.
+const GROUP_START_WAIT: Duration = Duration::from_millis(500);
 
 /// The replica that a request is for.
 #[derive(Clone, Copy)]
-struct Asked {
+struct TargetReplica {
     id: GroupId,
     key: Option<Uuid>,
 }
 
-impl Asked {
-    fn find(&self, groups: &Groups) -> Result<Arc<dyn GroupRpc>, Fault> {
+impl TargetReplica {
+    fn find(&self, groups: &GroupRegistry) -> Result<Arc<dyn GroupRpc>, Fault> {
         let Some(group) = groups.get(&self.id) else {
             let reason = groups.stop_reason(&self.id);
             return Err(reason.map_or(Fault::NoSuchGroup, |it| Fault::Stopped(it.to_string())));
@@ -275,8 +280,8 @@ impl Asked {
         Ok(group)
     }
 
-    /// The same for a replica that may be about to begin.
-    async fn awaited(&self, groups: &Groups) -> Result<Arc<dyn GroupRpc>, Fault> {
+    /// As `find`, but waits for a replica that may be about to start.
+    async fn wait_for(&self, groups: &GroupRegistry) -> Result<Arc<dyn GroupRpc>, Fault> {
         let mut changes = groups.subscribe();
         let found = async {
             loop {
@@ -286,14 +291,15 @@ impl Asked {
                 }
             }
         };
-        tokio::time::timeout(ARRIVAL_MAX, found).await.unwrap_or(Err(Fault::NoSuchGroup))
+        tokio::time::timeout(GROUP_START_WAIT, found).await.unwrap_or(Err(Fault::NoSuchGroup))
     }
 }
 
-/// Snapshots that come in on one connection at a time; more are refused, one by one.
+/// The maximum number of concurrent incoming snapshots per connection. Further ones are rejected
+/// individually.
 const SINKS_MAX: usize = 64;
 
-impl Visit {
+impl InboundConnection {
     async fn run<R, W>(mut self, mut read: R, mut write: W, mut frames: FrameReader) -> LinkError
     where
         R: AsyncRead + Unpin,
@@ -301,18 +307,19 @@ impl Visit {
     {
         let out = Outbound::new(1);
         let shared = Arc::clone(&self.shared);
-        let (heard_by, pulse, probe) = (Arc::clone(&shared), Arc::clone(&self.pulse), self.probe);
-        let last = Arc::new(Pulse::default());
-        shared.heard(&last);
-        let (heard_here, heard_last) = (Arc::clone(&self.heard_here), Arc::clone(&last));
-        let heard = move || {
-            heard_by.heard(&heard_last);
+        let (recorder, contact, probe) =
+            (Arc::clone(&shared), Arc::clone(&self.contact), self.probe);
+        let last = Arc::new(PeerContact::default());
+        shared.record_inbound(&last);
+        let (process_contact, last_read) = (Arc::clone(&self.process_contact), Arc::clone(&last));
+        let on_read = move || {
+            recorder.record_inbound(&last_read);
             if !probe {
-                heard_by.heard(&heard_here);
-                heard_by.heard(&pulse);
+                recorder.record_inbound(&process_contact);
+                recorder.record_inbound(&contact);
             }
         };
-        let silence = silent_for(Arc::clone(&shared), last, self.idle_max);
+        let silence = wait_for_silence(Arc::clone(&shared), last, self.idle_timeout);
         let serving = async {
             loop {
                 let bytes_max = shared.settings.inflight_bytes_max;
@@ -321,9 +328,9 @@ impl Visit {
                     biased;
                     Some(done) = self.running.next(), if !self.running.is_empty() => {
                         *self.backlog.bytes(done.account) -= done.bytes;
-                        push_answer(&out, done.correlation, done.outcome);
+                        push_response(&out, done.correlation, done.outcome);
                     }
-                    frame = frames.next(&mut read, &heard), if !full => {
+                    frame = frames.next(&mut read, &on_read), if !full => {
                         match frame {
                             Ok(frame) => {
                                 if let Err(error) = self.on_frame(&out, frame).await {
@@ -334,8 +341,8 @@ impl Visit {
                         }
                     }
                     () = self.backlog.unblocked(bytes_max), if full => {}
-                    () = tokio::time::sleep(shared.settings.stall_max), if full => {
-                        return LinkError::Stalled(shared.settings.stall_max);
+                    () = tokio::time::sleep(shared.settings.stall_timeout), if full => {
+                        return LinkError::Stalled(shared.settings.stall_timeout);
                     }
                 }
             }
@@ -344,7 +351,7 @@ impl Visit {
             biased;
             error = serving => error,
             end = out.write(&mut write, FIRST_SEQUENCE) => {
-                end.err().map_or(LinkError::Ended, LinkError::Io)
+                end.err().map_or(LinkError::Closed, LinkError::Io)
             }
             silence = silence => LinkError::Silent(silence),
         }
@@ -355,15 +362,15 @@ impl Visit {
         let allowed = !self.probe || frame.kind == FrameKind::Control;
         let mut account = self.backlog.account(None);
         let running = match frame.kind {
-            _ if !allowed => return Err(LinkError::OutOfPlace),
+            _ if !allowed => return Err(LinkError::UnexpectedFrame),
             FrameKind::Heartbeat => {
                 let outcome = self.on_heartbeat(frame.head)?;
-                push_answer(out, correlation, Ok(outcome));
+                push_response(out, correlation, Ok(outcome));
                 return Ok(());
             }
             FrameKind::SnapshotBegin => {
                 if let Err(fault) = self.on_snapshot_begin(frame)? {
-                    push_answer(out, correlation, Err(fault));
+                    push_response(out, correlation, Err(fault));
                 }
                 return Ok(());
             }
@@ -382,15 +389,16 @@ impl Visit {
             }
             FrameKind::Hello
             | FrameKind::Welcome
-            | FrameKind::Refused
-            | FrameKind::Answer
-            | FrameKind::Fault => return Err(LinkError::OutOfPlace),
+            | FrameKind::Rejected
+            | FrameKind::Response
+            | FrameKind::Fault => return Err(LinkError::UnexpectedFrame),
         };
-        let mut running: Running =
-            Box::pin(async move { Done { correlation, bytes, account, outcome: running.await } });
-        // The first poll hands the request to its group, before the next request is looked at.
+        let mut running: RequestFuture = Box::pin(async move {
+            CompletedRequest { correlation, bytes, account, outcome: running.await }
+        });
+        // The first poll passes the request to its group, before the next request is read.
         match poll_fn(|cx| Poll::Ready(running.as_mut().poll(cx))).await {
-            Poll::Ready(done) => push_answer(out, correlation, done.outcome),
+            Poll::Ready(done) => push_response(out, correlation, done.outcome),
             Poll::Pending => {
                 *self.backlog.bytes(account) += bytes;
                 self.running.push(running);
@@ -400,24 +408,25 @@ impl Visit {
     }
 
     fn on_heartbeat(&self, head: Bytes) -> Result<Vec<u8>, CodecError> {
-        let Heartbeat { wall, news, begun, inbound_silence_ms } = Heartbeat::read(head)?;
-        self.shared.was_read(&self.pulse, Duration::from_millis(inbound_silence_ms));
+        let Heartbeat { wall, announcements, resumed_groups, inbound_silence_ms } =
+            Heartbeat::read(head)?;
+        self.shared.record_peer_read(&self.contact, Duration::from_millis(inbound_silence_ms));
         self.shared.check_clock(self.from, wall);
-        self.shared.hear(self.from, news.changes);
-        self.shared.hear_begun(self.from, begun);
+        self.shared.on_announcements(self.from, announcements.changes);
+        self.shared.on_resumed_count(self.from, resumed_groups);
         let mut head = OutFrame::buffer();
-        HeartbeatAnswer { wall: self.shared.wall(), upto: news.upto }.put(&mut head);
+        HeartbeatAck { wall: self.shared.wall(), upto: announcements.upto }.put(&mut head);
         Ok(head)
     }
 
-    /// The replica that a request is for.
-    fn asked(&self, read: &mut WireReader) -> Result<Asked, CodecError> {
+    /// Decodes the target replica of a request.
+    fn read_target(&self, read: &mut WireReader) -> Result<TargetReplica, CodecError> {
         let id = read.group()?;
         let key = match read.u8("a directory")? {
             BY_KEY => Some(read.uuid()?),
-            place => self.directories.get(usize::from(place)).copied(),
+            index => self.directories.get(usize::from(index)).copied(),
         };
-        Ok(Asked { id, key })
+        Ok(TargetReplica { id, key })
     }
 
     /// Sets `account` for a request that waits for a disk.
@@ -427,40 +436,40 @@ impl Visit {
         account: &mut usize,
     ) -> Result<BoxFuture<'static, Outcome>, CodecError> {
         let mut read = WireReader::new(frame.head);
-        let asked = self.asked(&mut read)?;
-        let group = match asked.find(&self.shared.groups) {
+        let target = self.read_target(&mut read)?;
+        let group = match target.find(&self.shared.groups) {
             Ok(group) => group,
             Err(Fault::NoSuchGroup) if frame.kind == FrameKind::PreVote => {
-                let request = codec::vote_request(&mut read)?;
+                let request = codec::read_vote_request(&mut read)?;
                 let groups = Arc::clone(&self.shared.groups);
                 return Ok(Box::pin(async move {
-                    let group = asked.awaited(&groups).await?;
-                    carry_out(group.pre_vote(request), codec::put_vote_answer).await
+                    let group = target.wait_for(&groups).await?;
+                    encode_response(group.pre_vote(request), codec::put_vote_response).await
                 }));
             }
-            Err(fault) => return Ok(refuse(fault)),
+            Err(fault) => return Ok(reject(fault)),
         };
         Ok(match frame.kind {
             FrameKind::Append => {
                 *account = self.backlog.account(group.disk());
                 if *self.backlog.bytes(*account) >= self.shared.settings.inflight_bytes_max {
-                    return Ok(refuse(Fault::Stopped("its disk is too far behind".to_owned())));
+                    return Ok(reject(Fault::Stopped("its disk is too far behind".to_owned())));
                 }
-                let request = codec::append(&mut read, frame.payload)?;
+                let request = codec::read_append(&mut read, frame.payload)?;
                 read.finish()?;
-                carry_out(group.append_entries(request), codec::put_append_answer)
+                encode_response(group.append_entries(request), codec::put_append_response)
             }
             FrameKind::Vote => {
-                let request = codec::vote_request(&mut read)?;
-                carry_out(group.vote(request), codec::put_vote_answer)
+                let request = codec::read_vote_request(&mut read)?;
+                encode_response(group.vote(request), codec::put_vote_response)
             }
             FrameKind::PreVote => {
-                let request = codec::vote_request(&mut read)?;
-                carry_out(group.pre_vote(request), codec::put_vote_answer)
+                let request = codec::read_vote_request(&mut read)?;
+                encode_response(group.pre_vote(request), codec::put_vote_response)
             }
             _ => {
-                let request = codec::transfer(&mut read)?;
-                carry_out(group.transfer_leader(request), codec::put_transfer_answer)
+                let request = codec::read_transfer(&mut read)?;
+                encode_response(group.transfer_leader(request), codec::put_transfer_response)
             }
         })
     }
@@ -470,8 +479,8 @@ impl Visit {
         let kind =
             u16::try_from(read.varint("a kind")?).map_err(|_| CodecError::Overflow("a kind"))?;
         let call = self.shared.control.handle(self.from, ControlKind(kind), read.rest());
-        // Other requests must not wait while this one computes, and it ends even if the caller is gone.
-        let task = self.shared.work.spawn(call);
+        // A separate task does not block other requests, and completes even if the caller disconnects.
+        let task = self.shared.runtime.spawn(call);
         Ok(Box::pin(async move {
             match task.await {
                 Ok(Ok(body)) => {
@@ -487,16 +496,16 @@ impl Visit {
 
     fn on_snapshot_begin(&mut self, frame: Frame) -> Result<Result<(), Fault>, LinkError> {
         if self.sinks.contains_key(&frame.correlation) {
-            return Err(LinkError::OutOfPlace);
+            return Err(LinkError::UnexpectedFrame);
         }
         if self.sinks.len() >= SINKS_MAX {
             return Ok(Err(Fault::Snapshot(format!("{SINKS_MAX} others are coming in"))));
         }
         let mut read = WireReader::new(frame.head);
-        let group = self.asked(&mut read)?.find(&self.shared.groups);
+        let group = self.read_target(&mut read)?.find(&self.shared.groups);
         let snapshot = IncomingSnapshot {
-            vote: codec::vote(&mut read)?,
-            meta: codec::snapshot_meta(&mut read)?,
+            vote: codec::read_vote(&mut read)?,
+            meta: codec::read_snapshot_meta(&mut read)?,
             bytes: read.varint("a length")?,
             head: read.bytes("the head of a snapshot")?,
         };
@@ -509,7 +518,7 @@ impl Visit {
     }
 
     fn on_snapshot_chunk(&mut self, correlation: u64, chunk: Bytes) {
-        // One that was never begun is answered at its end.
+        // An unknown snapshot gets its error response at its end frame.
         let Some(slot) = self.sinks.get_mut(&correlation) else { return };
         if let Err(error) = slot.as_mut().map_or(Ok(()), |sink| sink.write(chunk)) {
             *slot = Err(Fault::Snapshot(error.to_string()));
@@ -518,15 +527,19 @@ impl Visit {
 
     fn on_snapshot_end(&mut self, correlation: u64) -> BoxFuture<'static, Outcome> {
         match self.sinks.remove(&correlation) {
-            Some(Ok(sink)) => carry_out(sink.finish(), codec::put_snapshot_answer),
-            Some(Err(fault)) => refuse(fault),
-            None => refuse(Fault::Snapshot("it was never begun".to_owned())),
+            Some(Ok(sink)) => encode_response(sink.finish(), codec::put_snapshot_response),
+            Some(Err(fault)) => reject(fault),
+            None => reject(Fault::Snapshot("it was never begun".to_owned())),
         }
     }
 }
 
-/// Completes once nothing was heard for `limit`.
-async fn silent_for(shared: Arc<Shared>, last: Arc<Pulse>, limit: Duration) -> Duration {
+/// Completes once nothing has been received for `limit`.
+async fn wait_for_silence(
+    shared: Arc<Shared>,
+    last: Arc<PeerContact>,
+    limit: Duration,
+) -> Duration {
     loop {
         let silent = shared.silent_for(&last);
         if silent >= limit {
@@ -536,25 +549,25 @@ async fn silent_for(shared: Arc<Shared>, last: Arc<Pulse>, limit: Duration) -> D
     }
 }
 
-fn carry_out<T: Send + 'static>(
-    answer: super::groups::GroupAnswer<T>,
+fn encode_response<T: Send + 'static>(
+    response: super::groups::GroupFuture<T>,
     put: fn(&mut Vec<u8>, &T),
 ) -> BoxFuture<'static, Outcome> {
     Box::pin(async move {
-        let answer = answer.await.map_err(|fault| Fault::Stopped(fault.0))?;
+        let response = response.await.map_err(|fault| Fault::Stopped(fault.0))?;
         let mut head = OutFrame::buffer();
-        put(&mut head, &answer);
+        put(&mut head, &response);
         Ok(head)
     })
 }
 
-fn refuse(fault: Fault) -> BoxFuture<'static, Outcome> {
+fn reject(fault: Fault) -> BoxFuture<'static, Outcome> {
     Box::pin(std::future::ready(Err(fault)))
 }
 
-fn push_answer(out: &Outbound, correlation: u64, outcome: Outcome) {
+fn push_response(out: &Outbound, correlation: u64, outcome: Outcome) {
     let (kind, head) = match outcome {
-        Ok(head) => (FrameKind::Answer, head),
+        Ok(head) => (FrameKind::Response, head),
         Err(fault) => {
             let mut head = OutFrame::buffer();
             fault.put(&mut head);

@@ -1,105 +1,100 @@
-//! The numbers of the links between brokers.
+//! Intervals, timeouts and limits of the peer links, with their reasons.
 //!
-//! Owns: intervals, deadlines and bounds, with their reasons. Never: a configuration key.
+//! Configuration keys are not declared here.
 
 use std::time::Duration;
 
-use crate::driver::ElectionSettings;
+use crate::elections::ElectionSettings;
 use crate::liveness::LivenessSettings;
 
-/// The numbers; the default is for a data centre.
+/// The settings of peer links. The defaults suit a data centre.
 #[derive(Clone, Debug)]
 pub struct PeerSettings {
-    /// Between two heartbeats of a pair, in each direction. Eight in the time after which silence is
-    /// suspected.
-    pub heartbeat_every: Duration,
+    /// The heartbeat interval of a pair of brokers, in each direction: an eighth of the suspicion timeout.
+    pub heartbeat_interval: Duration,
     pub liveness: LivenessSettings,
     pub elections: ElectionSettings,
     /// How long a peer stays suspected before it counts as down: a leader that needs it for its majority
     /// steps down, and calls that can be repeated stop waiting for it.
     pub down_after: Duration,
-    /// To connect and be answered. A lost SYN is sent again after one second.
+    /// The timeout for connecting and the handshake. A lost SYN is resent after one second.
     pub connect_timeout: Duration,
-    /// Before the first attempt to connect again; doubles up to `reconnect_max`.
+    /// The delay before the first reconnect attempt; doubles up to `reconnect_max`.
     pub reconnect_min: Duration,
     pub reconnect_max: Duration,
-    /// A connection on which a heartbeat stays unanswered for this long is given up. Much longer than a
-    /// suspicion: a peer that is only busy gets busier when all it was sent is sent again.
-    pub silent_max: Duration,
-    /// For the answer to an append. A disk may be slow; a peer that is gone is noticed by silence.
+    /// A connection is closed when a heartbeat gets no response for this long. Much longer than the suspicion
+    /// timeout, because resending everything makes an overloaded peer busier.
+    pub silence_timeout: Duration,
+    /// The timeout for an append response. It allows for a slow disk; heartbeats detect a dead peer.
     pub append_timeout: Duration,
-    /// For a vote that Raft gave no deadline.
+    /// The timeout for a vote request for which Raft set none.
     pub vote_timeout: Duration,
-    /// The longest frame that is taken in; above the largest batch.
+    /// The maximum size of a received frame; larger than the largest batch.
     pub frame_bytes_max: usize,
-    /// Bytes of requests on one connection that are not answered yet, or not even written. Below
-    /// `inflight_bytes_max`, so that the peer's reader never stands still: heartbeats come to it behind
-    /// requests.
+    /// The maximum bytes of queued and in-flight requests on one connection. Below `inflight_bytes_max`, so
+    /// that the peer never stops reading: heartbeats reach it behind the requests.
     pub queue_bytes_max: usize,
-    /// Bytes of requests from one connection that are being carried out, from a peer that keeps to no
-    /// bound of its own.
+    /// The maximum bytes of requests in progress from one connection, for peers that do not limit themselves.
     pub inflight_bytes_max: usize,
-    /// How long `inflight_bytes_max` may stay exhausted before the connection is given up.
-    pub stall_max: Duration,
-    /// Batches in one append; more are sent as several.
+    /// How long `inflight_bytes_max` may stay exhausted before the connection is closed.
+    pub stall_timeout: Duration,
+    /// The maximum bytes of batches in one append. Larger appends are split.
     pub append_bytes_max: usize,
-    /// Appends of one group that are sent without an answer yet.
+    /// The maximum number of in-flight appends of one group.
     pub append_window: usize,
-    /// The same in bytes, after which no more is sent ahead: a group whose replica stands still leaves
-    /// room for the others.
+    /// The same window in bytes, so that a group with a stalled replica leaves capacity for the others.
     pub append_window_bytes: usize,
-    /// A peer to which the way there and back is shorter is near: a record loses less by waiting for it than
-    /// a sync takes. Between the zones of a cloud it is longer.
-    pub near_below: Duration,
-    /// How long a follower may go without hearing that something was committed, if nothing else is to be
-    /// said to it: the news then rides with the next batch, which halves what a sparse load costs. For who
-    /// reads from followers it is the delay of the last records.
-    pub commit_news_after: Duration,
-    /// How long small appends may gather for a follower that no commit needs.
-    pub gather_for: Duration,
-    /// Snapshots and segments to one peer.
+    /// A peer with a shorter round-trip time is near: waiting for its response delays a record less than a
+    /// sync does. Round trips between cloud zones are longer.
+    pub near_round_trip: Duration,
+    /// How long a commit notification may wait to be piggybacked on the next batch, which halves the cost of
+    /// a sparse load. Consumers that fetch from followers see the last records this much later.
+    pub commit_notify_delay: Duration,
+    /// How long small appends may be batched for a spare follower.
+    pub spare_linger: Duration,
+    /// The rate limit for snapshots and segments to one peer.
     pub bulk_bytes_per_second: u64,
     pub bulk_chunk_bytes: usize,
-    /// Snapshots on their way to one peer; more wait for their turn. They share the rate, and so the first
-    /// arrive sooner.
-    pub bulk_at_once: usize,
+    /// The maximum number of concurrent snapshots to one peer; others wait. They share the rate, so a limit
+    /// lets the first ones finish sooner.
+    pub bulk_concurrency: usize,
     /// A connection for snapshots that is not used for this long is closed.
-    pub bulk_idle_max: Duration,
-    /// A clock that is off by more is reported.
+    pub bulk_idle_timeout: Duration,
+    /// A larger clock skew is reported.
     pub clock_skew_max: Duration,
-    /// Leaderships in one heartbeat; more follow in the next.
-    pub news_max: usize,
+    /// The maximum number of leadership announcements in one heartbeat. The rest follow in the next.
+    pub announcements_max: usize,
 }
 
 impl Default for PeerSettings {
     fn default() -> Self {
         Self {
-            heartbeat_every: Duration::from_millis(125),
+            heartbeat_interval: Duration::from_millis(125),
             liveness: LivenessSettings::default(),
             elections: ElectionSettings::default(),
             down_after: Duration::from_millis(500),
             connect_timeout: Duration::from_secs(3),
             reconnect_min: Duration::from_millis(50),
             reconnect_max: Duration::from_secs(1),
-            silent_max: Duration::from_secs(5),
+            silence_timeout: Duration::from_secs(5),
             append_timeout: Duration::from_secs(5),
             vote_timeout: Duration::from_secs(1),
             frame_bytes_max: 512 << 20,
             queue_bytes_max: 32 << 20,
             inflight_bytes_max: 64 << 20,
-            stall_max: Duration::from_secs(10),
+            stall_timeout: Duration::from_secs(10),
             append_bytes_max: 2 << 20,
             append_window: 32,
             append_window_bytes: 4 << 20,
-            near_below: Duration::from_micros(400),
-            commit_news_after: Duration::from_millis(100),
-            gather_for: Duration::from_millis(20),
+            near_round_trip: Duration::from_micros(400),
+            commit_notify_delay: Duration::from_millis(100),
+            spare_linger: Duration::from_millis(20),
             bulk_bytes_per_second: 64 << 20,
             bulk_chunk_bytes: 256 << 10,
-            bulk_at_once: 8,
-            bulk_idle_max: Duration::from_secs(30),
+            bulk_concurrency: 8,
+            bulk_idle_timeout: Duration::from_secs(30),
             clock_skew_max: Duration::from_secs(30),
-            news_max: 2_000,
+            announcements_max: 2_000,
         }
     }
 }

@@ -1,7 +1,7 @@
-//! What all connections of a broker have in common.
+//! State shared by all peer connections of a broker: its identity, its clocks, the last contact with each
+//! peer, and the current problems.
 //!
-//! Owns: who this node is, its clocks, what was last heard of each peer, and the list of problems. Never:
-//! a connection.
+//! It holds no connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use ottla_leaders::throttle::Throttle;
 use ottla_protocol::model::{MonoTime, NodeId, Timestamp, Uuid};
-use ottla_wire::error::{LinkError, Refusal};
-use ottla_wire::hello::PeerInfo;
+use ottla_wire::error::{HandshakeRejection, LinkError};
+use ottla_wire::handshake::PeerInfo;
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -21,21 +21,22 @@ use tokio::time::Instant;
 
 use super::control::ControlService;
 use super::dial::{AddressBook, Dial};
-use super::groups::Groups;
+use super::groups::GroupRegistry;
 use super::settings::PeerSettings;
-use super::traffic::Counts;
+use super::traffic::TrafficCounters;
 use crate::leadership::{Announcement, LeadershipTable};
-use crate::liveness::{Liveness, PeerLiveness};
+use crate::liveness::{FailureDetector, Liveness};
 
-/// How long a clock has to be off: what a node said before one of the two stood still is read late.
-const CLOCK_OFF_FOR: Duration = Duration::from_secs(2);
+/// How long a clock skew must persist to be reported. After either node was paused, old timestamps are read
+/// late.
+const CLOCK_SKEW_GRACE: Duration = Duration::from_secs(2);
 /// How long after this node's start another one may be unreachable without a warning.
 const START_GRACE: Duration = Duration::from_secs(5);
 
 /// Gives the wall clock.
 pub type WallClock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
-/// Something that an operator has to know of, with its cause and its cure.
+/// A problem for the operator, with its cause and its fix.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PeerProblem {
     #[error(
@@ -46,7 +47,7 @@ pub enum PeerProblem {
     )]
     ClockSkew { node: NodeId, millis: i64 },
     #[error(transparent)]
-    Refused(Refusal),
+    Rejected(HandshakeRejection),
     #[error(
         "node {node} cannot be reached at {address}: {error}; check that it runs, that the name \
          resolves, and that the port is that of its CONTROLLER listener"
@@ -60,40 +61,41 @@ pub enum PeerProblem {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum ProblemKind {
     Clock,
-    Reaching,
-    BeingReached,
+    Outbound,
+    Inbound,
 }
 
-/// When a peer was last heard; written on every read of a socket, hence without a lock.
+/// The last contact times of a peer. Updated on every socket read, and therefore lock-free.
 #[derive(Debug, Default)]
-pub(crate) struct Pulse {
-    /// On the peer's connections. Microseconds since the start, plus one; zero is never.
-    heard: AtomicU64,
-    /// The same for the connections that this node makes: when the peer last answered, or said that it reads.
-    answered: AtomicU64,
+pub(crate) struct PeerContact {
+    /// The last read on the peer's connections, in microseconds since startup plus one. Zero means never.
+    last_inbound: AtomicU64,
+    /// The same for this node's connections: when the peer last responded, or reported reading from them.
+    last_response: AtomicU64,
     /// Counts the reads on those connections.
-    answers: AtomicU64,
+    response_reads: AtomicU64,
     /// The node that carries this node's connections to the peer, while the direct route is cut.
     relay: Mutex<Option<NodeId>>,
-    /// The peer refused this node's last connection. A relay must not get around that.
-    refuses: AtomicBool,
-    nobody_there: AtomicU64,
-    /// Of the last heartbeat that was answered, in microseconds; zero is none.
+    /// The peer rejected this node's last connection. A relay must not bypass that.
+    rejected: AtomicBool,
+    refused_at: AtomicU64,
+    /// The latest heartbeat round-trip time in microseconds. Zero means none.
     round_trip: AtomicU64,
 }
 
-impl Pulse {
+impl PeerContact {
     fn reset(&self) {
-        for micros in [&self.heard, &self.answered, &self.nobody_there, &self.round_trip] {
+        for micros in [&self.last_inbound, &self.last_response, &self.refused_at, &self.round_trip]
+        {
             micros.store(0, Ordering::Relaxed);
         }
         self.set_relay(None);
     }
 
-    pub(crate) fn answers(&self) -> u64 {
-        self.answers.load(Ordering::Relaxed)
+    pub(crate) fn response_reads(&self) -> u64 {
+        self.response_reads.load(Ordering::Relaxed)
     }
 
     pub(crate) fn relay(&self) -> Option<NodeId> {
@@ -104,54 +106,55 @@ impl Pulse {
         *self.relay.lock() = relay;
     }
 
-    pub(crate) fn refuses(&self) -> bool {
-        self.refuses.load(Ordering::Relaxed)
+    pub(crate) fn rejected(&self) -> bool {
+        self.rejected.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_refuses(&self, refuses: bool) {
-        self.refuses.store(refuses, Ordering::Relaxed);
+    pub(crate) fn set_rejected(&self, rejected: bool) {
+        self.rejected.store(rejected, Ordering::Relaxed);
     }
 
     /// When both directions last worked; zero is never. A peer that can only call, or only be called, can
     /// neither lead nor follow reliably, so it counts as silent.
-    fn both_ways(&self) -> u64 {
-        let (heard, answered) =
-            (self.heard.load(Ordering::Relaxed), self.answered.load(Ordering::Relaxed));
-        if heard.min(answered) > 0 {
-            return heard.min(answered);
+    fn last_two_way_contact(&self) -> u64 {
+        let (inbound, response) =
+            (self.last_inbound.load(Ordering::Relaxed), self.last_response.load(Ordering::Relaxed));
+        if inbound.min(response) > 0 {
+            return inbound.min(response);
         }
         // At the first contact the other direction gets the usual time to come up.
-        let first = heard.max(answered);
-        self.heard.fetch_max(first, Ordering::Relaxed);
-        self.answered.fetch_max(first, Ordering::Relaxed);
+        let first = inbound.max(response);
+        self.last_inbound.fetch_max(first, Ordering::Relaxed);
+        self.last_response.fetch_max(first, Ordering::Relaxed);
         first
     }
 
-    pub(crate) fn note_round_trip(&self, took: Duration) {
+    pub(crate) fn record_round_trip(&self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         self.round_trip.store(micros, Ordering::Relaxed);
     }
 }
 
-/// The groups that begin to run at a peer, as its heartbeats tell.
+/// Tracks how many pre-existing groups a peer has started, as reported in its heartbeats.
 #[derive(Clone, Copy, Debug, Default)]
-struct Arrivals {
-    /// As of the last heartbeat.
-    begun: u64,
-    /// For how many of them the groups here were told.
-    greeted: u64,
+struct ResumedGroups {
+    /// The count in the last heartbeat.
+    count: u64,
+    /// The count at which the local groups were last notified.
+    notified: u64,
 }
 
-impl Arrivals {
-    /// Takes in a heartbeat; whether groups have begun to run, and no more did since the one before. They
-    /// come by the thousand when a broker starts, and all groups here are told each time.
-    fn hear(&mut self, begun: u64) -> bool {
-        let settled = begun == self.begun && begun != self.greeted;
-        self.begun = begun;
-        if settled {
-            self.greeted = begun;
+impl ResumedGroups {
+    /// Records a heartbeat's count. Returns true once it has changed and then stayed the same for one
+    /// heartbeat. A starting broker resumes thousands of groups, and each notification goes to all local
+    /// groups.
+    fn update(&mut self, count: u64) -> bool {
+        let is_stable = count == self.count && count != self.notified;
+        self.count = count;
+        if is_stable {
+            self.notified = count;
         }
-        settled
+        is_stable
     }
 }
 
@@ -166,33 +169,33 @@ pub(crate) struct Shared {
     pub(crate) incarnation: u64,
     pub(crate) dial: Arc<dyn Dial>,
     pub(crate) addresses: Arc<dyn AddressBook>,
-    pub(crate) groups: Arc<Groups>,
+    pub(crate) groups: Arc<GroupRegistry>,
     pub(crate) control: Arc<dyn ControlService>,
     pub(crate) settings: PeerSettings,
-    /// Where requests of other brokers are carried out, which may take long.
-    pub(crate) work: Handle,
+    /// The runtime for control requests from other brokers, which may take long.
+    pub(crate) runtime: Handle,
     pub(crate) table: Arc<LeadershipTable>,
     pub(crate) throttle: Throttle,
-    pub(crate) traffic: Arc<Counts>,
-    pub(crate) liveness: Mutex<PeerLiveness>,
+    pub(crate) traffic: Arc<TrafficCounters>,
+    pub(crate) liveness: Mutex<FailureDetector>,
     wall: WallClock,
     identity: RwLock<Identity>,
-    pulses: RwLock<BTreeMap<NodeId, Arc<Pulse>>>,
+    contacts: RwLock<BTreeMap<NodeId, Arc<PeerContact>>>,
     incarnations: Mutex<BTreeMap<NodeId, u64>>,
     /// Since when a peer's clock is too far from ours.
-    clocks_off: Mutex<BTreeMap<NodeId, MonoTime>>,
-    told: Mutex<BTreeSet<NodeId>>,
-    /// Peers whose restart the driver has not yet told the groups.
+    skewed_since: Mutex<BTreeMap<NodeId, MonoTime>>,
+    claims_received: Mutex<BTreeSet<NodeId>>,
+    /// Restarted peers that the driver has not yet reported to the groups.
     pub(crate) restarted: Mutex<Vec<NodeId>>,
-    arrivals: Mutex<BTreeMap<NodeId, Arrivals>>,
-    problems: Mutex<BTreeMap<(NodeId, Trouble), PeerProblem>>,
+    resumed_groups: Mutex<BTreeMap<NodeId, ResumedGroups>>,
+    problems: Mutex<BTreeMap<(NodeId, ProblemKind), PeerProblem>>,
     /// The problems that were logged, each with its kind.
-    logged: Mutex<BTreeMap<(NodeId, Trouble), Discriminant<PeerProblem>>>,
+    logged: Mutex<BTreeMap<(NodeId, ProblemKind), Discriminant<PeerProblem>>>,
     random: Mutex<u64>,
     start: Instant,
-    /// Appends to other brokers that were sent or answered.
+    /// Counts the appends sent to other brokers, and their responses.
     appends: AtomicU64,
-    retiring: AtomicBool,
+    shutting_down: AtomicBool,
     stop: watch::Sender<bool>,
 }
 
@@ -202,7 +205,7 @@ impl fmt::Debug for Shared {
     }
 }
 
-/// What [`Shared`] is made of.
+/// The constructor arguments of [`Shared`].
 pub(crate) struct SharedParts {
     pub(crate) me: NodeId,
     pub(crate) cluster: Option<String>,
@@ -211,11 +214,11 @@ pub(crate) struct SharedParts {
     pub(crate) seed: u64,
     pub(crate) dial: Arc<dyn Dial>,
     pub(crate) addresses: Arc<dyn AddressBook>,
-    pub(crate) groups: Arc<Groups>,
+    pub(crate) groups: Arc<GroupRegistry>,
     pub(crate) control: Arc<dyn ControlService>,
     pub(crate) wall: WallClock,
     pub(crate) settings: PeerSettings,
-    pub(crate) work: Handle,
+    pub(crate) runtime: Handle,
 }
 
 impl Shared {
@@ -231,28 +234,28 @@ impl Shared {
             table: Arc::new(LeadershipTable::new(parts.me)),
             throttle: Throttle::new(parts.me),
             traffic: Arc::default(),
-            liveness: Mutex::new(PeerLiveness::new(parts.settings.liveness)),
+            liveness: Mutex::new(FailureDetector::new(parts.settings.liveness)),
             settings: parts.settings,
-            work: parts.work,
+            runtime: parts.runtime,
             wall: parts.wall,
             identity: RwLock::new(Identity { cluster, directories }),
-            pulses: RwLock::default(),
+            contacts: RwLock::default(),
             incarnations: Mutex::default(),
-            clocks_off: Mutex::default(),
-            told: Mutex::default(),
+            skewed_since: Mutex::default(),
+            claims_received: Mutex::default(),
             restarted: Mutex::default(),
-            arrivals: Mutex::default(),
+            resumed_groups: Mutex::default(),
             problems: Mutex::default(),
             logged: Mutex::default(),
             random: Mutex::new(parts.seed ^ parts.incarnation.rotate_left(32)),
             start: Instant::now(),
             appends: AtomicU64::new(0),
-            retiring: AtomicBool::new(false),
+            shutting_down: AtomicBool::new(false),
             stop: watch::Sender::new(false),
         }
     }
 
-    /// This node as it introduces itself.
+    /// This node's information for the handshake.
     pub(crate) fn info(&self) -> PeerInfo {
         let Identity { cluster, directories } = self.identity.read().clone();
         PeerInfo {
@@ -261,7 +264,7 @@ impl Shared {
             directories,
             incarnation: self.incarnation,
             wall: self.wall(),
-            card: self.control.card(),
+            node_info: self.control.node_info(),
         }
     }
 
@@ -281,37 +284,38 @@ impl Shared {
         MonoTime::from_start(self.start.elapsed())
     }
 
-    /// The next of the moments at which everything happens that happens every `span`: an idle process wakes
-    /// once for all of it.
-    pub(crate) fn next_beat(&self, span: Duration) -> Instant {
+    /// The next multiple of `span` since startup. Periodic work is aligned to it, so that an idle process
+    /// wakes once for all of it.
+    pub(crate) fn next_tick(&self, span: Duration) -> Instant {
         let span = span.max(Duration::from_millis(1));
         let into = self.start.elapsed().as_micros() % span.as_micros();
         Instant::now()
             + span.saturating_sub(Duration::from_micros(u64::try_from(into).unwrap_or(0)))
     }
 
-    /// An append to another broker was sent, or answered.
-    pub(crate) fn note_append(&self) {
+    /// Counts an append to another broker, or its response.
+    pub(crate) fn count_append(&self) {
         self.appends.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Grows with every [`Self::note_append`].
+    /// Grows with every [`Self::count_append`].
     pub(crate) fn appends(&self) -> u64 {
         self.appends.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn pulse(&self, node: NodeId) -> Arc<Pulse> {
-        if let Some(pulse) = self.pulses.read().get(&node) {
-            return Arc::clone(pulse);
+    pub(crate) fn contact(&self, node: NodeId) -> Arc<PeerContact> {
+        if let Some(contact) = self.contacts.read().get(&node) {
+            return Arc::clone(contact);
         }
-        Arc::clone(self.pulses.write().entry(node).or_default())
+        Arc::clone(self.contacts.write().entry(node).or_default())
     }
 
-    /// Of the last heartbeat that was answered, by peer.
+    /// The latest heartbeat round-trip time of each peer.
     pub(crate) fn round_trips(&self) -> Vec<(NodeId, Duration)> {
-        let pulses = self.pulses.read();
-        let measured =
-            pulses.iter().map(|(node, of)| (*node, of.round_trip.load(Ordering::Relaxed)));
+        let contacts = self.contacts.read();
+        let measured = contacts
+            .iter()
+            .map(|(node, contact)| (*node, contact.round_trip.load(Ordering::Relaxed)));
         measured
             .filter(|(_, us)| *us > 0)
             .map(|(node, us)| (node, Duration::from_micros(us)))
@@ -322,103 +326,105 @@ impl Shared {
         u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX - 1) + 1
     }
 
-    pub(crate) fn heard(&self, pulse: &Pulse) {
-        pulse.heard.store(self.micros(), Ordering::Relaxed);
+    pub(crate) fn record_inbound(&self, contact: &PeerContact) {
+        contact.last_inbound.store(self.micros(), Ordering::Relaxed);
     }
 
-    /// For how long nothing was heard.
-    pub(crate) fn silent_for(&self, pulse: &Pulse) -> Duration {
-        let silent = self.micros().saturating_sub(pulse.heard.load(Ordering::Relaxed));
+    /// The time since the last inbound data.
+    pub(crate) fn silent_for(&self, contact: &PeerContact) -> Duration {
+        let silent = self.micros().saturating_sub(contact.last_inbound.load(Ordering::Relaxed));
         Duration::from_micros(silent)
     }
 
-    /// Bytes came on a connection that this node made.
-    pub(crate) fn answered(&self, pulse: &Pulse) {
-        pulse.answers.fetch_add(1, Ordering::Relaxed);
-        pulse.answered.store(self.micros(), Ordering::Relaxed);
+    /// Records a read on a connection that this node opened.
+    pub(crate) fn record_response(&self, contact: &PeerContact) {
+        contact.response_reads.fetch_add(1, Ordering::Relaxed);
+        contact.last_response.store(self.micros(), Ordering::Relaxed);
     }
 
-    /// The peer says that this node's bytes reached it `ago`.
-    pub(crate) fn was_read(&self, pulse: &Pulse, ago: Duration) {
+    /// Records the peer's report that it last read this node's bytes `ago`.
+    pub(crate) fn record_peer_read(&self, contact: &PeerContact, ago: Duration) {
         let ago = u64::try_from(ago.as_micros()).unwrap_or(u64::MAX);
-        pulse.answered.fetch_max(self.micros().saturating_sub(ago), Ordering::Relaxed);
+        contact.last_response.fetch_max(self.micros().saturating_sub(ago), Ordering::Relaxed);
     }
 
-    pub(crate) fn unanswered_for(&self, pulse: &Pulse) -> Duration {
-        Duration::from_micros(self.micros().saturating_sub(pulse.answered.load(Ordering::Relaxed)))
+    pub(crate) fn since_last_response(&self, contact: &PeerContact) -> Duration {
+        Duration::from_micros(
+            self.micros().saturating_sub(contact.last_response.load(Ordering::Relaxed)),
+        )
     }
 
-    /// What a heartbeat tells `node` of its connections to this node.
+    /// How long the connections from `node` have been silent, for the heartbeat to that node.
     pub(crate) fn inbound_silence_ms(&self, node: NodeId) -> u64 {
-        match self.pulse(node).heard.load(Ordering::Relaxed) {
+        match self.contact(node).last_inbound.load(Ordering::Relaxed) {
             0 => u64::MAX,
-            heard => self.micros().saturating_sub(heard) / 1_000,
+            inbound => self.micros().saturating_sub(inbound) / 1_000,
         }
     }
 
-    pub(crate) fn nobody_there(&self, pulse: &Pulse) {
-        pulse.nobody_there.store(self.micros(), Ordering::Relaxed);
+    pub(crate) fn record_connection_refused(&self, contact: &PeerContact) {
+        contact.refused_at.store(self.micros(), Ordering::Relaxed);
     }
 
-    /// Hands what was heard to the judge.
-    pub(crate) fn collect_pulses(&self) {
+    /// Passes the latest contact times to the failure detector.
+    pub(crate) fn feed_failure_detector(&self) {
         let at = |micros: u64| MonoTime::from_start(Duration::from_micros(micros));
         let mut liveness = self.liveness.lock();
-        for (node, pulse) in &*self.pulses.read() {
-            match pulse.both_ways() {
+        for (node, contact) in &*self.contacts.read() {
+            match contact.last_two_way_contact() {
                 0 => {}
-                heard => liveness.on_heard(*node, at(heard)),
+                inbound => liveness.on_contact(*node, at(inbound)),
             }
-            match pulse.nobody_there.swap(0, Ordering::Relaxed) {
+            match contact.refused_at.swap(0, Ordering::Relaxed) {
                 0 => {}
-                since => liveness.on_nobody_there(*node, at(since)),
+                since => liveness.on_connection_refused(*node, at(since)),
             }
         }
     }
 
     pub(crate) fn liveness(&self, node: NodeId) -> Liveness {
-        self.liveness.lock().of(node)
+        self.liveness.lock().status(node)
     }
 
-    /// `node` is no longer of the cluster.
+    /// Forgets `node`, which has left the cluster.
     pub(crate) fn forget(&self, node: NodeId) {
         // Kept, because a connection from the node may still write to it when the node is added again.
-        self.pulse(node).reset();
+        self.contact(node).reset();
         self.liveness.lock().forget(node);
-        self.told.lock().remove(&node);
-        self.arrivals.lock().remove(&node);
-        self.table.forget(node);
-        for trouble in [Trouble::Clock, Trouble::Reaching, Trouble::BeingReached] {
-            self.problems.lock().remove(&(node, trouble));
+        self.claims_received.lock().remove(&node);
+        self.resumed_groups.lock().remove(&node);
+        self.table.forget_node(node);
+        for category in [ProblemKind::Clock, ProblemKind::Outbound, ProblemKind::Inbound] {
+            self.problems.lock().remove(&(node, category));
         }
     }
 
-    /// `node` has told what it leads.
-    pub(crate) fn has_told(&self, node: NodeId) -> bool {
-        self.told.lock().contains(&node)
+    /// Whether all leadership claims of `node` have been received.
+    pub(crate) fn has_claims_from(&self, node: NodeId) -> bool {
+        self.claims_received.lock().contains(&node)
     }
 
-    /// Takes in what `node` says it leads.
-    pub(crate) fn hear(&self, node: NodeId, changes: Vec<Announcement>) {
-        let is_complete = changes.len() < self.settings.news_max;
-        self.table.hear(node, changes);
-        if is_complete && self.told.lock().insert(node) {
-            // Who waited for this node's word may conclude now.
-            self.groups.changed();
+    /// Applies the leadership announcements of `node`.
+    pub(crate) fn on_announcements(&self, node: NodeId, changes: Vec<Announcement>) {
+        let is_complete = changes.len() < self.settings.announcements_max;
+        self.table.apply_announcements(node, changes);
+        if is_complete && self.claims_received.lock().insert(node) {
+            // Elections that waited for this node's claims can proceed.
+            self.groups.request_scan();
         }
     }
 
-    /// Groups of `node` have begun to run, of which nothing was known here: what they were sent before was
-    /// lost.
-    pub(crate) fn hear_begun(&self, node: NodeId, begun: u64) {
-        if self.arrivals.lock().entry(node).or_default().hear(begun) {
-            self.reached(node);
+    /// Handles a heartbeat's count of resumed groups. Requests sent to those groups before they started were
+    /// lost, so local leaders must retry.
+    pub(crate) fn on_resumed_count(&self, node: NodeId, count: u64) {
+        if self.resumed_groups.lock().entry(node).or_default().update(count) {
+            self.notify_peer_up(node);
         }
     }
 
-    /// Tells the groups that `node` can be reached.
-    pub(crate) fn reached(&self, node: NodeId) {
-        // Beside the reading and writing, which groups wait for.
+    /// Notifies the groups that `node` is reachable.
+    pub(crate) fn notify_peer_up(&self, node: NodeId) {
+        // In a separate task, because the groups may be waiting for this connection's I/O.
         let groups = self.groups.running();
         tokio::spawn(async move {
             for (_, group) in groups {
@@ -427,20 +433,20 @@ impl Shared {
         });
     }
 
-    /// A peer introduced itself: what its predecessor claimed is void if it was started anew.
-    pub(crate) fn meet(&self, info: &PeerInfo) {
+    /// Records a peer's handshake. If the peer has restarted, its earlier claims are dropped.
+    pub(crate) fn on_handshake(&self, info: &PeerInfo) {
         let old = self.incarnations.lock().insert(info.node, info.incarnation);
         if old.is_some_and(|old| old != info.incarnation) {
-            self.told.lock().remove(&info.node);
-            self.arrivals.lock().remove(&info.node);
-            self.table.forget(info.node);
+            self.claims_received.lock().remove(&info.node);
+            self.resumed_groups.lock().remove(&info.node);
+            self.table.forget_node(info.node);
             self.restarted.lock().push(info.node);
         }
         self.check_clock(info.node, info.wall);
     }
 
-    /// Whether this very process of a peer has had a link with this node.
-    pub(crate) fn has_met(&self, info: &PeerInfo) -> bool {
+    /// Whether this incarnation of a peer has had a link with this node.
+    pub(crate) fn knows_incarnation(&self, info: &PeerInfo) -> bool {
         self.incarnations.lock().get(&info.node) == Some(&info.incarnation)
     }
 
@@ -448,56 +454,56 @@ impl Shared {
     pub(crate) fn check_clock(&self, node: NodeId, theirs: Timestamp) {
         let millis = theirs.millis_since(self.wall());
         let limit = u64::try_from(self.settings.clock_skew_max.as_millis()).unwrap_or(u64::MAX);
-        let mut off_since = self.clocks_off.lock();
+        let mut skewed_since = self.skewed_since.lock();
         if millis.unsigned_abs() <= limit {
-            off_since.remove(&node);
-            drop(off_since);
-            self.settle(node, Trouble::Clock);
+            skewed_since.remove(&node);
+            drop(skewed_since);
+            self.clear_problem(node, ProblemKind::Clock);
             return;
         }
         let now = self.now();
-        let since = *off_since.entry(node).or_insert(now);
-        drop(off_since);
-        if now.since(since) >= CLOCK_OFF_FOR {
-            self.report(node, Trouble::Clock, PeerProblem::ClockSkew { node, millis });
+        let since = *skewed_since.entry(node).or_insert(now);
+        drop(skewed_since);
+        if now.since(since) >= CLOCK_SKEW_GRACE {
+            self.report(node, ProblemKind::Clock, PeerProblem::ClockSkew { node, millis });
         }
     }
 
-    /// Reports why a node is not reached.
+    /// Reports why a node is unreachable.
     pub(crate) fn report_link(&self, node: NodeId, address: &str, error: &LinkError) {
         let problem = match error {
-            LinkError::Refused(refusal) => PeerProblem::Refused(refusal.clone()),
+            LinkError::Rejected(rejection) => PeerProblem::Rejected(rejection.clone()),
             error => PeerProblem::Unreachable {
                 node,
                 address: address.to_owned(),
                 error: error.to_string(),
             },
         };
-        self.report(node, Trouble::Reaching, problem);
+        self.report(node, ProblemKind::Outbound, problem);
     }
 
-    pub(crate) fn report(&self, node: NodeId, trouble: Trouble, problem: PeerProblem) {
-        // The nodes of a cluster neither start nor stop at the same moment. The link keeps trying, so a node
-        // that stays away is reported later.
+    pub(crate) fn report(&self, node: NodeId, category: ProblemKind, problem: PeerProblem) {
+        // The nodes of a cluster neither start nor stop at the same moment. The link keeps retrying, so a
+        // node that stays unreachable is reported later.
         let is_expected = matches!(problem, PeerProblem::Unreachable { .. })
-            && (self.start.elapsed() < START_GRACE || self.is_retiring());
-        // A clock's distance differs a little each time; the same trouble is told once.
+            && (self.start.elapsed() < START_GRACE || self.is_shutting_down());
+        // The measured skew varies a little, so compare variants to log each problem once.
         let kind = discriminant(&problem);
-        if !is_expected && self.logged.lock().insert((node, trouble), kind) != Some(kind) {
+        if !is_expected && self.logged.lock().insert((node, category), kind) != Some(kind) {
             tracing::warn!(%node, "{problem}");
         }
-        self.problems.lock().insert((node, trouble), problem);
+        self.problems.lock().insert((node, category), problem);
     }
 
-    pub(crate) fn settle(&self, node: NodeId, trouble: Trouble) {
-        let was_known = self.problems.lock().remove(&(node, trouble)).is_some();
-        if was_known && self.logged.lock().remove(&(node, trouble)).is_some() {
-            match trouble {
-                Trouble::Clock => {
+    pub(crate) fn clear_problem(&self, node: NodeId, category: ProblemKind) {
+        let was_known = self.problems.lock().remove(&(node, category)).is_some();
+        if was_known && self.logged.lock().remove(&(node, category)).is_some() {
+            match category {
+                ProblemKind::Clock => {
                     tracing::info!(%node, "the clock of node {node} is in sync again")
                 }
-                Trouble::Reaching => tracing::info!(%node, "node {node} is reachable again"),
-                Trouble::BeingReached => {
+                ProblemKind::Outbound => tracing::info!(%node, "node {node} is reachable again"),
+                ProblemKind::Inbound => {
                     tracing::info!(%node, "connections from node {node} are accepted again");
                 }
             }
@@ -508,13 +514,13 @@ impl Shared {
         self.problems.lock().values().cloned().collect()
     }
 
-    /// `span` give or take a quarter of it.
+    /// `span` with up to 25 % jitter in either direction.
     pub(crate) fn jittered(&self, span: Duration) -> Duration {
         let share = self.random_u64() % 1_024;
         span.mul_f64(0.75 + share as f64 / 2_048.0)
     }
 
-    /// The next of a sequence that the seed decides (SplitMix64).
+    /// The next number of a seeded SplitMix64 sequence.
     pub(crate) fn random_u64(&self) -> u64 {
         let mut state = self.random.lock();
         *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -524,12 +530,12 @@ impl Shared {
         z ^ (z >> 31)
     }
 
-    pub(crate) fn retire(&self) {
-        self.retiring.store(true, Ordering::Relaxed);
+    pub(crate) fn begin_shutdown(&self) {
+        self.shutting_down.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_retiring(&self) -> bool {
-        self.retiring.load(Ordering::Relaxed)
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.shutting_down.load(Ordering::Relaxed)
     }
 
     pub(crate) fn stop(&self) {
@@ -543,7 +549,7 @@ impl Shared {
     /// Completes once [`Self::stop`] was called.
     pub(crate) async fn stopped(&self) {
         let mut stop = self.stop.subscribe();
-        // The sender lives in `self`: an error cannot come before the end.
+        // `self` owns the sender, so this cannot fail.
         let _ended = stop.wait_for(|stop| *stop).await;
     }
 }
@@ -553,9 +559,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_that_begin_are_greeted_once_they_are_all_there() {
-        let mut of = Arrivals::default();
-        let heard: Vec<bool> = [0, 0, 3, 9, 9, 9, 10, 10, 10].map(|begun| of.hear(begun)).into();
-        assert_eq!(heard, [false, false, false, false, true, false, false, true, false]);
+    fn resumed_groups_are_reported_once_their_count_is_stable() {
+        let mut of = ResumedGroups::default();
+        let inbound: Vec<bool> =
+            [0, 0, 3, 9, 9, 9, 10, 10, 10].map(|count| of.update(count)).into();
+        assert_eq!(inbound, [false, false, false, false, true, false, false, true, false]);
     }
 }

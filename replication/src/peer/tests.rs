@@ -1,11 +1,12 @@
-//! Three brokers in one process: over memory with faults and a paused clock, and over TCP.
+//! Tests peer links between three brokers in one process: over an in-memory network with faults and a paused
+//! clock, and over TCP.
 
 mod appends;
 mod calls;
-mod commit_news;
+mod commit_notify;
 mod elections;
 mod faults;
-mod nodes;
+mod fixture;
+mod handshake;
 mod snapshots;
 mod spare;
-mod strangers;

@@ -1,12 +1,12 @@
-//! What travels on the links that this node made: its requests, and their answers.
+//! Traffic counters for this node's outbound links: its requests and their responses.
 //!
-//! Owns: the counts. Never: what others ask of this node, which they count.
+//! Inbound requests are counted by the peers that send them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counts while they grow.
+/// The live counters.
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct TrafficCounters {
     requests: AtomicU64,
     responses: AtomicU64,
     bytes_out: AtomicU64,
@@ -14,24 +14,24 @@ pub(crate) struct Counts {
     gathered: AtomicU64,
 }
 
-/// As of one moment.
+/// A snapshot of the counters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Traffic {
     pub requests: u64,
     pub responses: u64,
     pub bytes_out: u64,
     pub bytes_in: u64,
-    /// Batches that a spare follower got later, with others.
+    /// Batches that were held for a spare follower and sent together with others.
     pub gathered: u64,
 }
 
-impl Counts {
-    pub(crate) fn sent(&self, requests: usize, bytes: usize) {
+impl TrafficCounters {
+    pub(crate) fn record_sent(&self, requests: usize, bytes: usize) {
         self.requests.fetch_add(requests as u64, Ordering::Relaxed);
         self.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn answered(&self, bytes: usize) {
+    pub(crate) fn record_response(&self, bytes: usize) {
         self.responses.fetch_add(1, Ordering::Relaxed);
         self.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -40,14 +40,14 @@ impl Counts {
         self.gathered.fetch_add(batches as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn now(&self) -> Traffic {
-        let of = |count: &AtomicU64| count.load(Ordering::Relaxed);
+    pub(crate) fn snapshot(&self) -> Traffic {
+        let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         Traffic {
-            requests: of(&self.requests),
-            responses: of(&self.responses),
-            bytes_out: of(&self.bytes_out),
-            bytes_in: of(&self.bytes_in),
-            gathered: of(&self.gathered),
+            requests: load(&self.requests),
+            responses: load(&self.responses),
+            bytes_out: load(&self.bytes_out),
+            bytes_in: load(&self.bytes_in),
+            gathered: load(&self.gathered),
         }
     }
 }

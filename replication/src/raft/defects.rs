@@ -1,26 +1,26 @@
-//! Known bugs that tests put back, to show that they would be found.
+//! Planted bugs, which tests enable to prove that they detect them.
 //!
-//! Owns: the switch, which belongs to a thread: a simulation runs on one. Without tests, and without the
-//! feature `defects`, there is no switch and every question is answered "no" at compile time.
+//! The switch is thread-local, because a simulation runs on one thread. Outside tests and without the feature
+//! `defects` there is no switch, and every check is false at compile time.
 
-/// A bug that this design once had, or could have had.
+/// A planted bug that this design is prone to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Defect {
-    /// Raft is told that entries are durable when they are only written.
+    /// Entries are reported to Raft as durable when they are only written.
     AckBeforeSync,
-    /// A vote is given before it is durable.
+    /// A vote is granted before it is durable.
     VoteNotSynced,
-    /// A vote is told to be durable while entries before it are not.
+    /// A vote is reported as durable while earlier entries are not.
     VoteOvertakes,
     /// openraft's `enable_leader_restore`.
     LeaderRestore,
-    /// Entries without batches are not waited for before later batches are written.
+    /// Batches are written before earlier entries without records are durable.
     RecordlessNotSynced,
-    /// A producer's batch is appended again when it is sent again.
+    /// A producer's retried batch is appended again.
     NoDedup,
-    /// A log that is damaged where it was durable is cut there and goes on as if nothing had been.
+    /// A log with damage in its durable part is truncated there, and the replica keeps voting.
     CutDamage,
-    /// What waits for a spare follower counts as if that had it.
+    /// Entries held for a spare follower count as acknowledged by it.
     HeldIsAnswered,
     /// A cut link stays cut, although a third node reaches both ends.
     NoRelay,
@@ -39,7 +39,7 @@ impl Defect {
         ACTIVE.set(defect.map_or(0, |defect| 1 << defect as u32));
     }
 
-    /// Switches a bug on beside those that are.
+    /// Switches a bug on in addition to the active ones.
     #[cfg(any(test, feature = "defects"))]
     pub fn activate_too(self) {
         ACTIVE.set(ACTIVE.get() | 1 << self as u32);

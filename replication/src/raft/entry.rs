@@ -1,10 +1,9 @@
-//! The entry of a group's log.
+//! The Raft log entry, in its proposed, stored and received forms.
 //!
-//! Owns: what an entry is while it is proposed, stored and sent. Never: its encoding on the wire or on
-//! the disk.
+//! Its wire and disk encodings are defined elsewhere.
 //!
-//! An entry refers to its batch rather than carrying it: applying and counting entries then need no
-//! read, and the bytes are fetched by whoever sends them.
+//! An entry refers to its batch instead of containing it. So applying and counting entries needs no read, and
+//! only the sender fetches the bytes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,44 +15,44 @@ use openraft::impls::EmptyNode;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset};
 use ottla_storage::{AppendOrigin, LeaderBatch};
 
-use super::{Committed, LogId, Membership, ReplicaId};
+use super::{CommittedLeaderId, LogId, Membership, ReplicaId};
 use crate::partition::Submission;
-use crate::partition::remote::RemoteMark;
+use crate::partition::remote::RemoteState;
 use ottla_turns::wait::Countdown;
 
-/// One entry: its place, and what it holds.
+/// A Raft log entry.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    pub term: Committed,
+    pub term: CommittedLeaderId,
     pub index: u64,
     pub payload: Payload,
 }
 
-/// What an entry holds.
+/// The content of an entry.
 #[derive(Clone, Debug)]
 pub enum Payload {
-    /// The first entry of a leader, or one whose proposal the log refused. Takes no offset.
+    /// A leader's first entry, or an entry whose proposal the log rejected. Takes no offset.
     Blank,
-    /// Who votes. Takes no offset.
+    /// A membership change. Takes no offset.
     Membership(Membership),
     Batch(Batch),
 }
 
-/// A batch of records on its way.
+/// The application data of an entry, usually a record batch.
 #[derive(Clone, Debug)]
 pub enum Batch {
-    /// Given to the leader; its offsets are decided when the entry is appended.
-    Proposed(Arc<Turn>),
-    /// In the local log, from `base` up to and without `end`; `bytes` long.
+    /// Proposed to the leader. Offsets are assigned when the entry is appended.
+    Proposed(Arc<InFlightProposal>),
+    /// Stored in the local log at offsets `base..end`; `bytes` long.
     Stored { base: Offset, end: Offset, bytes: u32 },
-    /// From the leader, with its offsets, as it stands in the leader's log.
+    /// Received from the leader, with its offsets, as stored in the leader's log.
     Received(Bytes),
-    /// No batch at all: records below this offset are deleted on every replica (DeleteRecords). It
-    /// takes no offset.
+    /// Deletes the records below this offset on every replica (DeleteRecords). Has no batch and takes no
+    /// offset.
     LogStart(Offset),
-    /// Nor is this: the partition's second tier has another mark. It takes no offset.
-    Remote(Arc<RemoteMark>),
-    /// Stands for an entry that was not read. It is never sent or stored.
+    /// Updates the partition's remote state. Has no batch and takes no offset.
+    Remote(Arc<RemoteState>),
+    /// A placeholder for an entry that was not read. It is never sent or stored.
     Probe(Arc<Probe>),
 }
 
@@ -86,7 +85,7 @@ impl Probe {
     }
 }
 
-/// One batch that a producer gave to the leader.
+/// A batch that a producer submitted to the leader.
 #[derive(Debug)]
 pub struct Proposal {
     pub batch: LeaderBatch,
@@ -96,40 +95,40 @@ pub struct Proposal {
     pub now: Now,
     /// The only epoch in which it may be appended, if there is one.
     pub epoch: Option<LeaderEpoch>,
-    /// Told what becomes of it.
+    /// Receives the outcome.
     pub submission: Arc<Submission>,
 }
 
 impl Drop for Proposal {
-    /// One that nobody looks at any more never reached the log.
+    /// A proposal that is dropped while pending never reached the log.
     fn drop(&mut self) {
-        self.submission.not_leader();
+        self.submission.mark_not_leader();
     }
 }
 
-/// A proposal on its way through Raft: when it is gone, Raft has appended it or refused it.
+/// A proposal inside Raft. It is dropped once Raft has appended or rejected it.
 #[derive(Debug)]
-pub struct Turn {
+pub struct InFlightProposal {
     pub proposal: Arc<Proposal>,
-    pub(super) flight: Arc<Countdown>,
+    pub(super) countdown: Arc<Countdown>,
 }
 
-impl Drop for Turn {
+impl Drop for InFlightProposal {
     fn drop(&mut self) {
-        self.flight.done();
+        self.countdown.done();
     }
 }
 
 impl fmt::Display for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Proposed(turn) => {
-                write!(f, "proposed {} bytes", turn.proposal.batch.payload.len())
+            Self::Proposed(in_flight) => {
+                write!(f, "proposed {} bytes", in_flight.proposal.batch.payload.len())
             }
             Self::Stored { base, end, .. } => write!(f, "stored {base}..{end}"),
             Self::Received(bytes) => write!(f, "received {} bytes", bytes.len()),
             Self::LogStart(offset) => write!(f, "log start {offset}"),
-            Self::Remote(mark) => write!(f, "remote mark {}", mark.generation),
+            Self::Remote(remote) => write!(f, "remote mark {}", remote.generation),
             Self::Probe(_) => f.write_str("probe"),
         }
     }
@@ -177,14 +176,14 @@ impl RaftPayload for Payload {
 }
 
 impl RaftEntry for Entry {
-    type CommittedLeaderId = Committed;
+    type CommittedLeaderId = CommittedLeaderId;
     type Payload = Payload;
 
     fn new(log_id: LogId, payload: Payload) -> Self {
         Self { term: log_id.leader_id, index: log_id.index, payload }
     }
 
-    fn log_id_parts(&self) -> (&Committed, u64) {
+    fn log_id_parts(&self) -> (&CommittedLeaderId, u64) {
         (&self.term, self.index)
     }
 

@@ -1,10 +1,10 @@
-//! From an entry's index to its term and its offsets, and back.
+//! Maps Raft indexes to terms and log offsets, and back.
 //!
-//! Owns: the two number lines and how they run side by side. Never: bytes of batches, or files.
+//! It holds no batch data and accesses no files.
 //!
-//! Invariants: indexes are dense from the one after the purge point; each entry begins at the offset
-//! where the one before it ended, but for gaps that compaction left; an entry without records ends
-//! where it begins; terms never go down.
+//! Invariants: indexes are contiguous after the purge point. Each entry begins at the offset where the
+//! previous one ends, except for gaps left by compaction. An entry without records ends where it begins.
+//! Terms never decrease.
 
 mod cold;
 mod slots;
@@ -19,7 +19,7 @@ use super::journal::{GroupRecords, Point, RecordlessKind};
 use super::{Batch, Entry, LogId, Payload};
 use slots::Slots;
 
-/// One entry.
+/// The term, size and offsets of one entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Slot {
     pub term: u32,
@@ -30,7 +30,7 @@ pub struct Slot {
     pub end: Offset,
 }
 
-/// Why log and journal do not fit together. Neither is to be trusted then.
+/// An inconsistency between log and journal, after which neither can be trusted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MapError {
     #[error(
@@ -47,9 +47,9 @@ pub enum MapError {
 #[derive(Clone, Debug, Default)]
 pub struct EntryMap {
     purged: Option<Point>,
-    /// Index of the first entry where nothing was purged: 0, but in openraft's own tests.
+    /// The first index if nothing was purged: 0, except in openraft's own tests.
     start: u64,
-    /// What is kept of the [`cold`] entries, ascending. The slots follow the last one.
+    /// The [`cold`] entries that stay in memory, ascending. The slots follow the last one.
     landmarks: Vec<Point>,
     slots: Slots,
     recordless: BTreeMap<u64, RecordlessKind>,
@@ -74,9 +74,9 @@ impl EntryMap {
         self.purged
     }
 
-    /// Index of the first entry that is here.
+    /// The index of the first entry that is not purged.
     #[must_use]
-    pub fn first(&self) -> u64 {
+    pub fn first_index(&self) -> u64 {
         self.purged.map_or(self.start, |point| point.index + 1)
     }
 
@@ -91,7 +91,7 @@ impl EntryMap {
 
     /// Index of the entry that comes next.
     #[must_use]
-    pub fn next(&self) -> u64 {
+    pub fn next_index(&self) -> u64 {
         self.first_slot() + self.slots.len() as u64
     }
 
@@ -111,7 +111,7 @@ impl EntryMap {
     #[must_use]
     pub fn last(&self) -> Option<Point> {
         let slot = self.slots.back();
-        let last = slot.map(|slot| point(self.next() - 1, &slot));
+        let last = slot.map(|slot| point(self.next_index() - 1, &slot));
         last.or_else(|| self.before_slots())
     }
 
@@ -171,12 +171,12 @@ impl EntryMap {
         self.recordless.get(&index)
     }
 
-    /// Memberships up to and including `index`, newest first.
+    /// The entries without records up to and including `index`, newest first.
     pub fn recordless_upto(&self, index: u64) -> impl Iterator<Item = (u64, &RecordlessKind)> + '_ {
         self.recordless.range(..=index).rev().map(|(index, kind)| (*index, kind))
     }
 
-    /// What Raft is told of an entry; `None` for a cold batch.
+    /// The entry as passed to Raft; `None` for a cold batch.
     #[must_use]
     pub fn entry(&self, index: u64) -> Option<Entry> {
         let slot = self.slot(index);
@@ -184,29 +184,31 @@ impl EntryMap {
             Some(RecordlessKind::Blank) => Payload::Blank,
             Some(RecordlessKind::Membership(members)) => Payload::Membership(members.clone()),
             Some(RecordlessKind::LogStart(offset)) => Payload::Batch(Batch::LogStart(*offset)),
-            Some(RecordlessKind::Remote(mark)) => Payload::Batch(Batch::Remote(Arc::clone(mark))),
+            Some(RecordlessKind::Remote(remote)) => {
+                Payload::Batch(Batch::Remote(Arc::clone(remote)))
+            }
             None => {
                 let slot = slot?;
                 Payload::Batch(Batch::Stored { base: slot.base, end: slot.end, bytes: slot.bytes })
             }
         };
         let term = match slot {
-            Some(slot) => super::Committed::new(slot.term.into()),
+            Some(slot) => super::CommittedLeaderId::new(slot.term.into()),
             None => self.log_id(index)?.leader_id,
         };
         Some(Entry { term, index, payload })
     }
 
-    /// The mark of `generation` is committed, and all up to `applied` is judged: see
-    /// [`RecordlessKind::supersede`]. Whoever proposed a mark behind that is yet to hear whether it holds.
-    pub fn supersede_marks(&mut self, generation: u64, applied: u64) {
-        let judged = self.recordless.range_mut(..=applied);
-        judged.for_each(|(_, kind)| kind.supersede(generation));
+    /// Blanks the remote state entries up to `applied` that the committed `generation` supersedes: see
+    /// [`RecordlessKind::supersede`]. Later entries stay, because their proposers still await the outcome.
+    pub fn supersede_remote_states(&mut self, generation: u64, applied: u64) {
+        let decided = self.recordless.range_mut(..=applied);
+        decided.for_each(|(_, kind)| kind.supersede(generation));
     }
 
     /// Adds an entry without records.
     pub fn push_recordless(&mut self, term: u64, kind: RecordlessKind) {
-        let (index, end) = (self.next(), self.end());
+        let (index, end) = (self.next_index(), self.end());
         self.recordless.insert(index, kind);
         let term = u32::try_from(term).unwrap_or(u32::MAX);
         self.slots.push_back(Slot { term, bytes: 0, base: end, end });
@@ -218,7 +220,7 @@ impl EntryMap {
         self.slots.push_back(Slot { term, bytes, base, end });
     }
 
-    /// Takes off the entries from `first` on, which is not cold.
+    /// Removes the entries from `first_index` on. That entry must not be cold.
     pub fn truncate(&mut self, first: u64) {
         let keep = first.saturating_sub(self.first_slot());
         let keep = usize::try_from(keep).unwrap_or(usize::MAX).min(self.slots.len());
@@ -226,11 +228,12 @@ impl EntryMap {
         self.recordless.split_off(&first);
     }
 
-    /// Takes off the entries up to and including `point`.
+    /// Removes the entries up to and including `point`.
     pub fn purge(&mut self, point: Point) {
-        let gone = (point.index + 1).saturating_sub(self.first_slot());
-        let gone = usize::try_from(gone).unwrap_or(usize::MAX).min(self.slots.len());
-        self.slots.drop_first(gone);
+        let purged_count = (point.index + 1).saturating_sub(self.first_slot());
+        let purged_count =
+            usize::try_from(purged_count).unwrap_or(usize::MAX).min(self.slots.len());
+        self.slots.drop_first(purged_count);
         self.landmarks.retain(|landmark| landmark.index > point.index);
         self.recordless = self.recordless.split_off(&(point.index + 1));
         self.purged = Some(point);
@@ -241,24 +244,24 @@ fn point(index: u64, slot: &Slot) -> Point {
     Point { index, term: slot.term.into(), end: slot.end }
 }
 
-/// Puts the map together again from what journal and log hold.
+/// Rebuilds the map from the journal and the log.
 #[derive(Debug)]
-pub struct Rebuild<'a> {
+pub struct EntryMapBuilder<'a> {
     map: EntryMap,
-    /// No leader of a later term was ever followed here.
+    /// This replica never followed a leader of a later term.
     term_max: u64,
-    left: std::collections::btree_map::Iter<'a, u64, super::journal::Recordless>,
+    remaining: std::collections::btree_map::Iter<'a, u64, super::journal::Recordless>,
     next: Option<(&'a u64, &'a super::journal::Recordless)>,
 }
 
-impl<'a> Rebuild<'a> {
+impl<'a> EntryMapBuilder<'a> {
     #[must_use]
     pub fn new(records: &'a GroupRecords) -> Self {
         let map = EntryMap::starting_after(records.purged.as_ref().map(|(point, _)| *point));
         let term_max = records.vote.map_or(0, |vote| vote.leader_id.term);
-        let mut left = records.recordless.iter();
-        let next = left.next();
-        Self { map, term_max, left, next }
+        let mut remaining = records.recordless.iter();
+        let next = remaining.next();
+        Self { map, term_max, remaining, next }
     }
 
     /// Where the entries so far end.
@@ -267,27 +270,27 @@ impl<'a> Rebuild<'a> {
         self.map.end()
     }
 
-    /// The log's next batch.
+    /// Adds the log's next batch.
     ///
     /// # Errors
-    /// It does not go on where the entries before it ended, or what the journal has before it does not.
-    pub fn batch(&mut self, header: &BatchHeader) -> Result<(), MapError> {
+    /// The batch, or a journal entry before it, does not continue the preceding entries.
+    pub fn push_batch(&mut self, header: &BatchHeader) -> Result<(), MapError> {
         self.recordless_upto(header.base_offset)?;
         let (expected, found) = (self.map.end(), header.base_offset);
         if found != expected {
             return Err(MapError::Gap { expected, found });
         }
         let LeaderEpoch(epoch) = header.leader_epoch;
-        let index = self.map.next();
+        let index = self.map.next_index();
         let before = self.map.last_term();
-        // Each leader begins with an entry without a batch, so that no batch changes the term; but for
-        // those of the time when the log had one replica and no group, which all such entries follow.
-        // The epoch is not under the batch's checksum: this is what its rot is found by.
+        // Each leader begins with an entry without records, so a batch never changes the term. The exception
+        // is batches from before the log was replicated, which precede all such entries. The batch checksum
+        // does not cover the epoch, so this check is what detects its corruption.
         let bound = self.next.map_or(self.term_max, |(_, entry)| entry.term);
-        let alone = self.map.recordless.is_empty();
+        let unreplicated = self.map.recordless.is_empty();
         let term = u64::try_from(epoch)
             .ok()
-            .filter(|term| *term == before || (alone && (before..=bound).contains(term)));
+            .filter(|term| *term == before || (unreplicated && (before..=bound).contains(term)));
         let Some(term) = term else {
             return Err(MapError::TermOrder { index, term: epoch.into(), before });
         };
@@ -298,15 +301,15 @@ impl<'a> Rebuild<'a> {
 
     fn recordless_upto(&mut self, bound: Offset) -> Result<(), MapError> {
         while let Some((index, entry)) = self.next
-            && entry.follows <= bound
+            && entry.offset <= bound
         {
-            let (found, end) = (self.map.next(), self.map.end());
-            if entry.follows > end {
-                // The log has a gap before; the caller finds it.
+            let (found, end) = (self.map.next_index(), self.map.end());
+            if entry.offset > end {
+                // The log has a gap before this entry, which the caller detects.
                 return Ok(());
             }
-            if *index != found || entry.follows < end {
-                return Err(MapError::Misplaced { index: *index, follows: entry.follows, found });
+            if *index != found || entry.offset < end {
+                return Err(MapError::Misplaced { index: *index, follows: entry.offset, found });
             }
             let before = self.map.last_term();
             if entry.term < before {
@@ -314,19 +317,19 @@ impl<'a> Rebuild<'a> {
                 return Err(MapError::TermOrder { index: *index, term, before });
             }
             self.map.push_recordless(entry.term, entry.kind.clone());
-            self.next = self.left.next();
+            self.next = self.remaining.next();
         }
         Ok(())
     }
 
-    /// The map, and the index from which on the journal has entries that the log lost: they followed
-    /// records that were never durable.
+    /// Returns the map, and the index from which the journal's entries are lost because they followed records
+    /// that never became durable.
     ///
     /// # Errors
-    /// As [`Self::batch`].
+    /// As [`Self::push_batch`].
     pub fn finish(mut self) -> Result<(EntryMap, Option<u64>), MapError> {
         self.recordless_upto(self.map.end())?;
-        let lost = self.next.map(|_| self.map.next());
+        let lost = self.next.map(|_| self.map.next_index());
         Ok((self.map, lost))
     }
 }

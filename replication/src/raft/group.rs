@@ -1,7 +1,7 @@
-//! A running group: the handle that everything outside holds.
+//! The handle to the local replica of a running Raft group.
 //!
-//! Owns: the openraft instance of one replica, its settings, its beginning and its end. Never: when
-//! elections are held (the driver of the broker asks for them), or how requests travel.
+//! Configures, starts and stops the replica's openraft instance. The broker's election driver decides when to
+//! campaign, and the peer links carry the requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,10 +21,10 @@ use ottla_storage::activity::DiskActivity;
 use parking_lot::Mutex;
 
 use super::defects::Defect;
-use super::group_log::{Clock, GroupLog, RecoverError, Seat};
+use super::group_log::{Clock, GroupLog, GroupLogParts, RecoverError};
 use super::journal::{Point, Record};
 use super::log_store::LogStore;
-use super::pump::Pump;
+use super::proposer::Proposer;
 use super::stall::pause;
 use super::{
     Batch, GroupId, Journal, Leadership, LeadershipListener, Membership, Proposal, Raft, ReplicaId,
@@ -32,27 +32,27 @@ use super::{
 };
 use crate::partition::Partition;
 use crate::peer::GroupNetwork;
-use ottla_turns::crew::Crew;
+use ottla_turns::task_group::TaskGroup;
 
-/// What a group is tuned by.
+/// The settings of a group.
 #[derive(Clone)]
 pub struct GroupSettings {
-    /// How long a leader's word counts: no replica helps to elect another before, unless the leader says
-    /// so. Bounds a failover from below; a batch after a pause as long as this
-    /// costs a round of heartbeats first.
+    /// The leader lease. Until it expires no replica votes for another leader, except in a leadership
+    /// transfer. It is a lower bound on the failover time. A batch after an idle period this long first costs
+    /// a round of heartbeats.
     pub lease: Duration,
-    /// Bytes of batches in one request to a follower, but for a batch that is larger.
+    /// The maximum bytes of batches in one request to a follower, unless a single batch is larger.
     pub append_bytes_max: u32,
-    /// Entries in one request to a follower.
+    /// The maximum number of entries in one request to a follower.
     pub append_entries_max: u64,
-    /// A replica that has not had everything for this long is not in sync.
+    /// A replica that has not been caught up for this long is not in sync.
     pub lag_max: Duration,
     pub clock: Clock,
 }
 
-/// What one step of a snapshot may take: to connect, and to get room for the next piece. Whoever is gone is
-/// noticed by silence; a slow link or a disk that stands still for a while must not cost all that was sent.
-pub(crate) const SNAPSHOT_STEP_MAX: Duration = Duration::from_secs(30);
+/// The timeout for one step of a snapshot transfer: connecting, or getting queue capacity for the next chunk.
+/// Heartbeats detect a dead peer. A slow link or a briefly stalled disk must not waste the data already sent.
+pub(crate) const SNAPSHOT_STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl std::fmt::Debug for GroupSettings {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -72,37 +72,37 @@ impl GroupSettings {
         }
     }
 
-    /// openraft's settings. Each that is not a size closes one of its traps; a test fails without it.
+    /// openraft's settings. Each one that is not a size avoids a pitfall, and a test fails without it.
     fn config(&self) -> Result<Arc<Config>, GroupError> {
         let lease = millis(self.lease).max(3);
         let config = Config {
             cluster_name: "ottla".to_owned(),
-            // The lease is the election timeout's upper bound. The lower one only jitters ticks, of
-            // which there are none.
+            // The lease is the election timeout's upper bound. The lower bound only jitters ticks, which are
+            // disabled.
             election_timeout_min: lease - 1,
             election_timeout_max: lease,
-            // What a round of heartbeats may take; the clock sends none.
+            // The timeout for a round of heartbeats. No periodic ones are sent.
             heartbeat_interval: (lease / 2).max(1),
-            // One driver of the broker holds elections and renews leases, for all groups.
+            // The broker's single driver starts elections and renews leases for all groups.
             enable_tick: false,
             enable_heartbeat: false,
             enable_elect: false,
-            // A leader that lost what was not synced would go on in its old term, and use an index
-            // twice.
+            // A restarted leader that lost unsynced entries would continue in its old term and reuse an
+            // index.
             enable_leader_restore: Some(Defect::LeaderRestore.is_active()),
             enable_pre_vote: Some(true),
-            // A follower whose log became shorter, through damage or a power cut under
-            // `ottla.durability=page-cache`, is sent again what it lost; without it the leader ends.
+            // Resend lost entries to a follower whose log shrank, through damage or a power cut under
+            // `ottla.durability=page-cache`. Without this the leader would stop.
             allow_log_reversion: Some(true),
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: 0,
-            install_snapshot_timeout: millis(SNAPSHOT_STEP_MAX),
+            install_snapshot_timeout: millis(SNAPSHOT_STEP_TIMEOUT),
             purge_batch_size: 1,
             max_payload_entries: self.append_entries_max,
             api_channel_size: Some(1024),
             notification_channel_size: Some(1024),
             state_machine_channel_size: Some(128),
-            // Six queues of this capacity are made at once, for statistics that nobody reads.
+            // Six queues of this capacity are preallocated for unused statistics.
             log_stage_capacity: Some(1),
             backoff: "100ms".to_owned(),
             ..Config::default()
@@ -115,13 +115,13 @@ fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What a group is made of.
+/// The constructor arguments of a group.
 pub struct GroupParts {
     pub id: GroupId,
     /// This replica.
     pub replica: ReplicaId,
     pub partition: Arc<Partition>,
-    /// Of the log directory that holds the partition.
+    /// The journal of the log directory that holds the partition.
     pub journal: Arc<Journal>,
     pub settings: GroupSettings,
 }
@@ -132,50 +132,50 @@ impl std::fmt::Debug for GroupParts {
     }
 }
 
-/// Why a group cannot do what was asked.
+/// Why a group operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
     #[error("group {0}: {1}")]
     Recover(GroupId, RecoverError),
     #[error("the group's settings are wrong: {0}")]
     Settings(String),
-    /// The instance has ended.
+    /// The Raft instance has stopped.
     #[error("group {0} has stopped: {1}")]
     Stopped(GroupId, String),
     #[error("group {0} is led elsewhere")]
     NotLeader(GroupId),
     #[error("group {0}: {1}")]
-    Refused(GroupId, String),
-    /// Of those that would vote these do not answer, or lag.
-    #[error("group {0} keeps its voters: {missing} do not answer or lag", missing = listed(.1))]
-    Absent(GroupId, BTreeSet<ReplicaId>),
+    Rejected(GroupId, String),
+    /// These prospective voters do not respond, or lag.
+    #[error("group {0} keeps its voters: {missing} do not answer or lag", missing = format_nodes(.1))]
+    VotersUnavailable(GroupId, BTreeSet<ReplicaId>),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-fn listed(replicas: &BTreeSet<ReplicaId>) -> String {
-    let nodes: Vec<String> = replicas.iter().map(|of| format!("node {}", of.node)).collect();
+fn format_nodes(replicas: &BTreeSet<ReplicaId>) -> String {
+    let nodes: Vec<String> =
+        replicas.iter().map(|replica| format!("node {}", replica.node)).collect();
     nodes.join(", ")
 }
 
-/// How far a follower is.
+/// The replication progress of a follower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FollowerProgress {
     pub replica: ReplicaId,
     pub voter: bool,
-    /// Everything below is durable there, as far as this leader knows.
+    /// All records below this offset are known to be durable on the follower.
     pub matched: Offset,
-    /// When it last had everything that the leader had; `None` if it never had since this replica
-    /// leads.
+    /// When the follower last had the leader's whole log; `None` if it never did under this leader.
     pub caught_up: Option<MonoTime>,
 }
 
 #[derive(Default)]
 pub(super) struct Progress {
-    /// Since when this replica leads, as far as anybody looked, and in which epoch.
+    /// The epoch in which this replica leads, and when that was first observed.
     pub(super) since: Option<(LeaderEpoch, MonoTime)>,
-    /// When it was looked at last, and the log end then.
-    looked: Option<(MonoTime, Offset)>,
+    /// The time of the last progress check, and the log end at that time.
+    last_check: Option<(MonoTime, Offset)>,
     pub(super) caught_up: BTreeMap<ReplicaId, MonoTime>,
     pub(super) isr: IsrTracker,
 }
@@ -186,14 +186,14 @@ pub struct Group {
     pub(super) log: Arc<GroupLog>,
     pub(super) preference: Mutex<Vec<NodeId>>,
     pub(super) lag_max: Duration,
-    pump: Arc<Pump>,
+    proposer: Arc<Proposer>,
     pub(super) disk: Arc<DiskActivity>,
     pub(super) progress: Mutex<Progress>,
-    /// See [`Self::want_copies`].
-    pub(super) copies_wanted: AtomicUsize,
+    /// See [`Self::set_required_replicas`].
+    pub(super) required_replicas: AtomicUsize,
     pub(super) lease: Duration,
-    /// Until then a leader may count on what this replica answered it before it was started.
-    pub(super) bound_until: MonoTime,
+    /// Until this time a leader may hold a lease that this replica granted before its restart.
+    pub(super) restart_lease_end: MonoTime,
     pub(super) runtime: tokio::runtime::Handle,
 }
 
@@ -204,24 +204,27 @@ impl std::fmt::Debug for Group {
 }
 
 impl Group {
-    /// Starts a replica from what its log and journal hold. It leads nothing and elects nobody.
+    /// Starts a replica from its log and journal. It neither leads nor campaigns yet.
     ///
     /// # Errors
-    /// Log and journal do not fit together or are damaged: then this replica must not take part.
+    /// Log and journal are inconsistent or damaged. The replica must then not take part in the group.
     pub async fn start(
         parts: GroupParts,
         network: GroupNetwork<SnapshotContent>,
     ) -> Result<Arc<Self>, GroupError> {
-        Self::start_over(parts, network).await
+        Self::start_with_network(parts, network).await
     }
 
-    /// [`Self::start`] over another network than the peers' links. openraft's core is generic over it: each
-    /// crate that calls this compiles a core of its own (0.9 MB in a release build), which is why the
-    /// broker calls the other.
+    /// [`Self::start`] with a network other than the peer links. openraft's core is generic over the network,
+    /// so each calling crate compiles its own copy (0.9 MB in a release build). That is why the broker calls
+    /// the non-generic function.
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn start_over<N>(parts: GroupParts, network: N) -> Result<Arc<Self>, GroupError>
+    pub async fn start_with_network<N>(
+        parts: GroupParts,
+        network: N,
+    ) -> Result<Arc<Self>, GroupError>
     where
         N: RaftNetworkFactory<TypeConfig>,
         N::Network: NetSnapshot<TypeConfig, SnapshotData = SnapshotContent>,
@@ -229,67 +232,68 @@ impl Group {
         let GroupParts { id, replica, partition, journal, settings } = parts;
         let config = settings.config()?;
         let clock = Arc::clone(&settings.clock);
-        let log = GroupLog::recover(Seat { id, me: replica, partition, journal, clock })
+        let log = GroupLog::recover(GroupLogParts { id, me: replica, partition, journal, clock })
             .await
             .map_err(|error| GroupError::Recover(id, error))?;
         let store = LogStore::new(Arc::clone(&log), settings.append_bytes_max.into());
         let machine = StateMachine::new(Arc::clone(&log));
         let runtime = tokio::runtime::Handle::current();
         let disk = log.partition.disk();
-        // All tasks of the instance, and those that feed it, are one to the runtime.
-        let crew = Crew::pausable(runtime.clone(), pause(&log.partition, &disk));
+        // The instance's tasks and the proposer share one task group.
+        let tasks = TaskGroup::pausable(runtime.clone(), pause(&log.partition, &disk));
         let stopped = |error: String| GroupError::Stopped(id, error);
-        let raft = crew
+        let raft = tasks
             .spawn(Raft::new(replica, config, network, store, machine))
             .await
             .map_err(|error| stopped(error.to_string()))?
             .map_err(|error| stopped(error.to_string()))?;
-        let pump = Pump::new(raft.clone(), Arc::clone(&log), settings.lease, crew);
+        let proposer = Proposer::new(raft.clone(), Arc::clone(&log), settings.lease, tasks);
         let lease = settings.lease;
         let follows =
-            log.vote().is_some_and(|of| of.committed && of.leader_id.voted_for != replica);
+            log.vote().is_some_and(|vote| vote.committed && vote.leader_id.voted_for != replica);
         let now = log.now().mono;
-        let bound_until = if follows { now.plus(lease) } else { now };
+        let restart_lease_end = if follows { now.plus(lease) } else { now };
         let group = Arc::new(Self {
             raft,
             log,
             preference: Mutex::default(),
             lag_max: settings.lag_max,
-            pump,
+            proposer,
             disk,
             progress: Mutex::default(),
-            copies_wanted: AtomicUsize::new(0),
+            required_replicas: AtomicUsize::new(0),
             lease,
-            bound_until,
+            restart_lease_end,
             runtime,
         });
         group.log.partition.set_group(&group);
         Ok(group)
     }
 
-    /// Makes a log that had one replica the log of a group with that one voter: what is in it becomes
-    /// the group's first entries, all of them committed. The group is then started as any other, and
-    /// elects its voter. Where there is a group already it does nothing.
+    /// Converts an unreplicated log into the log of a single-voter group. Its batches become the group's
+    /// first entries, all committed. The group is then started as usual and elects its voter. Does nothing if
+    /// the log already has a group.
     ///
     /// # Errors
-    /// The log cannot be read, or the journal not be written.
+    /// The log cannot be read, or the journal cannot be written.
     pub async fn adopt(parts: &GroupParts) -> Result<(), GroupError> {
         let GroupParts { id, replica, partition, journal, .. } = parts;
-        // Whoever follows a leader, or was adopted, has voted; nobody of whom no log is known has. Of an
-        // adoption the journal may have the beginning: there was a version that wrote the records one by one.
-        if journal.group(*id).is_some_and(|known| !known.away && known.vote.is_some()) {
+        // A vote exists exactly if the replica has followed a leader or was fully adopted. Other records
+        // prove nothing: an older version wrote the adoption records one by one, so the journal may have only
+        // the first.
+        if journal.group(*id).is_some_and(|known| !known.is_removed && known.vote.is_some()) {
             return Ok(());
         }
         let recover = |error| GroupError::Recover(*id, error);
-        partition.suspend();
+        partition.require_group();
         partition
             .maintain(|log, _| log.flush_now())
             .map_err(|error| recover(error.into()))?
             .map_err(|error| recover(error.into()))?;
-        let mut records = first_entries(*id, *replica, partition).map_err(recover)?;
-        // From now on the journal keeps it.
-        let mark = partition.remote().map(Arc::new);
-        records.extend(mark.map(|mark| Record::Remote(*id, mark)));
+        let mut records = adoption_records(*id, *replica, partition).map_err(recover)?;
+        // The journal keeps the remote state from now on.
+        let remote = partition.remote_state().map(Arc::new);
+        records.extend(remote.map(|remote| Record::Remote(*id, remote)));
         Ok(journal.commit(&records).await?)
     }
 
@@ -308,14 +312,14 @@ impl Group {
         &self.log.partition
     }
 
-    /// The instance itself, for measurements and tests.
+    /// The openraft instance, for benchmarks and tests.
     #[must_use]
     pub const fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// Gives a group that never had one its first voters. Every one of them may call it with the same
-    /// set; where there is a membership already it does nothing.
+    /// Sets the initial voters of a group. Each voter may call this with the same set. Does nothing if a
+    /// membership exists.
     ///
     /// # Errors
     /// This replica is not among the voters, or has stopped.
@@ -323,9 +327,9 @@ impl Group {
         match self.raft.initialize(voters).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(error)) => {
-                Err(GroupError::Refused(self.id(), error.to_string()))
+                Err(GroupError::Rejected(self.id(), error.to_string()))
             }
-            Err(RaftError::Fatal(error)) => Err(self.stopped(&error)),
+            Err(RaftError::Fatal(error)) => Err(self.stopped_error(&error)),
         }
     }
 
@@ -334,12 +338,12 @@ impl Group {
     /// # Errors
     /// The group has stopped.
     pub async fn is_initialized(&self) -> Result<bool, GroupError> {
-        self.raft.is_initialized().await.map_err(|error| self.stopped(&error))
+        self.raft.is_initialized().await.map_err(|error| self.stopped_error(&error))
     }
 
-    /// Gives a batch to the log. Its submission says what becomes of it.
+    /// Proposes a batch. Its submission receives the outcome.
     pub fn propose(&self, proposal: Arc<Proposal>) {
-        self.pump.propose(proposal);
+        self.proposer.propose(proposal);
     }
 
     #[must_use]
@@ -359,32 +363,32 @@ impl Group {
         self.partition().try_inspect(|log, _| log.latest_epoch()).ok().flatten()
     }
 
-    /// Has the whole log read through at the next start: what is not as it was written is cut, and got
-    /// back from the peers.
+    /// Schedules a verification of the whole log at the next start. Corrupt data is truncated and recovered
+    /// from the peers.
     ///
     /// # Errors
-    /// The journal's.
+    /// A journal error.
     pub async fn verify_at_next_start(&self) -> Result<(), GroupError> {
         Ok(self.log.journal.commit(&[Record::Verify(self.id())]).await?)
     }
 
-    /// Why the instance ended by itself: its log or journal met an error. The listeners of
-    /// [`Self::on_leadership`] hear of nobody leading at that moment. After [`Self::stop`] it may be
-    /// started again on the same partition, unless that is offline.
+    /// The log or journal error that stopped the instance, if any. At that moment the listeners of
+    /// [`Self::on_leadership`] are notified that there is no leader. After [`Self::stop`] the group can be
+    /// restarted on the same partition, unless that is offline.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         self.log.failure()
     }
 
-    /// Calls `listener` with the leadership as it is, and with every change of it.
+    /// Calls `listener` with the current leadership and on every change.
     pub fn on_leadership(&self, listener: LeadershipListener) {
-        self.log.listen(listener);
+        self.log.add_listener(listener);
     }
 
-    /// Asks for an election, after a pre-vote. Nothing happens where this replica has no vote, or
-    /// while a leader's lease may be valid.
+    /// Starts an election, after a pre-vote. Does nothing if this replica is not a voter, or while a leader's
+    /// lease may be valid.
     pub async fn elect(&self) {
-        if !self.may_stand() {
+        if !self.may_campaign() {
             return;
         }
         if let Err(error) = self.raft.trigger().elect(true).await {
@@ -392,28 +396,28 @@ impl Group {
         }
     }
 
-    /// Renews the lease, where this replica leads.
+    /// Renews the lease if this replica leads.
     pub async fn heartbeat(&self) {
         if let Err(error) = self.raft.trigger().heartbeat().await {
             tracing::debug!(group = %self.id(), %error, "no heartbeat");
         }
     }
 
-    /// Where the followers are; empty where this replica does not lead. The more often it is asked,
-    /// the more exact is `caught_up`: a follower counts as caught up at the time of the look before,
-    /// if it has by now what the log had then (Kafka's rule for the ISR).
+    /// The followers' progress; empty if this replica does not lead. Frequent calls make `caught_up` more
+    /// exact: a follower counts as caught up at the previous check if it has now reached the log end of that
+    /// check (Kafka's ISR rule).
     #[must_use]
     pub fn followers(&self) -> Vec<FollowerProgress> {
-        self.look(MonoTime::default())
+        self.check_followers(MonoTime::default())
     }
 
-    /// Since when this replica leads, at most since it was first asked.
+    /// Since when this replica leads, counted from the first call in this epoch.
     pub(super) fn led_since(&self, now: MonoTime) -> MonoTime {
         let epoch = self.leadership().epoch;
         let mut progress = self.progress.lock();
         match progress.since {
-            Some((of, at)) if of == epoch => at,
-            // What was known of followers is of another leadership.
+            Some((led_epoch, at)) if led_epoch == epoch => at,
+            // The recorded follower progress belongs to an earlier epoch.
             _ => {
                 *progress = Progress { since: Some((epoch, now)), ..Progress::default() };
                 now
@@ -421,8 +425,8 @@ impl Group {
         }
     }
 
-    /// The same, where at `still` the log ended as it did at the look before, if that was earlier.
-    pub(super) fn look(&self, still: MonoTime) -> Vec<FollowerProgress> {
+    /// As `followers`, given that the log did not grow between the previous check and `idle_at`.
+    pub(super) fn check_followers(&self, idle_at: MonoTime) -> Vec<FollowerProgress> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let Some(replication) = &metrics.replication else {
@@ -433,19 +437,19 @@ impl Group {
         let now = self.log.now().mono;
         let end = self.log.partition.log_end();
         let mut progress = self.progress.lock();
-        let looked = progress.looked.map(|(at, end)| (at.max(still), end));
+        let last_check = progress.last_check.map(|(at, end)| (at.max(idle_at), end));
         let matched = |index: u64| self.log.end_at_least(index).unwrap_or(Offset::ZERO);
         let mut followers = Vec::new();
         for (replica, log_id) in replication {
             if *replica == self.replica() {
                 continue;
             }
-            // One that never answered has nothing, also of an empty log.
-            let answered = log_id.is_some();
+            // A follower that never responded is not caught up, even with an empty log.
+            let responded = log_id.is_some();
             let matched = log_id.as_ref().map_or(Offset::ZERO, |id| matched(id.index));
-            if answered && matched >= end {
+            if responded && matched >= end {
                 progress.caught_up.insert(*replica, now);
-            } else if let Some((at, then)) = looked.filter(|_| answered)
+            } else if let Some((at, then)) = last_check.filter(|_| responded)
                 && matched >= then
             {
                 progress.caught_up.insert(*replica, at);
@@ -457,7 +461,7 @@ impl Group {
                 caught_up: progress.caught_up.get(replica).copied(),
             });
         }
-        progress.looked = Some((now, end));
+        progress.last_check = Some((now, end));
         followers
     }
 
@@ -470,27 +474,27 @@ impl Group {
         if offset > marks.high_watermark {
             let high = marks.high_watermark;
             let text = format!("offset {offset} is beyond the high watermark {high}");
-            return Err(GroupError::Refused(self.id(), text));
+            return Err(GroupError::Rejected(self.id(), text));
         }
         if offset > marks.log_start {
-            self.renewed().await?;
+            self.renew_lease().await?;
             let written =
                 self.unless_suspended(self.raft.client_write(Batch::LogStart(offset))).await?;
-            written.map_err(|error| self.refused(&error))?;
+            written.map_err(|error| self.rejected_error(&error))?;
         }
         Ok(self.log.partition.watermarks().log_start)
     }
 
-    /// Returns once it is certain that nobody else has led until now: at once while the lease lasts,
-    /// else after a round to the voters.
+    /// Confirms that no other leader has been elected so far: at once during the lease, otherwise after a
+    /// round trip to the voters.
     ///
     /// # Errors
-    /// Not the leader, or a majority does not say so within a lease's time.
-    pub async fn confirm(&self) -> Result<(), GroupError> {
-        let asked = self.raft.get_read_log_id(openraft::ReadPolicy::LeaseRead);
-        match self.unless_suspended(asked).await? {
+    /// Not the leader, or no majority confirms it within the lease duration.
+    pub async fn confirm_leadership(&self) -> Result<(), GroupError> {
+        let read = self.raft.get_read_log_id(openraft::ReadPolicy::LeaseRead);
+        match self.unless_suspended(read).await? {
             Ok(_) => Ok(()),
-            Err(_) => self.renewed().await,
+            Err(_) => self.renew_lease().await,
         }
     }
 
@@ -508,75 +512,78 @@ impl Group {
         Err(GroupError::NotLeader(self.id()))
     }
 
-    /// Makes sure that a write is not refused for a lapsed lease.
-    pub(super) async fn renewed(&self) -> Result<(), GroupError> {
+    /// Renews the lease, so that a write is not rejected because it has expired.
+    pub(super) async fn renew_lease(&self) -> Result<(), GroupError> {
         if self.leadership().leader != Some(self.replica()) {
             return Err(GroupError::NotLeader(self.id()));
         }
-        let asked = self.raft.get_read_log_id(openraft::ReadPolicy::ReadIndex);
-        match tokio::time::timeout(self.lease, asked).await {
+        let read = self.raft.get_read_log_id(openraft::ReadPolicy::ReadIndex);
+        match tokio::time::timeout(self.lease, read).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => {
-                // Nobody else notices, and the driver starts again what it knows to have ended.
+                // Nothing else detects the panic, and the driver restarts only groups that are known to have
+                // stopped.
                 if let RaftError::Fatal(Fatal::Panicked) = error {
-                    self.log.note_failure("its instance panicked");
+                    self.log.fail("its instance panicked");
                 }
-                Err(self.refused(&error))
+                Err(self.rejected_error(&error))
             }
-            Err(_) => Err(GroupError::Refused(self.id(), "a majority does not answer".to_owned())),
+            Err(_) => Err(GroupError::Rejected(self.id(), "a majority does not answer".to_owned())),
         }
     }
 
-    /// Ends the instance. Everything that was durable is there when the group is started again.
+    /// Stops the instance. All durable state is available when the group is restarted.
     pub async fn stop(&self) {
-        self.pump.close();
+        self.proposer.close();
         if let Err(error) = self.raft.shutdown().await {
             tracing::debug!(group = %self.id(), %error, "the instance had ended");
         }
-        self.log.anchor();
-        self.log.note_stopped();
+        self.log.write_anchor();
+        self.log.on_stopped();
         self.log.partition.leave_group();
     }
 
-    /// For how long a leader may still count on what this replica answered it before it was started. openraft
-    /// forgets the lease with the process, and what the leader reads by it would be out of date.
-    pub(super) fn bound(&self) -> Duration {
-        self.bound_until.since(self.log.now().mono)
+    /// How much longer a leader may hold a lease that this replica granted before its restart. openraft
+    /// forgets leases on restart, which could make the leader's lease reads stale.
+    pub(super) fn restart_lease_left(&self) -> Duration {
+        self.restart_lease_end.since(self.log.now().mono)
     }
 
-    /// The answer of a replica that forgot what it promised, or is bound to a leader still, unless that one
-    /// lets go; `None` from all others.
-    pub(super) fn no_vote(
+    /// Returns a rejection if this replica has lost acknowledged entries, or is still bound by a lease from
+    /// before its restart that the leader has not given up. Otherwise returns `None`.
+    pub(super) fn vote_rejection(
         &self,
         request: &VoteRequest<TypeConfig>,
     ) -> Option<VoteResponse<TypeConfig>> {
-        let asked = request.vote;
-        let candidate = asked.leader_id.voted_for;
-        let is_leader = self.log.vote().is_some_and(|of| of.leader_id.voted_for == candidate);
-        let bound = !request.leadership_transfer && !is_leader && !self.bound().is_zero();
-        if self.log.may_vote() && !bound {
+        let requested = request.vote;
+        let candidate = requested.leader_id.voted_for;
+        let is_leader =
+            self.log.vote().is_some_and(|last_vote| last_vote.leader_id.voted_for == candidate);
+        let in_lease =
+            !request.leadership_transfer && !is_leader && !self.restart_lease_left().is_zero();
+        if self.log.may_vote() && !in_lease {
             return None;
         }
         let last = self.log.with_map(|map| map.last().map(|point| point.log_id()));
-        let mut vote = self.log.vote().unwrap_or(asked);
-        // What it led, it leads no more.
+        let mut vote = self.log.vote().unwrap_or(requested);
+        // This replica no longer leads the term that it led before.
         vote.committed &= vote.leader_id.voted_for != self.replica();
         Some(VoteResponse::new(vote, last, false))
     }
 
-    /// Whether it remembers all that it promised, and so may lead.
+    /// Whether this replica has all entries that it ever acknowledged, and so may lead.
     pub(super) fn may_lead(&self) -> bool {
         self.log.may_vote()
     }
 
-    /// Whether it may stand for election by itself, without a leader that hands over.
-    pub(super) fn may_stand(&self) -> bool {
-        self.may_lead() && self.bound().is_zero() && !self.disk.hangs()
+    /// Whether this replica may campaign on its own, without a leadership transfer.
+    pub(super) fn may_campaign(&self) -> bool {
+        self.may_lead() && self.restart_lease_left().is_zero() && !self.disk.hangs()
     }
 
-    /// Lets go of the entries whose records all lie below `offset`, as far as they are applied: a
-    /// follower that lacks them is told where the log goes on instead.
-    pub fn settle(self: &Arc<Self>, offset: Offset) {
+    /// Purges the entries whose records all lie below `offset`, provided that they are applied. A follower
+    /// that lacks them gets a snapshot instead.
+    pub fn purge_below(self: &Arc<Self>, offset: Offset) {
         let group = Arc::clone(self);
         self.runtime.spawn(async move {
             let point = group.log.find_ending_by(offset).await.unwrap_or_else(|error| {
@@ -594,41 +601,41 @@ impl Group {
         });
     }
 
-    /// The same for the sake of compaction, where no replica that keeps up would need a snapshot for it.
-    pub fn settle_when_passed(self: &Arc<Self>, offset: Offset) {
+    /// Purges for compaction, unless that would force a snapshot on a follower that keeps up.
+    pub fn purge_if_replicated(self: &Arc<Self>, offset: Offset) {
         let now = self.log.now().mono;
         let behind = self.followers().into_iter().any(|follower| {
             let keeps_up = follower.caught_up.is_some_and(|at| now.since(at) <= self.lag_max);
             keeps_up && follower.matched < offset
         });
         if !behind {
-            self.settle(offset);
+            self.purge_below(offset);
         }
     }
 
-    pub(super) fn stopped(&self, error: &impl std::fmt::Display) -> GroupError {
+    pub(super) fn stopped_error(&self, error: &impl std::fmt::Display) -> GroupError {
         GroupError::Stopped(self.id(), error.to_string())
     }
 
-    pub(super) fn refused(&self, error: &impl std::fmt::Display) -> GroupError {
-        GroupError::Refused(self.id(), error.to_string())
+    pub(super) fn rejected_error(&self, error: &impl std::fmt::Display) -> GroupError {
+        GroupError::Rejected(self.id(), error.to_string())
     }
 }
 
-/// What the journal has to say of a log that had one replica until now: its batches are the entries from
-/// index 1 on, after a membership of that one replica, and all of them are applied.
-fn first_entries(
+/// The journal records that adopt an unreplicated log: a single-voter membership, followed by the log's
+/// batches as applied entries from index 1 on.
+fn adoption_records(
     id: GroupId,
     replica: ReplicaId,
     partition: &Partition,
 ) -> Result<Vec<Record>, RecoverError> {
     if partition.inspect(|log, _| log.settings().cleanup.compacts())? {
-        return purged_entries(id, replica, partition);
+        return compacted_adoption_records(id, replica, partition);
     }
     partition.inspect(|log, marks| {
         let (mut first, mut count) = (None, 0);
         let (mut last_term, mut end) = (0, log.log_end());
-        log.headers(log.log_start(), |header| {
+        log.for_each_header(log.log_start(), |header| {
             first.get_or_insert(header.base_offset);
             count += 1;
             last_term = u64::try_from(header.leader_epoch.get()).unwrap_or(0);
@@ -648,9 +655,9 @@ fn first_entries(
     })?
 }
 
-/// The same of a log that is, or was, compacted: its batches are no entries, as they have gaps and may be
-/// merged. Other replicas get it as a snapshot.
-fn purged_entries(
+/// The adoption records for a log that is or was compacted. Its batches cannot be entries, because they have
+/// gaps and may be merged. Other replicas get the log as a snapshot.
+fn compacted_adoption_records(
     id: GroupId,
     replica: ReplicaId,
     partition: &Partition,

@@ -1,15 +1,15 @@
-//! The log of one replica of a group: the partition's log and the journal as one sequence of entries.
+//! The Raft log of one replica: the partition's log and the journal as one sequence of entries.
 //!
-//! Owns: the order of both, what is durable, who leads as seen from votes and entries. Never: decides
-//! anything that Raft decides.
+//! Orders the writes to both, tracks their durability, and derives the leadership from votes and entries. It
+//! makes no Raft decisions.
 //!
-//! Invariants: an entry without a batch is durable in the journal before a later batch is appended to
-//! the log, so that walking the log's batches and the journal's entries finds every index again after
-//! a crash at any byte; Raft hears of flushes in the order of entries.
+//! Invariants: an entry without a batch is durable in the journal before a later batch is appended to the
+//! log, so that merging both recovers every index after a crash at any byte. Raft is notified of flushes in
+//! entry order.
 
-mod announcing;
 mod cold_reads;
-mod received;
+mod follower_append;
+mod leadership;
 mod recovery;
 
 use std::collections::VecDeque;
@@ -25,69 +25,72 @@ use ottla_turns::lock::Mutex;
 
 use super::defects::Defect;
 use super::entry_map::EntryMap;
-use super::journal::{GroupRecords, Journal, Place, Point, Record, Recordless, RecordlessKind};
+use super::journal::{
+    GroupRecords, Journal, JournalPosition, Point, Record, Recordless, RecordlessKind,
+};
 use super::{
-    Batch, Entry, GroupId, LogId, Payload, ReplicaId, StoredMembership, Turn, TypeConfig, Vote,
+    Batch, Entry, GroupId, InFlightProposal, LogId, Payload, ReplicaId, StoredMembership,
+    TypeConfig, Vote,
 };
 use crate::partition::group::GroupLogEvents;
 use crate::partition::{Partition, PartitionError};
-use recovery::Returning;
+use recovery::LogRecovery;
 
-/// Who leads a group, as one replica knows it.
+/// A group's leader according to one replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Leadership {
     /// The term of the last vote; the leader's epoch where there is one.
     pub epoch: LeaderEpoch,
     pub leader: Option<ReplicaId>,
-    /// This replica leads, and an entry of its term is committed: it knows all that is.
-    pub here: bool,
+    /// This replica leads and has committed an entry of its term, so it knows the full commit point.
+    pub leads_here: bool,
 }
 
-/// Told of every change of a group's leadership, on the thread that made it: it returns at once.
+/// Called on every leadership change, on the thread that made the change. It must not block.
 pub type LeadershipListener = Arc<dyn Fn(GroupId, Leadership) + Send + Sync>;
 
-/// Where the time comes from.
+/// The time source.
 pub type Clock = Arc<dyn Fn() -> Now + Send + Sync>;
 
-/// How often it is noted how far the log is durable.
-const SYNCED_EVERY: Duration = Duration::from_secs(1);
-/// Bytes of records, or else entries, after which an anchor is written.
+/// How often the log's durable offset is recorded in the journal.
+const SYNCED_RECORD_INTERVAL: Duration = Duration::from_secs(1);
+/// An anchor is written after this many bytes of records, or after `ANCHOR_ENTRIES` entries.
 const ANCHOR_BYTES: u64 = 1 << 20;
 const ANCHOR_ENTRIES: u64 = if cfg!(test) { 8 } else { 256 };
 
-/// Something that Raft waits for: it is durable once both are.
+/// A write that Raft waits for. It completes once both the log offset and the journal position are durable.
 struct PendingIo {
     offset: Offset,
-    place: Place,
+    position: JournalPosition,
     callback: IOFlushed<TypeConfig>,
 }
 
 #[derive(Default)]
 struct Flushes {
     pending: VecDeque<PendingIo>,
-    /// Below it the log is durable.
+    /// The log is durable below this offset.
     flushed: Offset,
     failed: bool,
-    /// When it was noted last, and how far.
-    noted: (MonoTime, Offset),
+    /// When the durable offset was last recorded in the journal, and its value.
+    recorded: (MonoTime, Offset),
 }
 
 struct Role {
     vote: Option<Vote>,
     /// The term in which this replica leads.
-    leads: Option<u64>,
-    told: Leadership,
+    leader_term: Option<u64>,
+    announced: Leadership,
     /// The term whose leadership this replica gave up because of its disk.
-    abdicated: Option<LeaderEpoch>,
+    given_up_epoch: Option<LeaderEpoch>,
 }
 
 impl Role {
-    fn has_abdicated(&self) -> bool {
-        self.abdicated == Some(self.told.epoch)
+    fn has_given_up(&self) -> bool {
+        self.given_up_epoch == Some(self.announced.epoch)
     }
 }
 
-/// What a replica has applied.
+/// The applied state of a replica.
 pub(super) struct Applied {
     pub(super) last: Option<Point>,
     pub(super) membership: StoredMembership,
@@ -109,26 +112,26 @@ pub(crate) struct GroupLog {
     role: Mutex<Role>,
     pub(super) applied: Mutex<Applied>,
     listeners: Mutex<Vec<LeadershipListener>>,
-    /// Held while the partition and the listeners are told.
-    telling: Mutex<()>,
+    /// Held while the partition and the listeners are notified.
+    announce_lock: Mutex<()>,
     /// Where retention wants the next snapshot to end.
     pub(super) snapshot_target: Mutex<Option<Point>>,
     /// The snapshot that was built last.
-    pub(super) built: Mutex<Option<(Point, StoredMembership)>>,
-    /// Entries of terms up to this one may have been acknowledged here and be lost.
-    suspect: Option<u64>,
-    /// All up to here was acknowledged here before the replica was removed and came back.
-    left: Option<Point>,
-    /// The newest entry without a batch, in the journal.
-    recordless: Mutex<Place>,
-    /// Why the instance ended by itself.
+    pub(super) last_snapshot: Mutex<Option<(Point, StoredMembership)>>,
+    /// This replica may have lost acknowledged entries of terms up to this one.
+    lost_term: Option<u64>,
+    /// This replica had acknowledged entries up to this point before it was removed and added again.
+    removed_at: Option<Point>,
+    /// The journal position of the newest entry without a batch.
+    last_recordless: Mutex<JournalPosition>,
+    /// The error that stopped the instance.
     failure: Mutex<Option<String>>,
-    /// When the leader was last heard, in microseconds; zero is never.
-    heard: AtomicU64,
+    /// When the leader's last request arrived, in microseconds. Zero means never.
+    last_leader_contact: AtomicU64,
 }
 
-/// Which replica it is, and what it stands on.
-pub(crate) struct Seat {
+/// The identity and the storage of a replica.
+pub(crate) struct GroupLogParts {
     pub(crate) id: GroupId,
     pub(crate) me: ReplicaId,
     pub(crate) partition: Arc<Partition>,
@@ -140,7 +143,7 @@ pub(crate) struct Seat {
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     #[error("log and journal do not fit together: {0}")]
-    Broken(String),
+    Inconsistent(String),
     #[error("the log begins at {start}, beyond the purge point's {purged}")]
     StartsLate { start: Offset, purged: Offset },
     #[error(transparent)]
@@ -157,46 +160,46 @@ pub enum RecoverError {
 }
 
 impl GroupLog {
-    /// Puts together what log and journal hold, and makes it durable.
-    pub(crate) async fn recover(seat: Seat) -> Result<Arc<Self>, RecoverError> {
-        let Seat { id, partition, journal, .. } = &seat;
+    /// Recovers the Raft log from the partition's log and the journal, and makes it durable.
+    pub(crate) async fn recover(parts: GroupLogParts) -> Result<Arc<Self>, RecoverError> {
+        let GroupLogParts { id, partition, journal, .. } = &parts;
         if partition.is_offline() {
-            // What a failed sync left behind is known only after the process ends.
+            // After a failed sync, the disk's contents are known only once the process restarts.
             return Err(PartitionError::Offline(partition.name().clone()).into());
         }
-        partition.reopen_if_full((seat.clock)())?;
-        super::installing::resume(*id, partition, journal).await?;
+        partition.reopen_if_full((parts.clock)())?;
+        super::snapshot_install::resume(*id, partition, journal).await?;
         let records = match journal.group(*id) {
-            Some(records) if !records.is_bare() => records,
+            Some(records) if !records.has_no_history() => records,
             _ if partition.log_end() > Offset::ZERO => return Err(RecoverError::NoJournal),
             known => known.unwrap_or_default(),
         };
-        partition.hold_remote(records.remote.as_deref().cloned());
-        let (map, records) = Returning { seat: &seat, records }.agree().await?;
-        let log = Self::assemble(seat, map, &records);
-        let mark = records.remote.as_deref().cloned();
-        let start = mark.as_ref().map_or(records.log_start, |of| of.start.max(records.log_start));
-        log.partition.hold_remote(mark);
-        log.partition.trim(start)?;
+        partition.install_remote_state(records.remote.as_deref().cloned());
+        let (map, records) = LogRecovery { parts: &parts, records }.reconcile().await?;
+        let log = Self::assemble(parts, map, &records);
+        let remote = records.remote.as_deref().cloned();
+        let start = remote.as_ref().map_or(records.log_start, |of| of.start.max(records.log_start));
+        log.partition.install_remote_state(remote);
+        log.partition.advance_log_start(start)?;
         Ok(log)
     }
 
-    fn assemble(seat: Seat, map: EntryMap, records: &GroupRecords) -> Arc<Self> {
-        let Seat { id, me, partition, journal, clock } = seat;
+    fn assemble(parts: GroupLogParts, map: EntryMap, records: &GroupRecords) -> Arc<Self> {
+        let GroupLogParts { id, me, partition, journal, clock } = parts;
         let applied = records.applied();
         let membership = membership_at(&map, records.purged.as_ref(), applied.map(|p| p.index));
         let term = records.vote.map_or(0, |vote| vote.leader_id.term);
-        // A replica that led before it ended leads no more.
+        // A replica that led before it stopped is no longer the leader.
         let restored = Defect::LeaderRestore.is_active();
         let leader = records
             .vote
             .filter(|vote| vote.committed && (restored || vote.leader_id.voted_for != me));
         let leader = leader.map(|vote| vote.leader_id.voted_for);
-        let here = leader == Some(me);
-        let told = Leadership { epoch: epoch_of(term), leader, here };
+        let leads_here = leader == Some(me);
+        let announced = Leadership { epoch: epoch_of(term), leader, leads_here };
         let flushed = partition.inspect(|log, _| log.flushed()).unwrap_or(Offset::ZERO);
         let anchored = applied.map_or(0, |point| point.index);
-        let noted = (MonoTime::default(), records.synced);
+        let recorded = (MonoTime::default(), records.synced);
         let log = Arc::new(Self {
             id,
             me,
@@ -204,29 +207,29 @@ impl GroupLog {
             journal,
             clock,
             map: Mutex::new(map),
-            flushes: Mutex::new(Flushes { flushed, noted, ..Flushes::default() }),
+            flushes: Mutex::new(Flushes { flushed, recorded, ..Flushes::default() }),
             role: Mutex::new(Role {
                 vote: records.vote,
-                leads: here.then_some(term),
-                told,
-                abdicated: None,
+                leader_term: leads_here.then_some(term),
+                announced,
+                given_up_epoch: None,
             }),
             applied: Mutex::new(Applied { last: applied, membership, bytes: 0, anchored }),
             listeners: Mutex::default(),
-            telling: Mutex::default(),
+            announce_lock: Mutex::default(),
             snapshot_target: Mutex::new(None),
-            built: Mutex::new(None),
-            suspect: records.suspect,
-            left: records.left,
-            recordless: Mutex::default(),
+            last_snapshot: Mutex::new(None),
+            lost_term: records.lost_term,
+            removed_at: records.removed_at,
+            last_recordless: Mutex::default(),
             failure: Mutex::new(None),
-            heard: AtomicU64::new(0),
+            last_leader_contact: AtomicU64::new(0),
         });
         let events: Weak<dyn GroupLogEvents> = Arc::downgrade(&log) as _;
-        // What was deleted was committed, however long ago progress was noted.
+        // Deleted records were committed, however old the last anchor is.
         let committed = applied.map_or(Offset::ZERO, |point| point.end).max(records.log_start);
         log.partition.join_group(events, committed, Some(epoch_of(term)));
-        log.partition.set_leader(told.leader.map(|leader| leader.node), Some(told.epoch));
+        log.partition.set_leader(announced.leader.map(|leader| leader.node), Some(announced.epoch));
         log
     }
 
@@ -234,8 +237,8 @@ impl GroupLog {
         (self.clock)()
     }
 
-    pub(crate) fn with_map<T>(&self, look: impl FnOnce(&EntryMap) -> T) -> T {
-        look(&self.map.lock())
+    pub(crate) fn with_map<T>(&self, read: impl FnOnce(&EntryMap) -> T) -> T {
+        read(&self.map.lock())
     }
 
     pub(super) fn vote(&self) -> Option<Vote> {
@@ -244,57 +247,57 @@ impl GroupLog {
 
     pub(super) fn leadership(&self) -> Leadership {
         let role = self.role.lock();
-        match role.has_abdicated() {
-            true => Leadership { leader: None, here: false, ..role.told },
-            false => role.told,
+        match role.has_given_up() {
+            true => Leadership { leader: None, leads_here: false, ..role.announced },
+            false => role.announced,
         }
     }
 
-    /// What the leader sent came at `at`, and was taken.
-    pub(super) fn note_heard(&self, at: MonoTime) {
+    /// Records that a request from the leader arrived at `at` and was accepted.
+    pub(super) fn record_leader_contact(&self, at: MonoTime) {
         let micros = u64::try_from(at.since_start().as_micros()).unwrap_or(u64::MAX).max(1);
-        self.heard.fetch_max(micros, Ordering::Relaxed);
+        self.last_leader_contact.fetch_max(micros, Ordering::Relaxed);
     }
 
-    /// When the leader was last heard.
-    pub(super) fn heard(&self) -> Option<MonoTime> {
-        match self.heard.load(Ordering::Relaxed) {
+    /// When the leader's last request arrived.
+    pub(super) fn last_leader_contact(&self) -> Option<MonoTime> {
+        match self.last_leader_contact.load(Ordering::Relaxed) {
             0 => None,
             micros => Some(MonoTime::from_start(Duration::from_micros(micros))),
         }
     }
 
-    pub(super) fn listen(&self, listener: LeadershipListener) {
-        let _turn = self.telling.lock();
+    pub(super) fn add_listener(&self, listener: LeadershipListener) {
+        let _guard = self.announce_lock.lock();
         self.listeners.lock().push(Arc::clone(&listener));
         listener(self.id, self.leadership());
     }
 
-    /// Makes a vote durable, and all entries before it. Whoever waits on this replica as another
-    /// term's leader is told first.
+    /// Makes a vote and all earlier entries durable. Requests that wait on this replica as the leader of
+    /// another term are notified first.
     pub(super) async fn save_vote(self: &Arc<Self>, vote: &Vote) -> io::Result<()> {
         let leader = vote.committed.then_some(vote.leader_id.voted_for);
         let changed = {
             let mut role = self.role.lock();
-            let mine = vote.leader_id.voted_for == self.me;
-            if !mine || role.leads != Some(vote.leader_id.term) {
-                role.leads = None;
+            let is_local = vote.leader_id.voted_for == self.me;
+            if !is_local || role.leader_term != Some(vote.leader_id.term) {
+                role.leader_term = None;
             }
-            let here = role.leads.is_some() && role.told.here;
-            let told = Leadership { epoch: epoch_of(vote.leader_id.term), leader, here };
-            std::mem::replace(&mut role.told, told) != told
+            let leads_here = role.leader_term.is_some() && role.announced.leads_here;
+            let announced = Leadership { epoch: epoch_of(vote.leader_id.term), leader, leads_here };
+            std::mem::replace(&mut role.announced, announced) != announced
         };
         if changed {
-            self.tell();
+            self.announce_leadership();
         }
-        let place = self.journal.write(&[Record::Vote(self.id, *vote)])?;
+        let position = self.journal.write(&[Record::Vote(self.id, *vote)])?;
         if Defect::VoteOvertakes.is_active() {
-            self.journal.durable(place).await?;
+            self.journal.wait_durable(position).await?;
         } else if !Defect::VoteNotSynced.is_active() {
-            // openraft has one mark for what is flushed, ordered by votes first: once it has this vote,
-            // it answers for every entry before it.
+            // openraft tracks a single flush position, ordered by vote first. Once this vote is saved, it
+            // acknowledges every earlier entry.
             let (sender, saved) = TypeConfig::oneshot();
-            self.complete_when_durable(place, Offset::ZERO, IOFlushed::signal(sender));
+            self.complete_when_durable(position, Offset::ZERO, IOFlushed::signal(sender));
             saved.await.map_err(io::Error::other)??;
         }
         self.role.lock().vote = Some(*vote);
@@ -302,49 +305,50 @@ impl GroupLog {
     }
 
     /// An entry of `term` is appended: if this replica voted for itself in that term, it leads.
-    fn note_appended(&self, term: u64) {
+    fn on_appended(&self, term: u64) {
         {
             let mut role = self.role.lock();
             let elected = role.vote.is_some_and(|vote| {
                 vote.leader_id.term == term && vote.leader_id.voted_for == self.me
             });
-            if !elected || role.leads == Some(term) {
+            if !elected || role.leader_term == Some(term) {
                 return;
             }
-            role.leads = Some(term);
-            role.told = Leadership { epoch: epoch_of(term), leader: Some(self.me), here: false };
+            role.leader_term = Some(term);
+            role.announced =
+                Leadership { epoch: epoch_of(term), leader: Some(self.me), leads_here: false };
         }
         self.partition.begin_epoch(epoch_of(term));
-        self.tell();
+        self.announce_leadership();
     }
 
     /// An entry of `term` is committed here.
-    pub(super) fn note_applied(&self, term: u64) {
+    pub(super) fn on_applied(&self, term: u64) {
         {
             let mut role = self.role.lock();
-            if role.leads != Some(term) || role.told.here {
+            if role.leader_term != Some(term) || role.announced.leads_here {
                 return;
             }
-            role.told.here = true;
+            role.announced.leads_here = true;
         }
-        self.tell();
+        self.announce_leadership();
     }
 
-    /// Why the instance ended by itself, if it did.
+    /// The error that stopped the instance, if any.
     pub(super) fn failure(&self) -> Option<String> {
         self.failure.lock().clone()
     }
 
-    /// Ends the instance where a batch was found damaged; what Raft asks next is refused.
-    pub(super) fn check_sound(&self) -> io::Result<()> {
+    /// Returns an error after a failure such as a damaged batch, so that Raft's next call stops the instance.
+    pub(super) fn check_not_failed(&self) -> io::Result<()> {
         match &*self.failure.lock() {
             None => Ok(()),
             Some(reason) => Err(io::Error::other(reason.clone())),
         }
     }
 
-    /// Raft is given this error and ends: nobody here leads any more.
-    pub(super) fn note_failure(&self, reason: &str) {
+    /// Records a fatal error, on which Raft stops, and announces that there is no leader.
+    pub(super) fn fail(&self, reason: &str) {
         {
             let mut failure = self.failure.lock();
             if failure.is_some() {
@@ -353,107 +357,107 @@ impl GroupLog {
             *failure = Some(reason.to_owned());
         }
         tracing::error!(group = %self.id, reason, "the replica stops");
-        self.note_stopped();
+        self.on_stopped();
     }
 
-    /// The error that Raft is given instead of a result, after [`Self::note_failure`].
+    /// Calls [`Self::fail`], and returns the error to pass to Raft.
     pub(super) fn fatal(
         &self,
         error: impl Into<Box<dyn std::error::Error + Send + Sync>>,
     ) -> io::Error {
         let error = io::Error::other(error);
-        self.note_failure(&error.to_string());
+        self.fail(&error.to_string());
         error
     }
 
-    /// The instance is gone: whatever waits here waits for nothing.
-    pub(super) fn note_stopped(&self) {
+    /// Announces that the instance has stopped, which releases all waiting requests.
+    pub(super) fn on_stopped(&self) {
         {
             let mut role = self.role.lock();
-            role.leads = None;
-            role.told = Leadership { leader: None, here: false, ..role.told };
+            role.leader_term = None;
+            role.announced = Leadership { leader: None, leads_here: false, ..role.announced };
         }
-        self.tell();
+        self.announce_leadership();
     }
 
-    /// Appends entries in order; `callback` is told once they and all before them are durable.
+    /// Appends entries in order. `callback` is called once they and all earlier entries are durable.
     pub(super) async fn append(
         self: &Arc<Self>,
         entries: impl Iterator<Item = Entry>,
         callback: IOFlushed<TypeConfig>,
     ) -> io::Result<()> {
-        let (mut place, mut is_marked) = (Place::default(), false);
+        let (mut position, mut has_remote_state) = (JournalPosition::default(), false);
         let mut entries = entries.peekable();
         while let Some(entry) = entries.next() {
             let term = entry.term.term;
             self.check_next(&entry)?;
-            self.note_appended(term);
+            self.on_appended(term);
             match entry.payload {
                 Payload::Batch(Batch::Received(bytes)) => {
                     self.durable_before_batch().await?;
                     self.append_received((term, entry.index), bytes, &mut entries)?;
                 }
-                Payload::Batch(Batch::Proposed(turn)) => {
+                Payload::Batch(Batch::Proposed(in_flight)) => {
                     self.durable_before_batch().await?;
-                    if let Standing::Recordless = self.append_proposed(term, &turn)? {
-                        place = self.append_recordless(term, RecordlessKind::Blank)?;
+                    if let AppendedAs::Recordless = self.append_proposed(term, &in_flight)? {
+                        position = self.append_recordless(term, RecordlessKind::Blank)?;
                     }
                 }
                 Payload::Batch(Batch::LogStart(offset)) => {
-                    place = self.append_recordless(term, RecordlessKind::LogStart(offset))?;
+                    position = self.append_recordless(term, RecordlessKind::LogStart(offset))?;
                 }
-                Payload::Batch(Batch::Remote(mark)) => {
-                    is_marked = true;
-                    place = self.append_recordless(term, RecordlessKind::Remote(mark))?;
+                Payload::Batch(Batch::Remote(remote)) => {
+                    has_remote_state = true;
+                    position = self.append_recordless(term, RecordlessKind::Remote(remote))?;
                 }
-                Payload::Blank => place = self.append_recordless(term, RecordlessKind::Blank)?,
+                Payload::Blank => position = self.append_recordless(term, RecordlessKind::Blank)?,
                 Payload::Membership(members) => {
-                    place = self.append_recordless(term, RecordlessKind::Membership(members))?;
+                    position = self.append_recordless(term, RecordlessKind::Membership(members))?;
                 }
                 Payload::Batch(Batch::Stored { .. } | Batch::Probe(_)) => {
                     return Err(io::Error::other("an entry of another log cannot be appended"));
                 }
             }
         }
-        // What a mark says is in the store, or on its way there, no majority may lose: other records would
-        // get its offsets.
-        let free = self.partition.flushes_are_free(is_marked);
+        // A majority must never lose records that the remote state lists as uploaded or uploading: their
+        // offsets would be reused.
+        let free = self.partition.flushes_are_free(has_remote_state);
         let relaxed = free || Defect::AckBeforeSync.is_active();
         let offset = if relaxed { Offset::ZERO } else { self.map.lock().end() };
-        self.complete_when_durable(place, offset, callback);
+        self.complete_when_durable(position, offset, callback);
         if relaxed {
             self.partition.flush_closed();
         }
         Ok(())
     }
 
-    /// What stands in the journal before a batch has to be durable before it.
+    /// Waits until the journal entries that precede the next batch are durable.
     async fn durable_before_batch(&self) -> io::Result<()> {
         if Defect::RecordlessNotSynced.is_active() {
             return Ok(());
         }
-        let place = *self.recordless.lock();
-        self.journal.durable(place).await
+        let position = *self.last_recordless.lock();
+        self.journal.wait_durable(position).await
     }
 
     fn check_next(&self, entry: &Entry) -> io::Result<()> {
         #[cfg(test)]
         self.map.lock().start_at(entry.index);
         let map = self.map.lock();
-        if entry.index == map.next() {
+        if entry.index == map.next_index() {
             return Ok(());
         }
-        let (index, next) = (entry.index, map.next());
+        let (index, next) = (entry.index, map.next_index());
         Err(io::Error::other(format!("entry {index} does not follow; the log goes on at {next}")))
     }
 
-    /// Appends what a producer gave, or says that the entry remains without records.
-    fn append_proposed(&self, term: u64, turn: &Turn) -> io::Result<Standing> {
-        let proposal = &turn.proposal;
-        if self.role.lock().has_abdicated() {
-            // Its producer may have been refused already, and so may the batch before it.
-            proposal.submission.not_leader();
-            return Ok(Standing::Recordless);
+    /// Appends a producer's batch, or reports that the entry has no records.
+    fn append_proposed(&self, term: u64, in_flight: &InFlightProposal) -> io::Result<AppendedAs> {
+        let proposal = &in_flight.proposal;
+        if self.role.lock().has_given_up() {
+            // This batch, or the one before it, may already have been rejected to its producer.
+            proposal.submission.mark_not_leader();
+            return Ok(AppendedAs::Recordless);
         }
         match self.partition.append_proposed(proposal, epoch_of(term)) {
             Ok(Ok(info)) if !info.duplicate => {
@@ -461,70 +465,70 @@ impl GroupLog {
                 let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
                 let end = info.last_offset.next();
                 self.map.lock().push_batch(term, info.first_offset, end, bytes);
-                Ok(Standing::Batch)
+                Ok(AppendedAs::Batch)
             }
-            Ok(Ok(_)) => Ok(Standing::Recordless),
-            Ok(Err(refusal)) => {
-                proposal.submission.refused(refusal);
-                Ok(Standing::Recordless)
+            Ok(Ok(_)) => Ok(AppendedAs::Recordless),
+            Ok(Err(rejection)) => {
+                proposal.submission.reject(rejection);
+                Ok(AppendedAs::Recordless)
             }
             Err(error) => {
                 let text = error.to_string();
-                proposal.submission.refused(error);
+                proposal.submission.reject(error);
                 Err(io::Error::other(text))
             }
         }
     }
 
-    fn append_recordless(&self, term: u64, kind: RecordlessKind) -> io::Result<Place> {
-        let (index, follows) = {
+    fn append_recordless(&self, term: u64, kind: RecordlessKind) -> io::Result<JournalPosition> {
+        let (index, offset) = {
             let map = self.map.lock();
-            (map.next(), map.end())
+            (map.next_index(), map.end())
         };
-        let entry = Recordless { term, follows, kind: kind.clone() };
-        let place = self.journal.write(&[Record::Recordless(self.id, index, entry)])?;
-        *self.recordless.lock() = place;
+        let entry = Recordless { term, offset, kind: kind.clone() };
+        let position = self.journal.write(&[Record::Recordless(self.id, index, entry)])?;
+        *self.last_recordless.lock() = position;
         self.map.lock().push_recordless(term, kind);
-        Ok(place)
+        Ok(position)
     }
 
     fn complete_when_durable(
         self: &Arc<Self>,
-        place: Place,
+        position: JournalPosition,
         offset: Offset,
         callback: IOFlushed<TypeConfig>,
     ) {
-        let behind = {
+        let needs_flush = {
             let mut flushes = self.flushes.lock();
-            // Nothing overtakes what came before it.
+            // Writes complete in order.
             let offset = flushes.pending.back().map_or(offset, |before| before.offset.max(offset));
-            flushes.pending.push_back(PendingIo { offset, place, callback });
+            flushes.pending.push_back(PendingIo { offset, position, callback });
             offset > flushes.flushed
         };
-        self.settle();
-        if place > Place::default() {
+        self.complete_durable_io();
+        if position > JournalPosition::default() {
             let log = Arc::downgrade(self);
-            self.journal.when_durable(place, move |_| {
+            self.journal.when_durable(position, move |_| {
                 if let Some(log) = log.upgrade() {
-                    log.settle();
+                    log.complete_durable_io();
                 }
             });
         }
-        // Whatever it is that is not flushed: nobody else may have asked.
-        if behind {
+        // The unflushed data may come from earlier appends that requested no flush.
+        if needs_flush {
             self.partition.flush_after_sending();
         }
     }
 
-    /// Tells Raft of what is durable by now.
-    fn settle(&self) {
+    /// Notifies Raft of the writes that have become durable.
+    fn complete_durable_io(&self) {
         let mut ready = Vec::new();
         {
             let mut flushes = self.flushes.lock();
             loop {
                 let flushed = flushes.flushed;
                 let Some(front) = flushes.pending.front() else { break };
-                let journal = self.journal.durable_now(front.place);
+                let journal = self.journal.durable_now(front.position);
                 let result = match journal {
                     _ if flushes.failed => Err(io::Error::other("the log could not be flushed")),
                     Some(Err(error)) => Err(error),
@@ -536,36 +540,38 @@ impl GroupLog {
             }
         }
         if let Some(error) = ready.iter().find_map(|(_, result)| result.as_ref().err()) {
-            // Raft ends with it.
-            self.note_failure(&error.to_string());
+            // Raft stops on this error.
+            self.fail(&error.to_string());
         }
         for (callback, result) in ready {
             callback.io_completed(result);
         }
     }
 
-    /// Notes now and then how far the log is durable: after a crash, damage below is told from what was
-    /// never promised.
-    fn note_synced(&self) {
+    /// Periodically records the log's durable offset. After a crash, it distinguishes damage from a torn tail
+    /// that was never acknowledged.
+    fn record_synced(&self) {
         let now = self.now().mono;
         let known = {
             let flushes = self.flushes.lock();
-            let (at, offset) = flushes.noted;
-            // The first time at once: a folder that is lost later must not pass for a new one.
-            let early = offset > Offset::ZERO && now.since(at) < SYNCED_EVERY;
+            let (at, offset) = flushes.recorded;
+            // Record the first offset at once, so that a lost partition directory is not mistaken for a new
+            // one.
+            let early = offset > Offset::ZERO && now.since(at) < SYNCED_RECORD_INTERVAL;
             if flushes.flushed <= offset || early {
                 return;
             }
             offset
         };
-        // Written under the log's lock: a truncation comes before the look, or has its own word behind.
-        let noted = self.partition.inspect(|log, _| {
+        // Written under the log's lock: a truncation either precedes this read or writes its own record
+        // afterwards.
+        let recorded = self.partition.inspect(|log, _| {
             let point = log.recovery_point();
-            let news = point > known;
-            news.then(|| (point, self.journal.write_lazily(&[Record::Synced(self.id, point)])))
+            let advanced = point > known;
+            advanced.then(|| (point, self.journal.write_lazily(&[Record::Synced(self.id, point)])))
         });
-        let Ok(Some((point, written))) = noted else { return };
-        self.flushes.lock().noted = (now, point);
+        let Ok(Some((point, written))) = recorded else { return };
+        self.flushes.lock().recorded = (now, point);
         match written {
             Ok(_) => self.journal.request_flush(),
             Err(error) => {
@@ -574,17 +580,17 @@ impl GroupLog {
         }
     }
 
-    /// Whether this replica remembers all that it ever acknowledged.
+    /// Whether this replica has all entries that it ever acknowledged.
     pub(super) fn may_vote(&self) -> bool {
         let last = self.map.lock().last();
         let later = |term| last.is_some_and(|last| last.term > term);
-        let all_of = |left: Point| {
+        let has_reached = |left: Point| {
             last.is_some_and(|last| {
                 last.term == left.term && last.index >= left.index && last.end >= left.end
             })
         };
-        self.suspect.is_none_or(later)
-            && self.left.is_none_or(|left| later(left.term) || all_of(left))
+        self.lost_term.is_none_or(later)
+            && self.removed_at.is_none_or(|left| later(left.term) || has_reached(left))
     }
 
     /// Removes the entries from `first` on. Durable on return.
@@ -599,28 +605,28 @@ impl GroupLog {
                 None => return Ok(()),
             }
         };
-        self.role.lock().leads = None;
+        self.role.lock().leader_term = None;
         self.map.lock().truncate(first);
-        // The log before the journal: recordless entries that are left over then still follow what
-        // is left of the log, or lie beyond its end and are dropped.
-        self.partition.cut(offset, self.now()).map_err(io::Error::other)?;
-        // Of what was known to be durable the rest still is: rot there must not pass for a torn end.
-        let noted = self.journal.group(self.id).map_or(Offset::ZERO, |records| records.synced);
-        let synced = Record::Synced(self.id, noted.min(offset));
+        // Truncate the log before the journal. After a crash, leftover entries without records then either
+        // still follow the remaining log, or lie beyond its end and are dropped.
+        self.partition.truncate(offset, self.now()).map_err(io::Error::other)?;
+        // The remaining durable records stay marked as such: corruption there must not pass for a torn tail.
+        let recorded = self.journal.group(self.id).map_or(Offset::ZERO, |records| records.synced);
+        let synced = Record::Synced(self.id, recorded.min(offset));
         self.journal.commit(&[Record::Truncate(self.id, first), synced]).await?;
         {
             let mut flushes = self.flushes.lock();
             flushes.flushed = flushes.flushed.min(offset);
-            flushes.noted.1 = flushes.noted.1.min(offset);
+            flushes.recorded.1 = flushes.recorded.1.min(offset);
             flushes.pending.iter_mut().for_each(|io| io.offset = io.offset.min(offset));
             let flushed = self.partition.inspect(|log, _| log.flushed());
             flushes.flushed = flushes.flushed.max(flushed.unwrap_or(Offset::ZERO));
         }
-        self.settle();
+        self.complete_durable_io();
         Ok(())
     }
 
-    /// Forgets the entries up to and including `index`. Durable on return.
+    /// Purges the entries up to and including `upto`. Durable on return.
     pub(super) async fn purge(&self, upto: &LogId) -> io::Result<()> {
         let purged = self.map.lock().purged();
         if purged.is_some_and(|purged| purged.index >= upto.index) {
@@ -628,15 +634,15 @@ impl GroupLog {
         }
         let point = match self.find_point(upto.index).await? {
             Some(point) => point,
-            // They come with a snapshot, whose installation notes it: until then nothing is known of
-            // offsets, and a crash leaves the log as it was.
+            // These entries come with a snapshot, whose installation records the purge. Until then their
+            // offsets are unknown, and a crash leaves the log unchanged.
             None if self.applied.lock().last.is_none_or(|last| last.index < upto.index) => {
                 let end = purged.map_or(Offset::ZERO, |purged| purged.end);
                 let point = Point { index: upto.index, term: upto.leader_id.term, end };
                 self.map.lock().purge(point);
                 return Ok(());
             }
-            // A hole before the entries to come, as openraft makes it where the state machine is ahead.
+            // openraft leaves a gap before the next entries when the state machine is ahead of the log.
             None => {
                 let end = self.map.lock().end();
                 Point { index: upto.index, term: upto.leader_id.term, end }
@@ -645,55 +651,55 @@ impl GroupLog {
         let members = self.membership_at(point.index);
         self.journal.commit(&[Record::Purge(self.id, point, members)]).await?;
         self.map.lock().purge(point);
-        // What retention waited for.
+        // Retention was waiting for this purge.
         if let Err(error) = self.partition.apply_retention(self.now()) {
             tracing::error!(group = %self.id, %error, "retention failed");
         }
         Ok(())
     }
 
-    /// The log was exchanged for one that is durable up to `end`.
+    /// Installs the map of a replacement log that is durable up to `end`.
     pub(super) fn replace_map(&self, map: EntryMap, end: Offset) {
         *self.map.lock() = map;
         let mut flushes = self.flushes.lock();
         flushes.flushed = end;
-        flushes.noted.1 = end;
+        flushes.recorded.1 = end;
         flushes.pending.iter_mut().for_each(|io| io.offset = io.offset.min(end));
         drop(flushes);
-        self.settle();
+        self.complete_durable_io();
     }
 
-    /// Writes down that records below `offset` are deleted. It stands in the journal before any record
-    /// by which a start does not apply that again.
-    pub(super) fn note_log_start(&self, offset: Offset) -> io::Result<()> {
+    /// Records that the records below `offset` are deleted. In the journal this precedes any record that
+    /// would keep a restart from reapplying the deletion.
+    pub(super) fn record_log_start(&self, offset: Offset) -> io::Result<()> {
         if offset > Offset::ZERO {
             self.journal.write_lazily(&[Record::LogStart(self.id, offset)])?;
         }
         Ok(())
     }
 
-    /// Of the marks before the one of `generation`, which is committed, nothing is kept.
-    pub(super) fn supersede_marks(&self, generation: u64) {
+    /// Discards the remote state entries that the committed `generation` supersedes.
+    pub(super) fn supersede_remote_states(&self, generation: u64) {
         let applied = self.applied.lock().last;
         if let Some(applied) = applied {
-            self.map.lock().supersede_marks(generation, applied.index);
+            self.map.lock().supersede_remote_states(generation, applied.index);
         }
     }
 
-    /// Notes how far was applied, so that a start need not begin from the purge point.
-    pub(super) fn note_progress(&self, bytes: u64) {
+    /// Periodically anchors the applied point, so that startup need not scan from the purge point.
+    pub(super) fn record_progress(&self, bytes: u64) {
         let mut applied = self.applied.lock();
         applied.bytes += bytes;
         let index = applied.last.map_or(0, |last| last.index);
         if applied.bytes >= ANCHOR_BYTES || index >= applied.anchored + ANCHOR_ENTRIES {
             drop(applied);
-            self.anchor();
+            self.write_anchor();
             self.map.lock().evict(index);
         }
     }
 
-    /// Writes the applied point down; it becomes durable whenever the journal is flushed next.
-    pub(super) fn anchor(&self) {
+    /// Writes the applied point to the journal. It becomes durable with the journal's next flush.
+    pub(super) fn write_anchor(&self) {
         let mut applied = self.applied.lock();
         let Some(point) = applied.last else { return };
         (applied.bytes, applied.anchored) = (0, point.index);
@@ -711,25 +717,25 @@ impl GroupLog {
     }
 }
 
-/// Where an entry that was proposed stands.
-enum Standing {
+/// How a proposed entry was stored.
+enum AppendedAs {
     Batch,
     Recordless,
 }
 
 impl GroupLogEvents for GroupLog {
-    fn flushed(&self, flushed: Offset) {
+    fn on_flushed(&self, flushed: Offset) {
         {
             let mut flushes = self.flushes.lock();
             flushes.flushed = flushes.flushed.max(flushed);
         }
-        self.settle();
-        self.note_synced();
+        self.complete_durable_io();
+        self.record_synced();
     }
 
-    fn passed(&self) {
-        // The last flushes before a log is left alone may have come too soon after one that was noted.
-        self.note_synced();
+    fn on_tick(&self) {
+        // The last flushes before a log became idle may have come too soon to be recorded.
+        self.record_synced();
     }
 
     fn awaits_flush(&self) -> bool {
@@ -737,24 +743,24 @@ impl GroupLogEvents for GroupLog {
         flushes.pending.back().is_some_and(|last| last.offset > flushes.flushed)
     }
 
-    fn purged(&self) -> Offset {
+    fn purged_offset(&self) -> Offset {
         self.map.lock().purged().map_or(Offset::ZERO, |point| point.end)
     }
 
-    fn damaged(&self, base: Offset) {
+    fn on_damage(&self, base: Offset) {
         if self.failure().is_some() {
             return;
         }
         if let Err(error) = self.journal.write(&[Record::Verify(self.id)]) {
             tracing::error!(group = %self.id, %error, "the damage is not noted");
         }
-        self.note_failure(&format!("the batch at offset {base} is damaged"));
+        self.fail(&format!("the batch at offset {base} is damaged"));
     }
 
-    fn failed(&self) {
-        self.note_failure("the log could not be flushed");
+    fn on_flush_failed(&self) {
+        self.fail("the log could not be flushed");
         self.flushes.lock().failed = true;
-        self.settle();
+        self.complete_durable_io();
     }
 }
 
@@ -781,6 +787,6 @@ fn membership_at(
 
 impl Drop for GroupLog {
     fn drop(&mut self) {
-        self.anchor();
+        self.write_anchor();
     }
 }

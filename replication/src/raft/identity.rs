@@ -1,17 +1,15 @@
-//! Who takes part in which group.
-//!
-//! Owns: the ids of replicas. Never: addresses.
+//! The ids of groups and replicas. They contain no network addresses.
 
 use std::fmt;
 
 pub use ottla_leaders::GroupId;
 use ottla_protocol::model::{NodeId, Uuid};
 
-/// One replica of a group, by the node and the log directory that hold it.
+/// Identifies a replica of a group by the node and the log directory that hold it.
 ///
-/// The directory is part of the identity because a directory that comes back empty has forgotten its
-/// votes and its log: it gets a new id when it is formatted, and so is another voter than the one that
-/// was lost (Kafka's KIP-853 identifies voters the same way).
+/// The directory is part of the identity because a directory that comes back empty has lost its votes and its
+/// log. It gets a new id when it is formatted, and so is a different voter (Kafka's KIP-853 identifies voters
+/// the same way).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct ReplicaId {
     pub node: NodeId,

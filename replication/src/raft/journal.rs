@@ -1,13 +1,13 @@
-//! The replica journal: what a replica must remember beside its partition's log, for all groups of one
-//! log directory in one file.
+//! The replica journal: one file per log directory with the Raft state that record batches cannot hold, for
+//! all groups.
 //!
-//! Owns: votes, entries without batches, purge points, anchors; their durability by group commit.
-//! Never: batches, or what Raft does with any of it.
+//! It stores votes, entries without batches, purge points and anchors, and makes them durable by group
+//! commit. It stores no batches and makes no Raft decisions.
 //!
-//! Invariants: a record whose [`Journal::durable`] returned `Ok` is there after any crash; records
-//! come back in the order in which they were written, without a gap; of those that were written together
-//! all come back or none. A file with a hole in what was
-//! durable is never opened: a replica that forgot its vote could vote twice.
+//! Invariants: a record for which [`Journal::wait_durable`] returned `Ok` survives any crash. Records are
+//! recovered in write order, without gaps. Records that were written together are recovered together or not
+//! at all. A file with damage in its durable part is never opened, because a replica that forgot its vote
+//! could vote twice.
 
 mod anchors;
 mod frame;
@@ -29,28 +29,28 @@ use ottla_turns::lock::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 pub(super) use anchors::ANCHOR_GAP;
-pub use record::{Departure, Identity, Point, Record, Recordless, RecordlessKind};
+pub use record::{Identity, MoveStage, Point, Record, Recordless, RecordlessKind};
 pub use state::GroupRecords;
 
 use super::GroupId;
-use crate::home::Home;
-use crate::partition::remote::RemoteMark;
+use crate::dir_handle::LogDirHandle;
+use crate::partition::remote::RemoteState;
 use frame::Tail;
 use state::State;
 
-/// The file, beside the partition folders.
+/// The journal's file name, next to the partition directories.
 pub const FILE_NAME: &str = "replica-journal";
-const FRESH_NAME: &str = "replica-journal.tmp";
-/// A file is rewritten once it is this long and twice as long as what it says; where there is no room
-/// for another, once it has grown by half of this again.
+const TEMP_FILE_NAME: &str = "replica-journal.tmp";
+/// The file is rewritten once it exceeds both this size and twice the size of its live state. If there is no
+/// space for a copy, the rewrite is retried after it has grown by half this size.
 const REWRITE_BYTES: u64 = if cfg!(test) { 2048 } else { 1 << 20 };
 
-/// What becomes of a group whose replica is removed from a directory.
+/// Whether a group continues elsewhere after its replica is removed from a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum GroupFate {
-    /// Its topic is deleted: no group has that id ever again.
-    Deleted,
-    GoesOn,
+pub enum RemovalKind {
+    /// The topic is deleted, and the group id is never used again.
+    TopicDeleted,
+    ReplicaOnly,
 }
 
 /// Why a journal cannot be used.
@@ -67,41 +67,41 @@ pub enum JournalError {
     Damaged { path: PathBuf, position: usize },
 }
 
-/// A place in the journal: durable once everything before it is.
+/// A position in the journal, which is durable once everything before it is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct Place(i64);
+pub struct JournalPosition(i64);
 
-type Told = Box<dyn FnOnce(Result<(), io::ErrorKind>) + Send>;
+type DurableCallback = Box<dyn FnOnce(Result<(), io::ErrorKind>) + Send>;
 
 struct Inner {
     file: Arc<dyn File>,
     len: u64,
-    /// Everything before is durable.
+    /// The file is durable below this byte position.
     synced: u64,
-    /// Places count records ever written; they go on when the file is rewritten.
-    written: Place,
-    durable: Place,
-    /// What the job that is out covers.
+    /// Positions count writes, and continue across rewrites of the file.
+    written: JournalPosition,
+    durable: JournalPosition,
+    /// The file length that the running flush covers.
     flushing: u64,
     state: State,
     /// The file is rewritten once it is longer.
-    rewrite_beyond: u64,
-    waiting: Vec<(Place, Told)>,
-    /// A sync found no room, and what the file holds behind `synced` is unknown: nothing more is durable
+    rewrite_threshold: u64,
+    waiting: Vec<(JournalPosition, DurableCallback)>,
+    /// A sync ran out of space, so the file's content after `synced` is unknown. Nothing more becomes durable
     /// until the file is rewritten.
-    unsure: bool,
+    needs_rewrite: bool,
     failed: Option<io::ErrorKind>,
 }
 
-/// A request to thousands of idle groups would renew so many leases at once that each lapses before it is
-/// used.
+/// Without this limit, a request to thousands of idle groups would renew so many leases at once that each
+/// expires before it is used.
 const RENEWALS_MAX: usize = 128;
 
 /// A log directory's journal.
 pub struct Journal {
     fs: Arc<dyn FileSystem>,
     dir: PathBuf,
-    home: Home,
+    dir_handle: LogDirHandle,
     ticket: FlushTicket,
     inner: Mutex<Inner>,
     /// Bounds the lease renewals of the groups on this disk. Per disk, because a paused group keeps its
@@ -119,24 +119,24 @@ impl Journal {
     /// Opens the journal of a log directory, or creates it.
     ///
     /// # Errors
-    /// The disk fails, or a part of the file that was durable is not readable as it was written.
+    /// The disk fails, or a durable part of the file is corrupt.
     pub fn open(
         fs: Arc<dyn FileSystem>,
         dir: &Path,
-        home: Home,
+        dir_handle: LogDirHandle,
     ) -> Result<Arc<Self>, JournalError> {
         let path = dir.join(FILE_NAME);
         let io = |action| {
             let path = path.clone();
             move |source| JournalError::Io { action, path, source }
         };
-        let fresh = dir.join(FRESH_NAME);
-        if fs.exists(&fresh).map_err(io("look for"))? {
-            fs.remove_file(&fresh).map_err(io("remove an unfinished copy of"))?;
+        let temp_path = dir.join(TEMP_FILE_NAME);
+        if fs.exists(&temp_path).map_err(io("look for"))? {
+            fs.remove_file(&temp_path).map_err(io("remove an unfinished copy of"))?;
         }
         let file = fs.open(&path, OpenMode::Create).map_err(io("open"))?;
-        // The cache may hold, as clean, what a process before this one could not make durable.
-        file.forget_cached(0).map_err(io("read"))?;
+        // The page cache may hold clean pages that an earlier process failed to make durable.
+        file.drop_page_cache(0).map_err(io("read"))?;
         let len = file.len().map_err(io("measure"))?;
         let bytes = file
             .read_bytes_at(0, usize::try_from(len).unwrap_or(usize::MAX))
@@ -147,11 +147,11 @@ impl Journal {
                 return Ok(());
             }
             record::decode_all(frame.body, |record| state.apply(record))
-                .ok_or(frame.end - frame::HEAD)
+                .ok_or(frame.end - frame::HEADER_BYTES)
         });
         let damaged = |position| JournalError::Damaged { path: path.clone(), position };
         let len = match tail.map_err(damaged)? {
-            Tail::Whole => bytes.len(),
+            Tail::Intact => bytes.len(),
             Tail::Torn(at) => {
                 tracing::info!(path = %path.display(), at, "the journal's torn end is cut");
                 file.set_len(at as u64).map_err(io("cut the torn end of"))?;
@@ -159,7 +159,7 @@ impl Journal {
             }
             Tail::Damaged(position) => return Err(damaged(position)),
         };
-        // What is read now is relied on from now on, whether or not it was durable before.
+        // The data just read is relied on from now on, so it must be durable.
         file.sync_data().map_err(io("sync"))?;
         fs.sync_dir(dir).map_err(io("sync the folder of"))?;
         let len = len as u64;
@@ -167,19 +167,19 @@ impl Journal {
             file,
             len,
             synced: len,
-            written: Place(0),
-            durable: Place(0),
+            written: JournalPosition(0),
+            durable: JournalPosition(0),
             flushing: 0,
             state,
-            rewrite_beyond: rewrite_beyond(len),
+            rewrite_threshold: rewrite_threshold(len),
             waiting: Vec::new(),
-            unsure: false,
+            needs_rewrite: false,
             failed: None,
         };
         Ok(Arc::new(Self {
             fs,
             dir: dir.to_path_buf(),
-            home,
+            dir_handle,
             ticket: FlushTicket::new(),
             inner: Mutex::new(inner),
             renewals: Semaphore::new(RENEWALS_MAX),
@@ -188,10 +188,10 @@ impl Journal {
 
     /// The free space of its log directory.
     pub(super) fn space(&self) -> &SpaceGuard {
-        self.home.health.space()
+        self.dir_handle.health.space()
     }
 
-    /// What is known of a group, durable or not yet.
+    /// A group's state, including records that are not durable yet.
     #[must_use]
     pub fn group(&self, group: GroupId) -> Option<GroupRecords> {
         self.inner.lock().state.group(group).cloned()
@@ -203,72 +203,72 @@ impl Journal {
         group: GroupId,
         is_before: impl Fn(&Point) -> bool,
     ) -> Option<Point> {
-        // The election driver asks, and must not wait for a disk.
-        let inner = self.inner.lock_unless(|| self.home.health.activity().is_overdue())?;
+        // The election driver calls this, and must not wait for a disk.
+        let inner = self.inner.lock_unless(|| self.dir_handle.health.activity().is_overdue())?;
         let anchors = inner.state.group(group)?.anchors.iter();
         anchors.map(|(&index, &(term, end))| Point { index, term, end }).rfind(is_before)
     }
 
     /// Drops superseded records from the file, so that the next start does not read them. Blocks.
     pub fn compact(self: &Arc<Self>) {
-        self.inner.lock().rewrite_beyond = REWRITE_BYTES / 64;
+        self.inner.lock().rewrite_threshold = REWRITE_BYTES / 64;
         // A flush does the rewrite, and there is none without a write.
         if self.write_lazily(&[]).is_ok() {
-            self.home.flusher.flush_all([Arc::<Self>::clone(self) as Arc<dyn FlushTarget>]);
+            self.dir_handle.flusher.flush_all([Arc::<Self>::clone(self) as Arc<dyn FlushTarget>]);
         }
     }
 
-    /// Every group that something is known of.
+    /// All groups that have state in this journal.
     #[must_use]
     pub fn groups(&self) -> Vec<GroupId> {
         self.inner.lock().state.groups().collect()
     }
 
-    /// Notes that the replica of a group is removed from this directory. What it voted, and how much it
-    /// had acknowledged, is remembered, because it may come back under the same id; of a group that is
-    /// `deleted` nothing is. It is durable with the next flush: a start that finds no log where one was
-    /// goes by the purge point.
+    /// Records that a group's replica is removed from this directory. Its vote and its last acknowledged
+    /// entry are kept, because it may return under the same id. Nothing is kept for a deleted topic. The
+    /// record becomes durable with the next flush; if startup finds the log missing before that, it relies on
+    /// the purge point.
     ///
     /// # Errors
     /// As [`Self::write`].
-    pub fn leave(
+    pub fn remove_replica(
         self: &Arc<Self>,
         group: GroupId,
-        fate: GroupFate,
+        removal: RemovalKind,
         (term, end): (u64, Offset),
     ) -> io::Result<()> {
         let Some(known) = self.group(group) else { return Ok(()) };
-        let record = match fate {
-            GroupFate::Deleted => Record::Forget(group),
-            GroupFate::GoesOn => Record::Left(group, known.last(term, end)),
+        let record = match removal {
+            RemovalKind::TopicDeleted => Record::Forget(group),
+            RemovalKind::ReplicaOnly => Record::Removed(group, known.last_acked(term, end)),
         };
         self.write(&[record]).map(|_| ())
     }
 
-    /// Writes records and asks for a flush; the answer is what [`Self::durable`] takes. After a crash
-    /// all of them are there or none.
+    /// Writes records atomically and requests a flush. Returns the position to pass to
+    /// [`Self::wait_durable`].
     ///
     /// # Errors
-    /// The disk failed, now or before: nothing is written any more.
-    pub fn write(self: &Arc<Self>, records: &[Record]) -> io::Result<Place> {
-        let place = self.write_lazily(records)?;
+    /// The disk failed, now or earlier. Nothing is written after that.
+    pub fn write(self: &Arc<Self>, records: &[Record]) -> io::Result<JournalPosition> {
+        let position = self.write_lazily(records)?;
         self.request_flush();
-        Ok(place)
+        Ok(position)
     }
 
-    /// Asks for a flush of what was written lazily.
+    /// Requests a flush of lazily written records.
     pub fn request_flush(self: &Arc<Self>) {
         let target: Arc<dyn FlushTarget> = Arc::<Self>::clone(self);
-        self.home.flusher.request(&target);
+        self.dir_handle.flusher.request(&target);
     }
 
-    /// Asks again for a flush that found no room, where anybody waits for it.
-    pub fn flush_if_unsure(self: &Arc<Self>) {
-        let asks = {
+    /// Retries a flush that ran out of space, if there are waiters.
+    pub fn retry_flush(self: &Arc<Self>) {
+        let should_retry = {
             let inner = self.inner.lock();
-            inner.unsure && !inner.waiting.is_empty()
+            inner.needs_rewrite && !inner.waiting.is_empty()
         };
-        if asks {
+        if should_retry {
             self.request_flush();
         }
     }
@@ -277,13 +277,13 @@ impl Journal {
     ///
     /// # Errors
     /// As [`Self::write`].
-    pub fn write_lazily(&self, records: &[Record]) -> io::Result<Place> {
+    pub fn write_lazily(&self, records: &[Record]) -> io::Result<JournalPosition> {
         let mut inner = self.inner.lock();
         let inner = &mut *inner;
         if let Some(kind) = inner.failed {
-            return Err(dead(kind));
+            return Err(failed_error(kind));
         }
-        self.check_in_use()?;
+        self.check_online()?;
         let mut bytes = Vec::new();
         if !records.is_empty() {
             let mut body = Vec::new();
@@ -292,19 +292,19 @@ impl Journal {
         }
         let write = || inner.file.write_all_at(&[IoSlice::new(&bytes)], inner.len);
         let written = write().or_else(|error| match error.kind() {
-            io::ErrorKind::StorageFull if self.space().make_room(bytes.len()) => write(),
+            io::ErrorKind::StorageFull if self.space().ensure_space(bytes.len()) => write(),
             _ => Err(error),
         });
         if let Err(error) = written {
             if is_out_of_descriptors(&error) {
                 return Err(error);
             }
-            // A part of it may stand there: the next write begins at the same place.
+            // Remove a partial write: the next write starts at the same position.
             if let Err(error) = inner.file.set_len(inner.len) {
-                inner.fail(&self.home, &error);
+                inner.fail(&self.dir_handle, &error);
             }
             if is_disk_fault(&error) {
-                self.home.fail(&format!("the replica journal could not be written: {error}"));
+                self.dir_handle.fail(&format!("the replica journal could not be written: {error}"));
             }
             return Err(error);
         }
@@ -314,59 +314,59 @@ impl Journal {
         Ok(inner.written)
     }
 
-    /// A directory that failed may have been opened anew, by a broker that was started again in this
-    /// process: the file is that one's, and a late word of ours would stand in the middle of it.
-    fn check_in_use(&self) -> io::Result<()> {
-        match self.home.health.reason() {
+    /// A broker that was restarted in this process may have reopened a failed directory. It then owns the
+    /// file, and a late write from this journal would corrupt it.
+    fn check_online(&self) -> io::Result<()> {
+        match self.dir_handle.health.reason() {
             None => Ok(()),
             Some(reason) => Err(io::Error::other(format!("the log directory failed: {reason}"))),
         }
     }
 
-    /// Returns once everything up to `place` is durable.
+    /// Returns once everything up to `position` is durable.
     ///
     /// # Errors
     /// It never will be: a sync failed.
-    pub async fn durable(&self, place: Place) -> io::Result<()> {
-        if let Some(known) = self.durable_now(place) {
+    pub async fn wait_durable(&self, position: JournalPosition) -> io::Result<()> {
+        if let Some(known) = self.durable_now(position) {
             return known;
         }
         let (sender, receiver) = oneshot::channel();
-        self.when_durable(place, move |result| {
-            // The waiter may be gone.
-            let _gone = sender.send(result);
+        self.when_durable(position, move |result| {
+            // The waiter may have been dropped.
+            let _ignored = sender.send(result);
         });
-        receiver.await.unwrap_or(Err(io::ErrorKind::Other)).map_err(dead)
+        receiver.await.unwrap_or(Err(io::ErrorKind::Other)).map_err(failed_error)
     }
 
-    /// Whether `place` is durable, or the error if it never will be.
+    /// Whether `position` is durable, or the error if it never will be.
     #[must_use]
-    pub fn durable_now(&self, place: Place) -> Option<io::Result<()>> {
+    pub fn durable_now(&self, position: JournalPosition) -> Option<io::Result<()>> {
         let inner = self.inner.lock();
         match inner.failed {
-            _ if inner.durable >= place => Some(Ok(())),
-            Some(kind) => Some(Err(dead(kind))),
+            _ if inner.durable >= position => Some(Ok(())),
+            Some(kind) => Some(Err(failed_error(kind))),
             None => None,
         }
     }
 
-    /// Calls `told` once `place` is durable, or never will be.
+    /// Calls `callback` once `position` is durable, or never will be.
     pub fn when_durable(
         &self,
-        place: Place,
-        told: impl FnOnce(Result<(), io::ErrorKind>) + Send + 'static,
+        position: JournalPosition,
+        callback: impl FnOnce(Result<(), io::ErrorKind>) + Send + 'static,
     ) {
         let mut inner = self.inner.lock();
         let known = match inner.failed {
-            _ if inner.durable >= place => Ok(()),
+            _ if inner.durable >= position => Ok(()),
             Some(kind) => Err(kind),
             None => {
-                inner.waiting.push((place, Box::new(told)));
+                inner.waiting.push((position, Box::new(callback)));
                 return;
             }
         };
         drop(inner);
-        told(known);
+        callback(known);
     }
 
     /// Writes records and returns once they are durable.
@@ -374,11 +374,11 @@ impl Journal {
     /// # Errors
     /// The disk fails.
     pub async fn commit(self: &Arc<Self>, records: &[Record]) -> io::Result<()> {
-        let place = self.write(records)?;
-        self.durable(place).await
+        let position = self.write(records)?;
+        self.wait_durable(position).await
     }
 
-    /// Replaces the file by one that holds the same and nothing else. Durable on return.
+    /// Replaces the file with one that holds only the current state. Durable on return.
     fn rewrite(&self, inner: &mut Inner) -> Result<(), RewriteError> {
         let mut bytes = Vec::new();
         let mut body = Vec::new();
@@ -387,24 +387,24 @@ impl Journal {
             record.encode(&mut body);
             frame::push(&mut bytes, 0, 0, &body);
         }
-        let (fresh, path) = (self.dir.join(FRESH_NAME), self.dir.join(FILE_NAME));
-        let file = self.write_fresh(&fresh, &bytes).map_err(RewriteError::Before)?;
-        self.fs.rename(&fresh, &path).map_err(RewriteError::Midway)?;
+        let (temp_path, path) = (self.dir.join(TEMP_FILE_NAME), self.dir.join(FILE_NAME));
+        let file = self.write_temp_file(&temp_path, &bytes).map_err(RewriteError::Unchanged)?;
+        self.fs.rename(&temp_path, &path).map_err(RewriteError::Incomplete)?;
         inner.file = file;
         inner.len = bytes.len() as u64;
         inner.synced = inner.len;
-        inner.rewrite_beyond = rewrite_beyond(inner.len);
+        inner.rewrite_threshold = rewrite_threshold(inner.len);
         self.fs.sync_dir(&self.dir).map_err(|error| {
             if !is_out_of_descriptors(&error) {
-                return RewriteError::Midway(error);
+                return RewriteError::Incomplete(error);
             }
-            // Both files hold all that is durable, and nothing more is until a rewrite succeeds.
-            inner.unsure = true;
-            RewriteError::Before(error)
+            // Both files hold all durable records. Nothing more becomes durable until a rewrite succeeds.
+            inner.needs_rewrite = true;
+            RewriteError::Unchanged(error)
         })
     }
 
-    fn write_fresh(&self, path: &Path, bytes: &[u8]) -> io::Result<Arc<dyn File>> {
+    fn write_temp_file(&self, path: &Path, bytes: &[u8]) -> io::Result<Arc<dyn File>> {
         let file = self.fs.open(path, OpenMode::Create)?;
         file.set_len(0)?;
         file.write_all_at(&[IoSlice::new(bytes)], 0)?;
@@ -412,39 +412,39 @@ impl Journal {
         Ok(file)
     }
 
-    /// The file could not be replaced. Where it is certain that it was not, it goes on as it is.
-    fn not_rewritten(&self, inner: &mut Inner, error: RewriteError) {
-        let (RewriteError::Before(source) | RewriteError::Midway(source)) = &error;
+    /// Handles a failed rewrite. If the old file is certainly still in place, the journal keeps using it.
+    fn on_rewrite_failed(&self, inner: &mut Inner, error: RewriteError) {
+        let (RewriteError::Unchanged(source) | RewriteError::Incomplete(source)) = &error;
         tracing::error!(dir = %self.dir.display(), error = %source, "journal not rewritten");
-        if matches!(error, RewriteError::Midway(_)) || is_disk_fault(source) {
-            inner.fail(&self.home, source);
+        if matches!(error, RewriteError::Incomplete(_)) || is_disk_fault(source) {
+            inner.fail(&self.dir_handle, source);
             return;
         }
-        inner.rewrite_beyond = inner.len + REWRITE_BYTES / 2;
-        // It takes room that is needed; the next start removes it at the latest.
-        if let Err(error) = self.fs.remove_file(&self.dir.join(FRESH_NAME)) {
+        inner.rewrite_threshold = inner.len + REWRITE_BYTES / 2;
+        // Free the temporary file's space. If that fails, the next startup removes it.
+        if let Err(error) = self.fs.remove_file(&self.dir.join(TEMP_FILE_NAME)) {
             tracing::debug!(dir = %self.dir.display(), %error, "half a journal stays");
         }
     }
 }
 
-/// Why a journal was not replaced by a shorter one.
+/// Why a journal rewrite failed.
 enum RewriteError {
-    /// The old file is what it was.
-    Before(io::Error),
-    /// The file that has the name may be either.
-    Midway(io::Error),
+    /// The old file is unchanged.
+    Unchanged(io::Error),
+    /// The journal's name may refer to the old or the new file.
+    Incomplete(io::Error),
 }
 
-const fn rewrite_beyond(len: u64) -> u64 {
+const fn rewrite_threshold(len: u64) -> u64 {
     match len.saturating_mul(2) {
         twice if twice > REWRITE_BYTES => twice,
         _ => REWRITE_BYTES,
     }
 }
 
-/// Records as bytes that tell when they are not as they were written.
-pub(super) fn all_sealed(records: &[Record]) -> Vec<u8> {
+/// Encodes records as checksummed frames.
+pub(super) fn encode_frames(records: &[Record]) -> Vec<u8> {
     let (mut bytes, mut body) = (Vec::new(), Vec::new());
     for record in records {
         body.clear();
@@ -454,8 +454,8 @@ pub(super) fn all_sealed(records: &[Record]) -> Vec<u8> {
     bytes
 }
 
-/// The records that [`all_sealed`] was given, if all the bytes are as they were written.
-pub(super) fn all_opened(bytes: &[u8]) -> Option<Vec<Record>> {
+/// Decodes the output of [`encode_frames`]; `None` if it is corrupt.
+pub(super) fn decode_frames(bytes: &[u8]) -> Option<Vec<Record>> {
     let mut records = Vec::new();
     let mut at = 0;
     while at < bytes.len() {
@@ -466,34 +466,34 @@ pub(super) fn all_opened(bytes: &[u8]) -> Option<Vec<Record>> {
     Some(records)
 }
 
-/// A record as bytes that tell when they are not as they were written.
-pub(super) fn sealed(record: &Record) -> Vec<u8> {
+/// Encodes a record as a checksummed frame.
+pub(super) fn encode_frame(record: &Record) -> Vec<u8> {
     let (mut bytes, mut body) = (Vec::new(), Vec::new());
     record.encode(&mut body);
     frame::push(&mut bytes, 0, 0, &body);
     bytes
 }
 
-/// The record that [`sealed`] was given, if the bytes are as they were written.
-pub(super) fn opened(bytes: &[u8]) -> Option<Record> {
+/// Decodes the output of [`encode_frame`]; `None` if it is corrupt.
+pub(super) fn decode_frame(bytes: &[u8]) -> Option<Record> {
     let frame = frame::parse(bytes, 0).filter(|frame| frame.end == bytes.len())?;
     Record::decode(frame.body)
 }
 
-/// What a partition with one replica keeps of its second tier, in its folder.
-pub(crate) fn sealed_mark(of: GroupId, mark: &RemoteMark) -> Vec<u8> {
-    sealed(&Record::Remote(of, Arc::new(mark.clone())))
+/// Encodes the remote state file that an unreplicated partition keeps in its directory.
+pub(crate) fn encode_remote_state(group: GroupId, remote: &RemoteState) -> Vec<u8> {
+    encode_frame(&Record::Remote(group, Arc::new(remote.clone())))
 }
 
-/// What [`sealed_mark`] was given, if the bytes are as they were written.
-pub(crate) fn opened_mark(bytes: &[u8]) -> Option<(GroupId, RemoteMark)> {
-    match opened(bytes)? {
-        Record::Remote(of, mark) => Some((of, mark.as_ref().clone())),
+/// Decodes the output of [`encode_remote_state`]; `None` if it is corrupt.
+pub(crate) fn decode_remote_state(bytes: &[u8]) -> Option<(GroupId, RemoteState)> {
+    match decode_frame(bytes)? {
+        Record::Remote(group, remote) => Some((group, remote.as_ref().clone())),
         _ => None,
     }
 }
 
-fn dead(kind: io::ErrorKind) -> io::Error {
+fn failed_error(kind: io::ErrorKind) -> io::Error {
     io::Error::new(kind, "the replica journal could not be made durable; its disk must be checked")
 }
 
@@ -509,17 +509,17 @@ impl FlushTarget for Journal {
         if inner.failed.is_some() || inner.durable == inner.written {
             return FlushJob { up_to, ..FlushJob::default() };
         }
-        if inner.len > inner.rewrite_beyond || inner.unsure {
+        if inner.len > inner.rewrite_threshold || inner.needs_rewrite {
             match self.rewrite(inner) {
                 Ok(()) => {
-                    inner.unsure = false;
+                    inner.needs_rewrite = false;
                     inner.flushing = inner.len;
                     return FlushJob { up_to, ..FlushJob::default() };
                 }
-                Err(error) => self.not_rewritten(inner, error),
+                Err(error) => self.on_rewrite_failed(inner, error),
             }
         }
-        if inner.unsure {
+        if inner.needs_rewrite {
             inner.flushing = inner.synced;
             return FlushJob { up_to: Offset(inner.durable.0), ..FlushJob::default() };
         }
@@ -529,50 +529,52 @@ impl FlushTarget for Journal {
 
     fn complete(&self, job: FlushJob, result: io::Result<()>) {
         let mut inner = self.inner.lock();
-        match result.and_then(|()| self.check_in_use()) {
+        match result.and_then(|()| self.check_online()) {
             Ok(()) => {}
-            // Who waits is told once there is room, and the file is rewritten from what is known.
+            // Waiters are notified once there is space and the file has been rewritten from memory.
             Err(error) if !is_disk_fault(&error) => {
                 tracing::warn!(dir = %self.dir.display(), %error, "the replica journal is not durable");
-                inner.unsure = true;
-                self.home.health.note_missing();
+                inner.needs_rewrite = true;
+                self.dir_handle.health.record_failed_sync();
                 return;
             }
             Err(error) => {
                 tracing::error!(dir = %self.dir.display(), %error, "the replica journal is dead");
-                inner.fail(&self.home, &error);
+                inner.fail(&self.dir_handle, &error);
             }
         }
-        let told: Vec<(Told, Result<(), io::ErrorKind>)> = match inner.failed {
-            Some(kind) => inner.waiting.drain(..).map(|(_, told)| (told, Err(kind))).collect(),
+        let callback: Vec<(DurableCallback, Result<(), io::ErrorKind>)> = match inner.failed {
+            Some(kind) => {
+                inner.waiting.drain(..).map(|(_, callback)| (callback, Err(kind))).collect()
+            }
             None => {
-                let place = Place(job.up_to.get());
-                inner.durable = inner.durable.max(place);
+                let position = JournalPosition(job.up_to.get());
+                inner.durable = inner.durable.max(position);
                 inner.synced = inner.synced.max(inner.flushing);
                 let durable = inner.durable;
-                inner.vouch(&self.home);
-                let ready = inner.waiting.extract_if(.., |(place, _)| *place <= durable);
-                ready.map(|(_, told)| (told, Ok(()))).collect()
+                inner.write_sync_marker(&self.dir_handle);
+                let ready = inner.waiting.extract_if(.., |(position, _)| *position <= durable);
+                ready.map(|(_, callback)| (callback, Ok(()))).collect()
             }
         };
         drop(inner);
-        for (told, result) in told {
-            told(result);
+        for (callback, result) in callback {
+            callback(result);
         }
     }
 }
 
 impl Inner {
-    /// Nothing is written any more. What the disk holds is known only after the process ends, so that
-    /// the directory is of no more use than the journal.
-    fn fail(&mut self, home: &Home, error: &io::Error) {
+    /// Stops all writes and fails the whole directory: the disk's contents are unknown until the process
+    /// restarts.
+    fn fail(&mut self, dir_handle: &LogDirHandle, error: &io::Error) {
         self.failed = Some(error.kind());
-        home.fail(&format!("the replica journal failed: {error}"));
+        dir_handle.fail(&format!("the replica journal failed: {error}"));
     }
 
-    /// Says in the file that everything before is durable, where no later record does: without it
-    /// a bad last record would look like one that was never promised. It needs no sync of its own.
-    fn vouch(&mut self, home: &Home) {
+    /// Appends an empty frame that marks all earlier frames as durable, unless a later record follows.
+    /// Without it, a corrupt last record would look like a torn tail. It needs no sync of its own.
+    fn write_sync_marker(&mut self, dir_handle: &LogDirHandle) {
         if self.synced < self.len {
             return;
         }
@@ -584,7 +586,7 @@ impl Inner {
             Err(error) => {
                 tracing::warn!(%error, "the journal does not vouch for its last record");
                 if let Err(error) = self.file.set_len(self.len) {
-                    self.fail(home, &error);
+                    self.fail(dir_handle, &error);
                 }
             }
         }

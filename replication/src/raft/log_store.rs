@@ -1,6 +1,4 @@
-//! openraft's view of a replica's log.
-//!
-//! Owns: the translation of openraft's storage traits to [`GroupLog`]. Never: keeps entries.
+//! Implements openraft's log storage traits on top of [`GroupLog`], which holds the entries.
 
 use std::fmt::Debug;
 use std::io;
@@ -22,19 +20,19 @@ const SEARCH_END: u64 = 16;
 #[derive(Clone)]
 pub(super) struct LogStore {
     log: Arc<GroupLog>,
-    /// Bytes of batches in one answer to replication, but for a first batch that is larger.
+    /// The maximum bytes of batches in one read for replication, unless the first batch is larger.
     read_bytes_max: u64,
     /// The index after the entries that replication read last.
-    next: u64,
+    next_index: u64,
     /// The cold entry that was read last: a follower that catches up needs no search for the next.
     cursor: Option<Point>,
-    /// The last probe, with the index that it stood for.
+    /// The last probe, with the index of the entry that it replaced.
     probe: Option<(u64, Arc<Probe>)>,
 }
 
 impl LogStore {
     pub(super) const fn new(log: Arc<GroupLog>, read_bytes_max: u64) -> Self {
-        Self { log, read_bytes_max, next: 0, cursor: None, probe: None }
+        Self { log, read_bytes_max, next_index: 0, cursor: None, probe: None }
     }
 
     /// A probe in place of the entries from `start` on, unless the follower is known to need them, or they
@@ -42,7 +40,7 @@ impl LogStore {
     fn probe(&mut self, start: u64, read: Option<&[Entry]>) -> Option<Entry> {
         let needed =
             self.probe.take().is_some_and(|(at, probe)| at == start && probe.is_confirmed());
-        let (id, next) = self.log.with_map(|map| (map.log_id(start), map.next()));
+        let (id, next) = self.log.with_map(|map| (map.log_id(start), map.next_index()));
         let ends_search =
             read.is_some_and(|read| start + SEARCH_END.max(read.len() as u64) >= next);
         let id = id.filter(|_| start > 0 && !needed && !ends_search)?;
@@ -53,7 +51,7 @@ impl LogStore {
 
     /// The first entries of a range that begins with a cold one; none where that was purged meanwhile.
     async fn read_cold(&mut self, range: Range<u64>) -> io::Result<Vec<Entry>> {
-        let start = self.log.with_map(|map| range.start.max(map.first()));
+        let start = self.log.with_map(|map| range.start.max(map.first_index()));
         if start >= range.end {
             return Ok(Vec::new());
         }
@@ -72,10 +70,10 @@ impl LogStore {
         Ok(read.into_iter().map(|(_, entry)| entry).collect())
     }
 
-    /// An error ends the instance.
-    fn told(&self, result: io::Result<()>) -> io::Result<()> {
+    /// Records an error as a failure of the instance.
+    fn fail_on_error(&self, result: io::Result<()>) -> io::Result<()> {
         if let Err(error) = &result {
-            self.log.note_failure(&error.to_string());
+            self.log.fail(&error.to_string());
         }
         result
     }
@@ -124,9 +122,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.log.check_sound()?;
+        self.log.check_not_failed()?;
         let read = self.log.with_map(|map| in_memory(map, start..end, self.read_bytes_max));
-        if start != self.next
+        if start != self.next_index
             && let Some(probe) = self.probe(start, read.as_deref())
         {
             return Ok(vec![probe]);
@@ -135,7 +133,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Some(entries) => entries,
             None => Box::pin(self.read_cold(start..end)).await?,
         };
-        self.next = start + entries.len() as u64;
+        self.next_index = start + entries.len() as u64;
         Ok(entries)
     }
 }
@@ -143,7 +141,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 /// The entries of `range`, of `bytes_max` in all unless the first is larger; `None` where the first is a
 /// cold one.
 fn in_memory(map: &EntryMap, range: Range<u64>, bytes_max: u64) -> Option<Vec<Entry>> {
-    let (start, end) = (range.start.max(map.first()), range.end.min(map.next()));
+    let (start, end) = (range.start.max(map.first_index()), range.end.min(map.next_index()));
     if start < end && map.is_cold(start) {
         return None;
     }
@@ -161,7 +159,7 @@ fn in_memory(map: &EntryMap, range: Range<u64>, bytes_max: u64) -> Option<Vec<En
     Some(entries)
 }
 
-/// What waits is boxed: openraft's core holds the largest of these futures for as long as it lives.
+/// The inner futures are boxed: openraft's core reserves space for the largest one for its whole life.
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
@@ -177,7 +175,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.told(Box::pin(self.log.save_vote(vote)).await)
+        self.fail_on_error(Box::pin(self.log.save_vote(vote)).await)
     }
 
     async fn append<I>(
@@ -189,15 +187,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        self.told(Box::pin(self.log.append(entries.into_iter(), callback)).await)
+        self.fail_on_error(Box::pin(self.log.append(entries.into_iter(), callback)).await)
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let first = last.map_or(0, |last| last.index + 1);
-        self.told(Box::pin(self.log.truncate(first)).await)
+        self.fail_on_error(Box::pin(self.log.truncate(first)).await)
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        self.told(Box::pin(self.log.purge(&upto)).await)
+        self.fail_on_error(Box::pin(self.log.purge(&upto)).await)
     }
 }

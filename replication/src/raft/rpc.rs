@@ -1,7 +1,7 @@
-//! A group as the links between brokers see it.
+//! Implements `GroupRpc` for a group, for the peer links and the election driver.
 //!
-//! Owns: handing requests to the instance in the order of their first polls, the in-sync replicas.
-//! Never: elections or retries (the driver's).
+//! Passes requests to the Raft instance in the order of their first polls, and computes the ISR. The driver
+//! schedules elections and retries.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,26 +19,28 @@ use ottla_leaders::isr::Follower;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, Uuid};
 use ottla_storage::activity::DiskActivity;
 
-use super::installing::Sink;
-use super::{Batch, Committed, Group, LogId, Payload, ReplicaId, TypeConfig, Vote, check_batch};
+use super::snapshot_install::SnapshotReceiver;
+use super::{
+    Batch, CommittedLeaderId, Group, LogId, Payload, ReplicaId, TypeConfig, Vote, check_batch,
+};
 use crate::peer::{
-    GroupAnswer, GroupFault, GroupLeadership, GroupRpc, IncomingSnapshot, SnapshotSink,
+    GroupFault, GroupFuture, GroupLeadership, GroupRpc, IncomingSnapshot, SnapshotSink,
 };
 
-/// How long a member of the ISR has to answer a new leader. Its broker may be alive without the replica.
-const FIRST_ANSWER_MAX: Duration = Duration::from_millis(1_500);
+/// How long a member of the ISR has to respond to a new leader. Its broker may be alive without the replica.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 fn fault(error: impl std::fmt::Display) -> GroupFault {
     GroupFault(error.to_string())
 }
 
 impl Group {
-    /// Says in which order replicas should lead: the nodes of them, the preferred one first.
+    /// Sets the leader preference order of the replicas' nodes, most preferred first.
     pub fn set_preference(&self, nodes: Vec<NodeId>) {
         *self.preference.lock() = nodes;
     }
 
-    /// The clocks that the group goes by.
+    /// The current time of the group's clock.
     #[must_use]
     pub fn now(&self) -> Now {
         self.log.now()
@@ -51,49 +53,48 @@ impl GroupRpc for Group {
     }
 
     fn leadership(&self) -> GroupLeadership {
-        let of = Self::leadership(self);
-        GroupLeadership { epoch: of.epoch, leader: of.leader, here: of.here }
+        let local = Self::leadership(self);
+        GroupLeadership { epoch: local.epoch, leader: local.leader, leads_here: local.leads_here }
     }
 
     fn preference(&self) -> Vec<NodeId> {
         self.preference.lock().clone()
     }
 
-    fn isr(&self, still: Duration, before: &[NodeId]) -> Vec<NodeId> {
+    fn isr(&self, idle: Duration, before: &[NodeId]) -> Vec<NodeId> {
         let now = self.now().mono;
-        let still = MonoTime::from_start(now.since_start().saturating_sub(still));
+        let idle = MonoTime::from_start(now.since_start().saturating_sub(idle));
         let since = self.led_since(now);
-        let followers = self.look(still);
+        let followers = self.check_followers(idle);
         let voters = self.established_voters();
         let high_watermark = self.partition().high_watermark();
         let in_sync = |voter: &&ReplicaId| {
             if **voter == Self::replica(self) {
                 return true;
             }
-            let progress = followers.iter().find(|of| of.replica == **voter);
-            let ago = self.answered(**voter).map(|at| TypeConfig::now() - at);
+            let progress = followers.iter().find(|entry| entry.replica == **voter);
+            let ago = self.last_acked(**voter).map(|at| TypeConfig::now() - at);
             let follower = Follower {
                 node: voter.node,
                 was_in_sync: before.contains(&voter.node)
-                    && (ago.is_some() || now.since(since) < FIRST_ANSWER_MAX),
-                matched: progress.map_or(Offset::ZERO, |of| of.matched),
-                caught_up: progress.and_then(|of| of.caught_up).unwrap_or(since),
-                answered: ago
+                    && (ago.is_some() || now.since(since) < FIRST_RESPONSE_TIMEOUT),
+                matched: progress.map_or(Offset::ZERO, |entry| entry.matched),
+                caught_up: progress.and_then(|entry| entry.caught_up).unwrap_or(since),
+                last_acked: ago
                     .map(|ago| MonoTime::from_start(now.since_start().saturating_sub(ago))),
             };
-            self.progress.lock().isr.judge(follower, high_watermark, self.lag_max, now)
+            self.progress.lock().isr.update(follower, high_watermark, self.lag_max, now)
         };
         let mut nodes: Vec<NodeId> = voters.iter().filter(in_sync).map(|it| it.node).collect();
         nodes.sort_unstable();
         nodes
     }
 
-    /// The future's first poll hands the entries to the instance. A batch that came damaged is
-    /// refused, with all that came beside it.
+    /// The future's first poll passes the entries to the instance. A corrupt batch fails the whole request.
     fn append_entries(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> GroupAnswer<AppendEntriesResponse<TypeConfig>> {
+    ) -> GroupFuture<AppendEntriesResponse<TypeConfig>> {
         let (raft, log) = (self.raft.clone(), Arc::clone(&self.log));
         Box::pin(async move {
             log.admit_entries(&request.entries).map_err(fault)?;
@@ -102,26 +103,26 @@ impl GroupRpc for Group {
                     check_batch(bytes, entry.term.term).map_err(fault)?;
                 }
             }
-            let came = log.now().mono;
-            let answer = raft.append_entries(request).await.map_err(fault)?;
-            if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-                log.note_heard(came);
+            let received_at = log.now().mono;
+            let response = raft.append_entries(request).await.map_err(fault)?;
+            if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+                log.record_leader_contact(received_at);
             }
-            Ok(answer)
+            Ok(response)
         })
     }
 
-    fn vote(&self, request: VoteRequest<TypeConfig>) -> GroupAnswer<VoteResponse<TypeConfig>> {
-        if let Some(refusal) = self.no_vote(&request) {
-            return Box::pin(std::future::ready(Ok(refusal)));
+    fn vote(&self, request: VoteRequest<TypeConfig>) -> GroupFuture<VoteResponse<TypeConfig>> {
+        if let Some(rejection) = self.vote_rejection(&request) {
+            return Box::pin(std::future::ready(Ok(rejection)));
         }
         let raft = self.raft.clone();
         Box::pin(async move { raft.vote(request).await.map_err(fault) })
     }
 
-    fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> GroupAnswer<VoteResponse<TypeConfig>> {
-        if let Some(refusal) = self.no_vote(&request) {
-            return Box::pin(std::future::ready(Ok(refusal)));
+    fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> GroupFuture<VoteResponse<TypeConfig>> {
+        if let Some(rejection) = self.vote_rejection(&request) {
+            return Box::pin(std::future::ready(Ok(rejection)));
         }
         let raft = self.raft.clone();
         Box::pin(async move { raft.pre_vote(request).await.map_err(fault) })
@@ -130,7 +131,7 @@ impl GroupRpc for Group {
     fn transfer_leader(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
-    ) -> GroupAnswer<TransferLeaderResponse<TypeConfig>> {
+    ) -> GroupFuture<TransferLeaderResponse<TypeConfig>> {
         if !self.may_lead() {
             let fault = fault("this replica has to get back what it lost before it may lead");
             return Box::pin(std::future::ready(Err(fault)));
@@ -159,16 +160,16 @@ impl GroupRpc for Group {
         self.partition().is_suspended()
     }
 
-    fn copies_wanted(&self) -> usize {
-        self.majority().max(self.copies_wanted.load(Ordering::Relaxed))
+    fn required_replicas(&self) -> usize {
+        self.majority().max(self.required_replicas.load(Ordering::Relaxed))
     }
 
     fn snapshot_sink(&self, snapshot: IncomingSnapshot) -> io::Result<Box<dyn SnapshotSink>> {
-        Ok(Box::new(Sink::begin(self.raft.clone(), Arc::clone(&self.log), snapshot)?))
+        Ok(Box::new(SnapshotReceiver::begin(self.raft.clone(), Arc::clone(&self.log), snapshot)?))
     }
 
     fn elect(&self) -> futures_util::future::BoxFuture<'static, ()> {
-        if !self.may_stand() {
+        if !self.may_campaign() {
             return Box::pin(std::future::ready(()));
         }
         let (raft, id) = (self.raft.clone(), self.id());
@@ -179,15 +180,15 @@ impl GroupRpc for Group {
         })
     }
 
-    /// openraft has no call for this. Voting for nobody in the next term has that effect, and is always safe:
-    /// the others can still elect a leader in that term, whom this replica then follows.
+    /// openraft has no call for this. Voting for a nonexistent replica in the next term has that effect, and
+    /// is always safe: the others can still elect a leader in that term, which this replica then follows.
     fn step_down(&self, epoch: LeaderEpoch) -> futures_util::future::BoxFuture<'static, ()> {
         let term = u64::try_from(epoch.get()).unwrap_or(0) + 1;
-        let nobody = ReplicaId { node: NodeId(-1), directory: Uuid::nil() };
+        let no_replica = ReplicaId { node: NodeId(-1), directory: Uuid::nil() };
         let request = VoteRequest {
-            vote: Vote::new(term, nobody),
-            last_log_id: Some(LogId::new(Committed::new(term), u64::MAX)),
-            // The lease is this replica's own.
+            vote: Vote::new(term, no_replica),
+            last_log_id: Some(LogId::new(CommittedLeaderId::new(term), u64::MAX)),
+            // Bypasses the lease, which this replica holds itself.
             leadership_transfer: true,
         };
         let (raft, id) = (self.raft.clone(), self.id());
@@ -208,8 +209,10 @@ impl GroupRpc for Group {
     }
 
     fn lease_left(&self) -> Duration {
-        let since = self.log.heard().map(|heard| self.log.now().mono.since(heard));
-        since.map_or(Duration::ZERO, |since| self.lease.saturating_sub(since)).max(self.bound())
+        let since = self.log.last_leader_contact().map(|heard| self.log.now().mono.since(heard));
+        since
+            .map_or(Duration::ZERO, |since| self.lease.saturating_sub(since))
+            .max(self.restart_lease_left())
     }
 
     fn voters(&self) -> Vec<NodeId> {
@@ -226,7 +229,7 @@ impl GroupRpc for Group {
     }
 
     fn peer_down(&self, node: NodeId) {
-        self.lost_touch(node);
+        self.on_peer_lost(node);
     }
 
     fn peer_up(&self, node: NodeId) -> futures_util::future::BoxFuture<'static, ()> {
@@ -236,14 +239,14 @@ impl GroupRpc for Group {
         let (raft, id) = (self.raft.clone(), self.id());
         let members = self.membership();
         let replicas: Vec<ReplicaId> =
-            members.nodes().map(|(id, _)| *id).filter(|of| of.node == node).collect();
-        let leads = Self::leadership(self).here;
+            members.nodes().map(|(id, _)| *id).filter(|replica| replica.node == node).collect();
+        let leads = Self::leadership(self).leads_here;
         Box::pin(async move {
             if let Err(error) = raft.trigger().reset_backoff(replicas).await {
                 tracing::debug!(group = %id, %error, "no retry");
             }
-            // A follower that has come back has everything, maybe, and does not know what of it is
-            // committed, nor who leads: a quiet leader tells it.
+            // A returning follower may have all entries but know neither the commit point nor the leader. An
+            // idle leader would otherwise send it nothing.
             if leads && let Err(error) = raft.trigger().heartbeat().await {
                 tracing::debug!(group = %id, %error, "no heartbeat");
             }
@@ -251,12 +254,12 @@ impl GroupRpc for Group {
     }
 }
 
-/// Tells the driver of every change of a group's leadership.
-pub fn tell_driver(group: &Group, groups: &Arc<crate::peer::Groups>) {
+/// Notifies the election driver of every leadership change of a group.
+pub fn notify_driver_of_changes(group: &Group, groups: &Arc<crate::peer::GroupRegistry>) {
     let groups = Arc::clone(groups);
     let log = Arc::downgrade(&group.log);
     group.on_leadership(Arc::new(move |id, _| match log.upgrade().and_then(|log| log.failure()) {
         Some(reason) => groups.stopped(&id, &reason),
-        None => groups.led_anew(id),
+        None => groups.notify_leader_change(id),
     }));
 }

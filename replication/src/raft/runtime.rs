@@ -1,10 +1,10 @@
-//! The runtime that openraft runs on: tokio's, with smaller channels, and the tasks of an instance as one.
+//! The async runtime for openraft: tokio with smaller channels, and one task group per Raft instance.
 //!
-//! Owns: the channels' memory. Never: scheduling (that is [`ottla_turns::crew`]'s).
+//! [`ottla_turns::task_group`] does the scheduling.
 //!
-//! A channel of tokio's has room for 32 messages from its beginning, inside it. openraft makes four for
-//! each instance, of messages of a few hundred bytes each, and an idle instance needs none of it. Here a
-//! message is in a box of its own while it is on its way.
+//! A tokio channel preallocates inline space for 32 messages. openraft creates four channels per instance,
+//! with messages of a few hundred bytes, and an idle instance needs none of that space. So messages are boxed
+//! here while they are queued.
 
 mod watch;
 
@@ -18,16 +18,16 @@ use openraft::rt::{
 use openraft_rt_tokio::TokioRuntime;
 use tokio::sync::mpsc;
 
-use ottla_turns::crew::{self, Joined, Lost};
+use ottla_turns::task_group::{self, TaskError, TaskHandle};
 use watch::SmallWatch;
 
-/// tokio, but for [`SmallMpsc`], [`SmallWatch`] and where tasks run.
+/// tokio, except for [`SmallMpsc`], [`SmallWatch`] and task spawning.
 #[derive(Debug)]
 pub struct SmallRuntime(TokioRuntime);
 
 impl AsyncRuntime for SmallRuntime {
-    type JoinError = Lost;
-    type JoinHandle<T: OptionalSend + 'static> = Joined<T>;
+    type JoinError = TaskError;
+    type JoinHandle<T: OptionalSend + 'static> = TaskHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
@@ -44,7 +44,7 @@ impl AsyncRuntime for SmallRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        crew::spawn(future)
+        task_group::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -70,7 +70,7 @@ impl AsyncRuntime for SmallRuntime {
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {
-        matches!(join_error, Lost::Panicked(_))
+        matches!(join_error, TaskError::Panicked(_))
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
@@ -89,7 +89,7 @@ impl AsyncRuntime for SmallRuntime {
     }
 }
 
-/// A channel of boxes.
+/// A channel that boxes its messages.
 #[derive(Debug)]
 pub struct SmallMpsc;
 

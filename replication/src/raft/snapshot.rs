@@ -1,20 +1,20 @@
-//! What a snapshot of a group holds.
+//! The content of a Raft snapshot, which is sent to a replica that lacks purged entries, and the encoding of
+//! its head.
 //!
-//! Owns: what is sent to a replica that lacks purged entries, and its head on the wire. Never: how bytes
-//! travel.
+//! The peer links transport the bytes.
 //!
-//! A snapshot is the log below its point as this replica has it: producers and epochs as of there, and
-//! the batches between the log start and the point. Of a topic that only deletes there are none: what
-//! retention let go of is all that was purged. Of a compacted one it is everything that compaction left.
+//! A snapshot is this replica's log below the snapshot point: the producer state and leader epochs at that
+//! point, and the batches from the log start up to it. A delete-only topic has no such batches, because only
+//! the records that retention deletes are purged. For a compacted topic they are all that compaction left.
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ottla_protocol::model::Offset;
-use ottla_storage::{IncomingLog, Manifest, Shipment};
+use ottla_storage::{IncomingLog, LogManifest, OutgoingLog};
 
-use crate::partition::remote::RemoteMark;
+use crate::partition::remote::RemoteState;
 use crate::peer::SnapshotSource;
 
 /// The log below a snapshot's point.
@@ -25,101 +25,103 @@ pub struct SnapshotContent {
     pub(super) log: SnapshotLog,
 }
 
-/// Where it is.
+/// Where a snapshot's log is.
 #[derive(Debug)]
 pub(super) enum SnapshotLog {
-    /// In this replica's log; looked at when it is sent. Boxed, since openraft has room for 4,096 commands
-    /// from the beginning, each as large as one that carries a snapshot.
-    Here(Arc<dyn Ships>, Option<Box<Opened>>),
-    /// It has come from a peer, complete.
-    Came(Box<Arrived>),
+    /// In this replica's log; opened when it is sent. Boxed, because openraft preallocates 4,096 commands,
+    /// each as large as one that carries a snapshot.
+    Local(Arc<dyn SnapshotProvider>, Option<Box<OpenSnapshot>>),
+    /// Received completely from a peer.
+    Received(Box<ReceivedLog>),
 }
 
-/// What is sent.
+/// A snapshot that is open for sending.
 #[derive(Debug)]
-pub(super) struct Opened {
-    shipment: Shipment,
-    remote: Option<RemoteMark>,
+pub(super) struct OpenSnapshot {
+    transfer: OutgoingLog,
+    remote: Option<RemoteState>,
 }
 
-/// A log that comes from a peer, with the mark of its second tier.
+/// A log from a peer, with its remote state.
 #[derive(Debug)]
-pub(super) struct Arrived {
+pub(super) struct ReceivedLog {
     pub(super) log: IncomingLog,
-    pub(super) remote: Option<RemoteMark>,
+    pub(super) remote: Option<RemoteState>,
 }
 
-/// Where a snapshot's bytes come from; a partition, but its type would contain itself.
-pub(crate) trait Ships: std::fmt::Debug + Send + Sync {
-    fn shipment(&self, next: Offset) -> io::Result<Shipment>;
+/// The source of a snapshot's bytes. It is always a partition, but naming that type would be recursive.
+pub(crate) trait SnapshotProvider: std::fmt::Debug + Send + Sync {
+    fn open_transfer(&self, next: Offset) -> io::Result<OutgoingLog>;
     fn local_start(&self) -> Offset;
-    fn remote(&self) -> Option<RemoteMark>;
+    fn remote_state(&self) -> Option<RemoteState>;
 }
 
 const VERSION: u8 = 1;
-/// The same with the mark of a second tier behind it: for partitions that have one.
-const WITH_MARK: u8 = 2;
+/// The head version that is followed by a remote state, for partitions that have one.
+const VERSION_WITH_REMOTE: u8 = 2;
 /// Version, three offsets, two lengths of four bytes and one of eight.
-const HEAD: usize = 1 + 3 * 8 + 2 * 4 + 8;
+const HEAD_BYTES: usize = 1 + 3 * 8 + 2 * 4 + 8;
 
 impl SnapshotContent {
-    pub(super) const fn here(next: Offset, partition: Arc<dyn Ships>) -> Self {
-        Self { next, log: SnapshotLog::Here(partition, None) }
+    pub(super) const fn local(next: Offset, partition: Arc<dyn SnapshotProvider>) -> Self {
+        Self { next, log: SnapshotLog::Local(partition, None) }
     }
 
-    /// What may be read from; before `next` where there are records below it.
+    /// The first readable offset. It is below `next` if the snapshot contains records.
     pub(super) fn log_start(&self) -> Offset {
         match &self.log {
-            SnapshotLog::Here(partition, _) => partition.local_start(),
-            SnapshotLog::Came(arrived) => arrived.log.manifest().log_start,
+            SnapshotLog::Local(partition, _) => partition.local_start(),
+            SnapshotLog::Received(received) => received.log.manifest().log_start,
         }
     }
 
-    /// The mark of the second tier, as new as the log's beginning or newer.
-    pub(super) fn remote(&self) -> Option<RemoteMark> {
+    /// The remote state, which is at least as recent as the log start.
+    pub(super) fn remote_state(&self) -> Option<RemoteState> {
         match &self.log {
-            SnapshotLog::Here(partition, _) => partition.remote(),
-            SnapshotLog::Came(arrived) => arrived.remote.clone(),
+            SnapshotLog::Local(partition, _) => partition.remote_state(),
+            SnapshotLog::Received(received) => received.remote.clone(),
         }
     }
 
-    fn opened(&self) -> io::Result<&Opened> {
+    fn opened(&self) -> io::Result<&OpenSnapshot> {
         match &self.log {
-            SnapshotLog::Here(_, Some(opened)) => Ok(opened),
-            SnapshotLog::Here(_, None) => Err(io::Error::other("the snapshot was not opened")),
-            SnapshotLog::Came(_) => Err(io::Error::other("the snapshot is to be installed here")),
+            SnapshotLog::Local(_, Some(opened)) => Ok(opened),
+            SnapshotLog::Local(_, None) => Err(io::Error::other("the snapshot was not opened")),
+            SnapshotLog::Received(_) => {
+                Err(io::Error::other("the snapshot is to be installed here"))
+            }
         }
     }
 }
 
-/// The head of a snapshot.
-pub(super) fn put_head(manifest: &Manifest, remote: Option<&RemoteMark>) -> Bytes {
-    let mut head = BytesMut::with_capacity(HEAD);
-    head.put_u8(if remote.is_some() { WITH_MARK } else { VERSION });
+/// Encodes the head of a snapshot.
+pub(super) fn put_head(manifest: &LogManifest, remote: Option<&RemoteState>) -> Bytes {
+    let mut head = BytesMut::with_capacity(HEAD_BYTES);
+    head.put_u8(if remote.is_some() { VERSION_WITH_REMOTE } else { VERSION });
     for offset in [manifest.first, manifest.log_start, manifest.next] {
         head.put_i64(offset.0);
     }
     head.put_u32(manifest.producer_bytes);
     head.put_u32(manifest.epoch_bytes);
     head.put_u64(manifest.log_bytes);
-    if let Some(mark) = remote {
-        mark.put(&mut head);
+    if let Some(state) = remote {
+        state.put(&mut head);
     }
     head.freeze()
 }
 
-pub(super) fn read_head(mut head: Bytes) -> io::Result<(Manifest, Option<RemoteMark>)> {
-    let mark = match (head.first(), head.get(HEAD..)) {
+pub(super) fn read_head(mut head: Bytes) -> io::Result<(LogManifest, Option<RemoteState>)> {
+    let state = match (head.first(), head.get(HEAD_BYTES..)) {
         (Some(&VERSION), Some([])) => Some(None),
-        (Some(&WITH_MARK), Some(mark)) => RemoteMark::decode(mark).map(Some),
+        (Some(&VERSION_WITH_REMOTE), Some(state)) => RemoteState::decode(state).map(Some),
         _ => None,
     };
-    let Some(mark) = mark else {
+    let Some(state) = state else {
         let text = format!("{} bytes are no head of a snapshot that is known here", head.len());
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     };
     head.advance(1);
-    let manifest = Manifest {
+    let manifest = LogManifest {
         first: Offset(head.get_i64()),
         log_start: Offset(head.get_i64()),
         next: Offset(head.get_i64()),
@@ -127,32 +129,35 @@ pub(super) fn read_head(mut head: Bytes) -> io::Result<(Manifest, Option<RemoteM
         epoch_bytes: head.get_u32(),
         log_bytes: head.get_u64(),
     };
-    Ok((manifest, mark))
+    Ok((manifest, state))
 }
 
 impl SnapshotSource for SnapshotContent {
     fn open(&mut self) -> io::Result<()> {
-        if let SnapshotLog::Here(partition, opened) = &mut self.log
+        if let SnapshotLog::Local(partition, opened) = &mut self.log
             && opened.is_none()
         {
-            // The mark after the log: what the disk had let go of by then is in the store by that mark.
-            let shipment = partition.shipment(self.next)?;
-            *opened = Some(Box::new(Opened { shipment, remote: partition.remote() }));
+            // Read the remote state after the log, so that it covers all records that were deleted locally by
+            // then.
+            let transfer = partition.open_transfer(self.next)?;
+            *opened = Some(Box::new(OpenSnapshot { transfer, remote: partition.remote_state() }));
         }
         Ok(())
     }
 
     fn head(&self) -> Bytes {
-        let head = |of: &Opened| put_head(&of.shipment.manifest(), of.remote.as_ref());
+        let head = |snapshot: &OpenSnapshot| {
+            put_head(&snapshot.transfer.manifest(), snapshot.remote.as_ref())
+        };
         self.opened().map_or_else(|_| Bytes::new(), head)
     }
 
     fn bytes(&self) -> u64 {
-        self.opened().map_or(0, |of| of.shipment.bytes())
+        self.opened().map_or(0, |snapshot| snapshot.transfer.bytes())
     }
 
     fn read(&mut self, at: u64, bytes_max: usize) -> io::Result<Bytes> {
-        self.opened()?.shipment.read(at, bytes_max)
+        self.opened()?.transfer.read(at, bytes_max)
     }
 }
 
@@ -161,8 +166,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_head_is_read_as_it_was_written() {
-        let manifest = Manifest {
+    fn a_head_round_trips() {
+        let manifest = LogManifest {
             first: Offset(3),
             log_start: Offset(4),
             next: Offset(7),
@@ -171,16 +176,17 @@ mod tests {
             log_bytes: 1 << 40,
         };
         let head = put_head(&manifest, None);
-        assert_eq!(head.len(), HEAD, "as an older release reads it");
+        assert_eq!(head.len(), HEAD_BYTES, "as an older release reads it");
         assert_eq!(read_head(head.clone()).ok(), Some((manifest, None)));
         for cut in 0..head.len() {
             assert!(read_head(head.slice(..cut)).is_err());
         }
-        let note = Bytes::from_static(b"a note");
-        let mark = RemoteMark { generation: 3, start: Offset(1), copied: Offset(5), note };
-        let marked = put_head(&manifest, Some(&mark));
-        assert_eq!(read_head(marked.clone()).ok(), Some((manifest, Some(mark))));
-        for cut in 0..=HEAD {
+        let upload_state = Bytes::from_static(b"a note");
+        let state =
+            RemoteState { generation: 3, start: Offset(1), uploaded: Offset(5), upload_state };
+        let marked = put_head(&manifest, Some(&state));
+        assert_eq!(read_head(marked.clone()).ok(), Some((manifest, Some(state))));
+        for cut in 0..=HEAD_BYTES {
             assert!(read_head(marked.slice(..cut)).is_err());
         }
         let mut other = head.to_vec();

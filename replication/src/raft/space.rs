@@ -1,12 +1,12 @@
-//! What a follower accepts while its disk is full.
+//! Rejects appends and snapshots on a follower whose disk is full, before Raft sees them.
 //!
-//! Owns: refusing batches before Raft sees them. A write that fails ends the Raft instance; a refused request
-//! is retried by the leader, and the replica keeps voting and applying retention. Never: a limit.
+//! A failed write would stop the Raft instance. A rejected request is retried by the leader, and the replica
+//! keeps voting and applying retention. The limits are in `SpaceGuard`.
 
 use std::io;
 
 use ottla_protocol::model::Uuid;
-use ottla_storage::log_dir::{SpaceGuard, Writer};
+use ottla_storage::log_dir::{SpaceGuard, WriterKind};
 
 use super::group_log::GroupLog;
 use super::{Batch, Entry, Payload};
@@ -16,16 +16,16 @@ const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 /// A snapshot up to this size is always accepted: it replaces a log that the leader has deleted.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 << 10;
 
-/// Accounts for bytes of a log other than a producer's. Only the metadata may use the reserve.
+/// Accounts for log bytes that do not come from a producer. Only the metadata log may use the reserve.
 pub(crate) fn admit_replica(
     space: &SpaceGuard,
     (topic_id, topic): (Uuid, &str),
     bytes: usize,
 ) -> io::Result<()> {
     if topic_id != METADATA_TOPIC_ID {
-        return space.admit(Writer::replica_of(topic), bytes);
+        return space.admit(WriterKind::replica_of(topic), bytes);
     }
-    space.make_room(bytes).then_some(()).ok_or_else(|| io::ErrorKind::StorageFull.into())
+    space.ensure_space(bytes).then_some(()).ok_or_else(|| io::ErrorKind::StorageFull.into())
 }
 
 impl GroupLog {
@@ -53,9 +53,9 @@ impl GroupLog {
         })
     }
 
-    /// Accounts for one piece of a snapshot that has `log_bytes` of batches in all.
-    pub(super) fn admit_snapshot(&self, log_bytes: u64, piece: usize) -> io::Result<()> {
-        if log_bytes > SMALL_SNAPSHOT_BYTES { self.admit(piece) } else { Ok(()) }
+    /// Accounts for one chunk of a snapshot that has `log_bytes` of batches in total.
+    pub(super) fn admit_snapshot(&self, log_bytes: u64, chunk_bytes: usize) -> io::Result<()> {
+        if log_bytes > SMALL_SNAPSHOT_BYTES { self.admit(chunk_bytes) } else { Ok(()) }
     }
 
     fn admit(&self, bytes: usize) -> io::Result<()> {

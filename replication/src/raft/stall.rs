@@ -1,12 +1,12 @@
 //! Pauses the tasks of a Raft replica whose disk hangs.
 //!
-//! Owns: the bound on the threads that groups block on one disk. Never: judges the disk.
+//! This bounds the threads that groups block on one disk. `replicas/stalls` detects the hang.
 
 use std::sync::Arc;
 use std::task::Waker;
 
 use ottla_storage::activity::DiskActivity;
-use ottla_turns::crew::Pause;
+use ottla_turns::task_group::Pause;
 use ottla_turns::workers;
 
 use crate::partition::Partition;

@@ -1,7 +1,7 @@
-//! What committed entries do: they move the high watermark.
+//! The Raft state machine: applying committed entries advances the high watermark.
 //!
-//! Owns: applying, the applied point, which snapshot there is. Never: reads records;
-//! what is derived from them (producers, group state) follows from the log itself.
+//! It also tracks the applied point and the current snapshot. It never reads records: derived state, such as
+//! producer and group state, comes from the log itself.
 
 use std::io;
 use std::sync::Arc;
@@ -33,17 +33,17 @@ impl StateMachine {
         Self { log }
     }
 
-    /// What the snapshot covers that stands for everything that was purged, or is about to be.
-    fn current(&self) -> Option<(Point, StoredMembership)> {
+    /// The point and membership of the snapshot that covers all entries that are purged or about to be.
+    fn current_snapshot_point(&self) -> Option<(Point, StoredMembership)> {
         let purged = self.log.journal.group(self.log.id).and_then(|records| records.purged);
-        let built = self.log.built.lock().clone();
+        let built = self.log.last_snapshot.lock().clone();
         purged.into_iter().chain(built).max_by_key(|(point, _)| point.index)
     }
 
     fn snapshot(&self, point: Point, members: StoredMembership) -> Snapshot {
         Snapshot {
             meta: SnapshotMeta { last_log_id: Some(point.log_id()), last_membership: members },
-            snapshot: SnapshotContent::here(
+            snapshot: SnapshotContent::local(
                 point.end,
                 Arc::<crate::partition::Partition>::clone(&self.log.partition),
             ),
@@ -51,11 +51,11 @@ impl StateMachine {
     }
 }
 
-/// Makes the snapshot that retention asked for.
+/// Returns the snapshot that retention requested.
 #[derive(Debug)]
-pub struct Builder(Option<Snapshot>);
+pub struct PreparedSnapshot(Option<Snapshot>);
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for PreparedSnapshot {
     type SnapshotData = SnapshotContent;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
@@ -65,7 +65,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotContent;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = PreparedSnapshot;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let applied = self.log.applied.lock();
@@ -79,23 +79,23 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut bytes = 0;
         let mut term = None;
         let mut log_start = None;
-        let mut marks = Vec::new();
-        let mut told = Vec::new();
+        let mut updates = Vec::new();
+        let mut responders = Vec::new();
         while let Some(next) = entries.next().await {
             let (entry, responder) = next.map_err(|error| self.log.fatal(error))?;
             let mut applied = self.log.applied.lock();
             let before = applied.last.map_or(Offset::ZERO, |point| point.end);
-            let (mut end, mut mark) = (before, None);
+            let (mut end, mut update) = (before, None);
             match &entry.payload {
                 Payload::Batch(Batch::Stored { end: after, bytes: size, .. }) => {
                     end = *after;
                     bytes += u64::from(*size);
                 }
-                // Two at once may stand in any order; none takes back what another deleted.
+                // Concurrent deletions may be in any order, and none undoes another.
                 Payload::Batch(Batch::LogStart(offset)) => log_start = log_start.max(Some(*offset)),
-                Payload::Batch(Batch::Remote(of)) => {
-                    mark = Some(marks.len());
-                    marks.push(Arc::clone(of));
+                Payload::Batch(Batch::Remote(remote)) => {
+                    update = Some(updates.len());
+                    updates.push(Arc::clone(remote));
                 }
                 Payload::Membership(_) => {
                     if let Some(members) = entry.payload.get_membership() {
@@ -107,34 +107,34 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             term = Some(entry.term.term);
             applied.last = Some(Point { index: entry.index, term: entry.term.term, end });
             drop(applied);
-            told.extend(responder.map(|responder| (responder, mark)));
+            responders.extend(responder.map(|responder| (responder, update)));
         }
         let end = self.log.applied.lock().last.map_or(Offset::ZERO, |point| point.end);
         self.log.partition.commit(end, bytes);
         if let Some(offset) = log_start {
-            self.log.note_log_start(offset).map_err(|error| self.log.fatal(error))?;
+            self.log.record_log_start(offset).map_err(|error| self.log.fatal(error))?;
         }
-        let mut holds = Vec::new();
-        if log_start.is_some() || !marks.is_empty() {
-            let followed = self.log.follow_marks(&marks, log_start);
-            holds = followed.map_err(|error| self.log.fatal(error))?;
+        let mut accepted = Vec::new();
+        if log_start.is_some() || !updates.is_empty() {
+            let result = self.log.apply_remote_states(&updates, log_start);
+            accepted = result.map_err(|error| self.log.fatal(error))?;
         }
         if let Some(term) = term {
-            self.log.note_applied(term);
+            self.log.on_applied(term);
         }
-        self.log.note_progress(bytes);
-        for (responder, mark) in told {
-            responder.send(mark.is_none_or(|mark| holds.get(mark) == Some(&true)));
+        self.log.record_progress(bytes);
+        for (responder, update) in responders {
+            responder.send(update.is_none_or(|update| accepted.get(update) == Some(&true)));
         }
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<PreparedSnapshot> {
         let target = *self.log.snapshot_target.lock();
         // Before the lock, which the election driver takes: the journal may wait for its disk.
-        let current = self.current().map(|(point, _)| point);
+        let current = self.current_snapshot_point().map(|(point, _)| point);
         let applied = self.log.applied.lock();
-        // Without a wish there is nothing to gain: what was purged has its snapshot.
+        // Without a target a new snapshot gains nothing: the purged entries already have one.
         let point = target.or_else(|| applied.last.filter(|_| force))?;
         if applied.last.is_none_or(|last| last.index < point.index)
             || current.is_some_and(|current| current.index >= point.index)
@@ -147,15 +147,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             Some(id) if id.index > point.index => self.log.membership_at(point.index),
             _ => newest,
         };
-        *self.log.built.lock() = Some((point, members.clone()));
-        Some(Builder(Some(self.snapshot(point, members))))
+        *self.log.last_snapshot.lock() = Some((point, members.clone()));
+        Some(PreparedSnapshot(Some(self.snapshot(point, members))))
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> PreparedSnapshot {
         let applied = self.log.applied.lock();
         let snapshot = applied.last.map(|point| (point, applied.membership.clone()));
         drop(applied);
-        Builder(snapshot.map(|(point, members)| self.snapshot(point, members)))
+        PreparedSnapshot(snapshot.map(|(point, members)| self.snapshot(point, members)))
     }
 
     async fn install_snapshot(
@@ -166,22 +166,22 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let Some(id) = meta.last_log_id else { return Ok(()) };
         let point = Point { index: id.index, term: id.leader_id.term, end: content.next };
         let log_start = content.log_start();
-        self.log.note_log_start(log_start).map_err(|error| self.log.fatal(error))?;
+        self.log.record_log_start(log_start).map_err(|error| self.log.fatal(error))?;
         let known = self.log.with_map(|map| map.point(id.index));
         match known {
-            // It came since the snapshot was looked at: the log may go on behind it, and keeps that.
+            // The entry arrived after the snapshot was checked. The log may extend beyond it, and is kept.
             Some(known) if known.term == point.term => {
                 self.log.partition.commit(known.end, 0);
-                let followed = self.log.follow_snapshot(content.remote().as_ref());
-                followed.map_err(|error| self.log.fatal(error))?;
+                let result = self.log.apply_snapshot_remote_state(content.remote_state().as_ref());
+                result.map_err(|error| self.log.fatal(error))?;
             }
             _ => {
-                // Boxed, or else an idle state machine has room for it.
+                // Boxed, so that an idle state machine does not reserve space for this future.
                 let installed = Box::pin(self.log.install(meta, content)).await;
                 installed.map_err(|error| self.log.fatal(error))?;
             }
         }
-        let trimmed = self.log.partition.trim(log_start);
+        let trimmed = self.log.partition.advance_log_start(log_start);
         trimmed.map_err(|error| self.log.fatal(error))?;
         let mut applied = self.log.applied.lock();
         applied.last = Some(point);
@@ -190,6 +190,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        Ok(self.current().map(|(point, members)| self.snapshot(point, members)))
+        Ok(self.current_snapshot_point().map(|(point, members)| self.snapshot(point, members)))
     }
 }

@@ -3,20 +3,20 @@
 //! Every run is a function of its seed. A failing seed is replayed with
 //! `OTTLA_SEED=<seed> cargo test -p ottla-replication <test>`.
 
-mod adopting;
+mod adoption;
 mod cluster;
 #[cfg(target_os = "linux")]
 mod cost;
 mod crashes;
-mod failures;
+mod disk_failures;
+mod durability;
 mod faults;
-mod handover;
+mod leadership_transfer;
 mod memberships;
 mod network;
-mod promises;
-mod remote_marks;
+mod remote_state;
 mod restored;
 mod scenarios;
-mod shipping;
+mod snapshots;
 mod startup;
 mod suite;

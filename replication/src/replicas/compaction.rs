@@ -1,8 +1,8 @@
-//! Compaction over all partitions: which log is next, and its cleaning from plan to checkpoint.
+//! Selects the next log to compact, and runs its cleaning from plan to checkpoint.
 //!
-//! Owns: the choice (the dirtiest of those that are due, as Kafka's `LogCleanerManager`), the cleaner
-//! checkpoint. Never: what survives in a log, or when compaction runs. The partition's lock is held
-//! while the plan is taken and while a group is swapped in, never while files are read or written.
+//! It picks the dirtiest log that is due, like Kafka's `LogCleanerManager`, and maintains the cleaner
+//! checkpoint. It decides neither which records survive nor when compaction runs. The partition's lock is
+//! held while planning and while swapping in a segment group, never while files are read or written.
 
 use std::io;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use std::time::Duration;
 use ottla_protocol::model::{Now, Offset, TopicPartition};
 use ottla_storage::checkpoint::CheckpointKind;
 use ottla_storage::cleaner::range::{CleanableRange, CompactionSettings};
-use ottla_storage::cleaner::{CleanBudget, CleanError, CleanReport, CleanRun, MapMemory};
+use ottla_storage::cleaner::{CleanError, CleanReport, CleanRun, CleanThrottle, OffsetMapOptions};
 use ottla_storage::{LogError, PartitionLog};
 
-use super::{Placed, Replicas};
+use super::{HostedPartition, Replicas};
 use crate::partition::PartitionError;
 
 /// Why a cleaning ended early. The log is as before, or partly cleaned.
@@ -28,13 +28,13 @@ enum CompactionError {
     Log(#[from] LogError),
 }
 
-/// How long a log is left alone whose cleaning met what may have passed by then.
+/// How long a log is skipped after a transient cleaning error.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
 impl CompactionError {
-    /// Whether the log itself is well, so that another cleaning may succeed: retention or a truncation
-    /// took its segments away, or there was no room.
-    fn passes(&self) -> bool {
+    /// Whether the log itself is healthy, so that a retry may succeed: retention or a truncation removed its
+    /// segments, or the disk was full.
+    fn is_transient(&self) -> bool {
         let full = |error: &io::Error| {
             matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
         };
@@ -49,8 +49,8 @@ impl CompactionError {
 }
 
 /// A log that is due, with how much of it is dirty.
-struct Due {
-    placed: Placed,
+struct DirtyLog {
+    hosted: HostedPartition,
     settings: CompactionSettings,
     range: CleanableRange,
 }
@@ -61,18 +61,18 @@ impl Replicas {
     pub fn compact_one(
         &self,
         settings: impl Fn(&TopicPartition) -> Option<CompactionSettings>,
-        memory: MapMemory,
+        memory: OffsetMapOptions,
         now: Now,
-        budget: &mut dyn CleanBudget,
+        budget: &mut dyn CleanThrottle,
     ) -> bool {
         let Some(due) = self.dirtiest(settings, now) else { return false };
-        let name = due.placed.partition.name().clone();
+        let name = due.hosted.partition.name().clone();
         match self.clean(&due, memory, now, budget) {
             Ok(report) => {
                 tracing::info!(partition = %name, ?report, "log compacted");
-                if self.directory_of(&name) == Some(due.placed.directory.id()) {
-                    due.placed.directory.note_cleaned(&name, Some(report.cleaned_up_to));
-                    self.checkpoint_cleaned(&due.placed);
+                if self.directory_of(&name) == Some(due.hosted.directory.id()) {
+                    due.hosted.directory.set_cleaned(&name, Some(report.cleaned_up_to));
+                    self.checkpoint_cleaned(&due.hosted);
                 }
                 report.cleaned_up_to > due.range.first_dirty
             }
@@ -83,10 +83,10 @@ impl Replicas {
             Err(error) => {
                 tracing::error!(partition = %name, %error, "compaction failed");
                 if let CompactionError::Log(error) = &error {
-                    due.placed.partition.note(error);
+                    due.hosted.partition.report_log_error(error);
                 }
-                let until = error.passes().then(|| now.mono.plus(RETRY_AFTER));
-                due.placed.directory.note_uncleanable(&name, until);
+                let until = error.is_transient().then(|| now.mono.plus(RETRY_AFTER));
+                due.hosted.directory.mark_uncleanable(&name, until);
                 false
             }
         }
@@ -96,57 +96,61 @@ impl Replicas {
         &self,
         settings: impl Fn(&TopicPartition) -> Option<CompactionSettings>,
         now: Now,
-    ) -> Option<Due> {
-        let placed: Vec<Placed> = self.partitions.read().values().cloned().collect();
-        let due = placed.into_iter().filter_map(|placed| {
-            let name = placed.partition.name();
-            let settings = settings(name).filter(|_| !placed.directory.activity().hangs())?;
-            if placed.partition.take_exchanged() {
-                // What was cleaned, or could not be, was another log.
-                self.forget_cleaned(&placed);
-                placed.directory.note_cleanable(name);
+    ) -> Option<DirtyLog> {
+        let hosted: Vec<HostedPartition> = self.partitions.read().values().cloned().collect();
+        let due = hosted.into_iter().filter_map(|hosted| {
+            let name = hosted.partition.name();
+            let settings = settings(name).filter(|_| !hosted.directory.activity().hangs())?;
+            if hosted.partition.take_log_replaced() {
+                // The cleaner's state refers to the replaced log.
+                self.forget_cleaned(&hosted);
+                hosted.directory.mark_cleanable(name);
             }
-            if placed.directory.is_uncleanable(name, now.mono) || self.moves.is_moving(name) {
+            if hosted.directory.is_uncleanable(name, now.mono) || self.moves.is_moving(name) {
                 return None;
             }
-            let cleaned = placed.directory.cleaned(name);
-            placed.partition.settle_closed();
+            let cleaned = hosted.directory.cleaned(name);
+            hosted.partition.purge_closed_segments();
             // A group's entries are the log's batches: those that it may still send must stay.
-            let settled = placed.partition.settled();
-            let (range, unflushed) = placed
+            let cleanable_end = hosted.partition.cleanable_end();
+            let (range, unflushed) = hosted
                 .partition
                 .inspect(|log, marks| {
-                    let range =
-                        log.cleanable(cleaned, marks.last_stable.min(settled), &settings, now.wall);
+                    let range = log.cleanable_range(
+                        cleaned,
+                        marks.last_stable.min(cleanable_end),
+                        &settings,
+                        now.wall,
+                    );
                     (range, log.closed_needs_flush())
                 })
                 .ok()?;
             if unflushed {
-                // Only what is flushed is cleaned: the next look finds it.
-                placed.partition.request_flush();
+                // Only flushed segments are cleaned. The next check picks these up.
+                hosted.partition.request_flush();
             }
             let range = range.ok()?;
             if range.checkpoint_invalid && cleaned.is_some() {
-                self.forget_cleaned(&placed);
+                self.forget_cleaned(&hosted);
             }
-            range.is_due(&settings).then_some(Due { placed, settings, range })
+            range.is_due(&settings).then_some(DirtyLog { hosted, settings, range })
         });
         due.max_by(|a, b| a.range.dirty_ratio().total_cmp(&b.range.dirty_ratio()))
     }
 
     fn clean(
         &self,
-        due: &Due,
-        memory: MapMemory,
+        due: &DirtyLog,
+        memory: OffsetMapOptions,
         now: Now,
-        budget: &mut dyn CleanBudget,
+        budget: &mut dyn CleanThrottle,
     ) -> Result<CleanReport, CompactionError> {
-        let partition = &due.placed.partition;
-        let cut_within = |log: &PartitionLog| {
+        let partition = &due.hosted.partition;
+        let starts_mid_segment = |log: &PartitionLog| {
             log.segments().next().map(|(base, _)| base) < Some(log.log_start())
         };
-        if partition.inspect(|log, _| cut_within(log))? {
-            // What DeleteRecords hid counts as clean, so it must not come back after a crash.
+        if partition.inspect(|log, _| starts_mid_segment(log))? {
+            // Records hidden by DeleteRecords count as clean, so they must not reappear after a crash.
             self.write_log_starts(|directory| directory.holds(partition.name()));
         }
         let (dir, plan) = partition.maintain(|log, _| {
@@ -158,7 +162,7 @@ impl Replicas {
         while let Some(group) = run.next_group(budget)? {
             let swapped = partition.maintain(|log, _| match log.dir() == dir {
                 true => log.swap_in(group.clone(), now),
-                // It has moved to another directory since.
+                // The log has moved to another directory meanwhile.
                 false => Err(CleanError::Stopped),
             });
             match swapped {
@@ -176,19 +180,19 @@ impl Replicas {
         Ok(*run.report())
     }
 
-    /// Nothing of a log counts as cleaned any more. At once on the disk, too: once the log has grown beyond
-    /// the old mark, what is new below it would never be looked at, and a deletion there be forgotten
-    /// before what it deletes.
-    fn forget_cleaned(&self, placed: &Placed) {
-        placed.directory.note_cleaned(placed.partition.name(), None);
-        if placed.directory.is_online() {
-            self.checkpoint_cleaned(placed);
+    /// Resets a log's cleaner checkpoint, and writes that to disk at once. Otherwise, once the log grew
+    /// beyond the old checkpoint, new records below it would never be scanned, and a tombstone there could be
+    /// removed before the records that it deletes.
+    fn forget_cleaned(&self, hosted: &HostedPartition) {
+        hosted.directory.set_cleaned(hosted.partition.name(), None);
+        if hosted.directory.is_online() {
+            self.checkpoint_cleaned(hosted);
         }
     }
 
-    fn checkpoint_cleaned(&self, placed: &Placed) {
-        let directory = &placed.directory;
-        self.write(directory, CheckpointKind::Cleaner, &directory.all_cleaned());
+    fn checkpoint_cleaned(&self, hosted: &HostedPartition) {
+        let directory = &hosted.directory;
+        self.write_checkpoint(directory, CheckpointKind::Cleaner, &directory.all_cleaned());
     }
 
     /// How far a partition was compacted.

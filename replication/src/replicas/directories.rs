@@ -1,8 +1,9 @@
-//! The log directories of a node, with what was read of them at start.
+//! Opens a node's log directories and holds their state.
 //!
-//! Owns: their locks, checkpoints as of the start, flush threads (one per disk), folders that wait for
-//! removal; which of them failed. Never: opens a partition's log. Invariant: a directory that fails
-//! stays offline until the next start.
+//! That state is their locks, checkpoints, flush threads (one per disk), pending removals and failures. This
+//! module does not open partition logs.
+//!
+//! Invariant: a failed directory stays offline until the next startup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -16,35 +17,35 @@ use ottla_storage::checkpoint::{CheckpointKind, PartitionOffsets};
 use ottla_storage::flush::{FlushCoordinator, FlushOptions, FlushThread};
 use ottla_storage::fs::{DiskId, FileSystem};
 use ottla_storage::log_dir::{
-    Candidate, DirIdentity, FolderName, FolderStage, LogDir, LogDirError, place,
+    DirIdentity, DirStage, LogDir, LogDirCandidate, LogDirError, PartitionDirName, choose_log_dir,
 };
 use ottla_turns::lock::Mutex;
 use tokio::sync::Notify;
 
 use super::{NodeIdentity, OpenError};
-use crate::home::Home;
+use crate::dir_handle::LogDirHandle;
 use crate::raft::journal::{FILE_NAME as JOURNAL_FILE, Journal, JournalError};
 
 /// An open log directory.
 #[derive(Debug)]
 pub(super) struct Directory {
     log_dir: LogDir,
-    home: Home,
+    dir_handle: LogDirHandle,
     /// Its failure was dealt with.
-    settled: AtomicBool,
-    /// As the files have them.
+    failure_handled: AtomicBool,
+    /// The contents of the checkpoint files.
     recovery_points: Mutex<PartitionOffsets>,
     log_starts: Mutex<PartitionOffsets>,
     /// How far logs were compacted.
     cleaned: Mutex<PartitionOffsets>,
-    /// Logs whose compaction failed, and until when they are left alone: until the next start, as Kafka
-    /// does, but for what passes by itself.
+    /// Logs whose compaction failed, and until when they are skipped. As in Kafka that is until the next
+    /// startup, unless the error was transient.
     uncleanable: Mutex<BTreeMap<TopicPartition, Option<MonoTime>>>,
-    /// Live partition folders.
-    folders: Mutex<BTreeSet<TopicPartition>>,
-    /// Folders of replicas that were on their way here when the process ended.
-    futures: Mutex<Vec<FolderName>>,
-    /// Folders of deleted partitions.
+    /// The partitions with a live directory here.
+    partition_dirs: Mutex<BTreeSet<TopicPartition>>,
+    /// The directories of replicas that were moving here when the process ended.
+    futures: Mutex<Vec<PartitionDirName>>,
+    /// The directories of deleted partitions.
     removals: Mutex<Vec<PathBuf>>,
     unique: AtomicU64,
     /// Opened with the first group.
@@ -60,8 +61,8 @@ impl Directory {
         self.log_dir.directory_id()
     }
 
-    pub(super) fn home(&self) -> &Home {
-        &self.home
+    pub(super) fn dir_handle(&self) -> &LogDirHandle {
+        &self.dir_handle
     }
 
     pub(super) fn is_online(&self) -> bool {
@@ -69,24 +70,24 @@ impl Directory {
     }
 
     pub(super) fn activity(&self) -> &DiskActivity {
-        self.home.health.activity()
+        self.dir_handle.health.activity()
     }
 
     /// It is online and does not hang.
-    pub(super) fn responds(&self) -> bool {
+    pub(super) fn is_responsive(&self) -> bool {
         self.is_online() && !self.activity().hangs()
     }
 
-    /// Whether something failed that nobody acted on yet; says so once.
+    /// Returns the reason for an unhandled failure, once.
     pub(super) fn take_failure(&self) -> Option<String> {
         let reason = self.log_dir.health().reason()?;
-        (!self.settled.swap(true, Ordering::AcqRel)).then(|| reason.to_owned())
+        (!self.failure_handled.swap(true, Ordering::AcqRel)).then(|| reason.to_owned())
     }
 
-    /// Notes an error that was met in this directory.
-    pub(super) fn note(&self, error: &LogError) {
+    /// Reports an error in this directory. A disk fault takes it offline.
+    pub(super) fn report_log_error(&self, error: &LogError) {
         if error.is_disk_fault() {
-            self.home.fail(&error.to_string());
+            self.dir_handle.fail(&error.to_string());
         }
     }
 
@@ -95,7 +96,7 @@ impl Directory {
         if let Some(journal) = &*slot {
             return Ok(Arc::clone(journal));
         }
-        let journal = Journal::open(Arc::clone(fs), self.log_dir.path(), self.home.clone())?;
+        let journal = Journal::open(Arc::clone(fs), self.log_dir.path(), self.dir_handle.clone())?;
         *slot = Some(Arc::clone(&journal));
         Ok(journal)
     }
@@ -104,12 +105,12 @@ impl Directory {
         self.journal.lock().clone()
     }
 
-    /// The same where there is one: a node without groups has none.
+    /// The journal, if its file exists. A node without groups has none.
     pub(super) fn journal_if_any(&self, fs: &Arc<dyn FileSystem>) -> Option<Arc<Journal>> {
         let known = self.journal.lock().clone();
         known.or_else(|| {
             let path = self.log_dir.path().join(JOURNAL_FILE);
-            // One that cannot be opened is met again by whoever needs it.
+            // An open error is reported later, to the caller that needs the journal.
             matches!(fs.exists(&path), Ok(true)).then(|| self.journal(fs).ok()).flatten()
         })
     }
@@ -130,13 +131,13 @@ impl Directory {
         self.log_starts.lock().get(partition).copied()
     }
 
-    /// Whether a checkpoint speaks of a partition of this name.
+    /// Whether a checkpoint has an entry for a partition of this name.
     pub(super) fn has_checkpoint(&self, partition: &TopicPartition) -> bool {
         self.log_start(partition).is_some() || self.recovery_points.lock().contains_key(partition)
     }
 
-    /// What a checkpoint says, where that is still of use after the start.
-    pub(super) fn noted(&self, kind: CheckpointKind) -> PartitionOffsets {
+    /// The contents of a checkpoint, for the kinds that are still needed after startup.
+    pub(super) fn checkpointed(&self, kind: CheckpointKind) -> PartitionOffsets {
         match kind {
             CheckpointKind::RecoveryPoint => self.recovery_points.lock().clone(),
             CheckpointKind::LogStart => self.log_starts.lock().clone(),
@@ -144,12 +145,12 @@ impl Directory {
         }
     }
 
-    /// Whether it has a live folder of this name.
+    /// Whether the partition has a live directory here.
     pub(super) fn holds(&self, partition: &TopicPartition) -> bool {
-        self.folders.lock().contains(partition)
+        self.partition_dirs.lock().contains(partition)
     }
 
-    pub(super) fn note_checkpoint(&self, kind: CheckpointKind, written: PartitionOffsets) {
+    pub(super) fn set_checkpointed(&self, kind: CheckpointKind, written: PartitionOffsets) {
         match kind {
             CheckpointKind::RecoveryPoint => *self.recovery_points.lock() = written,
             CheckpointKind::LogStart => *self.log_starts.lock() = written,
@@ -157,13 +158,13 @@ impl Directory {
         }
     }
 
-    pub(super) fn note_folder(&self, partition: &TopicPartition) {
-        self.folders.lock().insert(partition.clone());
+    pub(super) fn add_partition(&self, partition: &TopicPartition) {
+        self.partition_dirs.lock().insert(partition.clone());
     }
 
-    pub(super) fn forget_folder(&self, partition: &TopicPartition) {
-        self.folders.lock().remove(partition);
-        self.note_cleaned(partition, None);
+    pub(super) fn remove_partition(&self, partition: &TopicPartition) {
+        self.partition_dirs.lock().remove(partition);
+        self.set_cleaned(partition, None);
         self.uncleanable.lock().remove(partition);
     }
 
@@ -175,7 +176,7 @@ impl Directory {
         self.cleaned.lock().clone()
     }
 
-    pub(super) fn note_cleaned(&self, partition: &TopicPartition, up_to: Option<Offset>) {
+    pub(super) fn set_cleaned(&self, partition: &TopicPartition, up_to: Option<Offset>) {
         let mut cleaned = self.cleaned.lock();
         match up_to {
             Some(offset) => cleaned.insert(partition.clone(), offset),
@@ -188,19 +189,19 @@ impl Directory {
         until.is_some_and(|until| until.is_none_or(|until| now < until))
     }
 
-    pub(super) fn note_uncleanable(&self, partition: &TopicPartition, until: Option<MonoTime>) {
+    pub(super) fn mark_uncleanable(&self, partition: &TopicPartition, until: Option<MonoTime>) {
         self.uncleanable.lock().insert(partition.clone(), until);
     }
 
-    pub(super) fn note_cleanable(&self, partition: &TopicPartition) {
+    pub(super) fn mark_cleanable(&self, partition: &TopicPartition) {
         self.uncleanable.lock().remove(partition);
     }
 
-    pub(super) fn note_removal(&self, path: PathBuf) {
+    pub(super) fn schedule_removal(&self, path: PathBuf) {
         self.removals.lock().push(path);
     }
 
-    pub(super) fn take_futures(&self) -> Vec<FolderName> {
+    pub(super) fn take_futures(&self) -> Vec<PartitionDirName> {
         std::mem::take(&mut self.futures.lock())
     }
 
@@ -208,7 +209,7 @@ impl Directory {
         std::mem::take(&mut self.removals.lock())
     }
 
-    /// An id for a folder that is put aside: unlike any other of this directory.
+    /// An id for a renamed partition directory, unique within this log directory.
     pub(super) fn next_unique(&self) -> Uuid {
         let count = self.unique.fetch_add(1, Ordering::Relaxed);
         Uuid::from_u128(self.id().as_u128().wrapping_add(u128::from(count) << 16))
@@ -221,12 +222,12 @@ pub(super) struct Directories {
     all: Vec<Arc<Directory>>,
     failed: Vec<(PathBuf, String)>,
     cluster_id: String,
-    alarm: Arc<Notify>,
-    /// Last, so that it ends after everything that asks it to flush.
+    failure_signal: Arc<Notify>,
+    /// Declared last, so that the threads stop after everything that requests flushes.
     _threads: Vec<FlushThread>,
 }
 
-/// What an Apache Kafka keeps beside its metadata log; ours has other names for what it votes.
+/// Identifies an Apache Kafka log directory. Ottla stores its votes under other names.
 const KAFKA_QUORUM_FILE: &str = "__cluster_metadata-0/quorum-state";
 
 impl Directories {
@@ -241,23 +242,23 @@ impl Directories {
         let mut failed = Vec::new();
         let mut cluster_id = identity.cluster_id.clone();
         for path in paths {
-            // Where the disk does not say, the directory's own opening tells why.
+            // On a disk error, opening the directory below reports the cause.
             if fs.exists(&path.join(KAFKA_QUORUM_FILE)).unwrap_or(false) {
-                return Err(OpenError::OfApacheKafka { path: path.clone() });
+                return Err(OpenError::KafkaDirectory { path: path.clone() });
             }
-            let who = DirIdentity {
+            let dir_identity = DirIdentity {
                 cluster_id: cluster_id.clone(),
                 node_id: identity.node,
                 new_directory_id: new_id(),
                 new_cluster_id: kafka_uuid_text(identity.new_cluster_id),
             };
-            match LogDir::open(Arc::clone(fs), path.clone(), &who) {
+            match LogDir::open(Arc::clone(fs), path.clone(), &dir_identity) {
                 Ok(dir) => {
                     cluster_id.get_or_insert_with(|| dir.meta().cluster_id.clone());
                     opened.push(dir);
                 }
-                // A disk that fails among several is left out; a directory that is not ours is a
-                // mistake that must be seen.
+                // One failing disk among several is skipped. A directory of another node or cluster is a
+                // configuration error that must be reported.
                 Err(error)
                     if (error.is_disk_fault() || matches!(error, LogDirError::Io { .. }))
                         && paths.len() > 1 =>
@@ -272,13 +273,13 @@ impl Directories {
             let reasons: Vec<_> = failed.iter().map(|(_, reason)| reason.as_str()).collect();
             return Err(OpenError::NoDirectory(reasons.join("; ")));
         };
-        refuse_copies(&opened)?;
-        let alarm = Arc::new(Notify::new());
+        check_unique_ids(&opened)?;
+        let failure_signal = Arc::new(Notify::new());
         let mut flushers = Flushers { options: flush, ..Flushers::default() };
         let mut all = Vec::with_capacity(opened.len());
         for dir in opened {
             let path = dir.path().to_path_buf();
-            match directory(dir, fs, &mut flushers, &alarm) {
+            match load_directory(dir, fs, &mut flushers, &failure_signal) {
                 Ok(directory) => all.push(Arc::new(directory)),
                 Err(OpenError::Directory(error)) if error.is_disk_fault() && paths.len() > 1 => {
                     tracing::error!(path = %path.display(), %error, "log directory is offline");
@@ -288,8 +289,8 @@ impl Directories {
             }
         }
         finish_moves(&**fs, &all)?;
-        refuse_doubles(&all)?;
-        Ok(Self { all, failed, cluster_id, alarm, _threads: flushers.threads })
+        check_unique_partitions(&all)?;
+        Ok(Self { all, failed, cluster_id, failure_signal, _threads: flushers.threads })
     }
 
     pub(super) fn cluster_id(&self) -> &str {
@@ -304,8 +305,8 @@ impl Directories {
         &self.failed
     }
 
-    pub(super) fn alarm(&self) -> &Arc<Notify> {
-        &self.alarm
+    pub(super) fn failure_signal(&self) -> &Arc<Notify> {
+        &self.failure_signal
     }
 
     pub(super) fn by_id(&self, id: Uuid) -> Option<Arc<Directory>> {
@@ -316,20 +317,20 @@ impl Directories {
         self.all.iter().find(|directory| directory.holds(partition)).cloned()
     }
 
-    pub(super) fn with_most_room(&self) -> Result<Arc<Directory>, OpenError> {
+    pub(super) fn with_most_space(&self) -> Result<Arc<Directory>, OpenError> {
         let mut usable: Vec<&Arc<Directory>> =
             self.all.iter().filter(|dir| dir.is_online()).collect();
-        if usable.iter().any(|dir| dir.responds()) {
-            usable.retain(|dir| dir.responds());
+        if usable.iter().any(|dir| dir.is_responsive()) {
+            usable.retain(|dir| dir.is_responsive());
         }
-        let candidates: Vec<Candidate> = usable
+        let candidates: Vec<LogDirCandidate> = usable
             .iter()
-            .map(|directory| Candidate {
+            .map(|directory| LogDirCandidate {
                 available: directory.log_dir.space().map_or(0, |space| space.available),
-                partitions: directory.folders.lock().len(),
+                partitions: directory.partition_dirs.lock().len(),
             })
             .collect();
-        place(&candidates)
+        choose_log_dir(&candidates)
             .and_then(|index| usable.get(index).map(|directory| Arc::clone(directory)))
             .ok_or_else(|| OpenError::NoDirectory("all of them are offline".to_owned()))
     }
@@ -344,7 +345,7 @@ struct Flushers {
 }
 
 impl Flushers {
-    fn of(
+    fn for_directory(
         &mut self,
         fs: &Arc<dyn FileSystem>,
         dir: &LogDir,
@@ -353,7 +354,7 @@ impl Flushers {
         if fs.is_volatile() {
             return Ok(FlushCoordinator::inline(Arc::clone(fs), path));
         }
-        if let Some(flusher) = fs.flusher(&path) {
+        if let Some(flusher) = fs.flush_coordinator(&path) {
             return Ok(flusher);
         }
         let io = |error| OpenError::FlushThread { path: path.clone(), error };
@@ -370,40 +371,40 @@ impl Flushers {
     }
 }
 
-fn directory(
+fn load_directory(
     dir: LogDir,
     fs: &Arc<dyn FileSystem>,
     flushers: &mut Flushers,
-    alarm: &Arc<Notify>,
+    failure_signal: &Arc<Notify>,
 ) -> Result<Directory, OpenError> {
     let contents = dir.scan()?;
-    let mut folders = BTreeSet::new();
+    let mut partition_dirs = BTreeSet::new();
     let mut removals = Vec::new();
     let mut futures = Vec::new();
-    for folder in contents.folders {
-        match folder.name.stage {
-            FolderStage::Live => {
-                folders.insert(folder.name.partition);
+    for entry in contents.partition_dirs {
+        match entry.name.stage {
+            DirStage::Live => {
+                partition_dirs.insert(entry.name.partition);
             }
-            FolderStage::Deleting => removals.push(folder.path),
-            FolderStage::Future => futures.push(folder.name),
-            FolderStage::Stray => {}
+            DirStage::Deleting => removals.push(entry.path),
+            DirStage::Future => futures.push(entry.name),
+            DirStage::Stray => {}
         }
     }
-    let home = Home {
-        flusher: flushers.of(fs, &dir)?,
+    let dir_handle = LogDirHandle {
+        flusher: flushers.for_directory(fs, &dir)?,
         health: Arc::clone(dir.health()),
-        alarm: Arc::clone(alarm),
+        failure_signal: Arc::clone(failure_signal),
     };
     Ok(Directory {
-        recovery_points: Mutex::new(checkpoint(&dir, CheckpointKind::RecoveryPoint)),
-        log_starts: Mutex::new(checkpoint(&dir, CheckpointKind::LogStart)),
-        cleaned: Mutex::new(checkpoint(&dir, CheckpointKind::Cleaner)),
+        recovery_points: Mutex::new(load_checkpoint(&dir, CheckpointKind::RecoveryPoint)),
+        log_starts: Mutex::new(load_checkpoint(&dir, CheckpointKind::LogStart)),
+        cleaned: Mutex::new(load_checkpoint(&dir, CheckpointKind::Cleaner)),
         uncleanable: Mutex::default(),
         log_dir: dir,
-        home,
-        settled: AtomicBool::new(false),
-        folders: Mutex::new(folders),
+        dir_handle,
+        failure_handled: AtomicBool::new(false),
+        partition_dirs: Mutex::new(partition_dirs),
         futures: Mutex::new(futures),
         removals: Mutex::new(removals),
         unique: AtomicU64::new(1),
@@ -411,18 +412,19 @@ fn directory(
     })
 }
 
-/// A process ended between the two renames that end a move: the first log's folder is put aside under
-/// the id of the second, which is complete and has not got its name yet.
+/// Completes moves that were interrupted between their two renames. The old directory was renamed for
+/// deletion under the copy's id, and the complete copy does not have the live name yet.
 fn finish_moves(fs: &dyn FileSystem, all: &[Arc<Directory>]) -> Result<(), OpenError> {
     for directory in all {
         let root = directory.log_dir.path();
         let futures = directory.take_futures();
         for future in futures {
-            let aside = FolderName { stage: FolderStage::Deleting, ..future.clone() }.text();
-            let put_aside = |path: &PathBuf| path.file_name().is_some_and(|name| *name == *aside);
-            let live = |it: &Arc<Directory>| it.folders.lock().contains(&future.partition);
+            let old_name = PartitionDirName { stage: DirStage::Deleting, ..future.clone() }.text();
+            let is_old_dir =
+                |path: &PathBuf| path.file_name().is_some_and(|name| *name == *old_name);
+            let live = |it: &Arc<Directory>| it.partition_dirs.lock().contains(&future.partition);
             if all.iter().any(live)
-                || !all.iter().any(|it| it.removals.lock().iter().any(put_aside))
+                || !all.iter().any(|it| it.removals.lock().iter().any(is_old_dir))
             {
                 directory.futures.lock().push(future);
                 continue;
@@ -430,35 +432,35 @@ fn finish_moves(fs: &dyn FileSystem, all: &[Arc<Directory>]) -> Result<(), OpenE
             let (from, to) = (root.join(future.text()), root.join(future.partition.to_string()));
             let renamed = fs.rename(&from, &to).and_then(|()| fs.sync_dir(root));
             renamed.map_err(|source| LogDirError::Io { path: from, source })?;
-            directory.note_folder(&future.partition);
+            directory.add_partition(&future.partition);
         }
     }
     Ok(())
 }
 
-/// A directory is known by its id, in the metadata and as a Raft replica: two of one id would be taken
-/// for each other (KIP-858; Kafka's `MetaPropertiesEnsemble` refuses it, too).
-fn refuse_copies(opened: &[LogDir]) -> Result<(), OpenError> {
+/// The metadata and Raft identify a directory by its id, so two with the same id would be confused (KIP-858;
+/// Kafka's `MetaPropertiesEnsemble` rejects this too).
+fn check_unique_ids(opened: &[LogDir]) -> Result<(), OpenError> {
     let mut seen: BTreeMap<Uuid, &LogDir> = BTreeMap::new();
     for second in opened {
         let id = second.directory_id();
         if let Some(first) = seen.insert(id, second) {
             let (first, second) = (first.path().to_path_buf(), second.path().to_path_buf());
-            return Err(OpenError::SameDirectory { id, first, second });
+            return Err(OpenError::DuplicateDirectoryId { id, first, second });
         }
     }
     Ok(())
 }
 
-/// A partition in two directories cannot be opened: nothing says which one is right.
-fn refuse_doubles(all: &[Arc<Directory>]) -> Result<(), OpenError> {
+/// A partition in two log directories cannot be opened, because it is unknown which one is right.
+fn check_unique_partitions(all: &[Arc<Directory>]) -> Result<(), OpenError> {
     let mut seen: BTreeMap<TopicPartition, PathBuf> = BTreeMap::new();
     for directory in all {
         let path = directory.log_dir.path();
-        for partition in directory.folders.lock().iter() {
+        for partition in directory.partition_dirs.lock().iter() {
             if let Some(first) = seen.insert(partition.clone(), path.to_path_buf()) {
                 let (partition, second) = (partition.clone(), path.to_path_buf());
-                return Err(OpenError::Doubled { partition, first, second });
+                return Err(OpenError::DuplicatePartition { partition, first, second });
             }
         }
     }
@@ -466,7 +468,7 @@ fn refuse_doubles(all: &[Arc<Directory>]) -> Result<(), OpenError> {
 }
 
 /// A checkpoint that cannot be read only makes recovery scan more.
-fn checkpoint(dir: &LogDir, kind: CheckpointKind) -> PartitionOffsets {
+fn load_checkpoint(dir: &LogDir, kind: CheckpointKind) -> PartitionOffsets {
     dir.read_checkpoint(kind).unwrap_or_else(|error| {
         tracing::warn!(path = %dir.path().display(), %error, "checkpoint ignored");
         PartitionOffsets::default()
@@ -491,10 +493,10 @@ mod tests {
     }
 
     #[test]
-    fn a_copied_directory_is_refused_by_both_paths() {
+    fn a_copied_directory_is_rejected_naming_both_paths() {
         let fs: Arc<dyn FileSystem> = Arc::new(SimFileSystem::new(1, SimOptions::default()));
         let error = open(&fs, [2, 2]).unwrap_err();
-        let OpenError::SameDirectory { id, first, second } = &error else {
+        let OpenError::DuplicateDirectoryId { id, first, second } = &error else {
             panic!("{error}");
         };
         assert_eq!(
@@ -505,11 +507,11 @@ mod tests {
     }
 
     #[test]
-    fn the_directory_of_an_apache_kafka_is_left_as_it_is() {
+    fn an_apache_kafka_directory_is_left_untouched() {
         let fs: Arc<dyn FileSystem> = Arc::new(SimFileSystem::new(1, SimOptions::default()));
         fs.create_dir_all(Path::new("/d1/__cluster_metadata-0/quorum-state")).unwrap();
         let error = open(&fs, [2, 3]).unwrap_err();
-        assert!(matches!(error, OpenError::OfApacheKafka { .. }), "{error}");
+        assert!(matches!(error, OpenError::KafkaDirectory { .. }), "{error}");
         assert_eq!(fs.list(Path::new("/d1")).unwrap().len(), 1, "not even a lock");
     }
 

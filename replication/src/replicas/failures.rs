@@ -1,8 +1,8 @@
-//! Log directories that fail while the broker runs.
+//! Handles log directories that fail while the broker runs.
 //!
-//! Owns: noticing those that no log meets, taking a failed directory's partitions offline and no
-//! others (Kafka's `ReplicaManager.handleLogDirFailure`). Never: tells the cluster, or ends the
-//! process; who waits for [`Replicas::failure`] does.
+//! Probes for failures that no log operation hits, and takes only the failed directory's partitions offline
+//! (Kafka's `ReplicaManager.handleLogDirFailure`). The caller of [`Replicas::wait_for_failure`] notifies the
+//! cluster or ends the process.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use ottla_storage::log_dir::is_disk_fault;
 use super::Replicas;
 use crate::partition::Partition;
 
-/// A log directory that has just failed. Its partitions answer nothing any more.
+/// A log directory that has just failed. Its partitions serve no more requests.
 #[derive(Clone, Debug)]
 pub struct FailedDirectory {
     pub path: PathBuf,
@@ -23,21 +23,21 @@ pub struct FailedDirectory {
 }
 
 impl Replicas {
-    /// Completes after a directory failed; [`Self::settle_failures`] says which.
-    pub async fn failure(&self) {
-        self.directories.alarm().notified().await;
+    /// Completes after a directory has failed. [`Self::handle_failures`] returns which.
+    pub async fn wait_for_failure(&self) {
+        self.directories.failure_signal().notified().await;
     }
 
     /// Takes the partitions of every directory that failed since the last call offline.
     #[must_use]
-    pub fn settle_failures(&self) -> Vec<FailedDirectory> {
+    pub fn handle_failures(&self) -> Vec<FailedDirectory> {
         let mut failed = Vec::new();
         for directory in self.directories.all() {
             let Some(reason) = directory.take_failure() else { continue };
             let here: Vec<Arc<Partition>> = {
                 let partitions = self.partitions.read();
                 let here = partitions.values().filter(|it| it.directory.id() == directory.id());
-                here.map(|placed| Arc::clone(&placed.partition)).collect()
+                here.map(|hosted| Arc::clone(&hosted.partition)).collect()
             };
             for partition in &here {
                 partition.take_offline();
@@ -52,19 +52,19 @@ impl Replicas {
         failed
     }
 
-    /// Looks whether every directory is there and answers: a folder that was removed under a broker
-    /// keeps its open files, so that appends go on working.
+    /// Checks that every directory exists and responds. If a directory is deleted under a broker, appends to
+    /// its open files keep working and would not reveal it.
     pub fn probe_directories(&self) {
-        for directory in self.directories.all().iter().filter(|dir| dir.responds()) {
+        for directory in self.directories.all().iter().filter(|dir| dir.is_responsive()) {
             if let Err(error) = directory.log_dir().probe()
                 && is_disk_fault(&error)
             {
-                directory.home().fail(&error.to_string());
+                directory.dir_handle().fail(&error.to_string());
             }
         }
     }
 
-    /// Whether any directory is in use.
+    /// Whether any directory is online.
     #[must_use]
     pub fn any_online(&self) -> bool {
         self.directories.all().iter().any(|directory| directory.is_online())

@@ -1,16 +1,16 @@
-//! Replicas on their way from one log directory to another (AlterReplicaLogDirs, KIP-113).
+//! Moves replicas between log directories (AlterReplicaLogDirs, KIP-113).
 //!
-//! Owns: which replica goes where, where replicas that do not exist yet are to be made, what a move is
-//! asked by name. Never: copies (`moves/copying.rs` does), or decides when.
+//! Tracks the running moves by partition name, and the preferred directories of replicas that do not exist
+//! yet. `moves/copying.rs` does the copying, and the caller schedules it.
 //!
-//! A move is a second log of the partition in a folder `topic-0.<id>-future` of the other directory.
-//! When it has everything, the folder of the first becomes `topic-0.<id>-delete` and the second gets
-//! its name. A start that finds both ends of this, and no live folder, finishes it; any other start
-//! goes on copying. Invariant: a partition has one live folder at most.
+//! A move creates a future log in `topic-0.<id>-future` in the target log directory. Once that is complete,
+//! the source is renamed to `topic-0.<id>-delete` and the future log gets the live name. If startup finds
+//! both of these and no live directory, it finishes the move; otherwise it resumes copying.
 //!
-//! A replica of a Raft group copies what is committed while its instance runs; the end is made while it is
-//! stopped, by whoever stops it (`Replicas::finish_group_move`), and takes along what the journal knows
-//! (`raft::succession`).
+//! Invariant: a partition has at most one live directory.
+//!
+//! A Raft replica copies committed records while its instance runs. The caller then stops the instance and
+//! calls `Replicas::finish_group_move`, which also moves the journal state (`raft::reidentify`).
 
 mod copying;
 
@@ -21,22 +21,22 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use ottla_protocol::model::{Offset, TopicPartition, Uuid};
 use ottla_storage::PartitionLog;
-use ottla_storage::log_dir::{FolderName, FolderStage};
+use ottla_storage::log_dir::{DirStage, PartitionDirName};
 use ottla_turns::lock::Mutex;
 use tokio::sync::Notify;
 
 use super::directories::Directory;
-use super::{Placed, Replicas};
+use super::{HostedPartition, Replicas};
 use crate::partition::Partition;
 
 pub use self::copying::MoveStep;
 
-/// Folder names have to end with an id, and file systems take 255 bytes.
+/// Directory names must end with an id, and file systems allow 255 bytes.
 const NAME_BYTES_MAX: usize = 255;
 /// `.<32 digits>-future`
 const SUFFIX_BYTES: usize = 1 + 32 + 7;
 
-/// Why a replica is not sent to another directory.
+/// Why a replica cannot be moved to another directory.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AlterDirectoryError {
     #[error("{} is not in log.dirs", .0.display())]
@@ -47,12 +47,12 @@ pub enum AlterDirectoryError {
     NameTooLong,
     #[error("{0} is offline")]
     PartitionOffline(TopicPartition),
-    /// It will be made in that directory once it is to be made.
+    /// The replica will be placed in that directory when it is created.
     #[error("{0} is not on this broker")]
     NoReplica(TopicPartition),
 }
 
-/// A second log of a partition, as DescribeLogDirs tells of it.
+/// The future log of a moving replica, as DescribeLogDirs reports it.
 #[derive(Clone, Debug)]
 pub struct FutureReplica {
     pub name: TopicPartition,
@@ -61,13 +61,13 @@ pub struct FutureReplica {
     pub lag: i64,
 }
 
-/// One replica on its way.
+/// One running move.
 #[derive(Debug)]
 pub(super) struct Move {
     pub(super) partition: Arc<Partition>,
     pub(super) to: Arc<Directory>,
-    pub(super) folder: FolderName,
-    /// How far the first log was compacted when the move began: no cleaning after that counts.
+    pub(super) dir_name: PartitionDirName,
+    /// How far the source log was compacted when the move began. Later cleaning does not count.
     cleaned: Option<Offset>,
     cancelled: AtomicBool,
     end: AtomicI64,
@@ -78,7 +78,7 @@ pub(super) struct Move {
 
 impl Move {
     fn path(&self) -> PathBuf {
-        self.to.log_dir().path().join(self.folder.text())
+        self.to.log_dir().path().join(self.dir_name.text())
     }
 
     fn report(&self) -> FutureReplica {
@@ -95,7 +95,7 @@ impl Move {
 #[derive(Debug, Default)]
 pub(super) struct Moves {
     running: Mutex<BTreeMap<TopicPartition, Arc<Move>>>,
-    /// Where replicas that are not there yet are to be made.
+    /// The directories for replicas that do not exist yet.
     preferred: Mutex<BTreeMap<TopicPartition, Uuid>>,
     changed: Notify,
 }
@@ -113,15 +113,15 @@ impl Moves {
         self.running.lock().contains_key(name)
     }
 
-    pub(super) fn to(&self, directory: Uuid) -> Vec<FutureReplica> {
+    pub(super) fn moving_to(&self, directory: Uuid) -> Vec<FutureReplica> {
         let running = self.running.lock();
-        running.values().filter(|it| it.to.id() == directory).map(|it| it.report()).collect()
+        running.values().filter(|job| job.to.id() == directory).map(|job| job.report()).collect()
     }
 }
 
 impl Replicas {
-    /// Sends a replica to the log directory at `path`, or remembers that it belongs there. The copy
-    /// is made by [`Self::advance_move`]; a move that was under way to elsewhere ends.
+    /// Starts moving a replica to the log directory at `path`, or remembers to create it there.
+    /// [`Self::advance_move`] does the copying. A running move to another directory is cancelled.
     ///
     /// # Errors
     /// As Kafka's `ReplicaManager.alterReplicaLogDirs`.
@@ -131,33 +131,33 @@ impl Replicas {
         path: &Path,
         unique: Uuid,
     ) -> Result<(), AlterDirectoryError> {
-        let to = self.usable(path)?;
+        let to = self.online_directory(path)?;
         if name.to_string().len() + SUFFIX_BYTES > NAME_BYTES_MAX {
             return Err(AlterDirectoryError::NameTooLong);
         }
-        let Some(placed) = self.partitions.read().get(name).cloned() else {
+        let Some(hosted) = self.partitions.read().get(name).cloned() else {
             self.moves.preferred.lock().insert(name.clone(), to.id());
             return Err(AlterDirectoryError::NoReplica(name.clone()));
         };
-        if placed.partition.is_offline() || !placed.directory.is_online() {
+        if hosted.partition.is_offline() || !hosted.directory.is_online() {
             return Err(AlterDirectoryError::PartitionOffline(name.clone()));
         }
-        let under_way = self.moves.running.lock().get(name).map(|it| it.to.id());
-        if under_way == Some(to.id()) {
+        let current_target = self.moves.running.lock().get(name).map(|job| job.to.id());
+        if current_target == Some(to.id()) {
             return Ok(());
         }
-        if under_way.is_some() {
+        if current_target.is_some() {
             self.cancel_move(name);
         }
-        if placed.directory.id() == to.id() {
+        if hosted.directory.id() == to.id() {
             return Ok(());
         }
-        let folder = FolderName::in_stage(name.clone(), FolderStage::Future, unique);
-        self.begin_move(&placed, to, folder);
+        let dir_name = PartitionDirName::in_stage(name.clone(), DirStage::Future, unique);
+        self.begin_move(&hosted, to, dir_name);
         Ok(())
     }
 
-    fn usable(&self, path: &Path) -> Result<Arc<Directory>, AlterDirectoryError> {
+    fn online_directory(&self, path: &Path) -> Result<Arc<Directory>, AlterDirectoryError> {
         let known = self.directories.all().iter().find(|dir| dir.log_dir().path() == path);
         match known {
             Some(directory) if directory.is_online() => Ok(Arc::clone(directory)),
@@ -169,44 +169,44 @@ impl Replicas {
         }
     }
 
-    fn begin_move(&self, placed: &Placed, to: Arc<Directory>, folder: FolderName) {
-        let name = placed.partition.name().clone();
+    fn begin_move(&self, hosted: &HostedPartition, to: Arc<Directory>, dir_name: PartitionDirName) {
+        let name = hosted.partition.name().clone();
         tracing::info!(partition = %name, to = %to.log_dir().path().display(), "moving a replica");
-        let it = Move {
-            partition: Arc::clone(&placed.partition),
-            cleaned: placed.directory.cleaned(&name),
+        let job = Move {
+            partition: Arc::clone(&hosted.partition),
+            cleaned: hosted.directory.cleaned(&name),
             to,
-            folder,
+            dir_name,
             cancelled: AtomicBool::new(false),
             end: AtomicI64::new(0),
             bytes: AtomicU64::new(0),
             log: Mutex::new(None),
         };
-        self.moves.running.lock().insert(name, Arc::new(it));
+        self.moves.running.lock().insert(name, Arc::new(job));
         self.moves.changed.notify_one();
     }
 
-    /// Ends a move; what was copied is removed.
+    /// Cancels a move and removes its copy.
     pub(super) fn cancel_move(&self, name: &TopicPartition) {
-        let Some(it) = self.moves.running.lock().remove(name) else { return };
-        it.cancelled.store(true, Ordering::Release);
+        let Some(job) = self.moves.running.lock().remove(name) else { return };
+        job.cancelled.store(true, Ordering::Release);
         // Waits for the step that is under way.
-        let mut log = it.log.lock();
+        let mut log = job.log.lock();
         log.take();
-        self.discard_future(&it.to, &it.folder);
+        self.discard_future(&job.to, &job.dir_name);
     }
 
-    /// Removes the folder of a second log; where that fails, the next start does it.
-    fn discard_future(&self, directory: &Directory, folder: &FolderName) {
+    /// Removes the directory of a future log. If that fails, the next startup does it.
+    fn discard_future(&self, directory: &Directory, dir_name: &PartitionDirName) {
         let root = directory.log_dir().path();
-        let from = root.join(folder.text());
+        let from = root.join(dir_name.text());
         if !matches!(self.fs.exists(&from), Ok(true)) {
             return;
         }
-        let aside = FolderName { stage: FolderStage::Deleting, ..folder.clone() };
-        let to = root.join(aside.text());
+        let deleted = PartitionDirName { stage: DirStage::Deleting, ..dir_name.clone() };
+        let to = root.join(deleted.text());
         match self.fs.rename(&from, &to) {
-            Ok(()) => directory.note_removal(to),
+            Ok(()) => directory.schedule_removal(to),
             Err(error) => {
                 tracing::warn!(path = %from.display(), %error, "half a replica stays behind");
             }
@@ -218,29 +218,29 @@ impl Replicas {
         self.moves.changed.notified().await;
     }
 
-    /// A replica that is on its way; `None` when none is.
+    /// A partition that is being moved, if any.
     #[must_use]
     pub fn next_move(&self) -> Option<TopicPartition> {
         self.moves.running.lock().keys().next().cloned()
     }
 
-    /// Takes up the moves that were under way when the process ended. To be called once the partitions
-    /// are open, before anything is compacted.
+    /// Resumes the moves that were running when the process ended. Call it after the partitions are open and
+    /// before any compaction.
     pub fn resume_moves(&self) {
         let complete = self.offline_directories().is_empty();
         for directory in self.directories.all() {
-            for folder in directory.take_futures() {
-                let placed = self.partitions.read().get(&folder.partition).cloned();
-                match placed {
-                    Some(placed)
-                        if placed.directory.id() != directory.id()
-                            && !self.moves.is_moving(&folder.partition) =>
+            for dir_name in directory.take_futures() {
+                let hosted = self.partitions.read().get(&dir_name.partition).cloned();
+                match hosted {
+                    Some(hosted)
+                        if hosted.directory.id() != directory.id()
+                            && !self.moves.is_moving(&dir_name.partition) =>
                     {
-                        self.begin_move(&placed, Arc::clone(directory), folder);
+                        self.begin_move(&hosted, Arc::clone(directory), dir_name);
                     }
-                    // Its partition may be in a directory that is away.
+                    // The partition may be in an offline directory.
                     None if !complete => {}
-                    _ => self.discard_future(directory, &folder),
+                    _ => self.discard_future(directory, &dir_name),
                 }
             }
         }

@@ -1,6 +1,6 @@
-//! The free space of all log directories.
+//! Measures and reports the free space of all log directories.
 //!
-//! Owns: measuring each, and reporting their levels. Never: a limit, or when it is measured.
+//! The limits are in `SpaceGuard`, and the caller schedules the measurements.
 
 use std::path::Path;
 
@@ -12,10 +12,10 @@ use super::directories::Directory;
 use super::{NewPartition, Replicas};
 use crate::raft::space::admit_replica;
 
-/// About what the folder and the files of an empty log take.
+/// The approximate size of an empty log's directory and files.
 const EMPTY_LOG_BYTES: usize = 16 << 10;
 
-/// A log that is refused here is created once there is space.
+/// A log that is rejected here is created once there is space.
 pub(super) fn admit_new_log(directory: &Directory, new: &NewPartition) -> Result<(), LogError> {
     let health = directory.log_dir().health();
     admit_replica(health.space(), (new.topic_id, &new.name.topic), EMPTY_LOG_BYTES).map_err(
@@ -44,9 +44,10 @@ impl Replicas {
     }
 
     /// Deleting segments first writes a little: a new segment, a producer snapshot.
-    pub fn make_room_to_delete(&self) {
-        for health in self.responding_health().filter(|of| of.space().level() == SpaceLevel::Full) {
-            health.space().make_room(0);
+    pub fn ensure_space_to_delete(&self) {
+        for health in self.responding_health().filter(|dir| dir.space().level() == SpaceLevel::Full)
+        {
+            health.space().ensure_space(0);
         }
     }
 
@@ -55,16 +56,16 @@ impl Replicas {
         self.online_health().map(|health| (health.path(), health.space().level()))
     }
 
-    /// Whether any directory refuses producers.
+    /// Whether any directory is so full that it rejects producers.
     pub fn has_full_disk(&self) -> bool {
         self.space_levels().any(|(_, level)| level == SpaceLevel::Full)
     }
 
-    /// Whether the directory of this partition does.
+    /// Whether this partition's directory is so full that it rejects producers.
     pub fn is_on_full_disk(&self, name: &TopicPartition) -> bool {
         let partitions = self.partitions.read();
-        partitions
-            .get(name)
-            .is_some_and(|of| of.directory.home().health.space().level() == SpaceLevel::Full)
+        partitions.get(name).is_some_and(|hosted| {
+            hosted.directory.dir_handle().health.space().level() == SpaceLevel::Full
+        })
     }
 }

@@ -1,7 +1,9 @@
-//! Log directories that hang or are very slow.
+//! Detects log directories that hang or are very slow.
 //!
-//! Owns: sampling them, the log lines, and when replicas are suspended, resumed, or give up leadership.
-//! Never: touches a disk or reads a clock. Invariant: nothing goes offline; no effect outlasts its cause.
+//! Samples each directory, logs changes, and suspends, resumes or steps down its replicas. It neither
+//! accesses a disk nor reads a clock.
+//!
+//! Invariant: nothing goes offline, and every effect ends with its cause.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,32 +12,32 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_protocol::model::{Offset, TopicPartition};
-use ottla_storage::activity::{Condition, SAMPLE_EVERY, Samples};
+use ottla_storage::activity::{DiskCondition, SAMPLE_INTERVAL, Samples};
 use ottla_turns::movable;
 
 use super::Replicas;
 use super::directories::Directory;
 use crate::partition::Partition;
 
-const SAMPLE_IDLE_EVERY: Duration = Duration::from_secs(1);
+const IDLE_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Leaders leave a slow directory at most once in this many samples (30 s): other disks may be as slow.
-const ABDICATE_EVERY: u32 = 120;
+const STEP_DOWN_EVERY: u32 = 120;
 
 /// Watches the log directories of a node. Dropping it resumes all replicas.
 #[derive(Debug)]
 pub struct StallMonitor {
     replicas: Arc<Replicas>,
     /// In the order of the directories.
-    watched: Vec<Watched>,
+    monitors: Vec<DirMonitor>,
 }
 
 #[derive(Debug, Default)]
-struct Watched {
+struct DirMonitor {
     syncs: Samples,
     accesses: Samples,
-    /// The flush that a coordinator without a thread owed at the previous sample.
-    owed: Option<u64>,
-    samples_until_abdication: u32,
+    /// The flush that was pending at the previous sample, for a flush coordinator without a thread.
+    pending_flush: Option<u64>,
+    samples_until_step_down: u32,
     /// Where the logs ended at the previous sample, while the directory is slow.
     log_ends: BTreeMap<TopicPartition, Offset>,
 }
@@ -43,37 +45,37 @@ struct Watched {
 impl StallMonitor {
     #[must_use]
     pub fn new(replicas: Arc<Replicas>) -> Self {
-        let watched = replicas.directories.all().iter().map(|_| Watched::default()).collect();
-        Self { replicas, watched }
+        let monitors = replicas.directories.all().iter().map(|_| DirMonitor::default()).collect();
+        Self { replicas, monitors }
     }
 
     /// Takes a sample and acts on it. Returns the time until the next one.
     pub fn sample(&mut self) -> Duration {
         let directories = self.replicas.directories.all();
         let mut is_active = false;
-        for (directory, watched) in directories.iter().zip(&mut self.watched) {
-            is_active |= watched.sample(directory);
+        for (directory, monitor) in directories.iter().zip(&mut self.monitors) {
+            is_active |= monitor.sample(directory);
         }
         for (index, directory) in directories.iter().enumerate() {
             // Directories of one disk wait for the same flush thread.
-            let flusher = &directory.home().flusher;
-            let worst = |kind: fn(&Watched) -> Samples| {
-                let all = directories.iter().zip(&self.watched);
-                let same = all.filter(|(other, _)| other.home().flusher.is_same(flusher));
-                let samples = same.map(|(_, watched)| kind(watched));
+            let flusher = &directory.dir_handle().flusher;
+            let worst = |kind: fn(&DirMonitor) -> Samples| {
+                let all = directories.iter().zip(&self.monitors);
+                let same = all.filter(|(other, _)| other.dir_handle().flusher.is_same(flusher));
+                let samples = same.map(|(_, monitor)| kind(monitor));
                 samples.max_by_key(|it| (it.condition(), it.is_overdue())).unwrap_or_default()
             };
             let (syncs, accesses) = (worst(|it| it.syncs), worst(|it| it.accesses));
-            self.watched[index].act(&self.replicas, directory, syncs, accesses);
+            self.monitors[index].act(&self.replicas, directory, syncs, accesses);
         }
         if directories.iter().any(|directory| directory.activity().is_overdue()) {
             // A blocked thread may have taken on the flush of another disk.
-            directories.iter().for_each(|directory| directory.home().flusher.wake());
+            directories.iter().for_each(|directory| directory.dir_handle().flusher.wake());
         }
         if self.replicas.hanging_directories() > 0 {
             movable::interrupt_blocked();
         }
-        if is_active { SAMPLE_EVERY } else { SAMPLE_IDLE_EVERY }
+        if is_active { SAMPLE_INTERVAL } else { IDLE_SAMPLE_INTERVAL }
     }
 }
 
@@ -87,16 +89,18 @@ impl Drop for StallMonitor {
     }
 }
 
-impl Watched {
+impl DirMonitor {
     /// Returns whether the directory is in use.
     fn sample(&mut self, directory: &Directory) -> bool {
-        let (disk, owed) = (directory.activity(), directory.home().flusher.owed_batch());
-        let is_still_owed = std::mem::replace(&mut self.owed, owed) == owed && owed.is_some();
-        self.syncs.push(disk.syncs.sample() || is_still_owed);
+        let (disk, pending) =
+            (directory.activity(), directory.dir_handle().flusher.pending_batch());
+        let is_still_pending =
+            std::mem::replace(&mut self.pending_flush, pending) == pending && pending.is_some();
+        self.syncs.push(disk.syncs.sample() || is_still_pending);
         self.accesses.push(disk.accesses.sample());
-        self.samples_until_abdication = self.samples_until_abdication.saturating_sub(1);
+        self.samples_until_step_down = self.samples_until_step_down.saturating_sub(1);
         disk.written.swap(false, Ordering::Relaxed)
-            || owed.is_some()
+            || pending.is_some()
             || disk.syncs.count() + disk.accesses.count() > 0
             || !(self.syncs.is_clear() && self.accesses.is_clear())
     }
@@ -114,14 +118,14 @@ impl Watched {
         let (condition, log_ends) = (disk.condition(), std::mem::take(&mut self.log_ends));
         log_change(directory.log_dir().path(), before, condition);
         let partitions = || replicas.partitions_where(|other| other.id() == directory.id());
-        if condition == Condition::Hanging {
+        if condition == DiskCondition::Hanging {
             let only_syncs = !disk.accesses_hang();
-            partitions().iter().for_each(|partition| partition.disk_hangs(only_syncs));
-            self.samples_until_abdication = ABDICATE_EVERY;
-        } else if before == Condition::Hanging {
+            partitions().iter().for_each(|partition| partition.on_disk_hang(only_syncs));
+            self.samples_until_step_down = STEP_DOWN_EVERY;
+        } else if before == DiskCondition::Hanging {
             // Not only this directory's: a move may have ended since the previous sample.
-            replicas.responding().iter().for_each(|partition| partition.resume());
-        } else if condition == Condition::Slow && self.samples_until_abdication == 0 {
+            replicas.responsive_partitions().iter().for_each(|partition| partition.resume());
+        } else if condition == DiskCondition::Slow && self.samples_until_step_down == 0 {
             let partitions = partitions();
             // Elections need syncs too. A record that was appended and committed during one sync here shows
             // that the followers' disks are faster.
@@ -134,8 +138,10 @@ impl Watched {
                 || (syncs.is_slow_now() && partitions.iter().any(is_overtaken))
             {
                 let groups = partitions.iter().filter_map(|partition| partition.group());
-                groups.filter(|group| group.is_replaceable()).for_each(|group| group.abdicate());
-                self.samples_until_abdication = ABDICATE_EVERY;
+                groups
+                    .filter(|group| group.is_replaceable())
+                    .for_each(|group| group.give_up_leadership());
+                self.samples_until_step_down = STEP_DOWN_EVERY;
             }
             let led = partitions.iter().filter(|partition| partition.is_leader());
             self.log_ends = led.map(|it| (it.name().clone(), it.log_end())).collect();
@@ -144,16 +150,16 @@ impl Watched {
     }
 }
 
-fn log_change(path: &Path, before: Condition, now: Condition) {
+fn log_change(path: &Path, before: DiskCondition, now: DiskCondition) {
     let path = path.display();
     match (before, now) {
         _ if before == now => {}
-        (_, Condition::Hanging) => tracing::error!(%path,
+        (_, DiskCondition::Hanging) => tracing::error!(%path,
             "log directory hangs: an operation has not returned for 4 s; check its disk"),
-        (Condition::Hanging, _) => tracing::info!(%path, "log directory responds again"),
-        (_, Condition::Slow) => tracing::warn!(%path,
+        (DiskCondition::Hanging, _) => tracing::info!(%path, "log directory responds again"),
+        (_, DiskCondition::Slow) => tracing::warn!(%path,
             "log directory is very slow: operations take 0.5 s or more; check its disk"),
-        (_, Condition::Normal) => tracing::info!(%path, "log directory is no longer slow"),
+        (_, DiskCondition::Normal) => tracing::info!(%path, "log directory is no longer slow"),
     }
 }
 
@@ -165,7 +171,7 @@ impl Replicas {
     }
 
     /// The partitions of directories that do not hang, in the order of names.
-    pub(super) fn responding(&self) -> Vec<Arc<Partition>> {
+    pub(super) fn responsive_partitions(&self) -> Vec<Arc<Partition>> {
         self.partitions_where(|directory| !directory.activity().hangs())
     }
 
@@ -174,7 +180,7 @@ impl Replicas {
         wanted: impl Fn(&Directory) -> bool,
     ) -> Vec<Arc<Partition>> {
         let partitions = self.partitions.read();
-        let found = partitions.values().filter(|placed| wanted(&placed.directory));
-        found.map(|placed| Arc::clone(&placed.partition)).collect()
+        let found = partitions.values().filter(|hosted| wanted(&hosted.directory));
+        found.map(|hosted| Arc::clone(&hosted.partition)).collect()
     }
 }

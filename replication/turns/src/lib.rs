@@ -1,11 +1,11 @@
-//! Which thread does the work that a record brings along, and waiting for it without a task of its own.
+//! The inline executor, which runs a record's tasks on the calling thread to avoid thread wake-ups.
 //!
-//! Owns: turns of threads, crews of tasks that work for each other, and what requests wait on. Never: a log,
-//! a peer or a partition.
+//! This crate has inline scopes, task groups, the broker's runtime, and primitives on which requests wait
+//! without a task of their own. It knows nothing of logs, peers or partitions.
 
-pub mod crew;
+pub mod inline_scope;
 pub mod lock;
 pub mod movable;
-pub mod turn;
+pub mod task_group;
 pub mod wait;
 pub mod workers;

@@ -1,7 +1,7 @@
 //! A mutex whose holder may wait for a disk.
 //!
-//! Owns: that a long wait for the lock costs the runtime no worker. Every lock that is held across a file
-//! operation, or across another lock of this kind, has to be one of these.
+//! A long wait for this lock does not block a runtime worker. Every lock that is held across a file
+//! operation, or across another lock of this kind, must be of this type.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::workers;
 
 /// How long a worker waits before it is handed to another thread.
 const WORKER_WAIT_MAX: Duration = Duration::from_millis(10);
-const RECHECK_EVERY: Duration = Duration::from_millis(100);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub struct Mutex<T>(parking_lot::Mutex<T>);
@@ -41,7 +41,7 @@ impl<T> Mutex<T> {
         if give_up() {
             return None;
         }
-        let mut waits = std::iter::repeat(RECHECK_EVERY).take_while(|_| !give_up());
+        let mut waits = std::iter::repeat(RECHECK_INTERVAL).take_while(|_| !give_up());
         let guard = self.0.try_lock_for(WORKER_WAIT_MAX);
         guard.or_else(|| workers::blocking(|| waits.find_map(|wait| self.0.try_lock_for(wait))))
     }

@@ -1,12 +1,12 @@
 //! Futures that can move to another task when the thread that holds their task is blocked.
 //!
-//! Owns: which task polls such a future. Never: decides when it moves (`workers` does).
+//! This module tracks which task polls such a future. `workers` decides when it moves.
 //!
-//! A blocked worker holds more than the future that blocked. It holds the task whose turn ran that future,
-//! and the task that it woke last, which tokio keeps in a slot that no other worker steals from. Neither
-//! task can be taken back, so the future lives outside its task, and a new task takes over.
+//! A blocked worker holds more than the future that blocked. It holds the task whose inline scope ran that
+//! future, and the task that it woke last, which tokio keeps in a slot that no other worker steals from.
+//! Neither task can be taken back, so the future lives outside its task, and a new task takes over.
 //!
-//! Invariants: only the newest task polls the future, and never while an older one still does; the future
+//! Invariants: only the newest task polls the future, and never while an older one still does. The future
 //! ends with its owner.
 
 use std::cell::RefCell;
@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use crate::turn;
+use crate::inline_scope;
 
 /// A future is interrupted once this many checks in a row found it in the same poll.
 const BLOCKED_CHECKS: u8 = 3;
@@ -38,7 +38,7 @@ thread_local! {
 pub(crate) struct Registry(Mutex<Vec<Weak<Movable>>>);
 
 struct Movable {
-    takes_turns: bool,
+    uses_inline_scope: bool,
     state: Mutex<State>,
 }
 
@@ -62,18 +62,19 @@ pub fn movable<F>(future: F) -> impl Future<Output = F::Output> + Send + 'static
 where
     F: Future<Output: Send + 'static> + Send + 'static,
 {
-    own(Box::pin(future), false)
+    run_as_owner(Box::pin(future), false)
 }
 
-/// The same for a future that takes turns: their work runs once the future is free to move again.
-pub fn with_turns<F>(future: F) -> impl Future<Output = F::Output> + Send + 'static
+/// As `movable`, for a future that uses inline scopes. Their deferred work runs once the future is free to
+/// move again.
+pub fn with_inline_scope<F>(future: F) -> impl Future<Output = F::Output> + Send + 'static
 where
     F: Future<Output: Send + 'static> + Send + 'static,
 {
-    own(Box::pin(future), true)
+    run_as_owner(Box::pin(future), true)
 }
 
-/// Sets what another thread does if the calling future is itself blocked while a disk hangs.
+/// Sets the callback that another thread runs if the calling future is itself blocked while a disk hangs.
 pub fn on_blocked(interrupt: impl Fn() + Send + 'static) {
     if let Some(current) = CURRENT.with_borrow(Clone::clone) {
         current.state.lock().interrupt = Some(Box::new(interrupt));
@@ -103,7 +104,7 @@ pub(crate) fn set_computing(computing: bool) {
     }
 }
 
-/// Moves the future whose turn this thread has, unless it is the caller.
+/// Moves the future whose inline scope this thread is running, unless that future is the caller.
 pub(crate) fn move_current() {
     let idle = CURRENT.with_borrow_mut(|it| it.take_if(|it| it.state.lock().future.is_some()));
     if let Some(idle) = idle {
@@ -111,12 +112,15 @@ pub(crate) fn move_current() {
     }
 }
 
-async fn own<T: Send + 'static>(future: BoxFuture<'static, T>, takes_turns: bool) -> T {
+async fn run_as_owner<T: Send + 'static>(
+    future: BoxFuture<'static, T>,
+    uses_inline_scope: bool,
+) -> T {
     let Some(registry) = REGISTRY.with_borrow(Clone::clone) else { return future.await };
     let (sender, mut result) = oneshot::channel();
     let future = AssertUnwindSafe(future).catch_unwind().map(|output| drop(sender.send(output)));
     let state = Mutex::new(State { future: Some(Box::pin(future)), ..State::default() });
-    let owner = Owner(Arc::new(Movable { takes_turns, state }));
+    let owner = Owner(Arc::new(Movable { uses_inline_scope, state }));
     registry.add(&owner.0);
     poll_fn(|cx| owner.0.poll(0, cx)).await;
     match result.try_recv() {
@@ -144,7 +148,7 @@ impl Movable {
     fn poll(self: &Arc<Self>, generation: u64, cx: &mut Context<'_>) -> Poll<()> {
         let before = CURRENT.replace(Some(Arc::clone(self)));
         let mut step = || self.step(generation, cx);
-        let polled = if self.takes_turns { turn::taken(step) } else { step() };
+        let polled = if self.uses_inline_scope { inline_scope::run(step) } else { step() };
         CURRENT.set(before);
         polled
     }
@@ -201,7 +205,7 @@ impl Registry {
         let mut all = self.0.lock();
         if all.len() == all.capacity() {
             all.retain(|movable| movable.strong_count() > 0);
-            // The additions until the next scan pay for it.
+            // Doubling the capacity amortizes the scan.
             let live = all.len();
             all.reserve(live);
         }
@@ -212,7 +216,7 @@ impl Registry {
         self.0.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Moves every future, because tokio does not tell which tasks a blocked worker holds.
+    /// Moves every future, because tokio does not expose which tasks a blocked worker holds.
     pub(crate) fn move_all(&self, runtime: &Handle) {
         self.all().into_iter().for_each(|movable| movable.move_to(runtime));
     }

@@ -1,7 +1,7 @@
-//! Waiting for partitions without a task per wait.
+//! Primitives for waiting on partitions without a task per wait.
 //!
-//! Owns: [`Countdown`], which an acks=all produce waits on, and [`Watch`], which a fetch waits on.
-//! Never: deadlines (the caller races these futures against its clock), or what was awaited.
+//! An acks=all produce waits on a [`Countdown`], and a fetch on a [`Watch`]. They carry no result and no
+//! deadline: the caller races these futures against its clock.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -30,7 +30,7 @@ impl Countdown {
         self.remaining.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// One of the awaited things is done, well or badly.
+    /// Marks one awaited operation as finished, successfully or not.
     pub fn done(&self) {
         if self.remaining.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.wake();
@@ -65,7 +65,7 @@ impl Watch {
         Arc::new(Self { missing: AtomicI64::new(missing), waker: Mutex::new(None) })
     }
 
-    /// Counts `bytes`; true once the watch has fired and need not be told again.
+    /// Counts `bytes`. Returns true once the watch has fired and needs no further updates.
     pub fn credit(&self, bytes: u64) -> bool {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         let before = self.missing.fetch_sub(bytes, Ordering::AcqRel);
@@ -108,7 +108,7 @@ macro_rules! impl_waiting {
                     return Poll::Ready(());
                 }
                 *self.0.waker.lock() = Some(cx.waker().clone());
-                // Again, because it may have become ready before the waker stood there.
+                // Check again: it may have become ready before the waker was registered.
                 if self.0.$ready() { Poll::Ready(()) } else { Poll::Pending }
             }
         }

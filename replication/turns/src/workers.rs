@@ -1,9 +1,9 @@
 //! Keeps a broker's runtime responsive while some of its threads block or compute.
 //!
-//! Owns: the runtime's size, its watchdog thread, and how a thread leaves the runtime for a long step.
-//! Never: judges a disk. On any other runtime, such as a simulation's, every step here runs in place.
+//! Sizes the runtime, runs its watchdog thread, and lets a thread leave the runtime for a long step. It does
+//! not detect stalled disks. On any other runtime, such as a simulation's, every step here runs in place.
 //!
-//! Workers read and write files themselves, because a change of thread costs more than the page cache does.
+//! Workers read and write files themselves, because a thread switch costs more than a page cache access.
 //!
 //! Invariant: at least one worker is outside all file operations.
 
@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::inline_scope;
 use crate::movable::{self, Registry};
-use crate::turn;
 
 /// The watchdog's interval while a worker is awake, and while all sleep.
 const CHECK_BUSY: Duration = Duration::from_millis(25);
@@ -29,7 +29,7 @@ const CHECK_IDLE: Duration = Duration::from_millis(250);
 /// Futures move once a file operation has outlasted this many checks: well before peers suspect the node.
 const MOVE_AFTER_CHECKS: u32 = 8;
 /// No worker enters a file operation for this long afterwards, which bounds how often futures move.
-const CAUTION: Duration = Duration::from_secs(5);
+const OFFLOAD_PERIOD: Duration = Duration::from_secs(5);
 /// Threads start on demand. Each connection may block one until a hang is detected, and the replacement of
 /// a worker comes from the same pool.
 const THREADS_MAX: usize = 16_384;
@@ -37,15 +37,15 @@ const THREADS_MAX: usize = 16_384;
 thread_local! {
     static WORKERS: OnceCell<Arc<Workers>> = const { OnceCell::new() };
     /// This thread is known to hold no worker.
-    static OUTSIDE: Cell<bool> = const { Cell::new(false) };
+    static OFF_WORKER: Cell<bool> = const { Cell::new(false) };
 }
 
 struct Workers {
     cores: usize,
     /// File operations on workers.
     inline: InFlight,
-    /// A worker is blocked in one, or was a moment ago.
-    cautious: AtomicBool,
+    /// A worker is blocked in a file operation, or was a moment ago.
+    offload_io: AtomicBool,
     /// Threads in [`blocking`].
     blocked: AtomicUsize,
     movables: Arc<Registry>,
@@ -56,12 +56,12 @@ struct Workers {
 /// Builds a runtime for brokers on `cores` cores. Its watchdog ends with it.
 ///
 /// # Errors
-/// The system gives no thread.
+/// A thread cannot be spawned.
 pub fn runtime(cores: usize) -> io::Result<Runtime> {
     let workers = Arc::new(Workers {
         cores,
         inline: InFlight::default(),
-        cautious: AtomicBool::new(false),
+        offload_io: AtomicBool::new(false),
         blocked: AtomicUsize::new(0),
         movables: Arc::default(),
         computations: Arc::new(Semaphore::new(cores * 2)),
@@ -83,34 +83,35 @@ pub fn runtime(cores: usize) -> io::Result<Runtime> {
         std::future::pending::<()>().await;
     });
     let thread = std::thread::Builder::new().name("ottla-watchdog".to_owned());
-    thread.spawn(move || workers.watch(&handle, &ended))?;
+    thread.spawn(move || workers.run_watchdog(&handle, &ended))?;
     Ok(runtime)
 }
 
 impl Workers {
-    fn watch(&self, runtime: &Handle, ended: &mpsc::Receiver<()>) {
+    fn run_watchdog(&self, runtime: &Handle, ended: &mpsc::Receiver<()>) {
         let metrics = runtime.metrics();
         let mut parks = vec![0; metrics.num_workers()];
-        let (mut interval, mut overdue, mut caution) = (CHECK_IDLE, 0_u32, Duration::ZERO);
+        let (mut interval, mut overdue, mut offload_left) = (CHECK_IDLE, 0_u32, Duration::ZERO);
         while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
             let (mut is_awake, mut stays_awake) = (false, false);
             for (worker, before) in parks.iter_mut().enumerate() {
-                // Even while the worker is awake.
+                // The count is an even number while the worker is awake.
                 let count = metrics.worker_park_unpark_count(worker);
                 is_awake |= count.is_multiple_of(2);
                 stays_awake |= std::mem::replace(before, count) == count && count.is_multiple_of(2);
             }
             if stays_awake {
-                // That worker may have polled sockets and timers last. One that wakes takes them over.
+                // That worker may have been the last to poll sockets and timers. Wake another one to take
+                // over.
                 drop(runtime.spawn(async {}));
             }
             overdue = if self.inline.sample() { overdue.saturating_add(1) } else { 0 };
-            caution = caution.saturating_sub(interval);
+            offload_left = offload_left.saturating_sub(interval);
             if overdue >= MOVE_AFTER_CHECKS {
-                caution = CAUTION;
+                offload_left = OFFLOAD_PERIOD;
             }
-            let is_cautious = overdue >= MOVE_AFTER_CHECKS / 2 || !caution.is_zero();
-            self.cautious.store(is_cautious, Ordering::Relaxed);
+            let should_offload = overdue >= MOVE_AFTER_CHECKS / 2 || !offload_left.is_zero();
+            self.offload_io.store(should_offload, Ordering::Relaxed);
             if overdue == MOVE_AFTER_CHECKS {
                 self.movables.move_all(runtime);
             }
@@ -122,8 +123,8 @@ impl Workers {
 /// Runs a file operation, on the worker unless it `may_block` or the runtime cannot spare the worker.
 pub fn file_operation<T>(may_block: bool, operation: impl FnOnce() -> T) -> T {
     WORKERS.with(|workers| {
-        let Some(workers) = workers.get().filter(|_| !OUTSIDE.get()) else { return operation() };
-        if !may_block && !workers.cautious.load(Ordering::Relaxed) {
+        let Some(workers) = workers.get().filter(|_| !OFF_WORKER.get()) else { return operation() };
+        if !may_block && !workers.offload_io.load(Ordering::Relaxed) {
             let _counted = workers.inline.begin();
             if workers.inline.count() <= workers.cores {
                 return operation();
@@ -133,18 +134,18 @@ pub fn file_operation<T>(may_block: bool, operation: impl FnOnce() -> T) -> T {
     })
 }
 
-/// Runs a long step on this thread, after handing its worker and its turn to other threads. Only the
-/// calling future waits.
+/// Runs a long step on this thread, after handing its worker and its inline scope's work to other threads.
+/// Only the calling future waits.
 #[cold]
 pub fn blocking<T>(step: impl FnOnce() -> T) -> T {
-    let Some(workers) = current().filter(|_| !OUTSIDE.get()) else { return step() };
+    let Some(workers) = current().filter(|_| !OFF_WORKER.get()) else { return step() };
     workers.blocked.fetch_add(1, Ordering::Relaxed);
     let _counted = OnDrop(|| {
         workers.blocked.fetch_sub(1, Ordering::Relaxed);
     });
-    turn::hand_off();
+    inline_scope::hand_off();
     movable::move_current();
-    tokio::task::block_in_place(|| outside(step))
+    tokio::task::block_in_place(|| off_worker(step))
 }
 
 /// As [`blocking`], for a step that waits for no disk.
@@ -157,9 +158,9 @@ pub fn computing<T>(step: impl FnOnce() -> T) -> T {
 }
 
 /// Runs `step` on a thread that holds no worker, such as one of `spawn_blocking`.
-pub fn outside<T>(step: impl FnOnce() -> T) -> T {
-    let before = OUTSIDE.replace(true);
-    let _reset = OnDrop(|| OUTSIDE.set(before));
+pub fn off_worker<T>(step: impl FnOnce() -> T) -> T {
+    let before = OFF_WORKER.replace(true);
+    let _reset = OnDrop(|| OFF_WORKER.set(before));
     step()
 }
 
@@ -169,11 +170,11 @@ pub fn blocked_threads() -> usize {
     WORKERS.with(|workers| workers.get().map_or(0, |it| it.blocked.load(Ordering::Relaxed)))
 }
 
-/// Waits for the right to an expensive computation, which bounds their threads and memory. One `key` gets
-/// half of the permits at most, so its backlog delays no other. `None` on other runtimes.
+/// Waits for a permit for an expensive computation, which bounds the threads and memory of such work. One
+/// `key` gets at most half of the permits, so its backlog delays no other key. `None` on other runtimes.
 pub async fn computation_permit(key: u128) -> Option<[OwnedSemaphorePermit; 2]> {
     let workers = current()?;
-    let of_key = {
+    let key_permits = {
         let mut by_key = workers.computations_by_key.lock();
         by_key.retain(|_, permits| permits.strong_count() > 0);
         let known = by_key.get(&key).and_then(Weak::upgrade);
@@ -181,7 +182,7 @@ pub async fn computation_permit(key: u128) -> Option<[OwnedSemaphorePermit; 2]> 
         by_key.insert(key, Arc::downgrade(&permits));
         permits
     };
-    let first = of_key.acquire_owned().await.ok()?;
+    let first = key_permits.acquire_owned().await.ok()?;
     Some([first, Arc::clone(&workers.computations).acquire_owned().await.ok()?])
 }
 
@@ -203,7 +204,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::crew::Crew;
+    use crate::task_group::TaskGroup;
 
     /// Only a failing test waits this long.
     const LIMIT: Duration = Duration::from_secs(60);
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn futures_that_a_blocked_worker_holds_go_on() {
+    fn futures_held_by_a_blocked_worker_keep_running() {
         let runtime = runtime(1).unwrap();
         let ((done, finished), (_disk, hanging)) = (mpsc::channel(), mpsc::channel::<()>());
         let ((wake_last, last), (wake_host, host)) = (oneshot::channel(), oneshot::channel());
@@ -235,8 +236,8 @@ mod tests {
             last_done.send(()).unwrap();
         }));
         finished.recv_timeout(LIMIT).unwrap();
-        runtime.spawn(movable::with_turns(async move {
-            drop(Crew::new(Handle::current()).spawn(async move {
+        runtime.spawn(movable::with_inline_scope(async move {
+            drop(TaskGroup::new(Handle::current()).spawn(async move {
                 wake_host.send(()).unwrap();
                 wake_last.send(()).unwrap();
                 file_operation(false, || hanging.recv().is_ok())

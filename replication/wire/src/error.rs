@@ -1,7 +1,6 @@
-//! What can go wrong between two brokers, with cause and cure.
+//! Errors of peer calls, connections and remote handlers, and their wire encoding.
 //!
-//! Owns: the errors of calls, of connections, and of the far side, and their form on the wire. Never: an
-//! answer to a Kafka client.
+//! The messages name the cause and the fix. These errors are not Kafka protocol responses.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use ottla_protocol::model::NodeId;
 
 use crate::primitives::{CodecError, WireReader, WireWrite};
 
-/// Why a call has no answer.
+/// Why a call to a peer failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum PeerError {
     #[error(
@@ -21,14 +20,14 @@ pub enum PeerError {
     NoAddress(NodeId),
     #[error("node {0} is not connected")]
     NotConnected(NodeId),
-    /// It may or may not have been carried out.
+    /// The request may or may not have been executed.
     #[error("the connection broke before the answer came: {0}")]
     Broken(Arc<LinkError>),
-    /// It may or may not have been carried out.
+    /// The request may or may not have been executed.
     #[error("no answer within {0:?}")]
     Timeout(Duration),
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] HandshakeRejection),
     #[error(transparent)]
     Fault(#[from] Fault),
     #[error("the answer cannot be read: {0}")]
@@ -45,7 +44,7 @@ pub enum LinkError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("the peer closed the connection")]
-    Ended,
+    Closed,
     #[error("bytes without sense: {0}")]
     Codec(#[from] CodecError),
     #[error("a frame of {bytes} bytes is outside the bounds of a frame (at most {max})")]
@@ -53,7 +52,7 @@ pub enum LinkError {
     #[error("frame {got} came where frame {expected} was due: the network lost or repeated bytes")]
     Sequence { expected: u32, got: u32 },
     #[error("a frame of this kind has no place here")]
-    OutOfPlace,
+    UnexpectedFrame,
     #[error("the peer has not answered a heartbeat for {0:?}")]
     Silent(Duration),
     #[error("the peer takes in no more requests for {0:?}")]
@@ -63,18 +62,18 @@ pub enum LinkError {
     #[error("connecting took longer than {0:?}")]
     ConnectTimeout(Duration),
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] HandshakeRejection),
     #[error("this broker is stopping")]
     Stopping,
 }
 
 impl LinkError {
-    /// The peer was reached, and the two do not accept each other.
+    /// Whether the peer was reached, but one side rejected the other.
     #[must_use]
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_rejection(&self) -> bool {
         match self {
-            Self::Refused(_) => true,
-            // With a code of the operating system it is a firewall's.
+            Self::Rejected(_) => true,
+            // With an OS error code, the error comes from a firewall instead.
             Self::Io(error) if error.raw_os_error().is_none() => {
                 matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData)
             }
@@ -82,16 +81,16 @@ impl LinkError {
         }
     }
 
-    /// Nobody listens at the address: the process is gone, rather than slow or cut off.
+    /// Whether no process listens at the address: the peer is dead rather than slow or cut off.
     #[must_use]
-    pub fn is_nobody_there(&self) -> bool {
+    pub fn is_connection_refused(&self) -> bool {
         matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 }
 
-/// Why one broker does not talk to another.
+/// Why a broker rejects a handshake.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum HandshakeRejection {
     #[error(
         "the peer speaks version {theirs} of the broker protocol and this node up to {ours}; upgrade \
          the older of the two"
@@ -117,7 +116,7 @@ pub enum Refusal {
     Stopping,
 }
 
-/// What the far side says instead of an answer.
+/// An error response from the peer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Fault {
     #[error("the node has no replica of this partition, or has not opened it yet")]
@@ -130,7 +129,7 @@ pub enum Fault {
     Snapshot(String),
     #[error("the request cannot be read: {0}")]
     Unreadable(String),
-    /// What `ControlService` said.
+    /// An error from `ControlService`.
     #[error("{message} (code {code})")]
     Control { code: u16, message: String },
 }
@@ -144,7 +143,7 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
 }
 
 impl Fault {
-    /// Appends its form on the wire.
+    /// Appends the wire encoding.
     pub fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::NoSuchGroup => out.push(0),
@@ -169,7 +168,7 @@ impl Fault {
         }
     }
 
-    /// What [`Self::put`] wrote.
+    /// Decodes the output of [`Self::put`].
     pub fn read(read: &mut WireReader) -> Result<Self, CodecError> {
         Ok(match read.u8("a fault")? {
             0 => Self::NoSuchGroup,
@@ -187,8 +186,8 @@ impl Fault {
     }
 }
 
-impl Refusal {
-    /// Appends its form on the wire.
+impl HandshakeRejection {
+    /// Appends the wire encoding.
     pub fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Version { ours, theirs } => {
@@ -215,7 +214,7 @@ impl Refusal {
         }
     }
 
-    /// What [`Self::put`] wrote.
+    /// Decodes the output of [`Self::put`].
     pub fn read(read: &mut WireReader) -> Result<Self, CodecError> {
         let version = |read: &mut WireReader| {
             u16::try_from(read.varint("a version")?).map_err(|_| CodecError::Overflow("a version"))

@@ -1,19 +1,16 @@
-//! Frames between peers.
-//!
-//! Owns: the head of a frame, its checksum and sequence, cutting frames out of what was read. Never:
-//! what a message means.
+//! Encodes and parses peer frames, with their checksums and sequence numbers. Message contents are opaque
+//! here.
 //!
 //! ```text
 //!   u32 length of what follows | u32 sequence | u32 crc | u64 correlation | u8 kind | u32 head bytes
 //!   | head | payload
 //! ```
 //!
-//! The crc covers the length, and what stands behind it up to the end of the head; payloads are
-//! record batches, which have checksums of their own that the log checks. The sequence counts the
-//! frames of one direction of a connection: a frame that was lost or repeated on the way ends the
-//! connection.
+//! The crc covers the length, and everything after the crc up to the end of the head. Payloads are record
+//! batches, whose own checksums the log verifies. The sequence counts the frames in one direction of a
+//! connection, and a lost or repeated frame closes the connection.
 //!
-//! Invariant: memory grows with the bytes that came, not with the length that was announced.
+//! Invariant: memory grows with the bytes received, not with the announced length.
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -24,22 +21,22 @@ use crate::primitives::CodecError;
 const PREFIX: usize = 4;
 /// Sequence, crc, correlation, kind, head bytes.
 const FIXED: usize = 4 + 4 + 8 + 1 + 4;
-/// All that precedes the head.
+/// The size of all fields before the head.
 pub const FRAME_HEAD: usize = PREFIX + FIXED;
 const CRC_FROM: usize = PREFIX + 8;
 
-/// What is read at least at once.
+/// The minimum buffer space for one read.
 const READ_MIN: usize = 16 * 1024;
 /// Up to this length a frame's announced size is trusted for one allocation.
 const TRUSTED_LEN: usize = 1024 * 1024;
 
-/// What a frame is.
+/// The type of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum FrameKind {
     Hello = 1,
     Welcome = 2,
-    Refused = 3,
+    Rejected = 3,
     Heartbeat = 8,
     Append = 16,
     Vote = 17,
@@ -48,12 +45,12 @@ pub enum FrameKind {
     SnapshotBegin = 20,
     SnapshotChunk = 21,
     SnapshotEnd = 22,
-    /// The sender has given it up.
+    /// The sender has aborted the snapshot.
     SnapshotCancel = 23,
     Control = 32,
-    /// What was asked for; its form follows from the question.
-    Answer = 64,
-    /// Why there is no answer.
+    /// A successful response. Its format depends on the request.
+    Response = 64,
+    /// An error response.
     Fault = 65,
 }
 
@@ -63,7 +60,7 @@ impl FrameKind {
         [
             K::Hello,
             K::Welcome,
-            K::Refused,
+            K::Rejected,
             K::Heartbeat,
             K::Append,
             K::Vote,
@@ -74,7 +71,7 @@ impl FrameKind {
             K::SnapshotEnd,
             K::SnapshotCancel,
             K::Control,
-            K::Answer,
+            K::Response,
             K::Fault,
         ]
         .into_iter()
@@ -83,7 +80,7 @@ impl FrameKind {
     }
 }
 
-/// A frame that came.
+/// A received frame.
 #[derive(Debug)]
 pub struct Frame {
     pub correlation: u64,
@@ -93,7 +90,7 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Its bytes on the wire.
+    /// The frame's size on the wire.
     pub fn size(&self) -> usize {
         FRAME_HEAD + self.head.len() + self.payload.len()
     }
@@ -108,7 +105,7 @@ pub struct OutFrame {
 }
 
 impl OutFrame {
-    /// A buffer for the head, with room for what precedes it.
+    /// A buffer for the head, with space reserved for the fields before it.
     pub fn buffer() -> Vec<u8> {
         let mut head = Vec::with_capacity(128);
         head.resize(FRAME_HEAD, 0);
@@ -120,11 +117,11 @@ impl OutFrame {
         let len = head.len() + payload.iter().map(Bytes::len).sum::<usize>();
         let head_bytes = head.len() - FRAME_HEAD;
         put_u32(&mut head, 0, len - PREFIX);
-        if let Some(place) = head.get_mut(CRC_FROM..CRC_FROM + 8) {
-            place.copy_from_slice(&correlation.to_be_bytes());
+        if let Some(field) = head.get_mut(CRC_FROM..CRC_FROM + 8) {
+            field.copy_from_slice(&correlation.to_be_bytes());
         }
-        if let Some(place) = head.get_mut(CRC_FROM + 8) {
-            *place = kind as u8;
+        if let Some(field) = head.get_mut(CRC_FROM + 8) {
+            *field = kind as u8;
         }
         put_u32(&mut head, CRC_FROM + 9, head_bytes);
         let crc = checksum(len - PREFIX, head.get(CRC_FROM..).unwrap_or_default());
@@ -132,17 +129,17 @@ impl OutFrame {
         Self { head, payload, len }
     }
 
-    /// Its bytes on the wire.
+    /// The frame's size on the wire.
     pub fn size(&self) -> usize {
         self.len
     }
 
-    /// The pieces to write, in order.
-    pub fn into_pieces(mut self, sequence: u32) -> impl Iterator<Item = Bytes> {
+    /// The buffers to write, in order.
+    pub fn into_buffers(mut self, sequence: u32) -> impl Iterator<Item = Bytes> {
         put_u32(&mut self.head, PREFIX, sequence as usize);
         std::iter::once(Bytes::from(self.head))
             .chain(self.payload)
-            .filter(|piece| !piece.is_empty())
+            .filter(|buffer| !buffer.is_empty())
     }
 }
 
@@ -153,12 +150,12 @@ fn checksum(len: usize, covered: &[u8]) -> u32 {
 
 fn put_u32(head: &mut [u8], at: usize, value: usize) {
     let value = u32::try_from(value).unwrap_or(u32::MAX);
-    if let Some(place) = head.get_mut(at..at + 4) {
-        place.copy_from_slice(&value.to_be_bytes());
+    if let Some(field) = head.get_mut(at..at + 4) {
+        field.copy_from_slice(&value.to_be_bytes());
     }
 }
 
-/// Cuts frames out of a stream.
+/// Reads frames from a stream.
 #[derive(Debug)]
 pub struct FrameReader {
     buffer: BytesMut,
@@ -171,17 +168,17 @@ impl FrameReader {
         Self { buffer: BytesMut::new(), frame_bytes_max, sequence: 0 }
     }
 
-    /// Once the peer is known, its frames may be longer.
+    /// Raises the size limit after the handshake.
     pub fn set_frame_bytes_max(&mut self, max: usize) {
         self.frame_bytes_max = max;
     }
 
-    /// A frame that is there already.
+    /// Returns the next frame if it is completely buffered.
     ///
     /// # Errors
-    /// The bytes are no frame, or not the one that is due: the connection is of no more use.
-    pub fn cut(&mut self) -> Result<Option<Frame>, LinkError> {
-        let Some(len) = self.announced()? else { return Ok(None) };
+    /// The frame is invalid or out of sequence. The connection is then unusable.
+    pub fn parse_buffered(&mut self) -> Result<Option<Frame>, LinkError> {
+        let Some(len) = self.announced_len()? else { return Ok(None) };
         if self.buffer.len() < PREFIX + len {
             return Ok(None);
         }
@@ -198,7 +195,7 @@ impl FrameReader {
         let kind = bytes.get_u8();
         let head_bytes = bytes.get_u32() as usize;
         if head_bytes > bytes.len() {
-            return Err(CodecError::Short("a frame").into());
+            return Err(CodecError::Truncated("a frame").into());
         }
         let covered = crc_of.get(..FRAME_HEAD - CRC_FROM + head_bytes).unwrap_or_default();
         if checksum(len, covered) != crc {
@@ -212,28 +209,28 @@ impl FrameReader {
         Ok(Some(Frame { correlation, kind: FrameKind::from_wire(kind)?, head, payload: bytes }))
     }
 
-    /// The next frame. Losing the future loses no bytes. `heard` is called when bytes come.
+    /// Reads the next frame. Cancel safe. `on_read` is called whenever bytes arrive.
     ///
     /// # Errors
-    /// As [`Self::cut`], and when the stream ends or breaks.
+    /// As [`Self::parse_buffered`], and when the stream ends or fails.
     pub async fn next<R: AsyncRead + Unpin>(
         &mut self,
         stream: &mut R,
-        heard: impl Fn(),
+        on_read: impl Fn(),
     ) -> Result<Frame, LinkError> {
         loop {
-            if let Some(frame) = self.cut()? {
+            if let Some(frame) = self.parse_buffered()? {
                 return Ok(frame);
             }
-            self.make_room()?;
+            self.reserve_buffer()?;
             if stream.read_buf(&mut self.buffer).await? == 0 {
-                return Err(LinkError::Ended);
+                return Err(LinkError::Closed);
             }
-            heard();
+            on_read();
         }
     }
 
-    fn announced(&self) -> Result<Option<usize>, LinkError> {
+    fn announced_len(&self) -> Result<Option<usize>, LinkError> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX>() else { return Ok(None) };
         let len = u32::from_be_bytes(*prefix) as usize;
         if len < FIXED || len > self.frame_bytes_max {
@@ -242,8 +239,8 @@ impl FrameReader {
         Ok(Some(len))
     }
 
-    fn make_room(&mut self) -> Result<(), LinkError> {
-        let missing = match self.announced()? {
+    fn reserve_buffer(&mut self) -> Result<(), LinkError> {
+        let missing = match self.announced_len()? {
             Some(len) => (PREFIX + len).saturating_sub(self.buffer.len()),
             None => READ_MIN,
         };

@@ -1,6 +1,4 @@
-//! What two brokers tell each other all the time.
-//!
-//! Owns: the form of a heartbeat and of its answer. Never: when one is sent, or what follows.
+//! The encoding of peer heartbeats and their responses. Sending and handling them is in `ottla-replication`.
 
 use bytes::Bytes;
 use ottla_leaders::leadership::{Announcement, Announcements};
@@ -8,34 +6,34 @@ use ottla_protocol::model::Timestamp;
 
 use crate::primitives::{CodecError, GROUP_BYTES_MIN, WireReader, WireWrite, put_option};
 
-/// "I am here, this is what I lead and how many groups run": one for each pair of brokers, whatever the
-/// number of groups.
+/// Shows that a broker is alive, and carries its leadership changes and its count of resumed groups. There is
+/// one per pair of brokers, regardless of the number of groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Heartbeat {
     pub wall: Timestamp,
-    pub news: Announcements,
-    /// `Groups::begun` of the sender.
-    pub begun: u64,
-    /// For how many milliseconds the sender has read nothing on the receiver's connections. It tells a slow
-    /// link from a cut one while answers wait behind a large frame. Older releases do not send it.
+    pub announcements: Announcements,
+    /// `Groups::resumed_count` of the sender.
+    pub resumed_groups: u64,
+    /// For how many milliseconds the sender has read nothing on the receiver's connections. It distinguishes
+    /// a slow link from a cut one while responses wait behind a large frame. Older releases do not send it.
     pub inbound_silence_ms: u64,
 }
 
-/// "I have heard you."
+/// The response to a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct HeartbeatAnswer {
+pub struct HeartbeatAck {
     pub wall: Timestamp,
     /// [`Announcements::upto`] of the heartbeat.
     pub upto: u64,
 }
 
 impl Heartbeat {
-    /// Appends its form on the wire.
+    /// Appends the wire encoding.
     pub fn put(&self, out: &mut Vec<u8>) {
         out.put_signed(self.wall.get());
-        out.put_varint(self.news.upto);
-        out.put_len(self.news.changes.len());
-        for change in &self.news.changes {
+        out.put_varint(self.announcements.upto);
+        out.put_len(self.announcements.changes.len());
+        for change in &self.announcements.changes {
             out.put_group(&change.group);
             out.put_epoch(change.epoch);
             put_option(out, change.isr.as_ref(), |out, isr| {
@@ -45,11 +43,11 @@ impl Heartbeat {
                 }
             });
         }
-        out.put_varint(self.begun);
+        out.put_varint(self.resumed_groups);
         out.put_varint(self.inbound_silence_ms);
     }
 
-    /// What [`Self::put`] wrote.
+    /// Decodes the output of [`Self::put`].
     pub fn read(head: Bytes) -> Result<Self, CodecError> {
         let mut read = WireReader::new(head);
         let wall = Timestamp(read.signed("a clock")?);
@@ -61,20 +59,25 @@ impl Heartbeat {
                 isr: read.option("replicas", |read| read.list("replicas", 1, WireReader::node))?,
             })
         })?;
-        let begun = read.varint("a number of groups")?;
-        let inbound_silence_ms = if read.left() > 0 { read.varint("a duration")? } else { 0 };
-        Ok(Self { wall, news: Announcements { upto, changes }, begun, inbound_silence_ms })
+        let resumed_groups = read.varint("a number of groups")?;
+        let inbound_silence_ms = if read.remaining() > 0 { read.varint("a duration")? } else { 0 };
+        Ok(Self {
+            wall,
+            announcements: Announcements { upto, changes },
+            resumed_groups,
+            inbound_silence_ms,
+        })
     }
 }
 
-impl HeartbeatAnswer {
-    /// Appends its form on the wire.
+impl HeartbeatAck {
+    /// Appends the wire encoding.
     pub fn put(&self, out: &mut Vec<u8>) {
         out.put_signed(self.wall.get());
         out.put_varint(self.upto);
     }
 
-    /// What [`Self::put`] wrote.
+    /// Decodes the output of [`Self::put`].
     pub fn read(head: Bytes) -> Result<Self, CodecError> {
         let mut read = WireReader::new(head);
         let wall = Timestamp(read.signed("a clock")?);
@@ -90,7 +93,7 @@ mod tests {
     use ottla_leaders::GroupId;
 
     #[test]
-    fn a_heartbeat_comes_back_and_a_cut_one_is_refused() {
+    fn a_heartbeat_round_trips_and_a_truncated_one_is_rejected() {
         let group = GroupId { topic: Uuid::from_u128(5), partition: PartitionId(3) };
         let changes = vec![
             Announcement { group, epoch: LeaderEpoch(4), isr: Some(vec![NodeId(1), NodeId(2)]) },
@@ -98,8 +101,8 @@ mod tests {
         ];
         let sent = Heartbeat {
             wall: Timestamp(-1),
-            news: Announcements { upto: 9, changes },
-            begun: 300,
+            announcements: Announcements { upto: 9, changes },
+            resumed_groups: 300,
             inbound_silence_ms: 7,
         };
         let mut out = Vec::new();

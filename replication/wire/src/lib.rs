@@ -1,7 +1,6 @@
-//! The bytes between two brokers.
+//! The wire protocol between brokers: frames, handshake, heartbeats, errors and encoding primitives.
 //!
-//! Owns: frames, the first words, heartbeats, errors, and what all of them are made of. Never: Raft, a
-//! connection, or when something is sent: that is `ottla-replication`.
+//! Raft messages, connections and timing are in `ottla-replication`.
 
 #![allow(
     clippy::missing_errors_doc,
@@ -10,6 +9,6 @@
 
 pub mod error;
 pub mod frame;
+pub mod handshake;
 pub mod heartbeat;
-pub mod hello;
 pub mod primitives;

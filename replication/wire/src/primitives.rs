@@ -1,19 +1,19 @@
-//! The primitives of the peers' encoding, and a reader that believes no length.
+//! Encoding primitives of the peer protocol: varints, ids, options and length-prefixed bytes.
 //!
-//! Owns: varints, ids, options, length-prefixed bytes. Never: what a message consists of.
+//! Message layouts are defined elsewhere.
 //!
-//! Invariant: reading never panics, and never allocates for a count or a length that the bytes at hand
+//! Invariant: reading never panics, and never allocates for a count or a length that the remaining bytes
 //! cannot hold. Slices are taken by reference, not copied.
 
 use bytes::{Buf, Bytes};
 use ottla_leaders::GroupId;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 
-/// Why bytes of a peer mean nothing, or a message cannot be encoded.
+/// Why a message cannot be decoded or encoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CodecError {
     #[error("the message ends inside {0}")]
-    Short(&'static str),
+    Truncated(&'static str),
     #[error("{0} is a number of more than 64 bits, or too large for its kind")]
     Overflow(&'static str),
     #[error("{what} has the unknown tag {tag}")]
@@ -28,15 +28,15 @@ pub enum CodecError {
     Membership(String),
     #[error("the checksum of the message is wrong")]
     Checksum,
-    /// Our fault, not the peer's.
+    /// A local error, not the peer's.
     #[error("an entry cannot be sent: {0}")]
     Unsendable(&'static str),
 }
 
 type Decoded<T> = Result<T, CodecError>;
 
-/// Reads a message from its front: each method what [`WireWrite`] has put under its name. `what` names the
-/// field in the error.
+/// Reads a message field by field. Each method decodes the output of the matching [`WireWrite`] method.
+/// `what` names the field in errors.
 #[derive(Debug)]
 pub struct WireReader {
     bytes: Bytes,
@@ -47,12 +47,12 @@ impl WireReader {
         Self { bytes }
     }
 
-    pub fn left(&self) -> usize {
+    pub fn remaining(&self) -> usize {
         self.bytes.len()
     }
 
     /// # Errors
-    /// Bytes follow what was read.
+    /// Unread bytes remain.
     pub fn finish(self) -> Decoded<()> {
         if self.bytes.is_empty() { Ok(()) } else { Err(CodecError::Trailing(self.bytes.len())) }
     }
@@ -63,7 +63,7 @@ impl WireReader {
     }
 
     pub fn u8(&mut self, what: &'static str) -> Decoded<u8> {
-        self.bytes.try_get_u8().map_err(|_| CodecError::Short(what))
+        self.bytes.try_get_u8().map_err(|_| CodecError::Truncated(what))
     }
 
     pub fn varint(&mut self, what: &'static str) -> Decoded<u64> {
@@ -95,13 +95,13 @@ impl WireReader {
         i32::try_from(self.signed(what)?).map_err(|_| CodecError::Overflow(what))
     }
 
-    /// How many items follow, each of which takes `item_bytes_min` at least.
+    /// Reads the number of items that follow, each of which takes at least `item_bytes_min`.
     pub fn count(&mut self, what: &'static str, item_bytes_min: usize) -> Decoded<usize> {
         let count = self.varint(what)?;
-        let most = self.left() / item_bytes_min.max(1);
+        let count_max = self.remaining() / item_bytes_min.max(1);
         usize::try_from(count)
             .ok()
-            .filter(|count| *count <= most)
+            .filter(|count| *count <= count_max)
             .ok_or(CodecError::Count { what, count })
     }
 
@@ -114,8 +114,8 @@ impl WireReader {
     }
 
     pub fn take(&mut self, len: usize, what: &'static str) -> Decoded<Bytes> {
-        if len > self.left() {
-            return Err(CodecError::Short(what));
+        if len > self.remaining() {
+            return Err(CodecError::Truncated(what));
         }
         Ok(self.bytes.split_to(len))
     }
@@ -132,7 +132,10 @@ impl WireReader {
 
     pub fn uuid(&mut self) -> Decoded<Uuid> {
         let bytes = self.take(16, "an id")?;
-        bytes.first_chunk::<16>().map(|id| Uuid::from_bytes(*id)).ok_or(CodecError::Short("an id"))
+        bytes
+            .first_chunk::<16>()
+            .map(|id| Uuid::from_bytes(*id))
+            .ok_or(CodecError::Truncated("an id"))
     }
 
     pub fn option<T>(
@@ -172,7 +175,7 @@ impl WireReader {
     }
 }
 
-/// The least bytes of a [`GroupId`].
+/// The minimum encoded size of a [`GroupId`].
 pub const GROUP_BYTES_MIN: usize = 17;
 
 /// Writes a message at the end of a buffer.
@@ -233,7 +236,7 @@ impl WireWrite for Vec<u8> {
     }
 }
 
-/// Writes `value` behind a flag that says whether it is there.
+/// Writes a presence flag, followed by `value` if there is one.
 pub fn put_option<T>(out: &mut Vec<u8>, value: Option<&T>, put: impl FnOnce(&mut Vec<u8>, &T)) {
     out.put_flag(value.is_some());
     if let Some(value) = value {
@@ -253,7 +256,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_come_back(unsigned: u64, signed: i64) {
+        fn numbers_round_trip(unsigned: u64, signed: i64) {
             let mut out = Vec::new();
             out.put_varint(unsigned);
             out.put_signed(signed);
@@ -265,16 +268,16 @@ mod tests {
     }
 
     #[test]
-    fn numbers_beyond_64_bits_are_refused() {
+    fn numbers_beyond_64_bits_are_rejected() {
         let mut bytes = [0xff_u8; 10];
         bytes[9] = 2;
         assert_eq!(reader(&bytes).varint("n"), Err(CodecError::Overflow("n")));
         assert_eq!(reader(&[0xff; 11]).varint("n"), Err(CodecError::Overflow("n")));
-        assert_eq!(reader(&[0x80; 3]).varint("n"), Err(CodecError::Short("n")));
+        assert_eq!(reader(&[0x80; 3]).varint("n"), Err(CodecError::Truncated("n")));
     }
 
     #[test]
-    fn a_count_that_the_bytes_cannot_hold_is_refused() {
+    fn a_count_that_the_bytes_cannot_hold_is_rejected() {
         let mut out = Vec::new();
         out.put_varint(4);
         out.put_raw(&[0; 33]);

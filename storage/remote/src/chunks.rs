@@ -1,11 +1,11 @@
-//! Where a piece of a segment stands in its `.log` object.
+//! Aiven's chunk index, which maps positions in a segment to positions in its `.log` object.
 //!
-//! Owns: Aiven's chunk index, as arithmetic and as its sizes are packed. Never: the bytes of a chunk but to
-//! expand them. Invariant: chunks follow each other without a gap, on both sides.
+//! Also packs the chunk sizes, and compresses and decompresses chunks without interpreting them. Invariant:
+//! chunks are contiguous in both the segment and the object.
 //!
 //! ```text
-//!   segment   [0, 4 MiB) [4 MiB, 8 MiB) [8 MiB, 9 MiB)      all of one size but the last
-//!   object    [0, 1 MiB) [1 MiB, 3 MiB) [3 MiB, 3.2 MiB)    as compression and encryption left them
+//!   segment   [0, 4 MiB) [4 MiB, 8 MiB) [8 MiB, 9 MiB)      equal sizes, except the last
+//!   object    [0, 1 MiB) [1 MiB, 3 MiB) [3 MiB, 3.2 MiB)    after compression and encryption
 //! ```
 
 use std::ops::Range;
@@ -14,13 +14,13 @@ use ottla_protocol::records::compress::compress;
 use ottla_protocol::records::decompress::{DecompressError, decompress};
 use ottla_protocol::records::{Codec, Compression};
 
-/// Aiven's plugin takes no packed sizes beyond it, either.
+/// The size limit of the packed chunk sizes, as in Aiven's plugin.
 const PACKED_MAX: usize = 10 << 20;
 
-/// A segment of 2 GiB in chunks of 4 KiB has half of them.
+/// Twice the number of 4 KiB chunks in a 2 GiB segment.
 const COUNT_MAX: u32 = 1 << 20;
 
-/// A part of a segment that was compressed or encrypted by itself.
+/// A part of a segment that is compressed or encrypted independently.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chunk {
     pub number: u32,
@@ -30,13 +30,13 @@ pub struct Chunk {
     pub stored: Range<u64>,
 }
 
-/// Why a chunk index makes no sense.
+/// Why a chunk index is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChunkError {
     #[error("its chunks have no size")]
     Empty,
     #[error("it has more than {COUNT_MAX} chunks")]
-    Many,
+    TooMany,
     #[error("it names {found} chunks, and the segment has {expected}")]
     Count { found: usize, expected: u32 },
     #[error("the packed sizes of its chunks are damaged")]
@@ -48,46 +48,46 @@ pub enum ChunkError {
 pub struct ChunkIndex {
     original_chunk: u32,
     original_size: u32,
-    stored: Stored,
+    stored: StoredSizes,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Stored {
+enum StoredSizes {
     Fixed {
         each: u32,
         last: u32,
     },
-    /// Where each one ends.
+    /// The end position of each chunk.
     Ends(Vec<u64>),
 }
 
 impl ChunkIndex {
-    /// Of an object that is the segment, byte for byte.
+    /// The index of an object that is identical to the segment.
     ///
     /// # Errors
-    /// `chunk` is 0, or too small for so many bytes.
+    /// `chunk` is 0, or gives too many chunks for `size`.
     pub fn plain(size: u32, chunk: u32) -> Result<Self, ChunkError> {
-        let count = count_of(size, chunk)?;
+        let count = chunk_count(size, chunk)?;
         let last = if count == 0 { 0 } else { size - (count - 1) * chunk };
         Self::fixed(size, chunk, chunk, last)
     }
 
-    /// Of an object in which all chunks but the last one are `each` bytes long.
+    /// The index of an object in which all chunks but the last are `each` bytes long.
     ///
     /// # Errors
     /// As [`Self::plain`].
     pub fn fixed(size: u32, chunk: u32, each: u32, last: u32) -> Result<Self, ChunkError> {
-        count_of(size, chunk)?;
-        let stored = Stored::Fixed { each, last };
+        chunk_count(size, chunk)?;
+        let stored = StoredSizes::Fixed { each, last };
         Ok(Self { original_chunk: chunk, original_size: size, stored })
     }
 
-    /// Of an object whose chunks have these sizes.
+    /// The index of an object whose chunks have these sizes.
     ///
     /// # Errors
-    /// They are not as many as the segment has.
+    /// The number of sizes differs from the segment's chunk count.
     pub fn variable(size: u32, chunk: u32, sizes: &[u32]) -> Result<Self, ChunkError> {
-        let expected = count_of(size, chunk)?;
+        let expected = chunk_count(size, chunk)?;
         if sizes.len() != expected as usize {
             return Err(ChunkError::Count { found: sizes.len(), expected });
         }
@@ -95,7 +95,7 @@ impl ChunkIndex {
             *end += u64::from(*size);
             Some(*end)
         });
-        let stored = Stored::Ends(ends.collect());
+        let stored = StoredSizes::Ends(ends.collect());
         Ok(Self { original_chunk: chunk, original_size: size, stored })
     }
 
@@ -104,13 +104,13 @@ impl ChunkIndex {
         self.original_chunk
     }
 
-    /// Bytes of the segment.
+    /// The size of the segment.
     #[must_use]
     pub const fn size(&self) -> u32 {
         self.original_size
     }
 
-    /// Bytes of the object.
+    /// The size of the object.
     #[must_use]
     pub fn stored_size(&self) -> u64 {
         self.count().checked_sub(1).map_or(0, |last| self.stored(last).end)
@@ -121,7 +121,7 @@ impl ChunkIndex {
         self.original_size.div_ceil(self.original_chunk)
     }
 
-    /// The chunk with the byte at `position` of the segment; `None` behind its end.
+    /// The chunk with the byte at `position` of the segment; `None` past its end.
     #[must_use]
     pub fn at(&self, position: u64) -> Option<Chunk> {
         let size = u64::from(self.original_size);
@@ -137,12 +137,12 @@ impl ChunkIndex {
 
     fn stored(&self, number: u32) -> Range<u64> {
         match &self.stored {
-            Stored::Fixed { each, last } => {
+            StoredSizes::Fixed { each, last } => {
                 let start = u64::from(number) * u64::from(*each);
                 let is_last = number + 1 == self.count();
                 start..start + u64::from(if is_last { *last } else { *each })
             }
-            Stored::Ends(ends) => {
+            StoredSizes::Ends(ends) => {
                 let end = |number: usize| ends.get(number).copied().unwrap_or_default();
                 let number = number as usize;
                 number.checked_sub(1).map_or(0, end)..end(number)
@@ -154,8 +154,8 @@ impl ChunkIndex {
     #[must_use]
     pub const fn fixed_sizes(&self) -> Option<(u32, u32)> {
         match self.stored {
-            Stored::Fixed { each, last } => Some((each, last)),
-            Stored::Ends(_) => None,
+            StoredSizes::Fixed { each, last } => Some((each, last)),
+            StoredSizes::Ends(_) => None,
         }
     }
 
@@ -168,19 +168,20 @@ impl ChunkIndex {
     }
 }
 
-fn count_of(size: u32, chunk: u32) -> Result<u32, ChunkError> {
+fn chunk_count(size: u32, chunk: u32) -> Result<u32, ChunkError> {
     if chunk == 0 {
         return Err(ChunkError::Empty);
     }
     let count = size.div_ceil(chunk);
-    if count > COUNT_MAX { Err(ChunkError::Many) } else { Ok(count) }
+    if count > COUNT_MAX { Err(ChunkError::TooMany) } else { Ok(count) }
 }
 
-/// Sizes as Aiven's manifest has them before base64: their count, the smallest one, the bytes that each one's
-/// distance from it takes, these, and the last one, which is often much smaller, whole. All under zstd.
+/// Packs sizes as in Aiven's manifest, before base64: the count, the minimum, the byte width of a delta, each
+/// size as a delta from the minimum, and the last size in full, because it is often much smaller. The result
+/// is compressed with zstd.
 ///
 /// # Errors
-/// Where the encoder fails, which it does not on sound input.
+/// The encoder fails, which does not happen on valid input.
 pub fn pack_sizes(sizes: &[u32]) -> std::io::Result<Vec<u8>> {
     let mut out = u32::try_from(sizes.len()).unwrap_or(u32::MAX).to_be_bytes().to_vec();
     if let Some((last, others)) = sizes.split_last() {
@@ -198,27 +199,27 @@ pub fn pack_sizes(sizes: &[u32]) -> std::io::Result<Vec<u8>> {
     compress(Compression::new(Codec::Zstd, None), &out)
 }
 
-/// Reads what [`pack_sizes`] or the plugin wrote.
+/// Unpacks sizes that [`pack_sizes`] or the plugin wrote.
 ///
 /// # Errors
-/// They are damaged, or too many.
+/// The data is corrupt or too large.
 pub fn unpack_sizes(packed: &[u8]) -> Result<Vec<u32>, ChunkError> {
     let bytes = decompress(Codec::Zstd, packed, PACKED_MAX).map_err(|_| ChunkError::Packed)?;
-    unpacked(&bytes).ok_or(ChunkError::Packed)
+    parse_sizes(&bytes).ok_or(ChunkError::Packed)
 }
 
-fn unpacked(bytes: &[u8]) -> Option<Vec<u32>> {
-    let (count, rest) = word(bytes)?;
+fn parse_sizes(bytes: &[u8]) -> Option<Vec<u32>> {
+    let (count, rest) = split_u32(bytes)?;
     match count {
         0 => return Some(Vec::new()),
-        1 => return Some(vec![word(rest)?.0]),
+        1 => return Some(vec![split_u32(rest)?.0]),
         _ => {}
     }
-    let (base, rest) = word(rest)?;
+    let (base, rest) = split_u32(rest)?;
     let (width, rest) = rest.split_first()?;
     let width = usize::from(*width);
     let others = count as usize - 1;
-    // Before anything is allocated: so many bytes have to be there.
+    // Check that the input has this many bytes before allocating.
     let (others, rest) = rest.split_at_checked(others.checked_mul(width)?)?;
     if !(1..=4).contains(&width) {
         return None;
@@ -228,28 +229,28 @@ fn unpacked(bytes: &[u8]) -> Option<Vec<u32>> {
         let distance = size.iter().fold(0, |value, byte| value << 8 | u32::from(*byte));
         sizes.push(base.checked_add(distance)?);
     }
-    sizes.push(word(rest)?.0);
+    sizes.push(split_u32(rest)?.0);
     Some(sizes)
 }
 
-fn word(bytes: &[u8]) -> Option<(u32, &[u8])> {
+fn split_u32(bytes: &[u8]) -> Option<(u32, &[u8])> {
     let (word, rest) = bytes.split_first_chunk::<4>()?;
     Some((u32::from_be_bytes(*word), rest))
 }
 
-/// A compressed chunk as it was, at most `bytes_max` bytes of it.
+/// Decompresses a chunk to at most `bytes_max` bytes.
 ///
 /// # Errors
-/// It is damaged, or longer.
-pub fn expand(chunk: &[u8], bytes_max: u32) -> Result<Vec<u8>, DecompressError> {
+/// The chunk is corrupt or exceeds the limit.
+pub fn decompress_chunk(chunk: &[u8], bytes_max: u32) -> Result<Vec<u8>, DecompressError> {
     decompress(Codec::Zstd, chunk, bytes_max as usize)
 }
 
-/// A chunk as the plugin compresses it.
+/// Compresses a chunk as the plugin does.
 ///
 /// # Errors
-/// Where the encoder fails, which it does not on sound input.
-pub fn shrink(chunk: &[u8]) -> std::io::Result<Vec<u8>> {
+/// The encoder fails, which does not happen on valid input.
+pub fn compress_chunk(chunk: &[u8]) -> std::io::Result<Vec<u8>> {
     compress(Compression::new(Codec::Zstd, None), chunk)
 }
 
@@ -260,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunks_follow_each_other() {
+    fn chunks_are_contiguous() {
         let index = ChunkIndex::variable(250, 100, &[30, 20, 10]).unwrap();
         assert_eq!((index.count(), index.stored_size()), (3, 60));
         assert_eq!(index.at(249), Some(Chunk { number: 2, original: 200..250, stored: 50..60 }));
@@ -271,7 +272,7 @@ mod tests {
         assert_eq!(plain.stored_size(), 250);
         assert_eq!(ChunkIndex::plain(0, 100).unwrap().at(0), None);
         assert_eq!(ChunkIndex::plain(5, 0), Err(ChunkError::Empty));
-        assert_eq!(ChunkIndex::plain(u32::MAX, 1), Err(ChunkError::Many));
+        assert_eq!(ChunkIndex::plain(u32::MAX, 1), Err(ChunkError::TooMany));
         let short = ChunkIndex::variable(250, 100, &[1, 2]);
         assert_eq!(short, Err(ChunkError::Count { found: 2, expected: 3 }));
     }
@@ -282,7 +283,7 @@ mod tests {
             |sizes: &[u32]| decompress(Codec::Zstd, &pack_sizes(sizes).unwrap(), 1_000).unwrap();
         assert_eq!(plain(&[]), [0, 0, 0, 0]);
         assert_eq!(plain(&[7]), [0, 0, 0, 1, 0, 0, 0, 7]);
-        // Its own example: 1000000, 1000010, 1000020.
+        // The plugin's own example: 1000000, 1000010, 1000020.
         let expected = [0, 0, 0, 3, 0, 0x0f, 0x42, 0x40, 1, 0, 10, 0, 0x0f, 0x42, 0x54];
         assert_eq!(plain(&[1_000_000, 1_000_010, 1_000_020]), expected);
         assert_eq!(plain(&[1, 257, 9])[8..], [2, 0, 0, 1, 0, 0, 0, 0, 9]);
@@ -296,17 +297,17 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_us_panic(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
-            let _ = (unpacked(&bytes), unpack_sizes(&bytes), expand(&bytes, 1_000));
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+            let _ = (parse_sizes(&bytes), unpack_sizes(&bytes), decompress_chunk(&bytes, 1_000));
         }
     }
 
     #[test]
-    fn a_chunk_is_expanded_up_to_its_size_only() {
+    fn decompression_is_limited_to_the_chunk_size() {
         let chunk = vec![7; 100_000];
-        let small = shrink(&chunk).unwrap();
+        let small = compress_chunk(&chunk).unwrap();
         assert!(small.len() < 1_000);
-        assert_eq!(expand(&small, 100_000), Ok(chunk));
-        assert!(expand(&small, 99_999).is_err());
+        assert_eq!(decompress_chunk(&small, 100_000), Ok(chunk));
+        assert!(decompress_chunk(&small, 99_999).is_err());
     }
 }

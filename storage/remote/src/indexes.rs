@@ -1,17 +1,17 @@
-//! `.indexes`: where offsets and times are in a segment's log, and what was aborted in it.
+//! Builds and searches the `.indexes` object: a segment's offset, time and aborted transaction indexes.
 //!
-//! Owns: making the indexes from the headers of batches as they pass, and lookups in the bytes of each.
-//! Never: which bytes of the object they are (the list and the manifest say so), or producers and epochs,
-//! which the log writes. Formats are Kafka's `.index`, `.timeindex` and `.txnindex`.
+//! The indexes are built from streamed batch headers, in Kafka's `.index`, `.timeindex` and `.txnindex`
+//! formats. The segment list and the manifest record where each index is in the object. The log writes the
+//! producer snapshot and the leader epochs.
 
 use ottla_protocol::model::{LeaderEpoch, Offset, ProducerId, Timestamp};
 use ottla_protocol::records::BatchHeader;
 
-use crate::list::IndexSizes;
-use crate::passing::{Passing, StreamError};
+use crate::batch_parser::{BatchParser, StreamError};
+use crate::segment_list::IndexSizes;
 
-/// A batch is found by reading so many bytes at most. A reader gets millions at once anyway, and whoever
-/// looks for one record gets the index, too.
+/// The maximum number of bytes scanned to find a batch. A sparse index suffices: readers download megabytes
+/// anyway, and a lookup of one record has to download the index too.
 pub const INTERVAL: u64 = 64 << 10;
 
 const OFFSET_ENTRY: usize = 8;
@@ -19,75 +19,75 @@ const TIME_ENTRY: usize = 12;
 const ABORTED_ENTRY: usize = 34;
 const ABORTED_VERSION: i16 = 0;
 
-/// An aborted transaction, as `.txnindex` has it.
+/// An aborted transaction entry of `.txnindex`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Aborted {
+pub struct AbortedEntry {
     pub producer_id: ProducerId,
     pub first_offset: Offset,
-    /// Of the marker.
+    /// The offset of the abort marker.
     pub last_offset: Offset,
-    /// The last stable offset behind the marker.
+    /// The last stable offset after the marker.
     pub last_stable: Offset,
 }
 
-/// What was seen of a log object, as long as its batches pass.
+/// Builds the indexes of a log object from its streamed bytes.
 #[derive(Clone, Debug)]
 pub struct Indexer {
     base: Offset,
-    passing: Passing,
+    parser: BatchParser,
     offsets: Vec<u8>,
     times: Vec<u8>,
     since_entry: u64,
-    /// The latest time, and the last offset of the batch that brought it.
+    /// The highest timestamp, and the last offset of its batch.
     latest: (Timestamp, Offset),
-    noted: Timestamp,
+    last_indexed_time: Timestamp,
     epochs: Option<(LeaderEpoch, LeaderEpoch)>,
     next: Offset,
 }
 
-/// What an [`Indexer`] has seen.
+/// The output of an [`Indexer`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Indexed {
+pub struct SegmentIndexes {
     pub offsets: Vec<u8>,
     pub times: Vec<u8>,
     pub bytes: u64,
     pub max_timestamp: Timestamp,
-    /// Of the first batch, and of the last one.
+    /// The leader epochs of the first and the last batch.
     pub epochs: Option<(LeaderEpoch, LeaderEpoch)>,
-    /// Behind the last batch.
+    /// The offset after the last batch.
     pub next: Offset,
 }
 
 impl Indexer {
-    /// Of an object whose batches begin at `base` or behind it.
+    /// Creates an indexer for an object whose batches begin at or after `base`.
     #[must_use]
     pub fn new(base: Offset) -> Self {
         Self {
             base,
-            passing: Passing::default(),
+            parser: BatchParser::default(),
             offsets: Vec::new(),
             times: Vec::new(),
             since_entry: 0,
             latest: (Timestamp::NONE, Offset::NONE),
-            noted: Timestamp::NONE,
+            last_indexed_time: Timestamp::NONE,
             epochs: None,
             next: base,
         }
     }
 
-    /// Looks at the next bytes of the object, wherever they were cut. What is damaged on this disk must not
-    /// take the place of what others have.
+    /// Validates and indexes the next bytes, which may be split anywhere. Data that is corrupt on this disk
+    /// must not replace the valid data of other replicas.
     ///
     /// # Errors
-    /// They are no batches, damaged, or in another order.
-    pub fn pass(&mut self, bytes: &[u8]) -> Result<(), StreamError> {
-        let mut passing = std::mem::take(&mut self.passing);
-        let passed = passing.pass(bytes, |header, position| self.see(header, position));
-        self.passing = passing;
-        passed
+    /// The batches are malformed, corrupt or out of order.
+    pub fn feed(&mut self, bytes: &[u8]) -> Result<(), StreamError> {
+        let mut parser = std::mem::take(&mut self.parser);
+        let result = parser.feed(bytes, |header, position| self.index_batch(header, position));
+        self.parser = parser;
+        result
     }
 
-    fn see(&mut self, header: &BatchHeader, position: u64) -> Result<(), StreamError> {
+    fn index_batch(&mut self, header: &BatchHeader, position: u64) -> Result<(), StreamError> {
         let last = header.last_offset();
         if header.base_offset < self.next || last < header.base_offset {
             let (expected, found) = (self.next, header.base_offset);
@@ -101,7 +101,7 @@ impl Indexer {
         {
             self.offsets.extend_from_slice(&relative.to_be_bytes());
             self.offsets.extend_from_slice(&at.to_be_bytes());
-            self.note_time();
+            self.append_time_entry();
             self.since_entry = 0;
         }
         let first = self.epochs.map_or(header.leader_epoch, |(first, _)| first);
@@ -111,14 +111,14 @@ impl Indexer {
         Ok(())
     }
 
-    fn note_time(&mut self) {
+    fn append_time_entry(&mut self) {
         let (latest, offset) = self.latest;
-        if latest > self.noted
+        if latest > self.last_indexed_time
             && let Some(relative) = self.relative(offset)
         {
             self.times.extend_from_slice(&latest.get().to_be_bytes());
             self.times.extend_from_slice(&relative.to_be_bytes());
-            self.noted = latest;
+            self.last_indexed_time = latest;
         }
     }
 
@@ -126,19 +126,19 @@ impl Indexer {
         i32::try_from(offset.since(self.base)).ok().and_then(|offset| u32::try_from(offset).ok())
     }
 
-    /// All has passed.
+    /// Completes the indexes after the last byte.
     ///
     /// # Errors
-    /// The last batch is not whole.
-    pub fn finish(mut self) -> Result<Indexed, StreamError> {
-        if !self.passing.is_whole() {
-            return Err(StreamError::Cut);
+    /// The last batch is incomplete.
+    pub fn finish(mut self) -> Result<SegmentIndexes, StreamError> {
+        if !self.parser.is_complete() {
+            return Err(StreamError::Truncated);
         }
-        self.note_time();
-        Ok(Indexed {
+        self.append_time_entry();
+        Ok(SegmentIndexes {
             offsets: self.offsets,
             times: self.times,
-            bytes: self.passing.position(),
+            bytes: self.parser.position(),
             max_timestamp: self.latest.0,
             epochs: self.epochs,
             next: self.next,
@@ -146,15 +146,15 @@ impl Indexer {
     }
 }
 
-/// The whole `.indexes` object, and how long its parts are.
+/// Builds the `.indexes` object, and returns it with the size of each index.
 ///
 /// # Errors
-/// They are 4 GiB or more.
-pub fn join(
-    indexed: &Indexed,
+/// The total is 4 GiB or more.
+pub fn concat_indexes(
+    indexed: &SegmentIndexes,
     producers: &[u8],
     epochs: &[u8],
-    aborted: &[Aborted],
+    aborted: &[AbortedEntry],
 ) -> Result<(Vec<u8>, IndexSizes), std::num::TryFromIntError> {
     let aborted = write_aborted(aborted);
     let parts = [&*indexed.offsets, &*indexed.times, producers, epochs, &*aborted];
@@ -171,49 +171,54 @@ pub fn join(
     Ok((all, sizes))
 }
 
-/// From which byte of the log on the batch with `offset` is found, by the bytes of the offset index.
+/// Looks up in an offset index the position from which to scan for the batch with `offset`.
 #[must_use]
 pub fn position_of(offsets: &[u8], base: Offset, offset: Offset) -> u64 {
     let Ok(relative) = u32::try_from(offset.since(base)) else {
-        return if offset < base { 0 } else { last(offsets, |_| true) };
+        return if offset < base { 0 } else { last_position_where(offsets, |_| true) };
     };
-    last(offsets, |entry| entry <= relative)
+    last_position_where(offsets, |entry| entry <= relative)
 }
 
-/// The position of the last entry for whose offset `holds` is true; it is for those before it, too.
-fn last(offsets: &[u8], holds: impl Fn(u32) -> bool) -> u64 {
+/// The position of the last entry whose offset satisfies `predicate`. All earlier entries must satisfy it
+/// too.
+fn last_position_where(offsets: &[u8], predicate: impl Fn(u32) -> bool) -> u64 {
     let entries = offsets.as_chunks::<OFFSET_ENTRY>().0;
-    let found = entries.partition_point(|entry| holds(word(entry, 0)));
-    found.checked_sub(1).and_then(|at| entries.get(at)).map_or(0, |entry| u64::from(word(entry, 4)))
+    let found = entries.partition_point(|entry| predicate(read_u32(entry, 0)));
+    found
+        .checked_sub(1)
+        .and_then(|at| entries.get(at))
+        .map_or(0, |entry| u64::from(read_u32(entry, 4)))
 }
 
-/// From which byte of the log on the first record of `time` or later is found, by the bytes of both indexes.
+/// Looks up in the time and offset indexes the position from which to scan for the first record at or after
+/// `time`.
 #[must_use]
 pub fn position_of_time(times: &[u8], offsets: &[u8], base: Offset, time: Timestamp) -> u64 {
     let entries = times.as_chunks::<TIME_ENTRY>().0;
-    // No batch up to an entry's has a later time than it says.
+    // No batch up to an entry's offset has a higher timestamp than the entry.
     let before = entries.partition_point(|entry| timestamp(entry) < time);
     let entry = before.checked_sub(1).and_then(|at| entries.get(at));
-    entry.map_or(0, |entry| position_of(offsets, base, base.plus(i64::from(word(entry, 8)))))
+    entry.map_or(0, |entry| position_of(offsets, base, base.plus(i64::from(read_u32(entry, 8)))))
 }
 
-fn word(entry: &[u8], at: usize) -> u32 {
+fn read_u32(entry: &[u8], at: usize) -> u32 {
     entry.get(at..).and_then(|rest| rest.first_chunk()).map_or(0, |word| u32::from_be_bytes(*word))
 }
 
-fn long(entry: &[u8], at: usize) -> i64 {
+fn read_i64(entry: &[u8], at: usize) -> i64 {
     entry.get(at..).and_then(|rest| rest.first_chunk()).map_or(-1, |it| i64::from_be_bytes(*it))
 }
 
 fn timestamp(entry: &[u8]) -> Timestamp {
-    Timestamp(long(entry, 0))
+    Timestamp(read_i64(entry, 0))
 }
 
-fn write_aborted(aborted: &[Aborted]) -> Vec<u8> {
+fn write_aborted(aborted: &[AbortedEntry]) -> Vec<u8> {
     let mut out = Vec::with_capacity(aborted.len() * ABORTED_ENTRY);
     for entry in aborted {
         out.extend_from_slice(&ABORTED_VERSION.to_be_bytes());
-        let Aborted { producer_id, first_offset, last_offset, last_stable } = entry;
+        let AbortedEntry { producer_id, first_offset, last_offset, last_stable } = entry;
         for field in [producer_id.get(), first_offset.get(), last_offset.get(), last_stable.get()] {
             out.extend_from_slice(&field.to_be_bytes());
         }
@@ -223,12 +228,12 @@ fn write_aborted(aborted: &[Aborted]) -> Vec<u8> {
 
 /// The transactions in the bytes of a transaction index that a reader of `from..upto` has to skip.
 #[must_use]
-pub fn aborted_in(bytes: &[u8], from: Offset, upto: Offset) -> Vec<Aborted> {
-    let entries = bytes.as_chunks::<ABORTED_ENTRY>().0.iter().map(|entry| Aborted {
-        producer_id: ProducerId(long(entry, 2)),
-        first_offset: Offset(long(entry, 10)),
-        last_offset: Offset(long(entry, 18)),
-        last_stable: Offset(long(entry, 26)),
+pub fn aborted_in(bytes: &[u8], from: Offset, upto: Offset) -> Vec<AbortedEntry> {
+    let entries = bytes.as_chunks::<ABORTED_ENTRY>().0.iter().map(|entry| AbortedEntry {
+        producer_id: ProducerId(read_i64(entry, 2)),
+        first_offset: Offset(read_i64(entry, 10)),
+        last_offset: Offset(read_i64(entry, 18)),
+        last_stable: Offset(read_i64(entry, 26)),
     });
     entries.filter(|it| it.last_offset >= from && it.first_offset < upto).collect()
 }

@@ -1,34 +1,35 @@
-//! What of a partition's log is in an object store, as pure data: names, formats and decisions.
+//! The pure data model of tiered storage: object names, formats, and upload and retention decisions.
 //!
-//! Owns: how objects are called and what stands in them, what is copied next, what retention lets go of.
-//! Never: opens a socket or a file, asks the time, or knows who leads a partition.
+//! This crate does no I/O, reads no clock, and knows nothing about leadership.
 //!
 //! ```text
-//!   mark ──> note ──> list-GENERATION-ID ──> page-ID, page-ID ...      ottla/TOPICID/PARTITION/
-//!   (replicas)            │                     │
+//!   remote state ──> upload state      (kept by the replicas)
+//!                         │
+//!                  list-GENERATION-ID ──> page-ID, page-ID ...      ottla/TOPICID/PARTITION/
+//!                         │                     │
 //!                         └── segments ─────────┘──> .log  .indexes  .rsm-manifest
 //!                                                    TOPIC-TOPICID/PARTITION/OFFSET-SEGMENTID
 //! ```
 //!
-//! The objects of segments are those of Aiven's plugin for Apache Kafka, which reads ours as we read its.
+//! Segment objects use the format of Aiven's plugin for Apache Kafka, so each can read the other's segments.
 
+pub mod batch_parser;
 pub mod chunks;
-mod fields;
+mod codec;
+pub mod encryption;
 pub mod indexes;
-pub mod list;
 pub mod manifest;
 pub mod names;
-pub mod note;
-pub mod passing;
-pub mod plan;
 pub mod retention;
-pub mod sealed;
+pub mod segment_list;
 pub mod takeover;
+pub mod upload_policy;
+pub mod upload_state;
 
 pub use chunks::{Chunk, ChunkIndex};
-pub use fields::FormatError;
-pub use list::{List, Page, PageRef, Place, Segment};
+pub use codec::FormatError;
+pub use encryption::DataKey;
 pub use manifest::{Encryption, Manifest, ManifestError};
 pub use names::{ListId, ObjectKind};
-pub use note::{Note, Totals};
-pub use sealed::DataKey;
+pub use segment_list::{Page, PageRef, Segment, SegmentList, SegmentLocation};
+pub use upload_state::{Totals, UploadState};

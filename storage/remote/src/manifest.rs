@@ -1,7 +1,7 @@
-//! `.rsm-manifest`: what makes a segment of three objects, as Aiven's plugin writes and reads it.
+//! The `.rsm-manifest` object, which describes a remote segment in version 1 of the JSON format of Aiven's
+//! plugin.
 //!
-//! Owns: the JSON of its version 1. Never: reads what an unknown version says.
-//! Invariant: the plugin refuses fields that it does not know, so there are none of ours.
+//! Other versions are rejected. Invariant: Ottla adds no fields, because the plugin rejects unknown ones.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,12 @@ use ottla_protocol::model::{
 use serde::{Deserialize, Serialize};
 
 use crate::chunks::{ChunkError, ChunkIndex, pack_sizes, unpack_sizes};
-use crate::list::IndexSizes;
+use crate::segment_list::IndexSizes;
 
-/// Its version.
+/// The supported manifest version.
 const VERSION: &str = "1";
 
-/// Why a manifest is not used.
+/// Why a manifest is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
     #[error("it is no manifest of Aiven's plugin: {0}")]
@@ -30,17 +30,17 @@ pub enum ManifestError {
     #[error("it does not say which records the segment has")]
     NoSegment,
     #[error("it is damaged: {0}")]
-    Values(&'static str),
+    Invalid(&'static str),
 }
 
-/// Bytes of `.indexes`.
+/// A byte range of `.indexes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Span {
     pub position: u32,
     pub size: u32,
 }
 
-/// Where each index stands.
+/// The byte range of each index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct IndexSpans {
@@ -48,14 +48,14 @@ pub struct IndexSpans {
     pub timestamp: Span,
     pub producer_snapshot: Span,
     pub leader_epoch: Span,
-    /// `null` where no transaction was aborted, and it has to stand there.
+    /// `null` if no transaction was aborted. The field must be present.
     pub transaction: Option<Span>,
 }
 
 impl IndexSpans {
-    /// One behind the other.
+    /// The spans of indexes with these sizes, stored consecutively.
     #[must_use]
-    pub fn of(sizes: &IndexSizes) -> Self {
+    pub fn from_sizes(sizes: &IndexSizes) -> Self {
         let mut position = 0;
         let mut next = |size| {
             let span = Span { position, size };
@@ -71,7 +71,7 @@ impl IndexSpans {
         }
     }
 
-    /// Their sizes, if they follow each other as [`Self::of`] has them.
+    /// The index sizes, if the spans are consecutive as in [`Self::of`].
     #[must_use]
     pub fn sizes(&self) -> Option<IndexSizes> {
         let sizes = IndexSizes {
@@ -83,39 +83,39 @@ impl IndexSpans {
         };
         let all = [sizes.offsets, sizes.times, sizes.producers, sizes.epochs, sizes.aborted];
         all.into_iter().try_fold(0u32, u32::checked_add)?;
-        let expected = Self::of(&sizes);
-        // An empty index may be there or not.
+        let expected = Self::from_sizes(&sizes);
+        // An empty transaction index may be present or omitted.
         let same = Self { transaction: expected.transaction, ..*self } == expected
             && self.transaction.is_none_or(|it| it.size == 0 || Some(it) == expected.transaction);
         same.then_some(sizes)
     }
 }
 
-/// Which records a segment has, as Kafka tells the plugin. The plugin writes it, and does not read it.
+/// The segment metadata that Kafka passes to the plugin. The plugin writes it but does not read it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SegmentFacts {
+pub struct RemoteSegmentMetadata {
     pub topic: String,
     pub topic_id: Uuid,
     pub partition: PartitionId,
     pub id: Uuid,
-    /// Its first offset.
+    /// The first offset.
     pub from: Offset,
-    /// Behind its last one.
+    /// The end offset, exclusive.
     pub to: Offset,
     pub max_timestamp: Timestamp,
     pub broker: NodeId,
-    /// When it was copied.
-    pub copied_at: Timestamp,
-    /// Where each leader epoch begins in it.
+    /// When the segment was uploaded.
+    pub uploaded_at: Timestamp,
+    /// The start offset of each leader epoch in the segment.
     pub epochs: BTreeMap<i32, i64>,
 }
 
-/// What a segment is encrypted with: each chunk of its log, and each index (see [`crate::sealed`]).
+/// The encryption parameters for a segment's log chunks and indexes (see [`crate::encryption`]).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Encryption {
-    /// `KEY_PAIR:BASE64`: the segment's own key, which only the holder of an RSA key gets out.
+    /// `KEY_PAIR:BASE64`: the segment's data key, wrapped with an RSA key.
     pub data_key: String,
-    /// What each chunk is bound to.
+    /// The additional authenticated data of each chunk.
     pub aad: Vec<u8>,
 }
 
@@ -126,13 +126,13 @@ pub struct Manifest {
     pub indexes: IndexSpans,
     /// Each chunk is compressed with zstd.
     pub compressed: bool,
-    /// It is encrypted, after that.
+    /// Set if the chunks are encrypted, after any compression.
     pub encryption: Option<Encryption>,
-    pub segment: Option<SegmentFacts>,
+    pub segment: Option<RemoteSegmentMetadata>,
 }
 
 impl Manifest {
-    /// The log object has the batches as they are.
+    /// Whether the log object holds the batches unchanged.
     #[must_use]
     pub fn is_plain(&self) -> bool {
         let chunk = self.chunks.chunk_size();
@@ -145,10 +145,10 @@ impl Manifest {
             })
     }
 
-    /// The object's text.
+    /// Encodes the manifest as JSON.
     ///
     /// # Errors
-    /// Where an encoder fails, which none does on sound input.
+    /// An encoder fails, which does not happen on valid input.
     pub fn encode(&self) -> Result<String, ManifestError> {
         let (size, chunk) = (self.chunks.size(), self.chunks.chunk_size());
         let chunk_index = match self.chunks.fixed_sizes() {
@@ -173,18 +173,18 @@ impl Manifest {
             chunk_index,
             segment_indexes: self.indexes,
             compression: self.compressed,
-            encryption: self.encryption.as_ref().map(|of| WireEncryption {
-                data_key: of.data_key.clone(),
-                aad: BASE64.encode(&of.aad),
+            encryption: self.encryption.as_ref().map(|encryption| WireEncryption {
+                data_key: encryption.data_key.clone(),
+                aad: BASE64.encode(&encryption.aad),
             }),
-            remote_log_segment_metadata: self.segment.as_ref().map(WireSegment::of),
+            remote_log_segment_metadata: self.segment.as_ref().map(WireSegment::from_metadata),
         })?)
     }
 
-    /// Reads the object's bytes.
+    /// Decodes a manifest.
     ///
     /// # Errors
-    /// It is of another version, or damaged.
+    /// It has another version, or is corrupt.
     pub fn decode(bytes: &[u8]) -> Result<Self, ManifestError> {
         // The version says whether the rest can be understood.
         let WireVersion { version } = serde_json::from_slice(bytes)?;
@@ -214,9 +214,10 @@ impl Manifest {
                 ChunkIndex::variable(original_file_size, original_chunk_size, &sizes)?
             }
         };
-        let segment = wire.remote_log_segment_metadata.map(WireSegment::facts).transpose()?;
+        let segment =
+            wire.remote_log_segment_metadata.map(WireSegment::into_metadata).transpose()?;
         let (indexes, compressed) = (wire.segment_indexes, wire.compression);
-        let encryption = wire.encryption.map(WireEncryption::read).transpose()?;
+        let encryption = wire.encryption.map(WireEncryption::decode).transpose()?;
         Ok(Self { chunks, indexes, compressed, encryption, segment })
     }
 }
@@ -263,10 +264,10 @@ struct WireEncryption {
 }
 
 impl WireEncryption {
-    fn read(self) -> Result<Encryption, ManifestError> {
+    fn decode(self) -> Result<Encryption, ManifestError> {
         let aad = BASE64.decode(self.aad);
         let aad =
-            aad.map_err(|_| ManifestError::Values("what its chunks are bound to is no base64"))?;
+            aad.map_err(|_| ManifestError::Invalid("what its chunks are bound to is no base64"))?;
         Ok(Encryption { data_key: self.data_key, aad })
     }
 }
@@ -276,7 +277,7 @@ impl WireEncryption {
 struct WireSegment {
     remote_log_segment_id: WireSegmentId,
     start_offset: i64,
-    /// Of the last record.
+    /// The offset of the last record, inclusive.
     end_offset: i64,
     max_timestamp_ms: i64,
     broker_id: i32,
@@ -305,51 +306,51 @@ struct WireTopicPartition {
 }
 
 impl WireSegment {
-    fn of(facts: &SegmentFacts) -> Self {
+    fn from_metadata(metadata: &RemoteSegmentMetadata) -> Self {
         Self {
             remote_log_segment_id: WireSegmentId {
                 topic_id_partition: WireTopicIdPartition {
-                    topic_id: kafka_uuid_text(facts.topic_id),
+                    topic_id: kafka_uuid_text(metadata.topic_id),
                     topic_partition: WireTopicPartition {
-                        topic: facts.topic.clone(),
-                        partition: facts.partition.get(),
+                        topic: metadata.topic.clone(),
+                        partition: metadata.partition.get(),
                     },
                 },
-                id: kafka_uuid_text(facts.id),
+                id: kafka_uuid_text(metadata.id),
             },
-            start_offset: facts.from.get(),
-            end_offset: facts.to.get().saturating_sub(1),
-            max_timestamp_ms: facts.max_timestamp.get(),
-            broker_id: facts.broker.get(),
-            event_timestamp_ms: facts.copied_at.get(),
-            segment_leader_epochs: facts.epochs.clone(),
+            start_offset: metadata.from.get(),
+            end_offset: metadata.to.get().saturating_sub(1),
+            max_timestamp_ms: metadata.max_timestamp.get(),
+            broker_id: metadata.broker.get(),
+            event_timestamp_ms: metadata.uploaded_at.get(),
+            segment_leader_epochs: metadata.epochs.clone(),
         }
     }
 
-    fn facts(self) -> Result<SegmentFacts, ManifestError> {
+    fn into_metadata(self) -> Result<RemoteSegmentMetadata, ManifestError> {
         let WireSegmentId { topic_id_partition: partition, id } = self.remote_log_segment_id;
-        let id_of = |text: &str| {
-            parse_kafka_uuid(text).ok_or(ManifestError::Values("an id is none of Kafka's"))
+        let parse_id = |text: &str| {
+            parse_kafka_uuid(text).ok_or(ManifestError::Invalid("an id is none of Kafka's"))
         };
         if self.start_offset < 0 || self.end_offset < self.start_offset {
-            return Err(ManifestError::Values("the segment ends before it begins"));
+            return Err(ManifestError::Invalid("the segment ends before it begins"));
         }
-        Ok(SegmentFacts {
-            topic_id: id_of(&partition.topic_id)?,
-            id: id_of(&id)?,
+        Ok(RemoteSegmentMetadata {
+            topic_id: parse_id(&partition.topic_id)?,
+            id: parse_id(&id)?,
             topic: partition.topic_partition.topic,
             partition: PartitionId(partition.topic_partition.partition),
             from: Offset(self.start_offset),
             to: Offset(self.end_offset).next(),
             max_timestamp: Timestamp(self.max_timestamp_ms),
             broker: NodeId(self.broker_id),
-            copied_at: Timestamp(self.event_timestamp_ms),
+            uploaded_at: Timestamp(self.event_timestamp_ms),
             epochs: self.segment_leader_epochs,
         })
     }
 }
 
-impl SegmentFacts {
+impl RemoteSegmentMetadata {
     /// The leader epochs of its first and its last record.
     #[must_use]
     pub fn epoch_range(&self) -> (LeaderEpoch, LeaderEpoch) {

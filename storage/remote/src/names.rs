@@ -1,16 +1,16 @@
-//! How objects are called, below the store's own prefix.
+//! Builds and parses object names: Aiven's for segments, and Ottla's for segment lists and pages.
 //!
-//! Owns: Aiven's names of a segment's objects, and ours beside them. Never: the prefix; the store adds it.
-//! Invariant: a name has the topic's id in it, so that no two topics, and no two clusters, share one.
+//! Names are relative to the store's prefix, which the store adds. Invariant: every name contains the topic
+//! id, so no two topics or clusters share a name.
 
 use std::fmt;
 
 use ottla_protocol::model::{Offset, PartitionId, Uuid, kafka_uuid_text, parse_kafka_uuid};
 
-/// What is ours alone.
-pub const OURS: &str = "ottla/";
-/// `kafka_uuid_text` has so many characters.
-const ID: usize = 22;
+/// The prefix of the objects that only Ottla uses.
+pub const OTTLA_PREFIX: &str = "ottla/";
+/// The length of an id from `kafka_uuid_text`.
+const ID_CHARS: usize = 22;
 const LIST: &str = "list-";
 const PAGE: &str = "page-";
 
@@ -21,7 +21,7 @@ pub enum ObjectKind {
     Log,
     /// All indexes, one after the other.
     Indexes,
-    /// Where in the other two what is: with it the segment is complete.
+    /// Describes the other two objects. The segment is complete once it exists.
     Manifest,
 }
 
@@ -38,47 +38,47 @@ impl ObjectKind {
     }
 }
 
-/// Which list: no two have the same generation, and the newest one of a partition holds.
+/// Identifies a segment list. Generations are unique, and a partition's newest list is the current one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ListId {
     pub generation: u64,
     pub id: Uuid,
 }
 
-/// Below it lies everything of one topic that Aiven's plugin knows: `TOPIC-TOPICID/`.
+/// The prefix of a topic's objects that Aiven's plugin knows: `TOPIC-TOPICID/`.
 #[must_use]
-pub fn topic_folder(topic: &str, topic_id: Uuid) -> String {
+pub fn topic_prefix(topic: &str, topic_id: Uuid) -> String {
     format!("{topic}-{}/", kafka_uuid_text(topic_id))
 }
 
-/// Where the segments of a partition lie: `TOPIC-TOPICID/PARTITION/`.
+/// The directory of a partition's segments: `TOPIC-TOPICID/PARTITION/`.
 #[must_use]
-pub fn segments_folder(topic: &str, topic_id: Uuid, partition: PartitionId) -> String {
+pub fn segments_dir(topic: &str, topic_id: Uuid, partition: PartitionId) -> String {
     format!("{topic}-{}/{partition}/", kafka_uuid_text(topic_id))
 }
 
-/// One object of the segment `id` in a partition's folder.
+/// The name of one object of the segment `id` in a partition's directory.
 #[must_use]
-pub fn segment(folder: &str, base: Offset, id: Uuid, kind: ObjectKind) -> String {
-    format!("{folder}{:020}-{}{}", base.get(), kafka_uuid_text(id), kind.suffix())
+pub fn segment(dir: &str, base: Offset, id: Uuid, kind: ObjectKind) -> String {
+    format!("{dir}{:020}-{}{}", base.get(), kafka_uuid_text(id), kind.suffix())
 }
 
-/// Below it lies everything of one topic that only we know: `ottla/TOPICID/`.
+/// The directory of a topic's objects that only Ottla uses: `ottla/TOPICID/`.
 #[must_use]
-pub fn our_topic_folder(topic_id: Uuid) -> String {
-    format!("{OURS}{}/", kafka_uuid_text(topic_id))
+pub fn topic_lists_dir(topic_id: Uuid) -> String {
+    format!("{OTTLA_PREFIX}{}/", kafka_uuid_text(topic_id))
 }
 
-/// Where the lists of a partition lie: `ottla/TOPICID/PARTITION/`.
+/// The directory of a partition's segment lists: `ottla/TOPICID/PARTITION/`.
 #[must_use]
-pub fn our_folder(topic_id: Uuid, partition: PartitionId) -> String {
-    format!("{OURS}{}/{partition}/", kafka_uuid_text(topic_id))
+pub fn lists_dir(topic_id: Uuid, partition: PartitionId) -> String {
+    format!("{OTTLA_PREFIX}{}/{partition}/", kafka_uuid_text(topic_id))
 }
 
-/// All lists of a partition begin with it; the last by name is the newest.
+/// The name prefix of a partition's segment lists. The last name in order is the newest.
 #[must_use]
 pub fn lists_prefix(topic_id: Uuid, partition: PartitionId) -> String {
-    format!("{}{LIST}", our_folder(topic_id, partition))
+    format!("{}{LIST}", lists_dir(topic_id, partition))
 }
 
 #[must_use]
@@ -89,10 +89,10 @@ pub fn list(topic_id: Uuid, partition: PartitionId, list: ListId) -> String {
 
 #[must_use]
 pub fn page(topic_id: Uuid, partition: PartitionId, page: Uuid) -> String {
-    format!("{}{PAGE}{}", our_folder(topic_id, partition), kafka_uuid_text(page))
+    format!("{}{PAGE}{}", lists_dir(topic_id, partition), kafka_uuid_text(page))
 }
 
-/// Whose an object is, by its name.
+/// The parsed name of a segment object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SegmentName {
     pub topic: String,
@@ -104,12 +104,12 @@ pub struct SegmentName {
 }
 
 impl SegmentName {
-    /// Reads what [`segment`] writes, and nothing else.
+    /// Parses exactly the names that [`segment`] produces.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        let (folder, rest) = name.split_once('/')?;
+        let (dir, rest) = name.split_once('/')?;
         let (partition, file) = rest.split_once('/')?;
-        let (topic, topic_id) = split_id(folder)?;
+        let (topic, topic_id) = split_id(dir)?;
         let kind = ObjectKind::ALL.into_iter().find(|kind| file.ends_with(kind.suffix()))?;
         let (base, id) = split_id(file.strip_suffix(kind.suffix())?)?;
         let found = Self {
@@ -120,24 +120,24 @@ impl SegmentName {
             id,
             kind,
         };
-        // Other ways to write the same numbers are other objects.
+        // Another spelling of the same numbers is a different object.
         (!topic.is_empty() && found.to_string() == name).then_some(found)
     }
 
-    /// The folder that it lies in.
+    /// The object's directory.
     #[must_use]
-    pub fn folder(&self) -> String {
-        segments_folder(&self.topic, self.topic_id, self.partition)
+    pub fn dir(&self) -> String {
+        segments_dir(&self.topic, self.topic_id, self.partition)
     }
 }
 
 impl fmt::Display for SegmentName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&segment(&self.folder(), self.base, self.id, self.kind))
+        f.write_str(&segment(&self.dir(), self.base, self.id, self.kind))
     }
 }
 
-/// A list by its name.
+/// The parsed name of a segment list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListName {
     pub topic_id: Uuid,
@@ -146,10 +146,10 @@ pub struct ListName {
 }
 
 impl ListName {
-    /// Reads what [`list`] writes, and nothing else.
+    /// Parses exactly the names that [`list`] produces.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        let (topic, rest) = name.strip_prefix(OURS)?.split_once('/')?;
+        let (topic, rest) = name.strip_prefix(OTTLA_PREFIX)?.split_once('/')?;
         let (partition, file) = rest.split_once('/')?;
         let (generation, id) = split_id(file.strip_prefix(LIST)?)?;
         let found = Self {
@@ -161,11 +161,11 @@ impl ListName {
     }
 }
 
-/// `WHAT-ID`
+/// Splits text of the form STEM-ID.
 fn split_id(text: &str) -> Option<(&str, Uuid)> {
-    let at = text.len().checked_sub(ID)?;
-    let (what, id) = (text.get(..at)?, text.get(at..)?);
-    Some((what.strip_suffix('-')?, parse_kafka_uuid(id)?))
+    let at = text.len().checked_sub(ID_CHARS)?;
+    let (stem, id) = (text.get(..at)?, text.get(at..)?);
+    Some((stem.strip_suffix('-')?, parse_kafka_uuid(id)?))
 }
 
 #[cfg(test)]
@@ -176,11 +176,11 @@ mod tests {
 
     #[test]
     fn names_are_those_of_the_plugin() {
-        let folder = segments_folder("topic", Uuid::from_u128(1), PartitionId(7));
-        let name = segment(&folder, Offset(1234), Uuid::nil(), ObjectKind::Manifest);
+        let dir = segments_dir("topic", Uuid::from_u128(1), PartitionId(7));
+        let name = segment(&dir, Offset(1234), Uuid::nil(), ObjectKind::Manifest);
         let expected = "topic-AAAAAAAAAAAAAAAAAAAAAQ/7/00000000000000001234-AAAAAAAAAAAAAAAAAAAAAA";
         assert_eq!(name, format!("{expected}.rsm-manifest"));
-        assert!(name.starts_with(&topic_folder("topic", Uuid::from_u128(1))));
+        assert!(name.starts_with(&topic_prefix("topic", Uuid::from_u128(1))));
         for strange in [
             format!("{expected}.txt"),
             format!("{expected}.log").replace("/7/", "/+7/"),
@@ -194,7 +194,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn names_say_whose_they_are(
+        fn names_round_trip(
             topic in "[a-zA-Z0-9._-]{1,20}", topic_id: u128, partition in 0i32.., base in 0i64..,
             id: u128, generation: u64, kind in 0usize..3,
         ) {
@@ -204,12 +204,12 @@ mod tests {
             prop_assert_eq!(SegmentName::parse(&named.to_string()), Some(named));
             let list = ListId { generation, id };
             let name = super::list(topic_id, partition, list);
-            prop_assert!(name.starts_with(&our_topic_folder(topic_id)));
+            prop_assert!(name.starts_with(&topic_lists_dir(topic_id)));
             prop_assert_eq!(ListName::parse(&name), Some(ListName { topic_id, partition, list }));
         }
 
         #[test]
-        fn no_text_makes_us_panic(text in "(ottla/)?.{0,30}(/.{0,5})?(/list-)?.{0,50}(\\.log)?") {
+        fn arbitrary_text_does_not_panic(text in "(ottla/)?.{0,30}(/.{0,5})?(/list-)?.{0,50}(\\.log)?") {
             let _ = (SegmentName::parse(&text), ListName::parse(&text));
         }
     }

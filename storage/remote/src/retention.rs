@@ -1,6 +1,7 @@
-//! Which records `retention.ms` and `retention.bytes` let go of, in both tiers together.
+//! Decides which segments expire under `retention.ms` and `retention.bytes`, across both tiers.
 //!
-//! Owns: Kafka's two conditions, over segments that are told oldest first, each once. Never: where they are.
+//! Applies Kafka's two conditions to segments that the caller passes oldest first, each once, wherever they
+//! are stored.
 
 use std::time::Duration;
 
@@ -8,52 +9,53 @@ use ottla_protocol::model::Timestamp;
 
 /// A topic's limits; `None` is no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Limits {
+pub struct RetentionLimits {
     pub age: Option<Duration>,
     pub bytes: Option<u64>,
 }
 
-/// What becomes of the oldest segment that is left.
+/// The decision for the oldest remaining segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
-    Goes,
-    /// So do all behind it.
-    Stays,
-    /// Its records have no time, and nobody noted when it was written: it goes with those behind it.
-    AsNext,
+pub enum RetentionOutcome {
+    Delete,
+    /// The segment is kept, and so are all later ones.
+    Keep,
+    /// The segment has neither record timestamps nor a recorded write time. It is deleted together with a
+    /// later segment.
+    SameAsNext,
 }
 
-/// A decision under way.
+/// The state of one retention pass.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
-    limits: Limits,
+    limits: RetentionLimits,
     now: Timestamp,
-    /// Of what is not gone yet.
+    /// The size of the remaining segments.
     bytes: u64,
 }
 
 impl Retention {
-    /// `bytes` is the size of everything: what is in the store, and what is on the disk alone.
+    /// `bytes` is the partition's total size: the remote segments, plus the records that are only local.
     #[must_use]
-    pub const fn new(limits: Limits, bytes: u64, now: Timestamp) -> Self {
+    pub const fn new(limits: RetentionLimits, bytes: u64, now: Timestamp) -> Self {
         Self { limits, now, bytes }
     }
 
-    /// What becomes of the oldest segment that is left; then it is the next one's turn.
+    /// Decides on the oldest remaining segment. The next call is for the following one.
     #[must_use]
-    pub fn next(&mut self, bytes: u64, max_timestamp: Timestamp) -> Fate {
-        let left = self.bytes.saturating_sub(bytes);
-        let is_too_much = bytes > 0 && self.limits.bytes.is_some_and(|limit| left >= limit);
-        let fate = match self.limits.age {
-            _ if is_too_much => Fate::Goes,
-            Some(_) if max_timestamp == Timestamp::NONE => Fate::AsNext,
-            Some(limit) if self.is_older(max_timestamp, limit) => Fate::Goes,
-            _ => Fate::Stays,
+    pub fn evaluate(&mut self, bytes: u64, max_timestamp: Timestamp) -> RetentionOutcome {
+        let remaining = self.bytes.saturating_sub(bytes);
+        let exceeds_size = bytes > 0 && self.limits.bytes.is_some_and(|limit| remaining >= limit);
+        let outcome = match self.limits.age {
+            _ if exceeds_size => RetentionOutcome::Delete,
+            Some(_) if max_timestamp == Timestamp::NONE => RetentionOutcome::SameAsNext,
+            Some(limit) if self.is_older(max_timestamp, limit) => RetentionOutcome::Delete,
+            _ => RetentionOutcome::Keep,
         };
-        if fate != Fate::Stays {
-            self.bytes = left;
+        if outcome != RetentionOutcome::Keep {
+            self.bytes = remaining;
         }
-        fate
+        outcome
     }
 
     fn is_older(&self, time: Timestamp, limit: Duration) -> bool {
@@ -66,30 +68,37 @@ impl Retention {
 mod tests {
     use super::*;
 
-    fn gone(limits: Limits, segments: &[(u64, i64)]) -> usize {
+    fn count_deleted(limits: RetentionLimits, segments: &[(u64, i64)]) -> usize {
         let bytes = segments.iter().map(|(bytes, _)| bytes).sum();
         let mut retention = Retention::new(limits, bytes, Timestamp(1_000));
-        let mut gone = 0;
+        let mut deleted = 0;
         for (number, (bytes, time)) in (1..).zip(segments) {
-            match retention.next(*bytes, Timestamp(*time)) {
-                Fate::Goes => gone = number,
-                Fate::AsNext => {}
-                Fate::Stays => break,
+            match retention.evaluate(*bytes, Timestamp(*time)) {
+                RetentionOutcome::Delete => deleted = number,
+                RetentionOutcome::SameAsNext => {}
+                RetentionOutcome::Keep => break,
             }
         }
-        gone
+        deleted
     }
 
     #[test]
     fn both_limits_count_from_the_oldest_on() {
         let segments = [(10, 100), (10, 200), (10, 900), (10, 300)];
-        let age = |millis| Limits { age: Some(Duration::from_millis(millis)), bytes: None };
-        assert_eq!(gone(Limits::default(), &segments), 0);
-        assert_eq!([900, 899, 799, 0].map(|millis| gone(age(millis), &segments)), [0, 1, 2, 4]);
-        let bytes = |bytes| Limits { age: None, bytes: Some(bytes) };
-        assert_eq!([40, 31, 30, 29, 0].map(|it| gone(bytes(it), &segments)), [0, 0, 1, 1, 4]);
-        assert_eq!(gone(age(0), &[(10, -1)]), 0, "nobody knows how old it is");
-        assert_eq!(gone(age(500), &[(10, -1), (10, -1), (10, 400), (10, 600)]), 3);
-        assert_eq!(gone(bytes(20), &[(10, -1), (10, -1), (10, 400)]), 1);
+        let age =
+            |millis| RetentionLimits { age: Some(Duration::from_millis(millis)), bytes: None };
+        assert_eq!(count_deleted(RetentionLimits::default(), &segments), 0);
+        assert_eq!(
+            [900, 899, 799, 0].map(|millis| count_deleted(age(millis), &segments)),
+            [0, 1, 2, 4]
+        );
+        let bytes = |bytes| RetentionLimits { age: None, bytes: Some(bytes) };
+        assert_eq!(
+            [40, 31, 30, 29, 0].map(|it| count_deleted(bytes(it), &segments)),
+            [0, 0, 1, 1, 4]
+        );
+        assert_eq!(count_deleted(age(0), &[(10, -1)]), 0, "nobody knows how old it is");
+        assert_eq!(count_deleted(age(500), &[(10, -1), (10, -1), (10, 400), (10, 600)]), 3);
+        assert_eq!(count_deleted(bytes(20), &[(10, -1), (10, -1), (10, 400)]), 1);
     }
 }

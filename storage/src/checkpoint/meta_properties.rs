@@ -1,7 +1,7 @@
-//! `meta.properties`: whose log directory this is (Kafka's `MetaProperties`, version 1, KIP-858).
+//! Reads and writes `meta.properties`, which holds a log directory's cluster, node and directory ids (Kafka's
+//! `MetaProperties`, version 1, KIP-858).
 //!
-//! Owns: the file's text, in Java's properties syntax as far as the file needs it. Never: checks
-//! the ids against anything.
+//! Supports the subset of Java's properties syntax that the file needs. Callers validate the ids.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -14,11 +14,11 @@ use crate::fs::FileSystem;
 /// The file's name.
 pub const META_PROPERTIES_FILE: &str = "meta.properties";
 
-/// The strictest defaults that there are. Where a release has to make one stricter that people live by, this
-/// number grows, and brokers go on with those that their directories began with.
-pub const DEFAULTS: u32 = 1;
+/// The newest and strictest version of the configuration defaults. A release increments it when it tightens a
+/// default that users rely on. Brokers keep the version that their directories were created with.
+pub const DEFAULTS_VERSION: u32 = 1;
 
-/// Ours; Kafka passes over keys that it does not know.
+/// An Ottla extension. Kafka ignores unknown keys.
 const DEFAULTS_KEY: &str = "ottla.defaults";
 
 /// Identity of a log directory.
@@ -28,7 +28,7 @@ pub struct MetaProperties {
     pub node_id: NodeId,
     /// Absent in files from before KIP-858.
     pub directory_id: Option<Uuid>,
-    /// Of [`DEFAULTS`], those of the release that made the directory; 0 before there was such a number.
+    /// The [`DEFAULTS_VERSION`] of the release that created the directory, or 0 if that release had none.
     pub defaults: u32,
 }
 
@@ -47,10 +47,10 @@ impl MetaProperties {
         text
     }
 
-    /// Reads the file's text.
+    /// Parses the file's text.
     ///
     /// # Errors
-    /// It is damaged, or of another version.
+    /// The text is damaged or has an unsupported version.
     pub fn parse(text: &str) -> Result<Self, TextError> {
         let fail = |line, reason| Err(TextError::Malformed { line, reason });
         let (mut version, mut cluster_id, mut node_id, mut directory_id) = (None, None, None, None);
@@ -89,7 +89,7 @@ impl MetaProperties {
             }
             None => return fail(1, "version is missing"),
         }
-        // Every field is asked for: in a file that was cut the last ones are missing.
+        // Require these fields, because a truncated file lacks the last ones.
         let Some(cluster_id) = cluster_id else { return fail(1, "cluster.id is missing") };
         let Some(node_id) = node_id else { return fail(1, "node.id is missing") };
         if !text.ends_with('\n') {
@@ -98,22 +98,22 @@ impl MetaProperties {
         Ok(Self { cluster_id, node_id, directory_id, defaults })
     }
 
-    /// Reads the file of a log directory; `None` when there is none.
+    /// Reads the file from a log directory. Returns `None` if it is missing.
     ///
     /// # Errors
-    /// The disk's, and what is wrong with a damaged file.
+    /// An I/O error, or the file is damaged.
     pub fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Option<Self>, CheckpointError> {
         let path = dir.join(META_PROPERTIES_FILE);
         match read_text(fs, &path)? {
             None => Ok(None),
-            Some(text) => Self::parse(&text).map(Some).map_err(|error| error.at(&path)),
+            Some(text) => Self::parse(&text).map(Some).map_err(|error| error.with_path(&path)),
         }
     }
 
     /// Writes the file durably.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub fn write(&self, fs: &dyn FileSystem, dir: &Path) -> Result<(), CheckpointError> {
         let path = dir.join(META_PROPERTIES_FILE);
         replace_file(fs, &path, self.to_text().as_bytes())
@@ -121,7 +121,7 @@ impl MetaProperties {
     }
 }
 
-/// Puts a backslash where `java.util.Properties` would.
+/// Escapes a value as `java.util.Properties` does.
 fn escape(value: &str) -> String {
     let mut escaped = String::with_capacity(value.len());
     for c in value.chars() {
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn reads_what_a_real_kafka_wrote() {
         let fs = crate::fs::OsFileSystem::new();
-        let dir = crate::oracle_records().join("data-directory");
+        let dir = crate::kafka_samples_dir().join("data-directory");
         let found = MetaProperties::read(&fs, &dir).unwrap().unwrap();
         assert_eq!(found.node_id, NodeId(0));
         assert_eq!(found.cluster_id, "7y5emp0fRoqbzX9AJLtOUw");
@@ -159,12 +159,12 @@ mod tests {
     }
 
     #[test]
-    fn awkward_ids_round_trip_and_cuts_are_noticed() {
+    fn escaped_ids_round_trip_and_truncation_is_detected() {
         let meta = MetaProperties {
             cluster_id: "a:b=c\\d#e!".to_owned(),
             node_id: NodeId(7),
             directory_id: None,
-            defaults: DEFAULTS,
+            defaults: DEFAULTS_VERSION,
         };
         let text = meta.to_text();
         assert_eq!(MetaProperties::parse(&text), Ok(meta));

@@ -1,10 +1,11 @@
-//! What of a batch survives a cleaning (Kafka's `Cleaner` and `MemoryRecords.filterTo`).
+//! Decides which records of a batch survive compaction, and rebuilds the batch (Kafka's `Cleaner` and
+//! `MemoryRecords.filterTo`).
 //!
-//! Owns: the rules for records, tombstones, markers, batches that must stay though they are empty,
-//! and writing the rest anew. Never: I/O.
+//! The rules cover records, tombstones, transaction markers, and batches that must be kept even when empty.
+//! This module does no I/O.
 //!
-//! Invariants: a batch keeps its base and last offset, so no offset is ever used again; a batch
-//! that loses nothing is taken over byte for byte.
+//! Invariants: a batch keeps its base and last offset, so no offset is reused. A batch that needs no change
+//! is copied byte for byte.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +20,11 @@ use super::BatchFault;
 use super::offset_map::OffsetMap;
 use super::transactions::{CleanedTransactions, Verdict};
 
-/// The most bytes that the records of one batch may expand to. The broker refused larger ones when
-/// they were produced; more than this is damage.
+/// The maximum decompressed size of a batch's records. The broker rejects larger batches on produce, so a
+/// larger one is damaged.
 pub(super) const RECORDS_BYTES_MAX: usize = 1 << 30;
 
-/// The last batch of a producer that is still remembered: it carries the last sequence number, or
-/// the epoch that fences.
+/// The last batch of an unexpired producer. It carries the last sequence number or the fencing epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LastRecord {
     /// `None` when the producer's last batch was a marker.
@@ -32,38 +32,38 @@ pub struct LastRecord {
     pub epoch: ProducerEpoch,
 }
 
-/// What one cleaning knows while it looks at batches.
+/// The inputs for filtering the batches of one cleaning.
 pub(super) struct Filter<'a> {
     pub(super) map: &'a OffsetMap,
     pub(super) producers: &'a BTreeMap<ProducerId, LastRecord>,
     /// The last batch of each producer in the dirty part.
     pub(super) dirty_producers: &'a BTreeMap<ProducerId, Offset>,
-    /// From here on nothing is cleaned, and a power cut may take what is there.
+    /// Records from this offset on are not cleaned, and may be lost in a power failure.
     pub(super) first_uncleanable: Offset,
     pub(super) now: Timestamp,
     pub(super) delete_retention_millis: i64,
 }
 
-/// Where a batch stands in what is replaced by one segment.
+/// A batch's position in the group of segments that one new segment replaces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Place {
-    Inside,
-    /// It stays even if it is empty: so the new segment reaches as far as the old ones, and
-    /// recovery knows from it alone what a half-finished swap replaces.
-    End,
+pub(super) enum BatchPosition {
+    Inner,
+    /// The last batch is kept even if empty. The new segment then ends where the old ones did, so recovery
+    /// can derive from it which segments an interrupted swap replaces.
+    Last,
 }
 
-/// What becomes of a batch.
+/// The result of filtering a batch.
 #[derive(Debug)]
 pub(super) enum Outcome {
     Dropped,
-    /// Byte for byte.
+    /// Copied byte for byte.
     Kept,
-    /// With fewer records, none, or a delete horizon.
+    /// Rebuilt with fewer records, no records, or a new delete horizon.
     Rewritten(Bytes),
 }
 
-/// An outcome, and how many records it has.
+/// An outcome with its record counts.
 #[derive(Debug)]
 pub(super) struct Filtered {
     pub(super) outcome: Outcome,
@@ -73,14 +73,14 @@ pub(super) struct Filtered {
 }
 
 /// The type of a control batch's record.
-pub(super) fn marker_of(batch: &Batch<'_>) -> Result<Option<ControlType>, BatchFault> {
+pub(super) fn control_type(batch: &Batch<'_>) -> Result<Option<ControlType>, BatchFault> {
     let records = batch.records(RECORDS_BYTES_MAX)?;
     let Some(first) = records.iter().next() else { return Ok(None) };
     let first = first?;
     Ok(match ControlRecord::decode(first.key, first.value)? {
         ControlRecord::EndTxn(marker) => Some(marker.kind),
         ControlRecord::Other(kind, _) => Some(kind),
-        // From a newer broker: not ours to drop.
+        // Written by a newer broker, so keep it.
         ControlRecord::Unknown(_) => Some(ControlType::LeaderChange),
     })
 }
@@ -89,34 +89,34 @@ impl Filter<'_> {
     pub(super) fn apply(
         &self,
         batch: &Batch<'_>,
-        place: Place,
+        position: BatchPosition,
         transactions: &mut CleanedTransactions,
     ) -> Result<Filtered, BatchFault> {
         let header = batch.header();
         let control = header.attributes.is_control();
         let verdict = if control {
-            transactions.on_control(header, marker_of(batch)?)
+            transactions.on_control(header, control_type(batch)?)
         } else {
             transactions.on_batch(header)
         };
         let discardable = verdict == Verdict::Discardable;
-        // A marker waits for its horizon like a tombstone, so that a reader that is in the middle
-        // of its transaction can finish.
+        // Like a tombstone, a marker is kept until its delete horizon, so that a consumer in the middle of
+        // the transaction can finish.
         let discard = discardable && (!control || self.horizon_passed(header));
-        let stays = place == Place::End || self.is_last_of_producer(header);
+        let keep_empty = position == BatchPosition::Last || self.is_last_of_producer(header);
         if discard {
-            return Ok(self.without_records(header, stays, 0));
+            return Ok(self.without_records(header, keep_empty, 0));
         }
         let sets_horizon = control && discardable;
-        self.filter_records(batch, stays, sets_horizon)
+        self.filter_records(batch, keep_empty, sets_horizon)
     }
 
     fn horizon_passed(&self, header: &BatchHeader) -> bool {
         header.delete_horizon().is_some_and(|horizon| horizon <= self.now)
     }
 
-    /// Whether the batch says what its producer had reached. Where the producer went on behind the
-    /// part that is cleaned, that is its last batch within: the later ones are not durable yet.
+    /// Whether the batch holds its producer's latest state. If the producer has batches after the cleaned
+    /// range, its last batch inside the range counts, because the later ones may not be durable.
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
         if !header.has_producer_id() {
             return false;
@@ -133,7 +133,7 @@ impl Filter<'_> {
         }
         match self.dirty_producers.get(&header.producer_id) {
             Some(offset) => header.last_offset() == *offset,
-            // It lies in the clean part, where only batches that had to stay are left empty.
+            // The batch is in the clean part, where empty batches remain only if they had to be kept.
             None => true,
         }
     }
@@ -141,7 +141,7 @@ impl Filter<'_> {
     fn filter_records(
         &self,
         batch: &Batch<'_>,
-        stays: bool,
+        keep_empty: bool,
         sets_horizon: bool,
     ) -> Result<Filtered, BatchFault> {
         let header = batch.header();
@@ -152,7 +152,7 @@ impl Filter<'_> {
             let record = record?;
             total += 1;
             let keeps = header.attributes.is_control()
-                || match self.keeps(header, &record) {
+                || match self.should_keep(header, &record) {
                     Keep::Yes => true,
                     Keep::No => false,
                     Keep::NoKey => {
@@ -166,10 +166,10 @@ impl Filter<'_> {
             }
         }
         if kept.is_empty() {
-            return Ok(self.without_records(header, stays, invalid));
+            return Ok(self.without_records(header, keep_empty, invalid));
         }
-        // The time that readers have begins when what it deletes may be gone: a batch behind the
-        // part that is cleaned waits for its own cleaning.
+        // A tombstone's retention starts when the records it deletes may be removed. A batch past the cleaned
+        // range gets its delete horizon in a later cleaning.
         let cleaned = header.last_offset() <= self.map.latest();
         let new_horizon =
             cleaned && (tombstones || sets_horizon) && header.delete_horizon().is_none();
@@ -182,12 +182,12 @@ impl Filter<'_> {
         let outcome = if records_kept == total && !new_horizon {
             Outcome::Kept
         } else {
-            Outcome::Rewritten(rebuild(header, &kept, horizon)?)
+            Outcome::Rewritten(rebuild_batch(header, &kept, horizon)?)
         };
         Ok(Filtered { outcome, records_kept, records_invalid: invalid })
     }
 
-    fn keeps(&self, header: &BatchHeader, record: &Record<'_>) -> Keep {
+    fn should_keep(&self, header: &BatchHeader, record: &Record<'_>) -> Keep {
         if record.offset > self.map.latest() {
             return Keep::Yes;
         }
@@ -197,8 +197,9 @@ impl Filter<'_> {
         if newest && value { Keep::Yes } else { Keep::No }
     }
 
-    fn without_records(&self, header: &BatchHeader, stays: bool, invalid: u64) -> Filtered {
-        let outcome = if stays { Outcome::Rewritten(empty(header)) } else { Outcome::Dropped };
+    fn without_records(&self, header: &BatchHeader, keep_empty: bool, invalid: u64) -> Filtered {
+        let outcome =
+            if keep_empty { Outcome::Rewritten(empty_batch(header)) } else { Outcome::Dropped };
         Filtered { outcome, records_kept: 0, records_invalid: invalid }
     }
 }
@@ -210,8 +211,8 @@ enum Keep {
     NoKey,
 }
 
-/// The batch with these of its records only.
-fn rebuild(
+/// Rebuilds the batch with only the `kept` records.
+fn rebuild_batch(
     header: &BatchHeader,
     kept: &[Record<'_>],
     horizon: Option<Timestamp>,
@@ -243,9 +244,9 @@ fn rebuild(
     Ok(builder.build()?)
 }
 
-/// The batch without its records: its header says which offsets it stood for and what its producer
-/// had reached (Kafka's `DefaultRecordBatch.writeEmptyHeader`).
-fn empty(header: &BatchHeader) -> Bytes {
+/// Builds the batch without records. The header preserves the offset range and the producer's state (Kafka's
+/// `DefaultRecordBatch.writeEmptyHeader`).
+fn empty_batch(header: &BatchHeader) -> Bytes {
     let mut attributes =
         Attributes::default().with_timestamp_type(header.attributes.timestamp_type());
     if header.attributes.is_transactional() {

@@ -1,31 +1,34 @@
-//! Which segments become one (Kafka's `groupSegmentsBySize`).
+//! Groups the segments that compaction merges into one (Kafka's `groupSegmentsBySize`).
 //!
-//! Owns: the rule. Without it compaction would leave ever more, ever smaller segments.
+//! Without merging, compaction would leave a growing number of shrinking segments.
 
 use ottla_protocol::model::Offset;
 
 use super::SourceSegment;
 
-/// What a segment may hold.
+/// The size limits of one segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct GroupLimits {
     pub(super) segment_bytes: u64,
     pub(super) index_bytes: u64,
 }
 
-/// Puts neighbours together as long as what they hold now would fit one segment: so the result fits
-/// whatever is dropped.
-pub(super) fn group(segments: Vec<SourceSegment>, limits: GroupLimits) -> Vec<Vec<SourceSegment>> {
+/// Groups adjacent segments while their current sizes fit one segment, so the result fits even if no record
+/// is dropped.
+pub(super) fn group_by_size(
+    segments: Vec<SourceSegment>,
+    limits: GroupLimits,
+) -> Vec<Vec<SourceSegment>> {
     let mut groups: Vec<Vec<SourceSegment>> = Vec::new();
     let (mut log, mut offsets, mut times) = (0u64, 0u64, 0u64);
     for segment in segments {
         let fits = groups.last().and_then(|group| group.first()).is_some_and(|first| {
             // Relative offsets in indexes are 31 bits wide.
-            let near = i32::try_from(last_offset(&segment).since(first.base)).is_ok();
+            let offsets_fit = i32::try_from(last_offset(&segment).since(first.base)).is_ok();
             log + segment.log_bytes <= limits.segment_bytes
                 && offsets + segment.offset_index_bytes <= limits.index_bytes
                 && times + segment.time_index_bytes <= limits.index_bytes
-                && (near || segment.log_bytes == 0)
+                && (offsets_fit || segment.log_bytes == 0)
         });
         if !fits {
             (log, offsets, times) = (0, 0, 0);

@@ -1,27 +1,27 @@
-//! The newest offset of every key, in bounded memory (Kafka's `SkimpyOffsetMap`).
+//! A bounded hash table from record keys to their latest offsets (Kafka's `SkimpyOffsetMap`).
 //!
-//! Owns: key hashing and the table. Never: keeps a key: two keys of equal 128-bit hash would count
-//! as one, which no workload and, with a random seed, no adversary brings about.
+//! The table stores 128-bit hashes instead of keys. Two keys with the same hash would count as one, but that
+//! does not happen by chance, and random seeds prevent crafted collisions.
 //!
-//! Invariant: at most `entries_max` entries, and the table is never more than nine tenths full.
+//! Invariant: the table has at most `entries_max` entries and is at most 90 % full.
 
 use std::hash::{DefaultHasher, Hasher};
 
 use ottla_protocol::model::Offset;
 
-/// Bytes of one slot: what a bound on memory is divided by.
+/// The size of one slot. The memory limit divided by this gives the number of slots.
 pub const SLOT_BYTES: usize = size_of::<Slot>();
 
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     hash: [u64; 2],
-    /// Negative where the slot is free.
+    /// Negative if the slot is free.
     offset: i64,
 }
 
 const FREE: Slot = Slot { hash: [0; 2], offset: -1 };
 
-/// Hash of a key to the last offset it was seen at.
+/// Maps a key's hash to the key's latest offset.
 #[derive(Debug)]
 pub struct OffsetMap {
     slots: Vec<Slot>,
@@ -31,7 +31,7 @@ pub struct OffsetMap {
     latest: Offset,
 }
 
-/// The map has no room for another key.
+/// The map cannot hold another key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MapFull;
 
@@ -40,7 +40,7 @@ impl OffsetMap {
     #[must_use]
     pub fn new(bytes: usize, records: u64, seeds: [u64; 2]) -> Self {
         let needed = usize::try_from(records).unwrap_or(usize::MAX).saturating_mul(10) / 9;
-        // Two at least: one entry and the free slot that ends a search.
+        // At least two slots: one for an entry, and a free one that ends a probe.
         let slots = (bytes / SLOT_BYTES).min(needed.saturating_add(2)).max(2);
         let entries_max = (slots / 10 * 9 + slots % 10 * 9 / 10).clamp(1, slots - 1);
         Self { slots: vec![FREE; slots], seeds, entries: 0, entries_max, latest: Offset::NONE }
@@ -55,9 +55,9 @@ impl OffsetMap {
         })
     }
 
-    /// The slot of this hash, or the free one where it belongs.
-    fn find(&self, hash: [u64; 2]) -> usize {
-        // The high half of a product spreads over a table of any size.
+    /// The slot that holds this hash, or the free slot to insert it into.
+    fn find_slot(&self, hash: [u64; 2]) -> usize {
+        // The high half of the product maps the hash onto a table of any size.
         let mut at = ((u128::from(hash[0]) * self.slots.len() as u128) >> 64) as usize;
         loop {
             let slot = &self.slots[at];
@@ -68,13 +68,13 @@ impl OffsetMap {
         }
     }
 
-    /// Notes that the key stands at `offset`; offsets come in ascending order.
+    /// Records the key's offset. Offsets must be added in ascending order.
     ///
     /// # Errors
-    /// `MapFull`, with nothing changed.
+    /// `MapFull`. The map is unchanged.
     pub fn put(&mut self, key: &[u8], offset: Offset) -> Result<(), MapFull> {
         let hash = self.hash(key);
-        let at = self.find(hash);
+        let at = self.find_slot(hash);
         if self.slots[at].offset < 0 {
             if self.entries == self.entries_max {
                 return Err(MapFull);
@@ -88,7 +88,7 @@ impl OffsetMap {
     /// The last offset of the key; `None` when it is not in the part that was mapped.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Offset> {
-        let slot = &self.slots[self.find(self.hash(key))];
+        let slot = &self.slots[self.find_slot(self.hash(key))];
         (slot.offset >= 0).then_some(Offset(slot.offset))
     }
 
@@ -102,13 +102,13 @@ impl OffsetMap {
         self.entries == 0
     }
 
-    /// The last offset that the map speaks for; records after it stay.
+    /// The last offset that the map covers. Later records are always kept.
     #[must_use]
     pub const fn latest(&self) -> Offset {
         self.latest
     }
 
-    pub(super) fn cover(&mut self, offset: Offset) {
+    pub(super) fn advance_latest(&mut self, offset: Offset) {
         self.latest = self.latest.max(offset);
     }
 }
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn small_maps_take_what_they_were_made_for() {
+    fn small_maps_hold_the_requested_number_of_records() {
         for records in 0..50u64 {
             let mut map = OffsetMap::new(1 << 20, records, [0, 0]);
             for offset in 0..records.max(1) {

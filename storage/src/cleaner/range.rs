@@ -1,20 +1,19 @@
-//! Which part of a log can be cleaned, and how much it is worth (Kafka's `LogCleanerManager`).
+//! Computes a log's cleanable range and whether compaction is due (Kafka's `LogCleanerManager`).
 //!
-//! Owns: dirty ratio, minimum and maximum compaction lag, where a cleaning begins and must end.
-//! Never: reads a log.
+//! Applies the dirty ratio and the minimum and maximum compaction lag. This module does no I/O.
 
 use std::time::Duration;
 
 use ottla_protocol::model::{Offset, Timestamp};
 
-/// `min.cleanable.dirty.ratio` and its relatives, of one topic.
+/// The compaction settings of one topic.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct CompactionSettings {
     /// `min.cleanable.dirty.ratio`
     pub dirty_ratio_min: f64,
     /// `min.compaction.lag.ms`: a record stays at least this long.
     pub lag_min: Duration,
-    /// `max.compaction.lag.ms`: a superseded record goes at the latest after about this long.
+    /// `max.compaction.lag.ms`: a superseded record is removed within about this time.
     pub lag_max: Option<Duration>,
     /// `delete.retention.ms`: how long readers have to see a tombstone.
     pub delete_retention: Duration,
@@ -32,17 +31,17 @@ impl Default for CompactionSettings {
     }
 }
 
-/// A closed segment as the rules see it.
+/// The size and timestamps of a closed segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SegmentAge {
+pub struct ClosedSegmentInfo {
     pub base: Offset,
     pub bytes: u64,
-    /// Of its first batch; unknown is the safe answer.
+    /// The timestamp of the first batch. `None` is always safe.
     pub first_timestamp: Option<Timestamp>,
     pub max_timestamp: Option<Timestamp>,
 }
 
-/// What the rules are asked about.
+/// The log state from which the cleanable range is computed.
 #[derive(Clone, Copy, Debug)]
 pub struct RangeInput<'a> {
     pub log_start: Offset,
@@ -51,30 +50,29 @@ pub struct RangeInput<'a> {
     pub active_base: Offset,
     /// From the cleaner checkpoint.
     pub cleaned_up_to: Option<Offset>,
-    /// All but the active one, in order.
-    pub closed: &'a [SegmentAge],
+    /// All segments except the active one, in order.
+    pub closed: &'a [ClosedSegmentInfo],
     pub now: Timestamp,
 }
 
-/// What can be cleaned.
+/// The part of a log that can be compacted.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct CleanableRange {
-    /// Everything below was cleaned.
+    /// All records below this offset were cleaned.
     pub first_dirty: Offset,
-    /// Nothing from here on may be touched: open transactions, the active segment, records that are
-    /// too young.
+    /// Cleaning must stop here, at an open transaction, the active segment or records that are too recent.
     pub first_uncleanable: Offset,
     pub clean_bytes: u64,
     pub dirty_bytes: u64,
     /// By how much the oldest dirty record is older than `max.compaction.lag.ms`.
     pub overdue: Duration,
-    /// The checkpoint did not fit the log and is to be written anew.
+    /// The checkpoint is outside the log and must be rewritten.
     pub checkpoint_invalid: bool,
 }
 
 impl CleanableRange {
     #[must_use]
-    pub fn of(input: RangeInput<'_>, settings: &CompactionSettings) -> Self {
+    pub fn compute(input: RangeInput<'_>, settings: &CompactionSettings) -> Self {
         let checkpoint = input.cleaned_up_to.unwrap_or(input.log_start);
         let checkpoint_invalid = checkpoint < input.log_start || checkpoint > input.log_end;
         let first_dirty = if checkpoint_invalid { input.log_start } else { checkpoint };
@@ -85,8 +83,9 @@ impl CleanableRange {
         let young = (!settings.lag_min.is_zero())
             .then(|| {
                 let horizon = input.now.0.saturating_sub(millis(settings.lag_min));
-                let is_young =
-                    |segment: &SegmentAge| segment.max_timestamp.is_none_or(|max| max.0 > horizon);
+                let is_young = |segment: &ClosedSegmentInfo| {
+                    segment.max_timestamp.is_none_or(|max| max.0 > horizon)
+                };
                 (0..input.closed.len())
                     .find(|index| dirty(*index) && is_young(&input.closed[*index]))
                     .map(|index| input.closed[index].base)
@@ -101,23 +100,23 @@ impl CleanableRange {
             let within = input.closed.iter().filter(|s| s.base >= from && s.base < to);
             within.map(|segment| segment.bytes).sum()
         };
-        // A segment that is dirty in part counts as dirty, as whole segments are replaced.
+        // A partly dirty segment counts as dirty, because whole segments are replaced.
         let dirty_from = (0..input.closed.len())
             .find(|index| dirty(*index))
             .map_or(input.active_base, |index| input.closed[index].base);
-        // Where the log start has passed an open transaction nothing is decided behind it.
-        let nothing = first_uncleanable == first_dirty;
+        // If the log start offset has passed an open transaction, no later record is stable.
+        let is_empty = first_uncleanable == first_dirty;
         Self {
             first_dirty,
             first_uncleanable,
             clean_bytes: bytes(Offset::ZERO, dirty_from),
-            dirty_bytes: if nothing { 0 } else { bytes(dirty_from, first_uncleanable) },
+            dirty_bytes: if is_empty { 0 } else { bytes(dirty_from, first_uncleanable) },
             overdue: overdue(&input, settings, dirty_from),
             checkpoint_invalid,
         }
     }
 
-    /// The share of dirty bytes, by which logs compete for the cleaner.
+    /// The fraction of dirty bytes. The cleaner prefers logs with a higher ratio.
     #[must_use]
     pub fn dirty_ratio(&self) -> f64 {
         let total = self.clean_bytes + self.dirty_bytes;
@@ -161,8 +160,8 @@ mod tests {
         delete_retention: Duration::from_secs(60),
     };
 
-    fn closed() -> [SegmentAge; 3] {
-        [0, 1, 2].map(|n| SegmentAge {
+    fn closed() -> [ClosedSegmentInfo; 3] {
+        [0, 1, 2].map(|n| ClosedSegmentInfo {
             base: Offset(n * 100),
             bytes: 1000,
             first_timestamp: Some(Timestamp(n * 1000 + 1)),
@@ -170,7 +169,7 @@ mod tests {
         })
     }
 
-    fn input(closed: &[SegmentAge], cleaned: Option<i64>) -> RangeInput<'_> {
+    fn input(closed: &[ClosedSegmentInfo], cleaned: Option<i64>) -> RangeInput<'_> {
         RangeInput {
             log_start: Offset(0),
             log_end: Offset(350),
@@ -185,36 +184,36 @@ mod tests {
     #[test]
     fn the_dirty_part_lies_between_the_checkpoint_and_the_active_segment() {
         let closed = closed();
-        let range = CleanableRange::of(input(&closed, None), &SETTINGS);
+        let range = CleanableRange::compute(input(&closed, None), &SETTINGS);
         assert_eq!((range.first_dirty, range.first_uncleanable), (Offset(0), Offset(300)));
         assert_eq!((range.clean_bytes, range.dirty_bytes), (0, 3000));
         assert!(range.is_due(&SETTINGS));
-        let range = CleanableRange::of(input(&closed, Some(200)), &SETTINGS);
+        let range = CleanableRange::compute(input(&closed, Some(200)), &SETTINGS);
         assert_eq!((range.clean_bytes, range.dirty_bytes), (2000, 1000));
         assert!(!range.is_due(&SETTINGS), "a third is not above one half");
-        let range = CleanableRange::of(input(&closed, Some(300)), &SETTINGS);
+        let range = CleanableRange::compute(input(&closed, Some(300)), &SETTINGS);
         assert_eq!(range.dirty_ratio(), 0.0);
     }
 
     #[test]
-    fn open_transactions_and_young_records_end_it() {
+    fn open_transactions_and_recent_records_end_the_range() {
         let closed = closed();
         let open = RangeInput { last_stable: Offset(150), ..input(&closed, None) };
-        let range = CleanableRange::of(open, &SETTINGS);
+        let range = CleanableRange::compute(open, &SETTINGS);
         assert_eq!((range.first_uncleanable, range.dirty_bytes), (Offset(150), 2000));
         let lag = CompactionSettings { lag_min: Duration::from_millis(8500), ..SETTINGS };
-        let range = CleanableRange::of(input(&closed, None), &lag);
+        let range = CleanableRange::compute(input(&closed, None), &lag);
         assert_eq!(range.first_uncleanable, Offset(100), "its newest record is 8,001 ms old");
     }
 
     #[test]
-    fn a_checkpoint_outside_the_log_is_not_believed() {
+    fn a_checkpoint_outside_the_log_is_ignored() {
         let closed = closed();
         let moved = RangeInput { log_start: Offset(120), ..input(&closed, Some(50)) };
-        let range = CleanableRange::of(moved, &SETTINGS);
+        let range = CleanableRange::compute(moved, &SETTINGS);
         assert!(range.checkpoint_invalid);
         assert_eq!(range.first_dirty, Offset(120));
-        let truncated = CleanableRange::of(input(&closed, Some(900)), &SETTINGS);
+        let truncated = CleanableRange::compute(input(&closed, Some(900)), &SETTINGS);
         assert!(truncated.checkpoint_invalid);
         assert_eq!(truncated.first_dirty, Offset(0));
     }
@@ -223,10 +222,10 @@ mod tests {
     fn the_maximum_lag_makes_a_log_due_whatever_its_ratio() {
         let closed = closed();
         let lag = CompactionSettings { lag_max: Some(Duration::from_millis(7000)), ..SETTINGS };
-        let range = CleanableRange::of(input(&closed, Some(200)), &lag);
+        let range = CleanableRange::compute(input(&closed, Some(200)), &lag);
         assert_eq!(range.overdue, Duration::from_millis(999));
         assert!(range.is_due(&lag));
         let patient = CompactionSettings { lag_max: Some(Duration::from_secs(9)), ..SETTINGS };
-        assert!(!CleanableRange::of(input(&closed, Some(200)), &patient).is_due(&patient));
+        assert!(!CleanableRange::compute(input(&closed, Some(200)), &patient).is_due(&patient));
     }
 }

@@ -1,9 +1,9 @@
-//! Reading the batches of a closed segment in order, in large steps.
+//! A buffered, sequential reader of a closed segment's batches, for the cleaner.
 //!
-//! Owns: the read buffer, and that every batch is whole and undamaged. Never: decompresses.
+//! The reader checks that every batch is complete and undamaged. It does not decompress.
 //!
-//! Invariant: a batch whose CRC or place is wrong is an error: what is damaged is never compacted,
-//! because that would give it a good checksum.
+//! Invariant: a batch with a wrong CRC or offset is an error. A damaged batch is never compacted, because
+//! rewriting would give it a valid checksum.
 
 use std::sync::Arc;
 
@@ -11,18 +11,18 @@ use bytes::Bytes;
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::{Batch, BatchHeader, HEADER};
 
-use super::{BatchFault, CleanBudget, CleanError, SourceSegment};
+use super::{BatchFault, CleanError, CleanThrottle, SourceSegment};
 use crate::fs::File;
 
 /// Bytes of one read.
-const STEP_BYTES: usize = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
 
 pub(super) struct BatchReader {
     base: Offset,
     file: Arc<dyn File>,
     position: u64,
     end: u64,
-    /// What was read and not used yet; it begins at `position`.
+    /// Unconsumed bytes, starting at `position`.
     buffer: Bytes,
     next_offset: Offset,
 }
@@ -39,7 +39,7 @@ impl BatchReader {
         }
     }
 
-    /// Whether the batch before was the last.
+    /// Whether all batches were read.
     pub(super) fn is_at_end(&self) -> bool {
         self.position >= self.end
     }
@@ -47,18 +47,18 @@ impl BatchReader {
     /// The next batch's bytes, checked; `None` at the end.
     pub(super) fn next(
         &mut self,
-        budget: &mut dyn CleanBudget,
+        throttle: &mut dyn CleanThrottle,
     ) -> Result<Option<Bytes>, CleanError> {
         if self.is_at_end() {
             return Ok(None);
         }
-        self.fill(HEADER, budget)?;
+        self.fill(HEADER, throttle)?;
         let header = BatchHeader::parse(&self.buffer).map_err(|e| self.damaged(e.into()))?;
         let size = header.size();
         if size as u64 > self.end - self.position {
             return Err(self.damaged(BatchFault::Cut { needed: size }));
         }
-        self.fill(size, budget)?;
+        self.fill(size, throttle)?;
         let batch = Batch::parse(&self.buffer).map_err(|e| self.damaged(e.into()))?;
         batch.check_crc().map_err(|e| self.damaged(e.into()))?;
         if header.base_offset < self.next_offset || header.last_offset_delta < 0 {
@@ -69,14 +69,14 @@ impl BatchReader {
         Ok(Some(self.buffer.split_to(size)))
     }
 
-    /// Makes the buffer hold at least `needed` bytes, as long as the segment has them.
-    fn fill(&mut self, needed: usize, budget: &mut dyn CleanBudget) -> Result<(), CleanError> {
+    /// Buffers at least `needed` bytes, if the segment has that many left.
+    fn fill(&mut self, needed: usize, throttle: &mut dyn CleanThrottle) -> Result<(), CleanError> {
         if self.buffer.len() >= needed {
             return Ok(());
         }
         let left = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);
-        let len = needed.max(STEP_BYTES).min(left);
-        super::spend(budget, len as u64)?;
+        let len = needed.max(READ_BYTES).min(left);
+        super::spend(throttle, len as u64)?;
         let io = |source| CleanError::Io { base: self.base, source };
         self.buffer = self.file.read_bytes_at(self.position, len).map_err(io)?;
         if self.buffer.len() < needed.min(left) {
@@ -89,8 +89,8 @@ impl BatchReader {
         CleanError::Damaged { base: self.base, position: self.position, fault }
     }
 
-    /// Puts the place of the batch that was read last to what is wrong with its inside.
-    pub(super) fn inside(&self, batch: &Bytes, fault: BatchFault) -> CleanError {
+    /// Builds an error about the content of the last batch read, with the batch's position.
+    pub(super) fn last_batch_error(&self, batch: &Bytes, fault: BatchFault) -> CleanError {
         let position = self.position.saturating_sub(batch.len() as u64);
         CleanError::Damaged { base: self.base, position, fault }
     }

@@ -1,7 +1,8 @@
-//! One cleaning of one log, without its lock: map the dirty keys, then write group after group anew.
+//! Runs one compaction of one log without its lock: builds the offset map of the dirty keys, then rewrites
+//! one segment group at a time.
 //!
-//! Owns: the order of the steps and the report. Never: changes the log's own files; each group is
-//! handed back to be swapped in under the lock.
+//! A run never changes the log's live files. It returns each group to the caller, which swaps it in under the
+//! lock.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,16 +10,16 @@ use bytes::Bytes;
 use ottla_protocol::model::{Offset, ProducerId, Timestamp};
 use ottla_protocol::records::Batch;
 
-use super::filter::{Filter, Outcome, Place, RECORDS_BYTES_MAX, marker_of};
-use super::group::{GroupLimits, group};
+use super::filter::{BatchPosition, Filter, Outcome, RECORDS_BYTES_MAX, control_type};
+use super::group::{GroupLimits, group_by_size};
 use super::offset_map::OffsetMap;
 use super::reader::BatchReader;
 use super::transactions::{CleanedTransactions, Verdict};
 use super::writer::SegmentWriter;
-use super::{BatchFault, CleanBudget, CleanError, CleanPlan, CleanReport, CleanedGroup};
-use super::{MapMemory, SourceSegment};
+use super::{BatchFault, CleanError, CleanPlan, CleanReport, CleanThrottle, CleanedGroup};
+use super::{OffsetMapOptions, SourceSegment};
 
-/// A cleaning that is under way.
+/// A compaction in progress.
 pub struct CleanRun {
     plan: CleanPlan,
     map: OffsetMap,
@@ -40,20 +41,20 @@ impl std::fmt::Debug for CleanRun {
 }
 
 impl CleanRun {
-    /// Reads the dirty part and remembers where each key stands last.
+    /// Reads the dirty part and records the latest offset of each key.
     ///
     /// # Errors
-    /// The disk's, damage in the log, or the budget's stop.
+    /// An I/O error, a damaged batch, or cancellation by the throttle.
     pub fn start(
         mut plan: CleanPlan,
-        memory: MapMemory,
+        memory: OffsetMapOptions,
         now: Timestamp,
-        budget: &mut dyn CleanBudget,
+        throttle: &mut dyn CleanThrottle,
     ) -> Result<Self, CleanError> {
         let records = plan.first_uncleanable.since(plan.first_dirty).max(0) as u64;
         let mut map = OffsetMap::new(memory.bytes, records, memory.seeds);
         let mut report = CleanReport::default();
-        let dirty_producers = map_keys(&plan, &mut map, &mut report, budget)?;
+        let dirty_producers = map_keys(&plan, &mut map, &mut report, throttle)?;
         report.keys = map.len() as u64;
         report.cleaned_up_to = map.latest().next().max(plan.first_dirty);
         let mut sources = std::mem::take(&mut plan.segments);
@@ -62,24 +63,25 @@ impl CleanRun {
             GroupLimits { segment_bytes: plan.segment_bytes, index_bytes: plan.index_bytes_max };
         let mut transactions = CleanedTransactions::new(plan.first_uncleanable);
         let first = sources.first().map_or(Offset::ZERO, |segment| segment.base);
-        transactions.expect(plan.aborted.iter().filter(|txn| txn.last_offset >= first).copied());
-        let groups = group(sources, limits).into();
+        transactions
+            .add_aborted(plan.aborted.iter().filter(|txn| txn.last_offset >= first).copied());
+        let groups = group_by_size(sources, limits).into();
         Ok(Self { plan, map, groups, transactions, dirty_producers, now, report })
     }
 
-    /// Writes the next group's `.cleaned` files; `None` when all is done. The group is to be swapped
-    /// in before the next one, or discarded.
+    /// Writes the next group's `.cleaned` files, or returns `None` when done. The caller must swap in or
+    /// discard each group before it requests the next.
     ///
     /// # Errors
-    /// The disk's, damage in the log, or the budget's stop. Files that were begun are removed.
+    /// An I/O error, a damaged batch, or cancellation by the throttle. Unfinished files are removed.
     pub fn next_group(
         &mut self,
-        budget: &mut dyn CleanBudget,
+        throttle: &mut dyn CleanThrottle,
     ) -> Result<Option<CleanedGroup>, CleanError> {
         while let Some(sources) = self.groups.pop_front() {
-            match self.clean(&sources, budget) {
+            match self.clean_group(&sources, throttle) {
                 Ok((cleaned, Changed::Yes)) => return Ok(Some(cleaned)),
-                // Nothing to gain from a copy of itself.
+                // The new segment is identical to the old one.
                 Ok((cleaned, Changed::No)) => cleaned.discard(&*self.plan.fs),
                 Err(error) => {
                     if let Some(first) = sources.first() {
@@ -92,16 +94,16 @@ impl CleanRun {
         Ok(None)
     }
 
-    /// What was done so far; `cleaned_up_to` is true once every group was swapped in.
+    /// The statistics so far. `cleaned_up_to` is valid once every group was swapped in.
     #[must_use]
     pub fn report(&self) -> &CleanReport {
         &self.report
     }
 
-    fn clean(
+    fn clean_group(
         &mut self,
         sources: &[SourceSegment],
-        budget: &mut dyn CleanBudget,
+        throttle: &mut dyn CleanThrottle,
     ) -> Result<(CleanedGroup, Changed), CleanError> {
         let filter = Filter {
             map: &self.map,
@@ -112,23 +114,29 @@ impl CleanRun {
             delete_retention_millis: self.plan.delete_retention_millis,
         };
         let base = sources.first().map_or(Offset::ZERO, |segment| segment.base);
-        // The final names of the swap before this one: opening takes a `.swap` beside a `.cleaned`
-        // for half of a group, as Kafka does, and removes it.
+        // Make the previous swap's renames durable first. Like Kafka, recovery treats a `.swap` file next to
+        // a `.cleaned` file as an incomplete group and removes it.
         let io = |source| CleanError::Io { base, source };
         self.plan.fs.sync_dir(&self.plan.dir).map_err(io)?;
         let interval = self.plan.index_interval_bytes;
         let mut writer = SegmentWriter::create(&*self.plan.fs, &self.plan.dir, base, interval)?;
         let mut changed = if sources.len() > 1 { Changed::Yes } else { Changed::No };
-        // Empty segments behind the last bytes do not hide where the group ends.
+        // Skip trailing empty segments to find the group's last batch.
         let last = sources.iter().rposition(|segment| segment.log_bytes > 0);
         for (index, source) in sources.iter().enumerate() {
             let mut reader = BatchReader::new(source);
-            while let Some(bytes) = reader.next(budget)? {
+            while let Some(bytes) = reader.next(throttle)? {
                 let at_end = Some(index) == last && reader.is_at_end();
-                let place = if at_end { Place::End } else { Place::Inside };
+                let position = if at_end { BatchPosition::Last } else { BatchPosition::Inner };
                 self.report.bytes_read += bytes.len() as u64;
-                let kept = keep(&filter, &mut self.transactions, place, &bytes, &mut self.report)
-                    .map_err(|fault| reader.inside(&bytes, fault))?;
+                let kept = filter_batch(
+                    &filter,
+                    &mut self.transactions,
+                    position,
+                    &bytes,
+                    &mut self.report,
+                )
+                .map_err(|fault| reader.last_batch_error(&bytes, fault))?;
                 let Some(kept) = kept else {
                     changed = Changed::Yes;
                     continue;
@@ -137,15 +145,15 @@ impl CleanRun {
                     changed = Changed::Yes;
                 }
                 let header = *Batch::parse(&kept)
-                    .map_err(|fault| reader.inside(&bytes, fault.into()))?
+                    .map_err(|fault| reader.last_batch_error(&bytes, fault.into()))?
                     .header();
                 self.report.bytes_kept += kept.len() as u64;
-                writer.append(&header, kept, budget)?;
+                writer.append(&header, kept, throttle)?;
             }
         }
         let replaced = sources.iter().map(|segment| (segment.base, segment.log_bytes)).collect();
         let aborted = self.transactions.take_kept();
-        let group = writer.finish(&aborted, replaced, budget)?;
+        let group = writer.finish(&aborted, replaced, throttle)?;
         Ok((CleanedGroup { truncations: self.plan.truncations, ..group }, changed))
     }
 }
@@ -156,16 +164,16 @@ enum Changed {
     No,
 }
 
-/// The batch as it stays, if it does.
-fn keep(
+/// Returns the bytes to keep for a batch, or `None` if it is dropped.
+fn filter_batch(
     filter: &Filter<'_>,
     transactions: &mut CleanedTransactions,
-    place: Place,
+    position: BatchPosition,
     bytes: &Bytes,
     report: &mut CleanReport,
 ) -> Result<Option<Bytes>, BatchFault> {
     let batch = Batch::parse(bytes)?;
-    let filtered = filter.apply(&batch, place, transactions)?;
+    let filtered = filter.apply(&batch, position, transactions)?;
     report.records_read += u64::try_from(batch.header().records_count).unwrap_or(0);
     report.records_kept += filtered.records_kept;
     report.records_invalid += filtered.records_invalid;
@@ -176,55 +184,56 @@ fn keep(
     })
 }
 
-/// Fills the map from the dirty part, until its end or until it is full. Answers where each
-/// producer's last batch in that part is.
+/// Fills the map from the dirty part, until the part ends or the map is full. Returns the offset of each
+/// producer's last batch in that part.
 fn map_keys(
     plan: &CleanPlan,
     map: &mut OffsetMap,
     report: &mut CleanReport,
-    budget: &mut dyn CleanBudget,
+    throttle: &mut dyn CleanThrottle,
 ) -> Result<BTreeMap<ProducerId, Offset>, CleanError> {
     let mut producers = BTreeMap::new();
     let (start, end) = (plan.first_dirty, plan.first_uncleanable);
     let mut transactions = CleanedTransactions::new(end);
-    transactions.expect(plan.aborted.iter().filter(|txn| txn.last_offset >= start).copied());
+    transactions.add_aborted(plan.aborted.iter().filter(|txn| txn.last_offset >= start).copied());
     for segment in &plan.segments {
         if segment.next_base <= start || segment.base >= end {
             continue;
         }
         let mut reader = BatchReader::new(segment);
-        while let Some(bytes) = reader.next(budget)? {
+        while let Some(bytes) = reader.next(throttle)? {
             report.bytes_mapped += bytes.len() as u64;
-            let batch =
-                Batch::parse(&bytes).map_err(|fault| reader.inside(&bytes, fault.into()))?;
+            let batch = Batch::parse(&bytes)
+                .map_err(|fault| reader.last_batch_error(&bytes, fault.into()))?;
             let header = batch.header();
             if header.last_offset() < start {
                 continue;
             }
-            // Behind the end nothing is decided: a transaction there may still be aborted.
+            // Records past the end are not stable: their transaction may still be aborted.
             if header.last_offset() >= end {
                 return Ok(producers);
             }
             if header.has_producer_id() && !header.attributes.is_control() {
                 producers.insert(header.producer_id, header.last_offset());
             }
-            let without = map_batch(&batch, start, map, &mut transactions)
-                .map_err(|fault| reader.inside(&bytes, fault))?;
-            if let Some(without) = without {
-                // As far as it got, or a batch with more keys than the map would never be cleaned.
-                map.cover(without.plus(-1));
+            let unmapped = map_batch(&batch, start, map, &mut transactions)
+                .map_err(|fault| reader.last_batch_error(&bytes, fault))?;
+            if let Some(unmapped) = unmapped {
+                // Cover the mapped records, or a batch with more keys than the map holds would never be
+                // cleaned.
+                map.advance_latest(unmapped.plus(-1));
                 report.map_full = true;
                 return Ok(producers);
             }
-            map.cover(header.last_offset());
+            map.advance_latest(header.last_offset());
         }
-        // Offsets that no batch has are as clean as can be.
-        map.cover(segment.next_base.min(end).plus(-1));
+        // Offsets in a gap count as clean.
+        map.advance_latest(segment.next_base.min(end).plus(-1));
     }
     Ok(producers)
 }
 
-/// The batch's first record for which the map had no room.
+/// Adds a batch's keys to the map. Returns the offset of the first record that did not fit.
 fn map_batch(
     batch: &Batch<'_>,
     start: Offset,
@@ -233,7 +242,7 @@ fn map_batch(
 ) -> Result<Option<Offset>, BatchFault> {
     let header = batch.header();
     if header.attributes.is_control() {
-        transactions.on_control(header, marker_of(batch)?);
+        transactions.on_control(header, control_type(batch)?);
         return Ok(None);
     }
     if transactions.on_batch(header) == Verdict::Discardable {

@@ -1,4 +1,4 @@
-//! What survives a cleaning, on segments made by hand: the rules one by one, then at random.
+//! Tests which records survive compaction, on hand-built segments: each rule, then random histories.
 
 use std::io::IoSlice;
 
@@ -15,8 +15,8 @@ use crate::fs::{MemoryFileSystem, OpenMode};
 const SEEDS: [u64; 2] = [7, 9];
 const HORIZON: i64 = 1000;
 
-/// Segments in memory that are cleaned as a log's would be.
-struct Shelf {
+/// In-memory segments that are cleaned like those of a log.
+struct Fixture {
     fs: Arc<dyn FileSystem>,
     segments: BTreeMap<Offset, Vec<u8>>,
     end: Offset,
@@ -26,15 +26,15 @@ struct Shelf {
     map_bytes: usize,
 }
 
-/// What a reader finds.
+/// A record as a consumer reads it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Found {
+struct ReadRecord {
     offset: i64,
     key: Option<String>,
     value: Option<String>,
 }
 
-impl Shelf {
+impl Fixture {
     fn new() -> Self {
         let fs: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::new());
         fs.create_dir_all(Path::new("/t-0")).unwrap();
@@ -55,18 +55,18 @@ impl Shelf {
 
     fn push(&mut self, batch: &Bytes) {
         let header = *Batch::parse(batch).unwrap().header();
-        let mut bytes = header.assign(self.end, LeaderEpoch(3)).to_vec();
+        let mut bytes = header.encode_at(self.end, LeaderEpoch(3)).to_vec();
         bytes.extend_from_slice(&batch[ottla_protocol::records::HEADER..]);
         self.segments.last_entry().unwrap().get_mut().extend_from_slice(&bytes);
         self.end = self.end.plus(i64::from(header.last_offset_delta) + 1);
     }
 
-    /// One batch of these keys and values at this time.
+    /// Appends one batch with these keys and values and this timestamp.
     fn put(&mut self, time: i64, records: &[(&str, Option<&str>)]) {
         self.push(&batch(BatchBuilder::new(Compression::NONE), time, records));
     }
 
-    fn put_by(&mut self, producer: i64, sequence: i32, records: &[(&str, Option<&str>)]) {
+    fn put_txn(&mut self, producer: i64, sequence: i32, records: &[(&str, Option<&str>)]) {
         let builder = BatchBuilder::new(Compression::NONE)
             .with_producer(ProducerId(producer), ProducerEpoch(0), sequence)
             .with_transactional();
@@ -87,7 +87,7 @@ impl Shelf {
         self.push(&batch);
     }
 
-    /// Where the active segment begins.
+    /// The base offset of the active segment.
     fn active(&self) -> Offset {
         *self.segments.last_key_value().unwrap().0
     }
@@ -126,7 +126,7 @@ impl Shelf {
     }
 
     fn clean_from(&mut self, first_dirty: i64, now: i64) -> CleanReport {
-        let memory = MapMemory { bytes: self.map_bytes, seeds: SEEDS };
+        let memory = OffsetMapOptions { bytes: self.map_bytes, seeds: SEEDS };
         let plan = self.plan(first_dirty);
         let mut run = CleanRun::start(plan, memory, Timestamp(now), &mut Unlimited).unwrap();
         while let Some(group) = run.next_group(&mut Unlimited).unwrap() {
@@ -172,7 +172,7 @@ impl Shelf {
     }
 
     /// Everything but control records.
-    fn records(&self) -> Vec<Found> {
+    fn records(&self) -> Vec<ReadRecord> {
         let mut found = Vec::new();
         for batch in self.segments.values().flat_map(|bytes| BatchIter::new(bytes)) {
             let batch = batch.unwrap();
@@ -182,7 +182,7 @@ impl Shelf {
             let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
             for record in &batch.records(1 << 20).unwrap() {
                 let record = record.unwrap();
-                found.push(Found {
+                found.push(ReadRecord {
                     offset: record.offset.0,
                     key: record.key.map(text),
                     value: record.value.map(text),
@@ -192,8 +192,8 @@ impl Shelf {
         found
     }
 
-    fn shown(&self) -> Vec<String> {
-        let text = |record: Found| {
+    fn formatted(&self) -> Vec<String> {
+        let text = |record: ReadRecord| {
             let value = record.value.unwrap_or_else(|| "-".to_owned());
             format!("{}:{}={value}", record.offset, record.key.unwrap_or_default())
         };
@@ -216,64 +216,64 @@ fn batch(mut builder: BatchBuilder, time: i64, records: &[(&str, Option<&str>)])
 
 #[test]
 fn the_last_record_of_each_key_stays_at_its_offset() {
-    let mut shelf = Shelf::new();
-    shelf.put(1, &[("a", Some("1")), ("b", Some("2")), ("a", Some("3"))]);
-    shelf.roll();
-    shelf.put(2, &[("b", Some("4")), ("c", Some("5"))]);
-    shelf.roll();
-    shelf.put(3, &[("a", Some("active"))]);
-    let report = shelf.clean(10);
-    assert_eq!(shelf.shown(), ["2:a=3", "3:b=4", "4:c=5", "5:a=active"]);
-    assert_eq!(shelf.batches(), [(0, 2, 1), (3, 4, 2), (5, 5, 1)], "ends of batches stay");
-    assert_eq!(shelf.segments.len(), 2, "both became one");
+    let mut fixture = Fixture::new();
+    fixture.put(1, &[("a", Some("1")), ("b", Some("2")), ("a", Some("3"))]);
+    fixture.roll();
+    fixture.put(2, &[("b", Some("4")), ("c", Some("5"))]);
+    fixture.roll();
+    fixture.put(3, &[("a", Some("active"))]);
+    let report = fixture.clean(10);
+    assert_eq!(fixture.formatted(), ["2:a=3", "3:b=4", "4:c=5", "5:a=active"]);
+    assert_eq!(fixture.batches(), [(0, 2, 1), (3, 4, 2), (5, 5, 1)], "ends of batches stay");
+    assert_eq!(fixture.segments.len(), 2, "both became one");
     assert_eq!(report.cleaned_up_to, Offset(5));
     assert_eq!((report.records_read, report.records_kept, report.keys), (5, 3, 3));
 }
 
 #[test]
 fn a_clean_part_loses_what_the_dirty_part_supersedes() {
-    let mut shelf = Shelf::new();
-    shelf.put(1, &[("a", Some("1"))]);
-    shelf.put(1, &[("b", Some("2"))]);
-    shelf.roll();
-    shelf.put(2, &[("a", Some("3"))]);
-    shelf.roll();
-    let report = shelf.clean_from(2, 10);
-    assert_eq!(shelf.shown(), ["1:b=2", "2:a=3"]);
+    let mut fixture = Fixture::new();
+    fixture.put(1, &[("a", Some("1"))]);
+    fixture.put(1, &[("b", Some("2"))]);
+    fixture.roll();
+    fixture.put(2, &[("a", Some("3"))]);
+    fixture.roll();
+    let report = fixture.clean_from(2, 10);
+    assert_eq!(fixture.formatted(), ["1:b=2", "2:a=3"]);
     assert_eq!(report.keys, 1, "only the dirty part is mapped");
 }
 
 #[test]
 fn the_last_batch_stays_though_it_is_empty() {
-    let mut shelf = Shelf::new();
-    shelf.put(1, &[("a", Some("1"))]);
-    shelf.put(1, &[("b", Some("2"))]);
-    shelf.roll();
-    shelf.put(2, &[("a", Some("3")), ("b", Some("4"))]);
-    shelf.roll();
-    shelf.segment_bytes = 1;
-    shelf.clean(10);
-    assert_eq!(shelf.batches(), [(1, 1, 0), (2, 3, 2)], "no group forgets where it ended");
+    let mut fixture = Fixture::new();
+    fixture.put(1, &[("a", Some("1"))]);
+    fixture.put(1, &[("b", Some("2"))]);
+    fixture.roll();
+    fixture.put(2, &[("a", Some("3")), ("b", Some("4"))]);
+    fixture.roll();
+    fixture.segment_bytes = 1;
+    fixture.clean(10);
+    assert_eq!(fixture.batches(), [(1, 1, 0), (2, 3, 2)], "no group forgets where it ended");
 }
 
 #[test]
-fn tombstones_go_after_their_horizon() {
-    let mut shelf = Shelf::new();
-    shelf.put(1, &[("a", Some("1")), ("b", Some("2"))]);
-    shelf.put(2, &[("a", None)]);
-    shelf.put(2, &[("c", Some("3"))]);
-    shelf.roll();
-    shelf.clean(100);
-    assert_eq!(shelf.shown(), ["1:b=2", "2:a=-", "3:c=3"]);
-    let horizons: Vec<Option<Timestamp>> = BatchIter::new(&shelf.segments[&Offset(0)])
+fn tombstones_are_removed_after_their_delete_horizon() {
+    let mut fixture = Fixture::new();
+    fixture.put(1, &[("a", Some("1")), ("b", Some("2"))]);
+    fixture.put(2, &[("a", None)]);
+    fixture.put(2, &[("c", Some("3"))]);
+    fixture.roll();
+    fixture.clean(100);
+    assert_eq!(fixture.formatted(), ["1:b=2", "2:a=-", "3:c=3"]);
+    let horizons: Vec<Option<Timestamp>> = BatchIter::new(&fixture.segments[&Offset(0)])
         .map(|batch| batch.unwrap().header().delete_horizon())
         .collect();
     assert_eq!(horizons, [None, Some(Timestamp(100 + HORIZON)), None]);
-    shelf.clean(99 + HORIZON);
-    assert_eq!(shelf.shown(), ["1:b=2", "2:a=-", "3:c=3"], "the horizon is set once");
-    shelf.clean(100 + HORIZON);
-    assert_eq!(shelf.shown(), ["1:b=2", "3:c=3"]);
-    let times: Vec<i64> = BatchIter::new(&shelf.segments[&Offset(0)])
+    fixture.clean(99 + HORIZON);
+    assert_eq!(fixture.formatted(), ["1:b=2", "2:a=-", "3:c=3"], "the horizon is set once");
+    fixture.clean(100 + HORIZON);
+    assert_eq!(fixture.formatted(), ["1:b=2", "3:c=3"]);
+    let times: Vec<i64> = BatchIter::new(&fixture.segments[&Offset(0)])
         .flat_map(|batch| {
             let batch = batch.unwrap();
             let records = batch.records(100).unwrap();
@@ -284,152 +284,154 @@ fn tombstones_go_after_their_horizon() {
 }
 
 #[test]
-fn records_without_a_key_go() {
-    let mut shelf = Shelf::new();
+fn records_without_a_key_are_dropped() {
+    let mut fixture = Fixture::new();
     let mut builder = BatchBuilder::new(Compression::NONE);
     builder.push(NewRecord::at(Timestamp(1))).unwrap();
-    shelf.push(&builder.build().unwrap());
-    shelf.put(1, &[("a", Some("1"))]);
-    shelf.roll();
-    assert_eq!(shelf.clean(10).records_invalid, 1);
-    assert_eq!(shelf.shown(), ["1:a=1"]);
+    fixture.push(&builder.build().unwrap());
+    fixture.put(1, &[("a", Some("1"))]);
+    fixture.roll();
+    assert_eq!(fixture.clean(10).records_invalid, 1);
+    assert_eq!(fixture.formatted(), ["1:a=1"]);
 }
 
 #[test]
-fn aborted_records_go_first_and_their_marker_after_the_horizon() {
-    let mut shelf = Shelf::new();
-    shelf.put_by(1, 0, &[("a", Some("aborted"))]);
-    shelf.put_by(2, 0, &[("b", Some("committed"))]);
-    shelf.end_transaction(1, ControlType::Abort, 0);
-    shelf.end_transaction(2, ControlType::Commit, 1);
-    shelf.put_by(1, 1, &[("c", Some("later"))]);
-    shelf.end_transaction(1, ControlType::Commit, 4);
-    shelf.put(2, &[("z", Some("end"))]);
-    shelf.roll();
-    shelf.clean(100);
-    assert_eq!(shelf.shown(), ["1:b=committed", "4:c=later", "6:z=end"]);
-    assert_eq!(shelf.batches().len(), 6, "all three markers are there");
-    // Nothing of the aborted transaction was met any more, so its marker gets a horizon; the
-    // index entry is gone with the records.
-    shelf.aborted.clear();
-    shelf.clean(200);
-    assert_eq!(shelf.batches().len(), 6);
-    shelf.clean(200 + HORIZON);
-    let left: Vec<i64> = shelf.batches().iter().map(|batch| batch.0).collect();
+fn aborted_records_are_dropped_at_once_and_their_marker_after_the_horizon() {
+    let mut fixture = Fixture::new();
+    fixture.put_txn(1, 0, &[("a", Some("aborted"))]);
+    fixture.put_txn(2, 0, &[("b", Some("committed"))]);
+    fixture.end_transaction(1, ControlType::Abort, 0);
+    fixture.end_transaction(2, ControlType::Commit, 1);
+    fixture.put_txn(1, 1, &[("c", Some("later"))]);
+    fixture.end_transaction(1, ControlType::Commit, 4);
+    fixture.put(2, &[("z", Some("end"))]);
+    fixture.roll();
+    fixture.clean(100);
+    assert_eq!(fixture.formatted(), ["1:b=committed", "4:c=later", "6:z=end"]);
+    assert_eq!(fixture.batches().len(), 6, "all three markers are there");
+    // No batch of the aborted transaction remains, so its marker gets a delete horizon. The index entry was
+    // removed with the records.
+    fixture.aborted.clear();
+    fixture.clean(200);
+    assert_eq!(fixture.batches().len(), 6);
+    fixture.clean(200 + HORIZON);
+    let left: Vec<i64> = fixture.batches().iter().map(|batch| batch.0).collect();
     assert_eq!(left, [1, 3, 4, 5, 6], "committed records keep their markers");
 }
 
 #[test]
 fn an_aborted_record_hides_no_committed_one() {
-    let mut shelf = Shelf::new();
-    shelf.put(1, &[("a", Some("good"))]);
-    shelf.put_by(1, 0, &[("a", Some("aborted"))]);
-    shelf.end_transaction(1, ControlType::Abort, 1);
-    shelf.roll();
-    shelf.clean(100);
-    assert_eq!(shelf.shown(), ["0:a=good"]);
+    let mut fixture = Fixture::new();
+    fixture.put(1, &[("a", Some("good"))]);
+    fixture.put_txn(1, 0, &[("a", Some("aborted"))]);
+    fixture.end_transaction(1, ControlType::Abort, 1);
+    fixture.roll();
+    fixture.clean(100);
+    assert_eq!(fixture.formatted(), ["0:a=good"]);
 }
 
 #[test]
 fn the_last_batch_of_a_producer_stays_for_its_sequence() {
-    let mut shelf = Shelf::new();
+    let mut fixture = Fixture::new();
     let builder =
         BatchBuilder::new(Compression::NONE).with_producer(ProducerId(5), ProducerEpoch(2), 40);
-    shelf.push(&batch(builder, 1, &[("a", Some("1")), ("b", Some("2"))]));
-    shelf.put(2, &[("a", Some("3")), ("b", Some("4"))]);
-    shelf.roll();
+    fixture.push(&batch(builder, 1, &[("a", Some("1")), ("b", Some("2"))]));
+    fixture.put(2, &[("a", Some("3")), ("b", Some("4"))]);
+    fixture.roll();
     let last = LastRecord { last_data_offset: Some(Offset(1)), epoch: ProducerEpoch(2) };
-    shelf.producers.insert(ProducerId(5), last);
-    shelf.clean(10);
-    let header = *Batch::parse(&shelf.segments[&Offset(0)]).unwrap().header();
+    fixture.producers.insert(ProducerId(5), last);
+    fixture.clean(10);
+    let header = *Batch::parse(&fixture.segments[&Offset(0)]).unwrap().header();
     assert_eq!((header.records_count, header.base_sequence, header.last_sequence()), (0, 40, 41));
     assert_eq!(header.producer_epoch, ProducerEpoch(2));
-    shelf.producers.clear();
-    shelf.clean(10);
-    assert_eq!(shelf.batches(), [(2, 3, 2)], "an expired producer needs nothing");
+    fixture.producers.clear();
+    fixture.clean(10);
+    assert_eq!(fixture.batches(), [(2, 3, 2)], "an expired producer needs nothing");
 }
 
 #[test]
-fn a_full_map_cleans_what_it_has_seen() {
-    let mut shelf = Shelf::new();
+fn a_full_map_cleans_the_mapped_range() {
+    let mut fixture = Fixture::new();
     for round in 0..4 {
         for key in 0..20 {
-            shelf.put(1, &[(&format!("k{key}"), Some(&format!("{round}")))]);
+            fixture.put(1, &[(&format!("k{key}"), Some(&format!("{round}")))]);
         }
     }
-    shelf.roll();
-    shelf.map_bytes = 12 * SLOT_BYTES;
-    let report = shelf.clean(10);
+    fixture.roll();
+    fixture.map_bytes = 12 * SLOT_BYTES;
+    let report = fixture.clean(10);
     assert!(report.map_full);
     assert_eq!(report.cleaned_up_to, Offset(10), "ten keys had room");
-    assert_eq!(shelf.records().len(), 80, "and nothing supersedes them so far");
+    assert_eq!(fixture.records().len(), 80, "and nothing supersedes them so far");
     let mut dirty = report.cleaned_up_to.0;
     for _ in 0..20 {
-        dirty = shelf.clean_from(dirty, 10).cleaned_up_to.0;
+        dirty = fixture.clean_from(dirty, 10).cleaned_up_to.0;
     }
     assert_eq!(dirty, 80);
-    assert!(shelf.records().len() < 80);
-    let newest = shelf.records().into_iter().filter(|record| record.offset >= 60).count();
+    assert!(fixture.records().len() < 80);
+    let newest = fixture.records().into_iter().filter(|record| record.offset >= 60).count();
     assert_eq!(newest, 20);
 }
 
-/// It would be the dirtiest log for ever, and no other would be cleaned.
+/// Otherwise this log would always be the dirtiest, and no other log would be cleaned.
 #[test]
 fn a_batch_with_more_keys_than_the_map_is_cleaned_bit_by_bit() {
-    let mut shelf = Shelf::new();
+    let mut fixture = Fixture::new();
     let keys: Vec<String> = (0..50).map(|key| format!("k{key}")).collect();
     for value in ["old", "new"] {
         let records: Vec<_> = keys.iter().map(|key| (&**key, Some(value))).collect();
-        shelf.put(1, &records);
+        fixture.put(1, &records);
     }
-    shelf.roll();
-    shelf.map_bytes = 12 * SLOT_BYTES;
+    fixture.roll();
+    fixture.map_bytes = 12 * SLOT_BYTES;
     let mut dirty = 0;
     for _ in 0..10 {
-        let report = shelf.clean_from(dirty, 10);
+        let report = fixture.clean_from(dirty, 10);
         assert_eq!(report.cleaned_up_to.0, dirty + 10, "ten keys have room");
         dirty = report.cleaned_up_to.0;
     }
-    let left = shelf.records();
+    let left = fixture.records();
     assert!(left.iter().all(|record| record.value.as_deref() == Some("new")), "{left:?}");
     assert_eq!(left.len(), 50);
 }
 
 #[test]
 fn damage_stops_a_cleaning_and_leaves_no_file() {
-    let mut shelf = Shelf::new();
-    shelf.put(1, &[("a", Some("1"))]);
-    shelf.put(1, &[("a", Some("2"))]);
-    shelf.roll();
-    let bytes = shelf.segments.get_mut(&Offset(0)).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.put(1, &[("a", Some("1"))]);
+    fixture.put(1, &[("a", Some("2"))]);
+    fixture.roll();
+    let bytes = fixture.segments.get_mut(&Offset(0)).unwrap();
     let at = bytes.len() - 1;
     bytes[at] ^= 1;
-    let memory = MapMemory { bytes: 1 << 10, seeds: SEEDS };
-    let error = CleanRun::start(shelf.plan(0), memory, Timestamp(9), &mut Unlimited).unwrap_err();
+    let memory = OffsetMapOptions { bytes: 1 << 10, seeds: SEEDS };
+    let error = CleanRun::start(fixture.plan(0), memory, Timestamp(9), &mut Unlimited).unwrap_err();
     let position = at as u64 / 2 + 1;
     assert!(
         matches!(error, CleanError::Damaged { base: Offset(0), position: p, .. } if p <= position),
         "{error}"
     );
-    assert!(shelf.fs.list(Path::new("/t-0")).unwrap().iter().all(|e| e.name.ends_with(".source")));
+    assert!(
+        fixture.fs.list(Path::new("/t-0")).unwrap().iter().all(|e| e.name.ends_with(".source"))
+    );
 }
 
 #[test]
-fn the_budget_counts_and_stops() {
-    let mut shelf = Shelf::new();
+fn the_throttle_counts_bytes_and_can_cancel() {
+    let mut fixture = Fixture::new();
     for _ in 0..50 {
-        shelf.put(1, &[("a", Some("0123456789"))]);
+        fixture.put(1, &[("a", Some("0123456789"))]);
     }
-    shelf.roll();
-    let bytes = shelf.segments[&Offset(0)].len() as u64;
-    let memory = MapMemory { bytes: 1 << 10, seeds: SEEDS };
+    fixture.roll();
+    let bytes = fixture.segments[&Offset(0)].len() as u64;
+    let memory = OffsetMapOptions { bytes: 1 << 10, seeds: SEEDS };
     let mut spent = 0;
     let mut budget = |more| {
         spent += more;
         ControlFlow::Continue(())
     };
-    let mut run = CleanRun::start(shelf.plan(0), memory, Timestamp(9), &mut budget).unwrap();
-    run.next_group(&mut budget).unwrap().unwrap().discard(&*shelf.fs);
+    let mut run = CleanRun::start(fixture.plan(0), memory, Timestamp(9), &mut budget).unwrap();
+    run.next_group(&mut budget).unwrap().unwrap().discard(&*fixture.fs);
     assert_eq!(spent, bytes * 2 + run.report().bytes_kept, "mapped, read, written");
     for stop_at in 0..3 {
         let mut calls = 0;
@@ -437,40 +439,40 @@ fn the_budget_counts_and_stops() {
             calls += 1;
             if calls > stop_at { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
-        let result = CleanRun::start(shelf.plan(0), memory, Timestamp(9), &mut budget)
+        let result = CleanRun::start(fixture.plan(0), memory, Timestamp(9), &mut budget)
             .and_then(|mut run| run.next_group(&mut budget));
         assert!(matches!(result, Err(CleanError::Stopped)));
-        let names = shelf.fs.list(Path::new("/t-0")).unwrap();
+        let names = fixture.fs.list(Path::new("/t-0")).unwrap();
         assert!(names.iter().all(|entry| entry.name.ends_with(".source")), "{names:?}");
     }
 }
 
 #[test]
 fn an_unchanged_segment_is_not_replaced() {
-    let mut shelf = Shelf::new();
-    shelf.put(1, &[("a", Some("1")), ("b", Some("2"))]);
-    shelf.roll();
-    let memory = MapMemory { bytes: 1 << 10, seeds: SEEDS };
-    let mut run = CleanRun::start(shelf.plan(0), memory, Timestamp(9), &mut Unlimited).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.put(1, &[("a", Some("1")), ("b", Some("2"))]);
+    fixture.roll();
+    let memory = OffsetMapOptions { bytes: 1 << 10, seeds: SEEDS };
+    let mut run = CleanRun::start(fixture.plan(0), memory, Timestamp(9), &mut Unlimited).unwrap();
     assert!(run.next_group(&mut Unlimited).unwrap().is_none());
     assert_eq!(run.report().cleaned_up_to, Offset(2));
 }
 
-/// Random puts, deletes, codecs, rolls and cleanings; the newest value of every key must stay, old
-/// ones below the dirty part must go, and no offset may change its record.
+/// Runs random puts, deletes, codecs, rolls and cleanings. Every key must keep its latest value, superseded
+/// records below the dirty part must be removed, and no offset may change its record.
 fn random_history(seed: u64) {
     let mut random = SimRandom::new(seed);
-    let mut shelf = Shelf::new();
-    shelf.segment_bytes = 500 + random.below(5000);
-    let mut written: BTreeMap<i64, Found> = BTreeMap::new();
+    let mut fixture = Fixture::new();
+    fixture.segment_bytes = 500 + random.below(5000);
+    let mut written: BTreeMap<i64, ReadRecord> = BTreeMap::new();
     let (mut dirty, mut now) = (0, 0);
     for _ in 0..200 {
         now += random.below(200) as i64;
         match random.below(10) {
-            0 if !shelf.segments.last_key_value().unwrap().1.is_empty() => shelf.roll(),
+            0 if !fixture.segments.last_key_value().unwrap().1.is_empty() => fixture.roll(),
             1 => {
-                dirty = shelf.clean_from(dirty, now).cleaned_up_to.0;
-                check(&shelf, &written, dirty, seed);
+                dirty = fixture.clean_from(dirty, now).cleaned_up_to.0;
+                check(&fixture, &written, dirty, seed);
             }
             _ => {
                 let codec = Codec::ALL[random.below(5) as usize];
@@ -483,20 +485,20 @@ fn random_history(seed: u64) {
                         value: value.as_deref().map(str::as_bytes),
                         ..NewRecord::at(Timestamp(now))
                     };
-                    let offset = shelf.end.0 + i64::from(builder.records_count());
+                    let offset = fixture.end.0 + i64::from(builder.records_count());
                     builder.push(record).unwrap();
-                    written.insert(offset, Found { offset, key: Some(key), value });
+                    written.insert(offset, ReadRecord { offset, key: Some(key), value });
                 }
-                shelf.push(&builder.build().unwrap());
+                fixture.push(&builder.build().unwrap());
             }
         }
     }
 }
 
-fn check(shelf: &Shelf, written: &BTreeMap<i64, Found>, dirty: i64, seed: u64) {
-    let found = shelf.records();
+fn check(fixture: &Fixture, written: &BTreeMap<i64, ReadRecord>, dirty: i64, seed: u64) {
+    let found = fixture.records();
     assert!(found.is_sorted_by(|a, b| a.offset < b.offset), "seed {seed}");
-    let mut newest: BTreeMap<&Option<String>, &Found> = BTreeMap::new();
+    let mut newest: BTreeMap<&Option<String>, &ReadRecord> = BTreeMap::new();
     for record in written.values() {
         newest.insert(&record.key, record);
     }
@@ -510,12 +512,12 @@ fn check(shelf: &Shelf, written: &BTreeMap<i64, Found>, dirty: i64, seed: u64) {
     for record in newest.values().filter(|record| record.value.is_some()) {
         assert!(found.contains(record), "seed {seed}: {record:?} is lost");
     }
-    let end = shelf.batches().last().map_or(0, |batch| batch.1 + 1);
-    assert_eq!(Offset(end), shelf.end, "seed {seed}: the end stays known");
+    let end = fixture.batches().last().map_or(0, |batch| batch.1 + 1);
+    assert_eq!(Offset(end), fixture.end, "seed {seed}: the end stays known");
 }
 
 #[test]
-fn random_histories_lose_nothing_that_is_current() {
+fn random_histories_keep_the_latest_value_of_every_key() {
     for seed in 0..60 {
         random_history(seed);
     }

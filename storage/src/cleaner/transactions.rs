@@ -1,9 +1,9 @@
-//! Which transactional batches are aborted and which markers are still needed, batch by batch in
-//! the order of the log (Kafka's `CleanedTransactionMetadata`).
+//! Tracks transactions during compaction, to find aborted batches and the markers that are still needed
+//! (Kafka's `CleanedTransactionMetadata`).
 //!
-//! Owns: the transactions that are open at the batch being looked at. Never: reads a log.
+//! The caller passes batch headers in log order. This module does no I/O.
 //!
-//! Invariant: a marker is given up only when no batch of its transaction was met before it.
+//! Invariant: a marker is discardable only if no batch of its transaction preceded it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,7 +12,7 @@ use ottla_protocol::records::{BatchHeader, ControlType};
 
 use crate::index::AbortedTxn;
 
-/// Whether the cleaner may drop what a batch holds for reasons of its transaction.
+/// Whether a batch's transaction state allows the cleaner to drop its records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
     Needed,
@@ -22,12 +22,11 @@ pub(super) enum Verdict {
 
 #[derive(Debug)]
 pub(super) struct CleanedTransactions {
-    /// Of transactions that begin at or behind this offset it is not sure that they stay aborted:
-    /// they are taken along as they are.
+    /// An abort is not final for transactions that begin at or after this offset, so their batches are kept.
     decided_below: Offset,
-    /// Not reached yet, by first offset.
-    ahead: VecDeque<AbortedTxn>,
-    /// Reached: the transaction, and whether a batch of it was met.
+    /// Aborted transactions not reached yet, sorted by first offset.
+    upcoming: VecDeque<AbortedTxn>,
+    /// Aborted transactions in progress, and whether one of their batches was seen.
     aborted: BTreeMap<ProducerId, (AbortedTxn, bool)>,
     committed: BTreeSet<ProducerId>,
     /// Entries for the index of the segment that is being written.
@@ -38,7 +37,7 @@ impl CleanedTransactions {
     pub(super) fn new(decided_below: Offset) -> Self {
         Self {
             decided_below,
-            ahead: VecDeque::new(),
+            upcoming: VecDeque::new(),
             aborted: BTreeMap::new(),
             committed: BTreeSet::new(),
             kept: Vec::new(),
@@ -46,29 +45,29 @@ impl CleanedTransactions {
     }
 
     /// Adds the aborted transactions of the segments that come next.
-    pub(super) fn expect(&mut self, aborted: impl IntoIterator<Item = AbortedTxn>) {
-        let mut all: Vec<AbortedTxn> = std::mem::take(&mut self.ahead).into();
+    pub(super) fn add_aborted(&mut self, aborted: impl IntoIterator<Item = AbortedTxn>) {
+        let mut all: Vec<AbortedTxn> = std::mem::take(&mut self.upcoming).into();
         all.extend(aborted);
         all.sort_unstable_by_key(|txn| (txn.first_offset, txn.last_offset));
-        // A transaction over several segments is collected with each of them.
+        // A transaction that spans several segments is listed once for each.
         all.dedup();
-        self.ahead = all.into();
+        self.upcoming = all.into();
     }
 
-    fn reach(&mut self, offset: Offset) {
-        while let Some(txn) = self.ahead.pop_front_if(|txn| txn.first_offset <= offset) {
+    fn advance_to(&mut self, offset: Offset) {
+        while let Some(txn) = self.upcoming.pop_front_if(|txn| txn.first_offset <= offset) {
             self.aborted.entry(txn.producer_id).or_insert((txn, false));
         }
     }
 
     pub(super) fn on_batch(&mut self, header: &BatchHeader) -> Verdict {
-        self.reach(header.last_offset());
+        self.advance_to(header.last_offset());
         if !header.attributes.is_transactional() {
             return Verdict::Needed;
         }
         match self.aborted.get_mut(&header.producer_id) {
-            Some((txn, met)) => {
-                *met = true;
+            Some((txn, has_batch)) => {
+                *has_batch = true;
                 match txn.first_offset < self.decided_below {
                     true => Verdict::Discardable,
                     false => Verdict::Needed,
@@ -81,13 +80,13 @@ impl CleanedTransactions {
         }
     }
 
-    /// `marker` is the type of the batch's control record, `None` in one that was emptied.
+    /// `marker` is the type of the batch's control record, or `None` for an emptied batch.
     pub(super) fn on_control(
         &mut self,
         header: &BatchHeader,
         marker: Option<ControlType>,
     ) -> Verdict {
-        self.reach(header.last_offset());
+        self.advance_to(header.last_offset());
         match marker {
             None => Verdict::Discardable,
             Some(ControlType::Abort) => match self.aborted.remove(&header.producer_id) {

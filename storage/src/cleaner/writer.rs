@@ -1,9 +1,9 @@
-//! Writing the `.cleaned` files of one new segment: log, indexes, aborted transactions.
+//! Writes the `.cleaned` files of one compacted segment: the log and its three indexes.
 //!
-//! Owns: buffering, index entries at the interval that appends use, syncing, the seal. Never:
-//! renames anything, or decides what is kept.
+//! The writer buffers batches, adds index entries at the same interval as appends, syncs the files and
+//! computes the seal. It does not rename files or filter records.
 //!
-//! Invariant: when `finish` returns, every byte of every file is durable; names are not.
+//! Invariant: when `finish` returns, the content of every file is durable, but the directory entries are not.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::BatchHeader;
 
-use super::{CleanBudget, CleanError, CleanedGroup};
+use super::{CleanError, CleanThrottle, CleanedGroup};
 use crate::file_name::{FileKind, FileStage, SegmentFileName};
 use crate::fs::{File, FileSystem, OpenMode};
 use crate::index::entries::IndexEntry;
@@ -21,8 +21,8 @@ use crate::index::offset::relative;
 use crate::index::{AbortedTxn, OffsetEntry, TimeEntry};
 use crate::seal::{IndexSeal, MaxTimestamp, Seal};
 
-/// Bytes that are gathered for one write.
-const STEP_BYTES: usize = 1 << 20;
+/// The number of bytes buffered for one write.
+const WRITE_BYTES: usize = 1 << 20;
 
 pub(super) struct SegmentWriter<'a> {
     fs: &'a dyn FileSystem,
@@ -69,7 +69,7 @@ impl<'a> SegmentWriter<'a> {
         })
     }
 
-    fn io(&self) -> impl FnOnce(io::Error) -> CleanError {
+    fn io_error(&self) -> impl FnOnce(io::Error) -> CleanError {
         let base = self.base;
         move |source| CleanError::Io { base, source }
     }
@@ -78,7 +78,7 @@ impl<'a> SegmentWriter<'a> {
         &mut self,
         header: &BatchHeader,
         batch: Bytes,
-        budget: &mut dyn CleanBudget,
+        throttle: &mut dyn CleanThrottle,
     ) -> Result<(), CleanError> {
         let position = self.written + self.parts_bytes as u64;
         if header.records_count > 0 && header.max_timestamp > self.max.timestamp {
@@ -96,7 +96,7 @@ impl<'a> SegmentWriter<'a> {
         self.next_offset = header.next_offset();
         self.parts_bytes += batch.len();
         self.parts.push(batch);
-        if self.parts_bytes >= STEP_BYTES { self.flush(budget) } else { Ok(()) }
+        if self.parts_bytes >= WRITE_BYTES { self.flush(throttle) } else { Ok(()) }
     }
 
     fn push_time(&mut self) {
@@ -109,38 +109,39 @@ impl<'a> SegmentWriter<'a> {
         }
     }
 
-    fn flush(&mut self, budget: &mut dyn CleanBudget) -> Result<(), CleanError> {
-        super::spend(budget, self.parts_bytes as u64)?;
+    fn flush(&mut self, throttle: &mut dyn CleanThrottle) -> Result<(), CleanError> {
+        super::spend(throttle, self.parts_bytes as u64)?;
         let slices: Vec<IoSlice<'_>> = self.parts.iter().map(|part| IoSlice::new(part)).collect();
-        self.log.write_all_at(&slices, self.written).map_err(self.io())?;
+        self.log.write_all_at(&slices, self.written).map_err(self.io_error())?;
         self.written += self.parts_bytes as u64;
         self.parts.clear();
         self.parts_bytes = 0;
         Ok(())
     }
 
-    /// Brings everything to disk.
+    /// Writes and syncs all files.
     pub(super) fn finish(
         mut self,
         aborted: &[AbortedTxn],
         replaced: Vec<(Offset, u64)>,
-        budget: &mut dyn CleanBudget,
+        throttle: &mut dyn CleanThrottle,
     ) -> Result<CleanedGroup, CleanError> {
-        self.flush(budget)?;
+        self.flush(throttle)?;
         self.push_time();
-        self.log.sync_data().map_err(self.io())?;
+        self.log.sync_data().map_err(self.io_error())?;
         let mut transactions = Vec::new();
         for entry in aborted {
             entry.encode(&mut transactions);
         }
-        let offset_index = self.index(FileKind::OffsetIndex, &self.offsets, OffsetEntry::WIDTH)?;
-        let time_index = self.index(FileKind::TimeIndex, &self.times, TimeEntry::WIDTH)?;
+        let offset_index =
+            self.write_index(FileKind::OffsetIndex, &self.offsets, OffsetEntry::WIDTH)?;
+        let time_index = self.write_index(FileKind::TimeIndex, &self.times, TimeEntry::WIDTH)?;
         let mut kinds = vec![FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex];
         let transaction_index = if transactions.is_empty() {
             IndexSeal::default()
         } else {
             kinds.push(FileKind::TransactionIndex);
-            self.index(FileKind::TransactionIndex, &transactions, AbortedTxn::WIDTH)?
+            self.write_index(FileKind::TransactionIndex, &transactions, AbortedTxn::WIDTH)?
         };
         let seal = Seal {
             base: self.base,
@@ -154,16 +155,21 @@ impl<'a> SegmentWriter<'a> {
         Ok(CleanedGroup { dir: self.dir.to_owned(), replaced, truncations: 0, kinds, seal })
     }
 
-    fn index(&self, kind: FileKind, bytes: &[u8], width: usize) -> Result<IndexSeal, CleanError> {
-        let file = create(self.fs, self.dir, self.base, kind).map_err(self.io())?;
-        file.write_all_at(&[IoSlice::new(bytes)], 0).map_err(self.io())?;
-        file.sync_data().map_err(self.io())?;
+    fn write_index(
+        &self,
+        kind: FileKind,
+        bytes: &[u8],
+        width: usize,
+    ) -> Result<IndexSeal, CleanError> {
+        let file = create(self.fs, self.dir, self.base, kind).map_err(self.io_error())?;
+        file.write_all_at(&[IoSlice::new(bytes)], 0).map_err(self.io_error())?;
+        file.sync_data().map_err(self.io_error())?;
         let entries = u32::try_from(bytes.len() / width).unwrap_or(u32::MAX);
         Ok(IndexSeal { entries, crc: crc32c::crc32c(bytes) })
     }
 }
 
-/// An empty file in the stage of being cleaned, whatever an interrupted cleaning left there.
+/// Creates an empty `.cleaned` file, overwriting any that an interrupted cleaning left.
 fn create(
     fs: &dyn FileSystem,
     dir: &Path,

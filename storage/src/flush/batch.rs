@@ -1,9 +1,9 @@
-//! One batch: begin every job, sync what they name in the cheapest way, complete every job.
+//! Runs one flush batch: begins every job, syncs their files and directories, and completes every job.
 //!
-//! Owns: the calls, and who is told of which error. Never: queues, threads, the choice of the way.
+//! The caller handles queueing and threads, and chooses the sync method.
 //!
-//! Invariant: an error is told to the logs that named the file or folder. A failed sync of the disk does not
-//! say whose it is: every file is asked then.
+//! Invariant: an error is reported to the logs whose job includes the failed file or directory. A failed
+//! `syncfs` does not identify the file, so every file is then synced individually.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,19 +11,19 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::choice::Way;
+use super::strategy::SyncMethod;
 use super::{FlushJob, FlushTarget};
 use crate::fs::FileSystem;
 
-/// What one batch did, for metrics.
+/// Statistics of one batch, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SyncReport {
     pub logs: usize,
     pub files: usize,
     pub dirs: usize,
-    /// One `syncfs` stood for all files and folders.
+    /// One `syncfs` covered all files and directories.
     pub whole_disk: bool,
-    /// Logs that were told of an error.
+    /// The number of logs whose flush failed.
     pub failed: usize,
 }
 
@@ -31,43 +31,43 @@ pub struct SyncReport {
 pub(super) fn run(
     fs: &dyn FileSystem,
     disk: &Path,
-    choose: impl FnOnce(usize) -> Way,
+    choose: impl FnOnce(usize) -> SyncMethod,
     targets: Vec<Arc<dyn FlushTarget>>,
 ) -> SyncReport {
-    let mut begun = Vec::with_capacity(targets.len());
+    let mut started = Vec::with_capacity(targets.len());
     for target in targets {
-        // Given back first: what is appended after `begin` looked must be able to queue again.
-        target.ticket().give_back();
+        // Release the ticket first, so that an append after `begin` can queue the log again.
+        target.ticket().release();
         match catch_unwind(AssertUnwindSafe(|| target.begin())) {
-            Ok(job) => begun.push((target, job)),
+            Ok(job) => started.push((target, job)),
             Err(_) => tracing::error!(?target, "a log panicked when its flush began"),
         }
     }
-    let files = begun.iter().map(|(_, job)| job.files.len()).sum();
-    let mut report = SyncReport { logs: begun.len(), files, ..SyncReport::default() };
-    // Most batches of a busy broker have no new names; an empty map allocates nothing.
+    let files = started.iter().map(|(_, job)| job.files.len()).sum();
+    let mut report = SyncReport { logs: started.len(), files, ..SyncReport::default() };
+    // Most batches of a busy broker have no directories, and an empty map does not allocate.
     let mut dirs: BTreeMap<PathBuf, Option<io::Error>> = BTreeMap::new();
-    for (_, job) in &begun {
+    for (_, job) in &started {
         dirs.extend(job.dirs.iter().map(|dir| (dir.clone(), None)));
     }
     report.dirs = dirs.len();
-    report.whole_disk = choose(files + dirs.len()) == Way::WholeDisk && sync_disk(fs, disk);
+    report.whole_disk = choose(files + dirs.len()) == SyncMethod::WholeDisk && sync_disk(fs, disk);
     if report.whole_disk {
-        begun.into_iter().for_each(|(target, job)| complete(&*target, job, Ok(())));
+        started.into_iter().for_each(|(target, job)| complete(&*target, job, Ok(())));
         return report;
     }
     for (dir, error) in &mut dirs {
         *error = fs.sync_dir(dir).err();
     }
-    for (target, job) in begun {
-        let result = sync_singly(&job, &dirs);
+    for (target, job) in started {
+        let result = sync_per_file(&job, &dirs);
         report.failed += usize::from(result.is_err());
         complete(&*target, job, result);
     }
     report
 }
 
-/// One sync for all; false where the file system has none, or it failed.
+/// Syncs the whole disk. Returns false if that is unsupported or failed.
 fn sync_disk(fs: &dyn FileSystem, disk: &Path) -> bool {
     match fs.sync_disk(disk) {
         Ok(()) => true,
@@ -81,18 +81,18 @@ fn sync_disk(fs: &dyn FileSystem, disk: &Path) -> bool {
     }
 }
 
-/// Syncs the files of one job, each once whatever happens to the others.
-fn sync_singly(job: &FlushJob, dirs: &BTreeMap<PathBuf, Option<io::Error>>) -> io::Result<()> {
+/// Syncs each file of a job once, even if another file fails.
+fn sync_per_file(job: &FlushJob, dirs: &BTreeMap<PathBuf, Option<io::Error>>) -> io::Result<()> {
     let mut result = Ok(());
     for file in &job.files {
-        // Not only until the first error: the log is dead, but what can be saved is saved.
+        // Continue after an error, to save as much of the failed log as possible.
         if let Err(error) = file.sync_data() {
             result = Err(error);
         }
     }
     for dir in &job.dirs {
         if let Some(Some(error)) = dirs.get(dir) {
-            result = Err(copy(error));
+            result = Err(clone_error(error));
         }
     }
     result
@@ -107,7 +107,7 @@ fn complete(target: &dyn FlushTarget, job: FlushJob, result: io::Result<()>) {
     }
 }
 
-fn copy(error: &io::Error) -> io::Error {
+fn clone_error(error: &io::Error) -> io::Error {
     match error.raw_os_error() {
         Some(code) => io::Error::from_raw_os_error(code),
         None => io::Error::new(error.kind(), error.to_string()),

@@ -1,8 +1,8 @@
-//! The queue of logs that wait, as a state machine, and its use without a thread.
+//! The queue of logs waiting for a flush, and a runner that drains it on the caller's thread.
 //!
-//! Owns: who waits and whether a batch is out. Never: files, threads, syncs of its own.
+//! The queue is a state machine without I/O or threads.
 //!
-//! Invariant: at most one batch is out at a time.
+//! Invariant: at most one batch runs at a time.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 
 use super::FlushTarget;
 use super::batch;
-use super::choice::{SyncChoice, SyncPolicy};
+use super::strategy::{SyncPolicy, SyncStrategy};
 use crate::fs::FileSystem;
 
-/// Logs that wait for the next batch while one may be out.
+/// The logs waiting for the next batch, and whether a batch is running.
 #[derive(Debug, Default)]
 pub struct FlushQueue {
     waiting: Vec<Arc<dyn FlushTarget>>,
@@ -23,13 +23,13 @@ pub struct FlushQueue {
 }
 
 impl FlushQueue {
-    /// Adds a log. The caller has its ticket, so it is in here once.
+    /// Adds a log. The caller holds the log's ticket, so the log is queued only once.
     pub fn enqueue(&mut self, target: Arc<dyn FlushTarget>) {
         self.waiting.push(target);
     }
 
-    /// Everything that waits, unless a batch is out or nothing waits. The taker calls
-    /// [`Self::finish`] when the batch is done.
+    /// Takes all queued logs, unless a batch is running or the queue is empty. The caller must call
+    /// [`Self::finish`] after the batch.
     pub fn take_batch(&mut self) -> Option<Vec<Arc<dyn FlushTarget>>> {
         if self.running || self.waiting.is_empty() {
             return None;
@@ -38,7 +38,7 @@ impl FlushQueue {
         Some(std::mem::take(&mut self.waiting))
     }
 
-    /// The batch that was taken is done.
+    /// Marks the running batch as done.
     pub fn finish(&mut self) {
         debug_assert!(self.running, "a batch that was never taken cannot be done");
         self.running = false;
@@ -56,16 +56,16 @@ impl FlushQueue {
     }
 }
 
-/// A queue that is emptied on the threads that call.
+/// A queue that is drained on the calling threads.
 #[derive(Debug)]
-pub(super) struct Runner {
+pub(super) struct InlineRunner {
     fs: Arc<dyn FileSystem>,
     disk: PathBuf,
     policy: SyncPolicy,
     queue: Mutex<FlushQueue>,
 }
 
-impl Runner {
+impl InlineRunner {
     pub(super) fn new(fs: Arc<dyn FileSystem>, disk: PathBuf, policy: SyncPolicy) -> Self {
         Self { fs, disk, policy, queue: Mutex::new(FlushQueue::default()) }
     }
@@ -78,19 +78,19 @@ impl Runner {
         self.queue.lock().waiting()
     }
 
-    pub(super) fn owed_batch(&self) -> Option<u64> {
+    pub(super) fn pending_batch(&self) -> Option<u64> {
         let queue = self.queue.lock();
         (queue.running || queue.waiting() > 0).then_some(queue.finished)
     }
 
-    /// Runs batches until nothing waits. A caller that finds a batch out returns at once: whoever
-    /// runs that batch looks at the queue again when it is done.
+    /// Runs batches until the queue is empty. Returns at once if a batch is already running, because that
+    /// batch's thread checks the queue again afterwards.
     pub(super) fn run(&self) -> bool {
         let mut ran = false;
         loop {
             let Some(targets) = self.queue.lock().take_batch() else { return ran };
-            let mut choice = SyncChoice::new(self.policy);
-            batch::run(&*self.fs, &self.disk, |files| choice.choose(files), targets);
+            let mut strategy = SyncStrategy::new(self.policy);
+            batch::run(&*self.fs, &self.disk, |files| strategy.choose(files), targets);
             self.queue.lock().finish();
             ran = true;
         }

@@ -80,7 +80,7 @@ fn target(log: &Arc<Log>) -> Arc<dyn FlushTarget> {
 }
 
 #[test]
-fn what_was_appended_before_the_batch_rides_along() {
+fn a_batch_covers_all_earlier_appends() {
     let (sim, fs, root) = simulated(1);
     let flush = FlushCoordinator::manual(Arc::clone(&fs), root.clone(), SyncPolicy::default());
     let (log, done) = Log::new(&*fs, &root.join("log"));
@@ -98,9 +98,9 @@ fn what_was_appended_before_the_batch_rides_along() {
     assert_eq!(file.len().unwrap(), 400, "data, length and name are durable");
 }
 
-/// Something is appended when the flush has looked already: it has a flush of its own.
+/// An append after the job began gets another flush.
 #[test]
-fn who_asks_when_the_flush_has_begun_is_not_forgotten() {
+fn a_request_during_a_flush_gets_another_flush() {
     #[derive(Debug)]
     struct Busy(Arc<Log>, FlushCoordinator, Mutex<Option<Arc<dyn FlushTarget>>>);
 
@@ -136,9 +136,9 @@ fn who_asks_when_the_flush_has_begun_is_not_forgotten() {
 }
 
 #[test]
-fn few_files_are_synced_singly_and_many_with_the_disk() {
+fn few_files_use_fdatasync_and_many_use_syncfs() {
     let (sim, fs, root) = simulated(2);
-    let policy = SyncPolicy { single_max: 2, ..SyncPolicy::default() };
+    let policy = SyncPolicy { always_per_file_max: 2, ..SyncPolicy::default() };
     let flush = FlushCoordinator::manual(Arc::clone(&fs), root.clone(), policy);
     let logs: Vec<_> = (0..3).map(|n| Log::new(&*fs, &root.join(format!("log-{n}")))).collect();
     for (log, _) in &logs {
@@ -161,9 +161,9 @@ fn few_files_are_synced_singly_and_many_with_the_disk() {
 }
 
 #[test]
-fn an_error_reaches_those_it_may_have_hit() {
+fn an_error_is_reported_to_the_affected_logs() {
     let (sim, fs, root) = simulated(3);
-    let policy = SyncPolicy { single_max: 3, ..SyncPolicy::default() };
+    let policy = SyncPolicy { always_per_file_max: 3, ..SyncPolicy::default() };
     let flush = FlushCoordinator::manual(Arc::clone(&fs), root.clone(), policy);
     let logs: Vec<_> = (0..4).map(|n| Log::new(&*fs, &root.join(format!("log-{n}")))).collect();
     for (log, _) in &logs {
@@ -181,9 +181,9 @@ fn an_error_reaches_those_it_may_have_hit() {
     flush.flush_pending();
     assert_eq!(outcome(), [None, failed, None], "a file's error is its log's");
 
-    // A disk's error is that of some files, maybe of other programs.
+    // A `syncfs` error affects only some files, possibly those of other programs.
     sim.sync_dir(&root).unwrap();
-    let mut all_told = Vec::new();
+    let mut all_errors = Vec::new();
     for round in 0..8 {
         sim.fail_next(OpMatcher::op(Op::SyncDisk), DiskError::Io);
         for (log, _) in &logs {
@@ -191,19 +191,19 @@ fn an_error_reaches_those_it_may_have_hit() {
             flush.request(&target(log));
         }
         flush.flush_pending();
-        let told = outcome();
+        let errors = outcome();
         let after = sim.fork(round);
         after.crash();
         for (number, (log, _)) in logs.iter().enumerate() {
             let file = after.open(&root.join(format!("log-{number}")), OpenMode::Read).unwrap();
-            // A later sync may make the length durable, and not what was lost.
+            // A later sync may make the length durable, but not the lost data.
             let appended = vec![1_u8; log.end.load(Ordering::SeqCst) as usize * 100];
             let is_whole = file.read_bytes_at(0, appended.len()).unwrap() == appended;
-            assert_eq!(told[number].is_none(), is_whole, "log {number}, round {round}");
+            assert_eq!(errors[number].is_none(), is_whole, "log {number}, round {round}");
         }
-        all_told.extend(told);
+        all_errors.extend(errors);
     }
-    assert!(all_told.contains(&None) && all_told.contains(&failed), "not of one kind only");
+    assert!(all_errors.contains(&None) && all_errors.contains(&failed), "not of one kind only");
 
     logs[0].0.dirs.lock().push(root);
     sim.fail_next(OpMatcher::op(Op::SyncDir), DiskError::Io);
@@ -269,37 +269,38 @@ fn clock() -> Arc<dyn Fn() -> MonoTime + Send + Sync> {
     Arc::new(move || MonoTime::from_start(start.elapsed()))
 }
 
-/// Between two looks ever more time passes, so that the disk rests longer than it worked.
-fn quiet() -> Arc<dyn Fn() -> MonoTime + Send + Sync> {
-    let looks = AtomicU64::new(0);
+/// A clock whose steps keep growing, so the disk is always idle for longer than its last sync took.
+fn idle_disk_clock() -> Arc<dyn Fn() -> MonoTime + Send + Sync> {
+    let readings = AtomicU64::new(0);
     Arc::new(move || {
-        let look = looks.fetch_add(1, Ordering::SeqCst);
-        MonoTime::from_start(std::time::Duration::from_nanos(look * look))
+        let reading = readings.fetch_add(1, Ordering::SeqCst);
+        MonoTime::from_start(std::time::Duration::from_nanos(reading * reading))
     })
 }
 
-/// With nothing else to do, who asked needs no other thread.
+/// On an idle disk the requesting thread flushes without a thread switch.
 #[test]
-fn on_a_quiet_disk_what_was_left_is_flushed_here() {
+fn a_deferred_flush_runs_inline_on_an_idle_disk() {
     let (_, fs, root) = simulated(8);
     let options = FlushOptions {
-        clock: Some(quiet()),
-        relief: Some(Arc::new(|| {})),
+        clock: Some(idle_disk_clock()),
+        on_stall: Some(Arc::new(|| {})),
         ..FlushOptions::default()
     };
     let thread = FlushThread::spawn(Arc::clone(&fs), root.clone(), options).unwrap();
     let flush = thread.coordinator();
     let (log, done) = Log::new(&*fs, &root.join("log"));
-    let (mut end, mut here) = (0, 0);
-    while here < 10 {
+    let (mut end, mut inline) = (0, 0);
+    while inline < 10 {
         log.append();
         end += 1;
-        // While the thread is awake it sees to it, and so it does the first time, when nothing is known.
-        if let Some(left) = flush.leave(&target(&log), 1) {
-            left.flush();
+        // The flush thread runs the flush while it is awake, and the first time, when there is no
+        // measurement.
+        if let Some(deferred) = flush.request_deferred(&target(&log), 1) {
+            deferred.flush();
             if end > 1 {
                 assert_eq!(done.try_recv(), Ok((end, None)));
-                here += 1;
+                inline += 1;
                 continue;
             }
         }
@@ -309,13 +310,13 @@ fn on_a_quiet_disk_what_was_left_is_flushed_here() {
 }
 
 #[test]
-fn a_large_flush_is_the_threads_however_calm_the_disk() {
+fn a_large_flush_runs_on_the_flush_thread_even_on_an_idle_disk() {
     let (_, fs, root) = simulated(10);
     let by_others = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&by_others);
     let options = FlushOptions {
-        clock: Some(quiet()),
-        relief: Some(Arc::new(|| {})),
+        clock: Some(idle_disk_clock()),
+        on_stall: Some(Arc::new(|| {})),
         on_batch: Some(Arc::new(move |_| {
             let is_other = std::thread::current().name() != Some("flush");
             count.fetch_add(u64::from(is_other), Ordering::SeqCst);
@@ -327,8 +328,8 @@ fn a_large_flush_is_the_threads_however_calm_the_disk() {
     let mut passed = 0;
     while passed < 10 {
         log.append();
-        if let Some(left) = flush.leave(&target(&log), super::LARGE_BYTES) {
-            left.flush();
+        if let Some(deferred) = flush.request_deferred(&target(&log), super::INLINE_BYTES_LIMIT) {
+            deferred.flush();
             passed += 1;
         }
         done.recv().unwrap();
@@ -337,10 +338,10 @@ fn a_large_flush_is_the_threads_however_calm_the_disk() {
     assert_eq!(by_others.load(Ordering::SeqCst), 0);
 }
 
-/// Clients whose thread waits for a disk that stands still are served by other threads.
+/// Other threads serve the clients of a thread that is blocked on a stalled disk.
 #[test]
-fn a_thread_that_a_disk_keeps_gets_relief() {
-    /// Its syncs are quick but for the ones that wait for relief.
+fn a_stalled_inline_flush_triggers_the_stall_callback() {
+    /// Flushes are fast, except those that block until the stall callback runs.
     #[derive(Debug)]
     struct Stalling {
         ticket: FlushTicket,
@@ -366,9 +367,9 @@ fn a_thread_that_a_disk_keeps_gets_relief() {
     let (_, fs, root) = simulated(9);
     let (relief, relieved) = channel();
     let options = FlushOptions {
-        clock: Some(quiet()),
-        // Nobody may be kept any more.
-        relief: Some(Arc::new(move || {
+        clock: Some(idle_disk_clock()),
+        // The receiver may already be dropped.
+        on_stall: Some(Arc::new(move || {
             let _gone = relief.send(());
         })),
         ..FlushOptions::default()
@@ -387,8 +388,8 @@ fn a_thread_that_a_disk_keeps_gets_relief() {
     flush.flush_all([Arc::clone(&target)]);
     log.stalls.store(true, Ordering::SeqCst);
     while log.kept.load(Ordering::SeqCst) < 3 {
-        match flush.leave(&target, 1) {
-            Some(left) => left.flush(),
+        match flush.request_deferred(&target, 1) {
+            Some(deferred) => deferred.flush(),
             None => std::thread::yield_now(),
         }
     }
@@ -396,10 +397,10 @@ fn a_thread_that_a_disk_keeps_gets_relief() {
 
 #[test]
 fn every_append_of_many_threads_becomes_durable() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let fs: Arc<dyn FileSystem> = Arc::new(OsFileSystem::new());
     for spins in [0, 1000] {
-        let root = folder.path().join(spins.to_string());
+        let root = dir.path().join(spins.to_string());
         fs.create_dir_all(&root).unwrap();
         let batches = Arc::new(AtomicU64::new(0));
         let seen = Arc::clone(&batches);
@@ -410,7 +411,7 @@ fn every_append_of_many_threads_becomes_durable() {
                 seen.fetch_add(1, Ordering::SeqCst);
             })),
             clock: Some(clock()),
-            relief: Some(Arc::new(|| {})),
+            on_stall: Some(Arc::new(|| {})),
             ..FlushOptions::default()
         };
         let thread = FlushThread::spawn(Arc::clone(&fs), root.clone(), options).unwrap();
@@ -423,14 +424,14 @@ fn every_append_of_many_threads_becomes_durable() {
                     for end in 1..=50 {
                         log.append();
                         if n == 2 {
-                            if let Some(left) = flush.leave(&target(&log), 1) {
-                                left.flush();
+                            if let Some(deferred) = flush.request_deferred(&target(&log), 1) {
+                                deferred.flush();
                             }
                         } else {
                             flush.request(&target(&log));
                         }
                         if n == 3 {
-                            // One of them lends its own thread.
+                            // One writer also flushes on its own thread.
                             flush.flush_pending();
                         }
                         while done.recv().unwrap().0 < end {}
@@ -443,9 +444,9 @@ fn every_append_of_many_threads_becomes_durable() {
     }
 }
 
-/// Whoever closes many logs waits for all of them, whichever thread flushes.
+/// A caller that closes many logs waits for all of them, whichever thread flushes.
 #[test]
-fn all_that_was_asked_for_is_flushed_on_return() {
+fn flush_all_returns_after_every_log_is_flushed() {
     let (_, fs, root) = simulated(6);
     let options = FlushOptions::default();
     let thread = FlushThread::spawn(Arc::clone(&fs), root.clone(), options).unwrap();
@@ -455,7 +456,7 @@ fn all_that_was_asked_for_is_flushed_on_return() {
             (0..50).map(|n| Log::new(&*fs, &root.join(format!("{name}-{n}")))).collect();
         for end in 1..=20 {
             logs.iter().for_each(|(log, _)| log.append());
-            // One of them waits already, or is being flushed by now.
+            // One log is already queued or being flushed.
             flush.request(&target(&logs[end as usize].0));
             flush.flush_all(logs.iter().map(|(log, _)| target(log)));
             for (n, (_, done)) in logs.iter().enumerate() {
@@ -466,9 +467,9 @@ fn all_that_was_asked_for_is_flushed_on_return() {
     }
 }
 
-/// A batch that another caller runs is waited for, and its end noticed: nobody else would wake who waits.
+/// A batch on another caller's thread must wake the waiter when it ends, because nothing else would.
 #[test]
-fn who_waits_for_all_flushes_goes_on_at_the_end_of_the_last() {
+fn flush_all_waits_for_a_batch_on_another_thread() {
     #[derive(Debug)]
     struct Slow {
         ticket: FlushTicket,
@@ -497,7 +498,7 @@ fn who_waits_for_all_flushes_goes_on_at_the_end_of_the_last() {
         let slow = Arc::new(Slow { ticket, begun, go_on: Mutex::new(goes_on), complete });
         let target: Arc<dyn FlushTarget> = Arc::<Slow>::clone(&slow);
         let (one, other) = (thread.coordinator(), thread.coordinator());
-        // Mostly here: the thread takes longer to wake.
+        // The batch usually runs on this thread, because the flush thread takes longer to wake.
         std::thread::spawn(move || {
             one.request(&target);
             one.flush_pending()
@@ -516,7 +517,7 @@ fn who_waits_for_all_flushes_goes_on_at_the_end_of_the_last() {
 }
 
 #[test]
-fn dropping_the_thread_flushes_what_waits() {
+fn dropping_the_thread_flushes_queued_logs() {
     let (_, fs, root) = simulated(4);
     let thread =
         FlushThread::spawn(Arc::clone(&fs), root.clone(), FlushOptions::default()).unwrap();
@@ -533,7 +534,7 @@ fn dropping_the_thread_flushes_what_waits() {
 }
 
 #[test]
-fn a_target_that_panics_stops_nobody_else() {
+fn a_panicking_target_does_not_stop_the_others() {
     #[derive(Debug, Default)]
     struct Broken(FlushTicket);
     impl FlushTarget for Broken {

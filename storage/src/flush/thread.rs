@@ -1,9 +1,9 @@
-//! The thread that flushes one disk.
+//! The flush thread of one disk: how it sleeps, wakes and stops, and how it detects stalled inline flushes.
 //!
-//! Owns: sleeping, waking, stopping. Never: what a batch does.
+//! The syncs themselves are in `batch`.
 //!
-//! Invariants: a request either finds the thread awake and is seen before it sleeps, or wakes it;
-//! dropping the thread's owner flushes what waits and joins the thread.
+//! Invariants: a request either wakes the thread, or finds it awake and is seen before it sleeps. Dropping
+//! the thread's owner flushes the queued logs and joins the thread.
 
 use std::hint;
 use std::io;
@@ -17,33 +17,33 @@ use ottla_protocol::model::MonoTime;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::batch::{self, SyncReport};
-use super::choice::{SyncChoice, SyncPolicy, Way};
 use super::queue::FlushQueue;
+use super::strategy::{SyncMethod, SyncPolicy, SyncStrategy};
 use super::{FlushCoordinator, FlushTarget};
 use crate::fs::FileSystem;
 
-/// Where the last sync took longer, no thread syncs that has other things to do.
-const QUICK: Duration = Duration::from_millis(1);
-/// How often the flush thread looks whether a sync keeps such a thread, while there are any.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Looks without any after which it sleeps on.
-const LOOKS_MAX: u32 = 50;
+/// Deferred flushes run inline only if the last sync was faster than this.
+const FAST_SYNC: Duration = Duration::from_millis(1);
+/// How often the flush thread checks for a stalled inline flush, while inline flushes occur.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The thread stops checking after this many checks without an inline flush.
+const IDLE_CHECKS_MAX: u32 = 50;
 
 /// How a flush thread behaves.
 #[derive(Clone, Default)]
 pub struct FlushOptions {
     pub policy: SyncPolicy,
-    /// How many times the thread looks for new work before it sleeps. Each look costs about as
-    /// long as a `spin_loop` hint; 0 sleeps at once.
+    /// How many times the thread polls for work before it sleeps. Each poll costs about one `spin_loop` hint.
+    /// With 0 the thread sleeps at once.
     pub spins: u32,
-    /// Is told of every batch, on the flush thread.
+    /// Called after every batch, on the thread that ran it.
     pub on_batch: Option<Arc<dyn Fn(SyncReport) + Send + Sync>>,
-    /// With a clock the thread notices when other processes make a sync of the whole disk slow,
-    /// and avoids it while few files are dirty.
+    /// With a clock, the thread detects when other processes make `syncfs` slow, and avoids it while few
+    /// files are dirty.
     pub clock: Option<Arc<dyn Fn() -> MonoTime + Send + Sync>>,
-    /// Has other threads take over what a thread has to do that waits for the disk unexpectedly long.
-    /// Without it only the flush thread syncs, but for callers that say that they may block.
-    pub relief: Option<Arc<dyn Fn() + Send + Sync>>,
+    /// Called when an inline flush stalls, so that other threads take over the blocked thread's work. If
+    /// unset, only the flush thread and explicitly blocking callers sync.
+    pub on_stall: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
 impl std::fmt::Debug for FlushOptions {
@@ -59,9 +59,9 @@ pub(super) struct Shared {
     fs: Arc<dyn FileSystem>,
     disk: PathBuf,
     options: FlushOptions,
-    choice: Mutex<SyncChoice>,
+    strategy: Mutex<SyncStrategy>,
     state: Mutex<State>,
-    /// Wakes the thread, and whoever waits for a batch that runs elsewhere.
+    /// Wakes the flush thread, and callers that wait for a batch on another thread.
     changed: Condvar,
     /// Equal to the queue's length; read without the lock by a thread that spins.
     waiting: AtomicUsize,
@@ -78,47 +78,48 @@ struct State {
     queue: FlushQueue,
     asleep: bool,
     stopping: bool,
-    /// Callers that wait until nothing is left.
-    awaited: usize,
+    /// The number of callers waiting for the queue to drain.
+    drain_waiters: usize,
     /// When the last batch was done, and how long it took.
-    last: Option<(MonoTime, Duration)>,
-    lent: Lent,
+    last_sync: Option<(MonoTime, Duration)>,
+    inline: InlineFlushes,
 }
 
-/// The batches that threads sync which have other things to do.
+/// Tracks the batches that run inline, on threads that have other work.
 #[derive(Debug, Default)]
-struct Lent {
-    begun: u64,
-    is_out: bool,
-    /// The flush thread looks after them.
+struct InlineFlushes {
+    started: u64,
+    is_running: bool,
+    /// Whether the flush thread is checking for stalls.
     watched: bool,
-    /// How many had begun at its last look, and how many looks found no other since.
-    seen: u64,
-    looks: u32,
+    /// The number of started batches at the last check. The next field counts the checks since then that
+    /// found no new batch.
+    last_checked: u64,
+    idle_checks: u32,
 }
 
-impl Lent {
-    /// True where the flush thread has to be told that there are any.
+impl InlineFlushes {
+    /// Returns true if the flush thread must be woken to start checking.
     fn begin(&mut self) -> bool {
-        self.begun += 1;
-        self.is_out = true;
+        self.started += 1;
+        self.is_running = true;
         !std::mem::replace(&mut self.watched, true)
     }
 
-    /// Whether the batch that was out at the look before still is.
-    fn look(&mut self) -> bool {
-        let is_same = std::mem::replace(&mut self.seen, self.begun) == self.begun;
-        self.looks = if is_same && !self.is_out { self.looks + 1 } else { 0 };
-        self.watched = self.looks < LOOKS_MAX;
-        is_same && self.is_out
+    /// Whether the batch that was running at the previous check is still running.
+    fn check_stalled(&mut self) -> bool {
+        let is_same = std::mem::replace(&mut self.last_checked, self.started) == self.started;
+        self.idle_checks = if is_same && !self.is_running { self.idle_checks + 1 } else { 0 };
+        self.watched = self.idle_checks < IDLE_CHECKS_MAX;
+        is_same && self.is_running
     }
 }
 
 impl State {
-    /// Whether the disk was at rest for as long as it worked last: while it is not, whoever waits for it
-    /// does so better on a thread of its own.
-    fn is_calm(&self, now: MonoTime) -> bool {
-        self.last.is_some_and(|(done, took)| took < QUICK && now.since(done) > took)
+    /// Whether the last sync was fast and the disk has been idle for longer than it took. A busier disk is
+    /// better synced on the flush thread.
+    fn is_fast_and_idle(&self, now: MonoTime) -> bool {
+        self.last_sync.is_some_and(|(done, took)| took < FAST_SYNC && now.since(done) > took)
     }
 }
 
@@ -127,7 +128,7 @@ impl Shared {
         let mut state = self.state.lock();
         state.queue.enqueue(target);
         self.waiting.store(state.queue.waiting(), Ordering::Release);
-        // A thread that is awake looks at the queue before it sleeps: no system call for it.
+        // An awake thread checks the queue before it sleeps, so it needs no system call.
         let wake = std::mem::take(&mut state.asleep);
         drop(state);
         if wake {
@@ -135,24 +136,24 @@ impl Shared {
         }
     }
 
-    /// Queues a log without waking the thread; false where somebody looks at the queue anyway.
-    pub(super) fn leave(&self, target: Arc<dyn FlushTarget>) -> bool {
+    /// Queues a log without waking the thread. Returns false if another thread will check the queue anyway.
+    pub(super) fn enqueue_deferred(&self, target: Arc<dyn FlushTarget>) -> bool {
         let mut state = self.state.lock();
         state.queue.enqueue(target);
         self.waiting.store(state.queue.waiting(), Ordering::Release);
         state.asleep && !state.queue.is_running()
     }
 
-    pub(super) fn flush_left(&self, may_wait: bool) {
+    pub(super) fn flush_deferred(&self, may_wait: bool) {
         let now = self.options.clock.as_ref().map(|clock| clock());
         let mut state = self.state.lock();
-        let may_block = may_wait && self.options.relief.is_some();
+        let may_block = may_wait && self.options.on_stall.is_some();
         if may_block
             && state.queue.waiting() == 1
-            && now.is_some_and(|now| state.is_calm(now))
+            && now.is_some_and(|now| state.is_fast_and_idle(now))
             && let Some(targets) = state.queue.take_batch()
         {
-            let is_first = state.lent.begin();
+            let is_first = state.inline.begin();
             drop(state);
             if is_first {
                 self.changed.notify_all();
@@ -171,12 +172,12 @@ impl Shared {
         self.waiting.load(Ordering::Acquire)
     }
 
-    /// Flushes all of them together, and returns when nothing is left to flush, here or on the thread.
+    /// Flushes the targets together. Returns when the queue is empty and no batch is running on any thread.
     pub(super) fn flush_all(&self, targets: Vec<Arc<dyn FlushTarget>>) {
         let mut state = self.state.lock();
         targets.into_iter().for_each(|target| state.queue.enqueue(target));
         self.waiting.store(state.queue.waiting(), Ordering::Release);
-        state.awaited += 1;
+        state.drain_waiters += 1;
         loop {
             if let Some(targets) = state.queue.take_batch() {
                 drop(state);
@@ -188,18 +189,18 @@ impl Shared {
                 break;
             }
         }
-        state.awaited -= 1;
+        state.drain_waiters -= 1;
     }
 
-    /// One batch on the caller's thread; false when there is none or one is out.
-    pub(super) fn flush_here(&self) -> bool {
+    /// Runs one batch on the caller's thread. Returns false if the queue is empty or a batch is running.
+    pub(super) fn flush_inline(&self) -> bool {
         let batch = self.state.lock().queue.take_batch();
         let Some(targets) = batch else { return false };
         self.run(targets);
         true
     }
 
-    /// Runs a batch that was taken, and wakes whoever has to do with its end.
+    /// Runs a batch taken from the queue, then wakes the threads that wait for its end.
     fn run(&self, targets: Vec<Arc<dyn FlushTarget>>) {
         self.waiting.store(0, Ordering::Release);
         let (report, last) = self.run_measured(targets);
@@ -208,10 +209,10 @@ impl Shared {
         }
         let mut state = self.state.lock();
         state.queue.finish();
-        state.lent.is_out = false;
-        state.last = last.or(state.last);
-        // What was queued meanwhile is the thread's.
-        let wake = state.queue.waiting() > 0 || state.stopping || state.awaited > 0;
+        state.inline.is_running = false;
+        state.last_sync = last.or(state.last_sync);
+        // The flush thread handles the logs that were queued meanwhile.
+        let wake = state.queue.waiting() > 0 || state.stopping || state.drain_waiters > 0;
         state.asleep &= !wake;
         drop(state);
         if wake {
@@ -219,40 +220,39 @@ impl Shared {
         }
     }
 
-    /// The report, and with a clock when it was done and how long it took.
+    /// Returns the report and, if there is a clock, the batch's end time and duration.
     fn run_measured(
         &self,
         targets: Vec<Arc<dyn FlushTarget>>,
     ) -> (SyncReport, Option<(MonoTime, Duration)>) {
-        let choose = |files| self.choice.lock().choose(files);
+        let choose = |files| self.strategy.lock().choose(files);
         let Some(clock) = &self.options.clock else {
             return (batch::run(&*self.fs, &self.disk, choose, targets), None);
         };
         let start = clock();
         let report = batch::run(&*self.fs, &self.disk, choose, targets);
-        let way = if report.whole_disk { Way::WholeDisk } else { Way::Singly };
+        let method = if report.whole_disk { SyncMethod::WholeDisk } else { SyncMethod::PerFile };
         let done = clock();
         let took = done.since(start);
         let synced = report.failed == 0 && report.files + report.dirs > 0;
         if synced {
-            self.choice.lock().learn(way, report.files + report.dirs, took);
+            self.strategy.lock().record_duration(method, report.files + report.dirs, took);
         }
-        // A batch with nothing to sync says nothing about the disk.
+        // A batch with nothing to sync is no measurement of the disk.
         (report, synced.then_some((done, took)))
     }
 
-    /// Until there is something to do. Meanwhile a thread that others may need gets relief where the disk
-    /// keeps it.
+    /// Waits for work, and calls the stall callback if an inline flush is stuck meanwhile.
     fn sleep(&self, state: &mut MutexGuard<'_, State>) {
-        if !state.lent.watched {
+        if !state.inline.watched {
             return self.changed.wait(state);
         }
-        let is_over = self.changed.wait_for(state, LOOK_EVERY).timed_out();
-        if is_over
-            && state.lent.look()
-            && let Some(relief) = &self.options.relief
+        let timed_out = self.changed.wait_for(state, STALL_CHECK_INTERVAL).timed_out();
+        if timed_out
+            && state.inline.check_stalled()
+            && let Some(on_stall) = &self.options.on_stall
         {
-            MutexGuard::unlocked(state, || relief());
+            MutexGuard::unlocked(state, || on_stall());
         }
     }
 
@@ -282,7 +282,7 @@ impl Shared {
     }
 }
 
-/// Owns the thread; dropping it flushes what waits and ends the thread.
+/// Owns the flush thread. Dropping it flushes the queued logs and stops the thread.
 #[derive(Debug)]
 pub struct FlushThread {
     shared: Arc<Shared>,
@@ -290,21 +290,21 @@ pub struct FlushThread {
 }
 
 impl FlushThread {
-    /// Starts the flush thread of the disk that holds `disk`, a folder that exists.
+    /// Starts the flush thread for the disk that holds the existing directory `disk`.
     ///
     /// # Errors
-    /// When the folder cannot be opened or the system gives no thread.
+    /// The directory cannot be opened, or the thread cannot be spawned.
     pub fn spawn(
         fs: Arc<dyn FileSystem>,
         disk: PathBuf,
         options: FlushOptions,
     ) -> io::Result<Self> {
-        // Opens the handle that later errors of write-back are reported to.
+        // Opens the handle that will receive later write-back errors.
         fs.disk_id(&disk)?;
         let shared = Arc::new(Shared {
             fs,
             disk,
-            choice: Mutex::new(SyncChoice::new(options.policy)),
+            strategy: Mutex::new(SyncStrategy::new(options.policy)),
             options,
             state: Mutex::new(State::default()),
             changed: Condvar::new(),
@@ -317,8 +317,8 @@ impl FlushThread {
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Where logs of this disk ask to be flushed. Requests after the thread has ended are flushed
-    /// only by `flush_pending`.
+    /// The coordinator for this disk's logs. After the thread has stopped, only `flush_pending` runs
+    /// requested flushes.
     #[must_use]
     pub fn coordinator(&self) -> FlushCoordinator {
         FlushCoordinator::threaded(Arc::clone(&self.shared))

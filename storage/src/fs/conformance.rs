@@ -1,18 +1,17 @@
-//! The contract of the file-system seam as a suite that every implementation passes.
+//! A conformance suite that every `FileSystem` implementation must pass.
 //!
-//! Owns: what callers may rely on, executed. Never: durability, which only a disk that can crash
-//! can show (see `sim`). Panics on the first difference: it is a test, exported for
-//! implementations outside this crate.
+//! The suite does not test durability, which needs a disk that can crash (see `sim`). It is test code that
+//! panics on the first violation, and is exported for implementations outside this crate.
 
 use std::io::{ErrorKind, IoSlice};
 use std::path::Path;
 
 use super::{EntryKind, File, FileSystem, OpenMode};
 
-/// Executes the suite below `root`, a folder that exists and is empty.
+/// Runs the suite in `root`, an existing empty directory.
 ///
 /// # Panics
-/// On the first behaviour that differs from the contract.
+/// On the first violation of the contract.
 pub fn run(fs: &dyn FileSystem, root: &Path) {
     open_modes(fs, root);
     positional_io(fs, root);
@@ -21,10 +20,10 @@ pub fn run(fs: &dyn FileSystem, root: &Path) {
     lengths(fs, root);
     handles_outlive_names(fs, root);
     renames(fs, root);
-    folders(fs, root);
+    directories(fs, root);
     locks(fs, root);
     syncs(fs, root);
-    forgotten_cache(fs, root);
+    dropped_page_cache(fs, root);
 }
 
 fn write(file: &dyn File, bytes: &[u8], position: u64) {
@@ -37,18 +36,18 @@ fn read_all(file: &dyn File) -> Vec<u8> {
     buf
 }
 
-fn kind<T: std::fmt::Debug>(result: std::io::Result<T>) -> ErrorKind {
+fn error_kind<T: std::fmt::Debug>(result: std::io::Result<T>) -> ErrorKind {
     result.expect_err("must fail").kind()
 }
 
 fn open_modes(fs: &dyn FileSystem, root: &Path) {
     let path = root.join("modes");
-    assert_eq!(kind(fs.open(&path, OpenMode::Read)), ErrorKind::NotFound);
-    assert_eq!(kind(fs.open(&path, OpenMode::ReadWrite)), ErrorKind::NotFound);
+    assert_eq!(error_kind(fs.open(&path, OpenMode::Read)), ErrorKind::NotFound);
+    assert_eq!(error_kind(fs.open(&path, OpenMode::ReadWrite)), ErrorKind::NotFound);
     assert!(!fs.exists(&path).expect("exists"), "a failed open creates nothing");
     write(&*fs.open(&path, OpenMode::CreateNew).expect("create new"), b"abc", 0);
     assert!(fs.exists(&path).expect("exists"));
-    assert_eq!(kind(fs.open(&path, OpenMode::CreateNew)), ErrorKind::AlreadyExists);
+    assert_eq!(error_kind(fs.open(&path, OpenMode::CreateNew)), ErrorKind::AlreadyExists);
     let kept = fs.open(&path, OpenMode::Create).expect("create keeps");
     assert_eq!(read_all(&*kept), b"abc");
     let reader = fs.open(&path, OpenMode::Read).expect("read");
@@ -57,9 +56,9 @@ fn open_modes(fs: &dyn FileSystem, root: &Path) {
     write(&*fs.open(&path, OpenMode::ReadWrite).expect("read-write"), b"X", 1);
     assert_eq!(read_all(&*reader), b"aXc", "a write is seen through every handle at once");
     let absent = root.join("no-folder").join("file");
-    assert_eq!(kind(fs.open(&absent, OpenMode::Create)), ErrorKind::NotFound);
+    assert_eq!(error_kind(fs.open(&absent, OpenMode::Create)), ErrorKind::NotFound);
     fs.remove_file(&path).expect("remove");
-    assert_eq!(kind(fs.remove_file(&path)), ErrorKind::NotFound);
+    assert_eq!(error_kind(fs.remove_file(&path)), ErrorKind::NotFound);
 }
 
 fn positional_io(fs: &dyn FileSystem, root: &Path) {
@@ -74,7 +73,7 @@ fn positional_io(fs: &dyn FileSystem, root: &Path) {
     write(&*file, b"over", 8);
     assert_eq!(read_all(&*file), b"head\0\0\0\0overil");
     let past = file.read_exact_at(&mut [0; 8], 10);
-    assert_eq!(kind(past), ErrorKind::UnexpectedEof);
+    assert_eq!(error_kind(past), ErrorKind::UnexpectedEof);
 }
 
 fn vectored_writes(fs: &dyn FileSystem, root: &Path) {
@@ -141,7 +140,7 @@ fn handles_outlive_names(fs: &dyn FileSystem, root: &Path) {
 
 fn renames(fs: &dyn FileSystem, root: &Path) {
     let (from, to) = (root.join("from"), root.join("to"));
-    assert_eq!(kind(fs.rename(&from, &to)), ErrorKind::NotFound);
+    assert_eq!(error_kind(fs.rename(&from, &to)), ErrorKind::NotFound);
     let source = fs.open(&from, OpenMode::CreateNew).expect("create");
     write(&*source, b"new", 0);
     let replaced = fs.open(&to, OpenMode::CreateNew).expect("create");
@@ -153,20 +152,20 @@ fn renames(fs: &dyn FileSystem, root: &Path) {
     write(&*source, b"NEW", 0);
     assert_eq!(read_all(&*fs.open(&to, OpenMode::Read).expect("open")), b"NEW");
 
-    let (folder, moved) = (root.join("folder"), root.join("moved"));
-    fs.create_dir_all(&folder.join("below")).expect("create");
-    let inside = fs.open(&folder.join("inside"), OpenMode::CreateNew).expect("create");
-    fs.rename(&folder, &moved).expect("rename a folder");
+    let (dir, moved) = (root.join("folder"), root.join("moved"));
+    fs.create_dir_all(&dir.join("below")).expect("create");
+    let inside = fs.open(&dir.join("inside"), OpenMode::CreateNew).expect("create");
+    fs.rename(&dir, &moved).expect("rename a folder");
     write(&*inside, b"in", 0);
     assert_eq!(read_all(&*fs.open(&moved.join("inside"), OpenMode::Read).expect("open")), b"in");
     assert!(fs.exists(&moved.join("below")).expect("exists"));
-    assert!(!fs.exists(&folder).expect("exists"));
-    fs.create_dir_all(&folder).expect("create");
-    fs.rename(&folder, &root.join("again")).expect("rename an empty folder");
+    assert!(!fs.exists(&dir).expect("exists"));
+    fs.create_dir_all(&dir).expect("create");
+    fs.rename(&dir, &root.join("again")).expect("rename an empty folder");
     assert!(fs.rename(&root.join("again"), &moved).is_err(), "a full folder is not replaced");
 }
 
-fn folders(fs: &dyn FileSystem, root: &Path) {
+fn directories(fs: &dyn FileSystem, root: &Path) {
     let top = root.join("tree");
     fs.create_dir_all(&top.join("b").join("c")).expect("create");
     fs.create_dir_all(&top.join("b")).expect("one that is there is no error");
@@ -180,26 +179,26 @@ fn folders(fs: &dyn FileSystem, root: &Path) {
     assert!(fs.remove_file(&top.join("b")).is_err(), "a folder is no file");
     assert!(fs.create_dir_all(&top.join("a").join("x")).is_err(), "a file is no folder");
     fs.remove_dir_all(&top).expect("remove");
-    assert_eq!(kind(fs.list(&top)), ErrorKind::NotFound);
-    assert_eq!(kind(fs.remove_dir_all(&top)), ErrorKind::NotFound);
+    assert_eq!(error_kind(fs.list(&top)), ErrorKind::NotFound);
+    assert_eq!(error_kind(fs.remove_dir_all(&top)), ErrorKind::NotFound);
 }
 
 fn locks(fs: &dyn FileSystem, root: &Path) {
     let path = root.join(".lock");
     let guard = fs.lock(&path).expect("lock");
-    assert_eq!(kind(fs.lock(&path)), ErrorKind::WouldBlock);
+    assert_eq!(error_kind(fs.lock(&path)), ErrorKind::WouldBlock);
     drop(guard);
     drop(fs.lock(&path).expect("free again"));
 }
 
-fn forgotten_cache(fs: &dyn FileSystem, root: &Path) {
+fn dropped_page_cache(fs: &dyn FileSystem, root: &Path) {
     let path = root.join("cached");
     let file = fs.open(&path, OpenMode::CreateNew).expect("create");
     write(&*file, &[7; 9000], 0);
     file.sync_data().expect("sync");
     write(&*file, &[8; 100], 8950);
     for position in [8960, 5000, 0, 1 << 40] {
-        file.forget_cached(position).expect("forget");
+        file.drop_page_cache(position).expect("forget");
     }
     let found = read_all(&*file);
     assert_eq!(found.len(), 9050, "what is not written yet stays");

@@ -1,11 +1,10 @@
-//! A file system in memory: the embeddable broker's default and the fast half of every test.
+//! An in-memory file system: the default of the embeddable broker, also used for fast tests.
 //!
-//! Owns: a tree of names, and file contents as a sequence of chunks. Never: durability (a sync is
-//! a no-op that succeeds), limits.
+//! It stores a directory tree, and each file as a sequence of chunks. It has no size limit and no durability:
+//! a sync does nothing and succeeds.
 //!
-//! Invariants: a file's pieces do not overlap, the growing piece lies behind all others, and what
-//! no piece covers reads as zeros. Appending never moves what was written, so reads of finished
-//! pieces are slices of them.
+//! Invariants: a file's chunks do not overlap, the growing chunk comes last, and ranges without a chunk read
+//! as zeros. Appending never moves written bytes, so reads of finished chunks return slices of them.
 
 mod contents;
 
@@ -20,21 +19,21 @@ use parking_lot::{Mutex, RwLock};
 use super::{DirEntry, DiskId, DiskSpace, EntryKind, File, FileSystem, LockGuard, OpenMode};
 use contents::Contents;
 
-/// Free space that a memory file system claims: enough for any placement rule to be content.
-const CLAIMED_SPACE: u64 = 1 << 46;
+/// The reported free space, large enough for any placement rule.
+const REPORTED_SPACE: u64 = 1 << 46;
 
-/// Folders and files that are gone when the last reference is. Each value is a disk of its own.
+/// Directories and files that live until their last reference is dropped. Each instance is a separate disk.
 #[derive(Debug, Default)]
 pub struct MemoryFileSystem {
-    root: Mutex<Folder>,
+    root: Mutex<Directory>,
     locks: Arc<Mutex<BTreeSet<PathBuf>>>,
 }
 
-type Folder = BTreeMap<String, Node>;
+type Directory = BTreeMap<String, Node>;
 
 #[derive(Debug)]
 enum Node {
-    Folder(Folder),
+    Directory(Directory),
     File(Arc<RwLock<Contents>>),
 }
 
@@ -44,23 +43,23 @@ impl MemoryFileSystem {
         Self::default()
     }
 
-    /// Another one that holds the same, with no lock taken. Open files stay those of the first.
+    /// Returns an independent copy with no locks held. Open handles still refer to the original.
     #[must_use]
     pub fn copy(&self) -> Self {
-        Self { root: Mutex::new(copied(&self.root.lock())), locks: Arc::default() }
+        Self { root: Mutex::new(copy_dir(&self.root.lock())), locks: Arc::default() }
     }
 }
 
-fn copied(folder: &Folder) -> Folder {
+fn copy_dir(dir: &Directory) -> Directory {
     let copy = |node: &Node| match node {
-        Node::Folder(folder) => Node::Folder(copied(folder)),
+        Node::Directory(dir) => Node::Directory(copy_dir(dir)),
         Node::File(contents) => Node::File(Arc::new(RwLock::new(contents.read().clone()))),
     };
-    folder.iter().map(|(name, node)| (name.clone(), copy(node))).collect()
+    dir.iter().map(|(name, node)| (name.clone(), copy(node))).collect()
 }
 
-/// The names along a path, without roots and dots; `..` is refused.
-pub(super) fn names(path: &Path) -> io::Result<Vec<&str>> {
+/// The components of a path, without the root and `.`. Rejects `..`.
+pub(super) fn path_components(path: &Path) -> io::Result<Vec<&str>> {
     let mut names = Vec::new();
     for component in path.components() {
         match component {
@@ -74,11 +73,11 @@ pub(super) fn names(path: &Path) -> io::Result<Vec<&str>> {
     Ok(names)
 }
 
-fn folder<'a>(root: &'a mut Folder, names: &[&str]) -> io::Result<&'a mut Folder> {
+fn find_dir<'a>(root: &'a mut Directory, names: &[&str]) -> io::Result<&'a mut Directory> {
     let mut at = root;
     for name in names {
         match at.get_mut(*name) {
-            Some(Node::Folder(next)) => at = next,
+            Some(Node::Directory(next)) => at = next,
             Some(Node::File(_)) => return Err(io::ErrorKind::NotADirectory.into()),
             None => return Err(io::ErrorKind::NotFound.into()),
         }
@@ -86,19 +85,22 @@ fn folder<'a>(root: &'a mut Folder, names: &[&str]) -> io::Result<&'a mut Folder
     Ok(at)
 }
 
-/// The folder that a path's last name is in, and that name.
-fn parent<'a, 'p>(root: &'a mut Folder, path: &'p Path) -> io::Result<(&'a mut Folder, &'p str)> {
-    let names = names(path)?;
-    let (last, above) = names.split_last().ok_or(io::ErrorKind::InvalidFilename)?;
-    Ok((folder(root, above)?, last))
+/// Returns a path's parent directory and its last component.
+fn find_parent<'a, 'p>(
+    root: &'a mut Directory,
+    path: &'p Path,
+) -> io::Result<(&'a mut Directory, &'p str)> {
+    let names = path_components(path)?;
+    let (last, ancestors) = names.split_last().ok_or(io::ErrorKind::InvalidFilename)?;
+    Ok((find_dir(root, ancestors)?, last))
 }
 
 impl FileSystem for MemoryFileSystem {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut root = self.root.lock();
-        let (folder, name) = parent(&mut root, path)?;
-        let contents = match (folder.get(name), mode) {
-            (Some(Node::Folder(_)), _) => return Err(io::ErrorKind::IsADirectory.into()),
+        let (dir, name) = find_parent(&mut root, path)?;
+        let contents = match (dir.get(name), mode) {
+            (Some(Node::Directory(_)), _) => return Err(io::ErrorKind::IsADirectory.into()),
             (Some(Node::File(_)), OpenMode::CreateNew) => {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
@@ -108,7 +110,7 @@ impl FileSystem for MemoryFileSystem {
             }
             (None, OpenMode::Create | OpenMode::CreateNew) => {
                 let contents = Arc::new(RwLock::new(Contents::default()));
-                folder.insert(name.to_owned(), Node::File(Arc::clone(&contents)));
+                dir.insert(name.to_owned(), Node::File(Arc::clone(&contents)));
                 contents
             }
         };
@@ -118,10 +120,11 @@ impl FileSystem for MemoryFileSystem {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut root = self.root.lock();
         let mut at = &mut *root;
-        for name in names(path)? {
-            let next = at.entry(name.to_owned()).or_insert_with(|| Node::Folder(Folder::new()));
+        for name in path_components(path)? {
+            let next =
+                at.entry(name.to_owned()).or_insert_with(|| Node::Directory(Directory::new()));
             match next {
-                Node::Folder(next) => at = next,
+                Node::Directory(next) => at = next,
                 Node::File(_) => return Err(io::ErrorKind::NotADirectory.into()),
             }
         }
@@ -133,37 +136,37 @@ impl FileSystem for MemoryFileSystem {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let mut root = self.root.lock();
-        let (source, from_name) = parent(&mut root, from)?;
-        let is_folder = match source.get(from_name) {
+        let (source, from_name) = find_parent(&mut root, from)?;
+        let is_dir = match source.get(from_name) {
             None => return Err(io::ErrorKind::NotFound.into()),
-            Some(node) => matches!(node, Node::Folder(_)),
+            Some(node) => matches!(node, Node::Directory(_)),
         };
-        let (target, to_name) = parent(&mut root, to)?;
+        let (target, to_name) = find_parent(&mut root, to)?;
         match target.get(to_name) {
-            Some(Node::Folder(_)) if !is_folder => return Err(io::ErrorKind::IsADirectory.into()),
-            Some(Node::File(_)) if is_folder => return Err(io::ErrorKind::NotADirectory.into()),
-            Some(Node::Folder(there)) if !there.is_empty() && to != from => {
+            Some(Node::Directory(_)) if !is_dir => return Err(io::ErrorKind::IsADirectory.into()),
+            Some(Node::File(_)) if is_dir => return Err(io::ErrorKind::NotADirectory.into()),
+            Some(Node::Directory(existing)) if !existing.is_empty() && to != from => {
                 return Err(io::ErrorKind::DirectoryNotEmpty.into());
             }
             _ => {}
         }
-        let (source, from_name) = parent(&mut root, from)?;
+        let (source, from_name) = find_parent(&mut root, from)?;
         let Some(node) = source.remove(from_name) else {
             return Err(io::ErrorKind::NotFound.into());
         };
-        let (target, to_name) = parent(&mut root, to)?;
+        let (target, to_name) = find_parent(&mut root, to)?;
         target.insert(to_name.to_owned(), node);
         Ok(())
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut root = self.root.lock();
-        let (folder, name) = parent(&mut root, path)?;
-        match folder.get(name) {
+        let (dir, name) = find_parent(&mut root, path)?;
+        match dir.get(name) {
             None => Err(io::ErrorKind::NotFound.into()),
-            Some(Node::Folder(_)) => Err(io::ErrorKind::IsADirectory.into()),
+            Some(Node::Directory(_)) => Err(io::ErrorKind::IsADirectory.into()),
             Some(Node::File(_)) => {
-                folder.remove(name);
+                dir.remove(name);
                 Ok(())
             }
         }
@@ -171,12 +174,12 @@ impl FileSystem for MemoryFileSystem {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut root = self.root.lock();
-        let (folder, name) = parent(&mut root, path)?;
-        match folder.get(name) {
+        let (dir, name) = find_parent(&mut root, path)?;
+        match dir.get(name) {
             None => Err(io::ErrorKind::NotFound.into()),
             Some(Node::File(_)) => Err(io::ErrorKind::NotADirectory.into()),
-            Some(Node::Folder(_)) => {
-                folder.remove(name);
+            Some(Node::Directory(_)) => {
+                dir.remove(name);
                 Ok(())
             }
         }
@@ -184,25 +187,30 @@ impl FileSystem for MemoryFileSystem {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut root = self.root.lock();
-        let entries = folder(&mut root, &names(path)?)?.iter().map(|(name, node)| match node {
-            Node::Folder(_) => DirEntry { name: name.clone(), kind: EntryKind::Directory, len: 0 },
-            Node::File(contents) => {
-                DirEntry { name: name.clone(), kind: EntryKind::File, len: contents.read().len() }
-            }
-        });
+        let entries =
+            find_dir(&mut root, &path_components(path)?)?.iter().map(|(name, node)| match node {
+                Node::Directory(_) => {
+                    DirEntry { name: name.clone(), kind: EntryKind::Directory, len: 0 }
+                }
+                Node::File(contents) => DirEntry {
+                    name: name.clone(),
+                    kind: EntryKind::File,
+                    len: contents.read().len(),
+                },
+            });
         Ok(entries.collect())
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let mut root = self.root.lock();
-        if names(path)?.is_empty() {
+        if path_components(path)?.is_empty() {
             return Ok(true);
         }
-        Ok(parent(&mut root, path).is_ok_and(|(folder, name)| folder.contains_key(name)))
+        Ok(find_parent(&mut root, path).is_ok_and(|(dir, name)| dir.contains_key(name)))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        folder(&mut self.root.lock(), &names(path)?).map(|_| ())
+        find_dir(&mut self.root.lock(), &path_components(path)?).map(|_| ())
     }
 
     fn sync_disk(&self, _path: &Path) -> io::Result<()> {
@@ -214,7 +222,7 @@ impl FileSystem for MemoryFileSystem {
     }
 
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
-        Ok(DiskSpace { total: CLAIMED_SPACE, available: CLAIMED_SPACE })
+        Ok(DiskSpace { total: REPORTED_SPACE, available: REPORTED_SPACE })
     }
 
     fn is_volatile(&self) -> bool {

@@ -1,16 +1,16 @@
-//! The operating system's file system: positional vectored I/O, fdatasync, syncfs, flock.
+//! The `FileSystem` implementation for the operating system: positional vectored I/O, fdatasync, syncfs and
+//! flock.
 //!
-//! Owns: which system call stands behind each method of the seam. Never: caches file contents,
-//! retries a sync, interprets a path.
+//! It does not cache file contents, retry a sync or interpret paths.
 //!
-//! The two locks of a log directory are on two files: NFS makes one kind of both, and so does macOS, and on
-//! one file each would be in the other's way.
+//! A log directory's `flock` and POSIX lock are on different files. NFS and macOS treat both as the same kind
+//! of lock, so they would conflict on one file.
 
 mod budget;
 mod descriptors;
 mod disk;
 #[cfg(target_os = "linux")]
-mod whole_disk;
+mod syncfs_support;
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -31,16 +31,16 @@ use super::{DirEntry, DiskId, DiskSpace, EntryKind, File, FileSystem, LockGuard,
 /// The most parts that the kernel takes in one vectored write (`UIO_MAXIOV`).
 const PARTS_MAX: usize = 1024;
 
-/// No machine has larger pages.
+/// An upper bound on the page size.
 #[cfg(target_os = "linux")]
 const PAGE_BYTES_MAX: u64 = 64 << 10;
 
-/// The files of the machine. Cheap to make; make one per process and share it.
+/// The real file system. Cheap to create, but a process should share one instance.
 #[derive(Debug)]
 pub struct OsFileSystem {
-    /// What `syncfs` is called on, by the path that callers name.
+    /// The targets of `syncfs`, by the path that callers pass.
     disks: Mutex<BTreeMap<PathBuf, Arc<Disk>>>,
-    /// The same by device number.
+    /// The same disks by device number.
     devices: Mutex<BTreeMap<u64, Arc<Disk>>>,
     pool: Arc<Pool>,
 }
@@ -55,10 +55,11 @@ impl OsFileSystem {
     /// Keeps open files within their share of the process's limit.
     #[must_use]
     pub fn new() -> Self {
-        Self::with_descriptors(DescriptorBudget::here().files as usize)
+        Self::with_descriptors(DescriptorBudget::for_process().files as usize)
     }
 
-    /// Uses `capacity` file descriptors for any number of open files; more only while all are in a call.
+    /// Uses `capacity` file descriptors for any number of open files. Exceeds it only while all descriptors
+    /// are in use.
     #[must_use]
     pub fn with_descriptors(capacity: usize) -> Self {
         Self { disks: Mutex::default(), devices: Mutex::default(), pool: Pool::new(capacity) }
@@ -100,7 +101,7 @@ impl FileSystem for OsFileSystem {
         }
         let file = self.pool.retrying(|| options.open(path))?;
         let disk_of = |device| self.devices.lock().get(&device).cloned();
-        let handle = self.pool.adopt(file, path, mode != OpenMode::Read, disk_of)?;
+        let handle = self.pool.register(file, path, mode != OpenMode::Read, disk_of)?;
         Ok(Arc::new(OsFile { handle }))
     }
 
@@ -126,7 +127,7 @@ impl FileSystem for OsFileSystem {
             let entry = entry?;
             let metadata = match fs::metadata(entry.path()) {
                 Ok(metadata) => metadata,
-                // Removed between the listing and the look at it, or a dangling link.
+                // The entry was removed after the listing, or is a dangling link.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
@@ -148,7 +149,8 @@ impl FileSystem for OsFileSystem {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         match self.pool.retrying(|| fs::File::open(path))?.sync_all() {
-            // This file system syncs no folders: it keeps names by itself, or nobody can.
+            // This file system cannot sync directories. Either its entries are durable anyway, or there is no
+            // way to make them so.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
             result => result,
         }
@@ -159,9 +161,9 @@ impl FileSystem for OsFileSystem {
     }
 
     fn disk_id(&self, path: &Path) -> io::Result<DiskId> {
-        // Write-back errors are told to handles that were open when they happened: whoever asks for
-        // the disk is about to rely on its syncs. Opening is enough, and a first sync would wait for
-        // whatever other programs have dirty.
+        // Open the disk's handle now: the caller is about to rely on its syncs, and write-back errors reach
+        // only handles that were already open. No initial sync is needed, and one would wait for other
+        // programs' dirty pages.
         self.disk(path)?;
         Ok(DiskId(fs::metadata(path)?.dev()))
     }
@@ -170,16 +172,17 @@ impl FileSystem for OsFileSystem {
         let found = rustix::fs::statvfs(path)?;
         Ok(DiskSpace {
             total: found.f_blocks.saturating_mul(found.f_frsize),
-            // What an unprivileged process may use, which is what we are.
+            // The space available to an unprivileged process such as the broker.
             available: found.f_bavail.saturating_mul(found.f_frsize),
         })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
-        // `flock` on the folder tells two guards of this process apart; some folders have none.
-        let folder = fs::File::open(path.parent().unwrap_or(path))?;
+        // `flock` on the directory also excludes other guards of this process. Some file systems do not
+        // support it.
+        let dir = fs::File::open(path.parent().unwrap_or(path))?;
         if let Err(rustix::io::Errno::WOULDBLOCK) =
-            rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive)
+            rustix::fs::flock(&dir, FlockOperation::NonBlockingLockExclusive)
         {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -188,7 +191,7 @@ impl FileSystem for OsFileSystem {
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Box::new(OsLock { _file: file, _folder: folder })),
+            Ok(()) => Ok(Box::new(OsLock { _file: file, _dir: dir })),
             Err(rustix::io::Errno::ACCESS) => Err(io::ErrorKind::WouldBlock.into()),
             Err(error) => Err(error.into()),
         }
@@ -197,9 +200,9 @@ impl FileSystem for OsFileSystem {
 
 #[derive(Debug)]
 struct OsLock {
-    /// The locks go with the handles.
+    /// Closing the files releases the locks.
     _file: fs::File,
-    _folder: fs::File,
+    _dir: fs::File,
 }
 
 impl LockGuard for OsLock {}
@@ -215,7 +218,7 @@ impl File for OsFile {
     }
 
     fn write_all_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        self.handle.change(|file| match parts {
+        self.handle.modify(|file| match parts {
             [] => Ok(()),
             [one] => FileExt::write_all_at(file, one, position),
             _ => write_vectored(file, parts, position),
@@ -231,7 +234,7 @@ impl File for OsFile {
         if len == 0 && self.handle.writable && self.is_empty()? {
             return Ok(());
         }
-        self.handle.change(|file| file.set_len(len))
+        self.handle.modify(|file| file.set_len(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -239,22 +242,22 @@ impl File for OsFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn forget_cached(&self, position: u64) -> io::Result<()> {
-        // Pages that are covered in part only would stay.
+    fn drop_page_cache(&self, position: u64) -> io::Result<()> {
+        // Round down, because partly covered pages are not evicted.
         let from = position & !(PAGE_BYTES_MAX - 1);
-        let forget = |file: &fs::File| {
+        let evict = |file: &fs::File| {
             Ok(rustix::fs::fadvise(file, from, None, rustix::fs::Advice::DontNeed)?)
         };
-        // What stays cached was written by an earlier process, and this handle is to sync it.
+        // Pages that stay cached are an earlier process's dirty pages, which this handle must sync.
         if self.handle.writable {
-            self.handle.change(forget)
+            self.handle.modify(evict)
         } else {
-            forget(&*self.handle.descriptor()?)
+            evict(&*self.handle.descriptor()?)
         }
     }
 
     #[cfg(target_os = "linux")]
-    fn reserve(&self, len: u64) -> io::Result<()> {
+    fn preallocate(&self, len: u64) -> io::Result<()> {
         use rustix::io::Errno;
         let file = self.handle.descriptor()?;
         match rustix::fs::fallocate(&*file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, len) {
@@ -277,7 +280,7 @@ impl File for OsFile {
                 Err(error) => return Err(error.into()),
             }
         }
-        // The allocator may have given more room than was asked for, and the read filled it.
+        // The buffer's capacity may exceed `len`, and the read may have filled it.
         buf.truncate(len);
         Ok(buf.into())
     }
@@ -290,7 +293,7 @@ impl File for OsFile {
 fn write_vectored(file: &fs::File, parts: &[IoSlice<'_>], mut position: u64) -> io::Result<()> {
     let mut owned: Vec<IoSlice<'_>> = parts.to_vec();
     let mut left = &mut owned[..];
-    // Parts of length zero at the front would read as "nothing was written".
+    // Skip leading empty parts, which would look like a write of zero bytes.
     IoSlice::advance_slices(&mut left, 0);
     while !left.is_empty() {
         let now = &left[..left.len().min(PARTS_MAX)];
@@ -314,17 +317,17 @@ mod tests {
     /// On NFS a process cannot have both kinds of locks on one file.
     #[test]
     fn the_two_locks_of_a_directory_are_on_two_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(".lock");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(".lock");
         let _held = OsFileSystem::new().lock(&path).unwrap();
         let file = fs::File::open(&path).unwrap();
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).unwrap();
     }
 
-    /// As autofs, squashfs and folders shared with a virtual machine do.
+    /// This happens on autofs, squashfs and directories shared with a virtual machine.
     #[cfg(target_os = "linux")]
     #[test]
-    fn a_folder_that_cannot_be_synced_is_no_error() {
+    fn a_directory_without_fsync_support_is_not_an_error() {
         let proc = Path::new("/proc");
         let error = fs::File::open(proc).unwrap().sync_all().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput, "not such a folder: {error}");

@@ -1,18 +1,18 @@
-//! A simulated disk: every crash, error and delay follows from a seed.
+//! A deterministic simulated disk. A seed determines every crash, error and delay.
 //!
-//! Owns: the seam over a disk that loses what was not synced, tears blocks, flips bits, misdirects
-//! writes, fails any call and takes virtual time. Never: threads, real time, real files.
+//! The disk can lose unsynced data, tear blocks, flip bits, misdirect writes and fail any call. It uses
+//! virtual time, and no threads or real files.
 //!
-//! # Drawing
+//! # Model
 //!
 //! ```text
 //!   write ──> cached ──sync_data──> durable        reads see cached
-//!   create, rename, remove ──> seen ──sync_dir──> durable names
-//!   crash(): durable + a random part of the rest becomes both; old handles are dead
+//!   create, rename, remove ──> visible entries ──sync_dir──> durable entries
+//!   crash(): keeps the durable state and a random part of the rest; old handles become invalid
 //! ```
 //!
-//! Invariant: the same seed, options and calls give the same results and the same trace. Calls
-//! from several threads are safe but their order, and so the trace, is not the disk's to decide.
+//! Invariant: the same seed, options and calls give the same results and trace. Calls from several threads
+//! are safe, but their order, and so the trace, is then not deterministic.
 
 mod disk;
 mod faults;
@@ -36,7 +36,7 @@ use faults::{FaultPlan, Repeat, Trace};
 pub use faults::{DiskError, Fault, FaultRates, Op, OpMatcher};
 pub use random::SimRandom;
 
-/// What reads find in pages whose sync failed.
+/// The content that reads return for pages whose sync failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FailedSyncReads {
     /// The new bytes, until a crash: the page stays cached and counts as clean (ext4).
@@ -45,11 +45,11 @@ pub enum FailedSyncReads {
     AsOnDisk,
 }
 
-/// What lies in blocks that a file was extended by and that never reached the disk.
+/// The content of appended blocks that never reached the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LostBlocks {
     Zeros,
-    /// Whatever the disk held there before.
+    /// Random bytes, which represent the disk's earlier content.
     Garbage,
 }
 
@@ -59,26 +59,26 @@ pub struct Latency {
     pub read: Duration,
     pub write: Duration,
     pub sync: Duration,
-    /// A random addition of up to this much to each of them.
+    /// The maximum random delay added to each call.
     pub jitter: Duration,
 }
 
-/// The manner of a simulated disk.
+/// The settings of a simulated disk.
 #[derive(Clone, Copy, Debug)]
 pub struct SimOptions {
     /// The unit in which unsynced data survives a crash or not.
     pub block_bytes: usize,
-    /// How many unsynced blocks a crash keeps, of a million.
+    /// The chance, per million, that an unsynced block survives a crash.
     pub keep_block_per_million: u32,
-    /// How many of the kept blocks are torn at a sector, of a million.
+    /// The chance, per million, that a surviving block is torn at a sector boundary.
     pub torn_block_per_million: u32,
-    /// How many unsynced changes of names a crash keeps, of a million.
+    /// The chance, per million, that an unsynced directory change survives a crash.
     pub keep_name_per_million: u32,
     pub lost_blocks: LostBlocks,
     pub failed_sync_reads: FailedSyncReads,
     pub rates: FaultRates,
     pub latency: Latency,
-    /// Room in bytes; a write beyond it fails with `StorageFull`.
+    /// The disk's size in bytes. A write beyond it fails with `StorageFull`.
     pub capacity: u64,
     /// How many lines of the trace are kept for [`SimFileSystem::trace`].
     pub trace_lines: usize,
@@ -111,16 +111,16 @@ struct State {
     calls: u64,
     bytes_read: u64,
     clock: Duration,
-    /// Grows with every crash; handles of an older one are dead.
-    life: u64,
-    /// Grows with every loss of power.
+    /// Incremented by every crash or kill. Handles of older generations are invalid.
+    generation: u64,
+    /// Incremented by every power failure.
     boots: u64,
     power_off_at: Option<u64>,
     powered_off: bool,
     locks: BTreeSet<PathBuf>,
 }
 
-/// A disk that a test owns. Clones are the same disk.
+/// A simulated disk that a test controls. Clones share the same disk.
 #[derive(Clone, Debug)]
 pub struct SimFileSystem {
     state: Arc<Mutex<State>>,
@@ -137,7 +137,7 @@ impl SimFileSystem {
             calls: 0,
             bytes_read: 0,
             clock: Duration::ZERO,
-            life: 0,
+            generation: 0,
             boots: 0,
             power_off_at: None,
             powered_off: false,
@@ -149,12 +149,12 @@ impl SimFileSystem {
         sim
     }
 
-    /// Another disk with the same contents and history, to try several futures from one point.
+    /// Returns an independent copy with the same contents and history, to test several continuations.
     #[must_use]
     pub fn fork(&self, seed: u64) -> Self {
         let mut state = self.state.lock().clone();
         state.random = SimRandom::new(seed);
-        state.life += 1;
+        state.generation += 1;
         state.locks.clear();
         Self { state: Arc::new(Mutex::new(state)) }
     }
@@ -165,13 +165,12 @@ impl SimFileSystem {
         self.state.lock().bytes_read
     }
 
-    /// The machine loses power and starts again. Open handles and locks are gone; a power-off that
-    /// was ordered is over.
+    /// Simulates a power failure and reboot. Invalidates handles and locks, and clears a scheduled power-off.
     pub fn crash(&self) {
         let mut state = self.state.lock();
         let state = &mut *state;
         state.disk.crash(&state.options, &mut state.random);
-        state.life += 1;
+        state.generation += 1;
         state.boots += 1;
         state.locks.clear();
         state.powered_off = false;
@@ -180,10 +179,10 @@ impl SimFileSystem {
         state.trace.push(&[&calls.to_le_bytes(), b"crash"], || format!("{calls} crash"));
     }
 
-    /// The process dies and the machine does not: handles and locks go, data stays.
+    /// Simulates a process crash. Invalidates handles and locks, but keeps all data.
     pub fn kill_process(&self) {
         let mut state = self.state.lock();
-        state.life += 1;
+        state.generation += 1;
         state.locks.clear();
         let calls = state.calls;
         state.trace.push(&[&calls.to_le_bytes(), b"kill"], || format!("{calls} kill"));
@@ -196,15 +195,15 @@ impl SimFileSystem {
 
     /// Fails every call that matches, until [`Self::clear_faults`].
     pub fn fail_always(&self, matcher: OpMatcher, error: DiskError) {
-        self.state.lock().faults.order(matcher, Fault::Error(error), Repeat::Always);
+        self.state.lock().faults.schedule(matcher, Fault::Error(error), Repeat::Always);
     }
 
-    /// Does this to the next call that matches.
+    /// Injects a fault into the next matching call.
     pub fn fault_next(&self, matcher: OpMatcher, fault: Fault) {
-        self.state.lock().faults.order(matcher, fault, Repeat::Once);
+        self.state.lock().faults.schedule(matcher, fault, Repeat::Once);
     }
 
-    /// Forgets every fault that was ordered and sets all rates to zero.
+    /// Removes all scheduled faults and sets all rates to zero.
     pub fn clear_faults(&self) {
         self.state.lock().faults.clear();
     }
@@ -217,13 +216,13 @@ impl SimFileSystem {
         self.state.lock().options.capacity = bytes;
     }
 
-    /// Cuts the power during the call with this number (see [`Self::calls`]): it happens in part
-    /// and fails, and so do all after it, until [`Self::crash`].
+    /// Cuts the power during the call with this number (see [`Self::calls`]). That call fails, possibly after
+    /// partial effects, and all later calls fail until [`Self::crash`].
     pub fn power_off_at(&self, call: u64) {
         self.state.lock().power_off_at = Some(call);
     }
 
-    /// How many calls that a fault can happen to were made.
+    /// The number of calls so far that can have a fault injected.
     #[must_use]
     pub fn calls(&self) -> u64 {
         self.state.lock().calls
@@ -251,10 +250,10 @@ impl SimFileSystem {
         if found { Ok(()) } else { Err(io::ErrorKind::InvalidInput.into()) }
     }
 
-    /// Changes what the disk and the cache hold of a file: rot, a cut, a swap, as a test likes.
+    /// Corrupts a file by applying `change` to both its durable and its cached content.
     ///
     /// # Errors
-    /// `NotFound` without such a file.
+    /// `NotFound` if the file does not exist.
     pub fn damage(&self, path: &Path, mut change: impl FnMut(&mut Vec<u8>)) -> io::Result<()> {
         let mut state = self.state.lock();
         let inode = state.disk.find(path)?;
@@ -264,13 +263,13 @@ impl SimFileSystem {
         Ok(())
     }
 
-    /// The last calls, in words.
+    /// The most recent calls, as text.
     #[must_use]
     pub fn trace(&self) -> Vec<String> {
         self.state.lock().trace.lines()
     }
 
-    /// The last calls, in words, that were not taken before.
+    /// Returns and clears the text of the most recent calls.
     #[must_use]
     pub fn take_trace(&self) -> Vec<String> {
         self.state.lock().trace.take_lines()
@@ -286,27 +285,27 @@ impl SimFileSystem {
         &self,
         op: Op,
         path: &Path,
-        act: impl FnOnce(&mut State, Option<Fault>) -> io::Result<T>,
+        action: impl FnOnce(&mut State, Option<Fault>) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut state = self.state.lock();
         let state = &mut *state;
         let fault = state.begin(op, path)?;
-        let result = act(state, fault);
+        let result = action(state, fault);
         state.end(op, path, result.as_ref().err());
         result
     }
 }
 
-/// What every call answers between a power-off and the crash that ends it.
-fn no_power() -> io::Error {
+/// The error of every call between a power-off and the crash that ends it.
+fn powered_off_error() -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, "the simulated machine has no power")
 }
 
 impl State {
-    /// Counts the call, passes its time and says what is to go wrong with it.
+    /// Counts the call, advances virtual time and returns the fault to inject.
     fn begin(&mut self, op: Op, path: &Path) -> io::Result<Option<Fault>> {
         if self.powered_off {
-            return Err(no_power());
+            return Err(powered_off_error());
         }
         let call = self.calls;
         self.calls += 1;
@@ -322,7 +321,7 @@ impl State {
             self.powered_off = true;
             return Ok(Some(Fault::Error(DiskError::Io)));
         }
-        let fault = self.faults.take(op, path, &mut self.random);
+        let fault = self.faults.next_fault(op, path, &mut self.random);
         if let Some(Fault::Slow(span)) = fault {
             self.clock += span;
             return Ok(None);
@@ -342,8 +341,8 @@ impl State {
         });
     }
 
-    /// Room for this many more bytes.
-    fn room(&self) -> u64 {
+    /// The remaining capacity in bytes.
+    fn free_bytes(&self) -> u64 {
         if self.options.capacity == u64::MAX {
             return u64::MAX;
         }
@@ -351,8 +350,8 @@ impl State {
     }
 }
 
-/// A fault that a call which cannot happen in part fails with.
-fn refuse(fault: Option<Fault>) -> io::Result<()> {
+/// Converts an error fault into the call's result.
+fn injected_error(fault: Option<Fault>) -> io::Result<()> {
     match fault {
         Some(Fault::Error(error)) => Err(error.to_io()),
         _ => Ok(()),
@@ -365,10 +364,10 @@ impl FileSystem for SimFileSystem {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let (inode, life, told) = self.call(Op::Open, path, |state, fault| {
-            refuse(fault)?;
+        let (inode, generation, errors_seen) = self.call(Op::Open, path, |state, fault| {
+            injected_error(fault)?;
             let inode = match (state.disk.find(path), mode) {
-                (Ok(inode), _) if state.disk.is_folder(inode) => {
+                (Ok(inode), _) if state.disk.is_dir(inode) => {
                     Err(io::ErrorKind::IsADirectory.into())
                 }
                 (Ok(_), OpenMode::CreateNew) => Err(io::ErrorKind::AlreadyExists.into()),
@@ -378,35 +377,35 @@ impl FileSystem for SimFileSystem {
                 (Err(_), OpenMode::Create | OpenMode::CreateNew) => state.disk.create_file(path),
             };
             let inode = inode?;
-            Ok((inode, state.life, state.disk.file(inode)?.told_at_open()))
+            Ok((inode, state.generation, state.disk.file(inode)?.errors_seen_at_open()))
         })?;
         Ok(Arc::new(SimFile {
             fs: self.clone(),
             inode,
             path: path.to_owned(),
             writable: mode != OpenMode::Read,
-            life,
-            told: Mutex::new(told),
+            generation,
+            errors_seen: Mutex::new(errors_seen),
         }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.call(Op::CreateDir, path, |state, fault| {
-            refuse(fault)?;
+            injected_error(fault)?;
             state.disk.create_dir_all(path)
         })
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.call(Op::Rename, from, |state, fault| {
-            refuse(fault)?;
+            injected_error(fault)?;
             state.disk.rename(from, to)
         })
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.call(Op::RemoveFile, path, |state, fault| {
-            refuse(fault)?;
+            injected_error(fault)?;
             let inode = state.disk.find(path)?;
             state.disk.file(inode)?;
             state.disk.remove(path)
@@ -415,9 +414,9 @@ impl FileSystem for SimFileSystem {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.call(Op::RemoveDir, path, |state, fault| {
-            refuse(fault)?;
+            injected_error(fault)?;
             let inode = state.disk.find(path)?;
-            if !state.disk.is_folder(inode) {
+            if !state.disk.is_dir(inode) {
                 return Err(io::ErrorKind::NotADirectory.into());
             }
             state.disk.remove(path)
@@ -426,7 +425,7 @@ impl FileSystem for SimFileSystem {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         self.call(Op::List, path, |state, fault| {
-            refuse(fault)?;
+            injected_error(fault)?;
             let entries = state.disk.list(path)?;
             Ok(entries
                 .into_iter()
@@ -443,16 +442,16 @@ impl FileSystem for SimFileSystem {
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let state = self.state.lock();
         if state.powered_off {
-            return Err(no_power());
+            return Err(powered_off_error());
         }
         Ok(state.disk.find(path).is_ok())
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.call(Op::SyncDir, path, |state, fault| {
-            refuse(fault)?;
-            let folder = state.disk.find(path)?;
-            state.disk.sync_folder(folder);
+            injected_error(fault)?;
+            let dir = state.disk.find(path)?;
+            state.disk.sync_dir(dir);
             Ok(())
         })
     }
@@ -460,9 +459,9 @@ impl FileSystem for SimFileSystem {
     fn sync_disk(&self, path: &Path) -> io::Result<()> {
         self.call(Op::SyncDisk, path, |state, fault| {
             let block = state.disk.block_bytes();
-            let failed = refuse(fault);
+            let failed = injected_error(fault);
             for file in state.disk.files_mut() {
-                // A failed sync of the disk has written some of the files; nobody knows which.
+                // A failed disk sync has written an unknown subset of the files.
                 match fault {
                     Some(Fault::Error(error)) if state.random.chance(500_000) => {
                         if !state.powered_off {
@@ -473,7 +472,7 @@ impl FileSystem for SimFileSystem {
                 }
             }
             failed?;
-            state.disk.sync_names();
+            state.disk.sync_all_dirs();
             Ok(())
         })
     }
@@ -485,12 +484,12 @@ impl FileSystem for SimFileSystem {
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
         let state = self.state.lock();
         let total = state.options.capacity.min(1 << 46);
-        Ok(DiskSpace { total, available: total.min(state.room()) })
+        Ok(DiskSpace { total, available: total.min(state.free_bytes()) })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
-        let life = self.call(Op::Lock, path, |state, fault| {
-            refuse(fault)?;
+        let generation = self.call(Op::Lock, path, |state, fault| {
+            injected_error(fault)?;
             match state.disk.find(path) {
                 Ok(_) => {}
                 Err(_) => {
@@ -500,9 +499,9 @@ impl FileSystem for SimFileSystem {
             if !state.locks.insert(path.to_owned()) {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
-            Ok(state.life)
+            Ok(state.generation)
         })?;
-        Ok(Box::new(SimLock { fs: self.clone(), path: path.to_owned(), life }))
+        Ok(Box::new(SimLock { fs: self.clone(), path: path.to_owned(), generation }))
     }
 }
 
@@ -510,7 +509,7 @@ impl FileSystem for SimFileSystem {
 struct SimLock {
     fs: SimFileSystem,
     path: PathBuf,
-    life: u64,
+    generation: u64,
 }
 
 impl LockGuard for SimLock {}
@@ -518,8 +517,8 @@ impl LockGuard for SimLock {}
 impl Drop for SimLock {
     fn drop(&mut self) {
         let mut state = self.fs.state.lock();
-        // A guard from before a crash must not free the lock of the process after it.
-        if state.life == self.life {
+        // A guard from before a crash must not release the next process's lock.
+        if state.generation == self.generation {
             state.locks.remove(&self.path);
         }
     }
@@ -531,25 +530,25 @@ struct SimFile {
     inode: InodeId,
     path: PathBuf,
     writable: bool,
-    life: u64,
-    /// Of so many failed write-backs it was told.
-    told: Mutex<u64>,
+    generation: u64,
+    /// The number of write-back errors already reported to this handle.
+    errors_seen: Mutex<u64>,
 }
 
 impl SimFile {
     fn call<T>(
         &self,
         op: Op,
-        act: impl FnOnce(&mut State, Option<Fault>) -> io::Result<T>,
+        action: impl FnOnce(&mut State, Option<Fault>) -> io::Result<T>,
     ) -> io::Result<T> {
         self.fs.call(op, &self.path, |state, fault| {
             self.check_alive(state)?;
-            act(state, fault)
+            action(state, fault)
         })
     }
 
     fn check_alive(&self, state: &State) -> io::Result<()> {
-        if state.life == self.life {
+        if state.generation == self.generation {
             return Ok(());
         }
         Err(io::Error::new(io::ErrorKind::NotConnected, "this handle died in a simulated crash"))
@@ -563,7 +562,7 @@ impl SimFile {
 impl File for SimFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.call(Op::Read, |state, fault| {
-            refuse(fault)?;
+            injected_error(fault)?;
             let file = state.disk.file(self.inode)?;
             let from = usize::try_from(position).unwrap_or(usize::MAX).min(file.cached.len());
             let mut len = buf.len().min(file.cached.len() - from);
@@ -587,7 +586,7 @@ impl File for SimFile {
         let position = usize::try_from(position).map_err(|_| io::ErrorKind::FileTooLarge)?;
         self.call(Op::Write, |state, fault| {
             let block = state.disk.block_bytes();
-            let mut failed = refuse(fault);
+            let mut failed = injected_error(fault);
             let mut len = bytes.len();
             if failed.is_err() {
                 len = state.random.below(len as u64 + 1) as usize;
@@ -595,9 +594,9 @@ impl File for SimFile {
             let old = state.disk.file(self.inode)?.cached.len();
             let end = position.checked_add(len).ok_or(io::ErrorKind::FileTooLarge)?;
             let growth = end.saturating_sub(old) as u64;
-            let room = state.room();
-            if growth > room {
-                len = len.saturating_sub((growth - room) as usize);
+            let free = state.free_bytes();
+            if growth > free {
+                len = len.saturating_sub((growth - free) as usize);
                 failed = Err(DiskError::NoSpace.to_io());
             }
             let file = state.disk.file_mut(self.inode)?;
@@ -612,7 +611,7 @@ impl File for SimFile {
     fn len(&self) -> io::Result<u64> {
         let state = self.fs.state.lock();
         if state.powered_off {
-            return Err(no_power());
+            return Err(powered_off_error());
         }
         self.check_alive(&state)?;
         Ok(state.disk.file(self.inode)?.cached.len() as u64)
@@ -622,10 +621,10 @@ impl File for SimFile {
         self.check_writable()?;
         let len = usize::try_from(len).map_err(|_| io::ErrorKind::FileTooLarge)?;
         self.call(Op::SetLen, |state, fault| {
-            refuse(fault)?;
+            injected_error(fault)?;
             let block = state.disk.block_bytes();
             let growth = len.saturating_sub(state.disk.file(self.inode)?.cached.len());
-            if growth as u64 > state.room() {
+            if growth as u64 > state.free_bytes() {
                 return Err(DiskError::NoSpace.to_io());
             }
             state.disk.file_mut(self.inode)?.set_len(len, block);
@@ -636,15 +635,15 @@ impl File for SimFile {
     fn sync_data(&self) -> io::Result<()> {
         self.call(Op::SyncData, |state, fault| {
             let block = state.disk.block_bytes();
-            let failed = refuse(fault);
+            let failed = injected_error(fault);
             let file = state.disk.file_mut(self.inode)?;
             match fault {
-                // Without power nothing is marked: the crash decides block by block.
+                // After a power-off the blocks stay dirty, and the crash decides which survive.
                 Some(Fault::Error(_)) if state.powered_off => return failed,
                 Some(Fault::Error(error)) => file.fail_sync(&state.options, error),
                 _ => file.sync(block),
             }
-            let before = file.tell(&mut self.told.lock());
+            let before = file.take_error(&mut self.errors_seen.lock());
             match before {
                 Some(error) if failed.is_ok() => Err(error.to_io()),
                 _ => failed,
@@ -652,11 +651,11 @@ impl File for SimFile {
         })
     }
 
-    fn forget_cached(&self, position: u64) -> io::Result<()> {
+    fn drop_page_cache(&self, position: u64) -> io::Result<()> {
         let mut state = self.fs.state.lock();
         self.check_alive(&state)?;
         let block = state.disk.block_bytes();
-        state.disk.file_mut(self.inode)?.forget_clean(position, block);
+        state.disk.file_mut(self.inode)?.evict_clean(position, block);
         Ok(())
     }
 }

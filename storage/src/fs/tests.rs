@@ -6,8 +6,8 @@ use super::*;
 
 #[test]
 fn the_operating_system_conforms() {
-    let folder = tempfile::tempdir().expect("temporary folder");
-    conformance::run(&OsFileSystem::new(), folder.path());
+    let dir = tempfile::tempdir().expect("temporary folder");
+    conformance::run(&OsFileSystem::new(), dir.path());
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! A file of ascending entries of one width, searched in place.
+//! An index file of sorted, fixed-size entries: append, binary search, checksum and truncation.
 //!
-//! Owns: appending, binary search, checksum, cutting. Never: keeps a file's entries in memory,
-//! beyond those of the end that are not written yet: a thousand idle partitions cost nothing.
-//! Invariant: the file holds `written` whole entries, `pending` follow.
+//! Searches read the file. Only unwritten entries are kept in memory, so idle partitions use almost none.
+//!
+//! Invariant: the file holds `written` complete entries, and the `pending` entries follow them.
 
 use std::io::{self, IoSlice};
 use std::marker::PhantomData;
@@ -10,24 +10,24 @@ use std::sync::Arc;
 
 use crate::file_name::SegmentFileName;
 use crate::fs::{File, OpenMode};
-use crate::handles::{Folder, HandleKey};
+use crate::handles::{HandleKey, PartitionDir};
 
 /// One entry of an index file.
 pub trait IndexEntry: Copy + std::fmt::Debug + PartialEq {
-    /// Its bytes in the file.
+    /// The encoded size in bytes.
     const WIDTH: usize;
     fn encode(&self, out: &mut Vec<u8>);
-    /// Reads `WIDTH` bytes; the caller gives exactly as many.
+    /// Decodes an entry from exactly `WIDTH` bytes.
     fn decode(bytes: &[u8]) -> Self;
 }
 
-/// Entries that wait for one write: losing them in a crash costs a longer scan and nothing else.
+/// The number of entries buffered for one write. Losing them in a crash only causes a longer scan.
 const PENDING_MAX: usize = 32;
-/// From here on a search reads the rest in one go.
+/// Once a search has narrowed to this many bytes, it reads them all at once.
 const BLOCK_BYTES: usize = 4096;
 
 #[derive(Debug)]
-pub(crate) struct EntryFile<E> {
+pub(crate) struct IndexFile<E> {
     name: SegmentFileName,
     key: HandleKey,
     written: u64,
@@ -36,12 +36,12 @@ pub(crate) struct EntryFile<E> {
     kind: PhantomData<E>,
 }
 
-impl<E: IndexEntry> EntryFile<E> {
-    /// Over a file that has `len` bytes, or none yet.
-    pub(crate) fn new(folder: &Folder, name: SegmentFileName, len: Option<u64>) -> Self {
+impl<E: IndexEntry> IndexFile<E> {
+    /// `len` is the file's size in bytes, or `None` if the file does not exist yet.
+    pub(crate) fn new(dir: &PartitionDir, name: SegmentFileName, len: Option<u64>) -> Self {
         Self {
             name,
-            key: folder.handles.new_key(),
+            key: dir.handles.new_key(),
             written: len.unwrap_or(0) / E::WIDTH as u64,
             pending: Vec::new(),
             last: None,
@@ -61,41 +61,41 @@ impl<E: IndexEntry> EntryFile<E> {
         self.len() * E::WIDTH as u64
     }
 
-    /// Ignores what the file has beyond `entries`.
+    /// Ignores the file's content after the first `entries` entries.
     pub(crate) fn limit(&mut self, entries: u64) {
         self.written = self.written.min(entries);
     }
 
-    fn file(&self, folder: &Folder) -> io::Result<Arc<dyn File>> {
-        folder.open(self.key, self.name, OpenMode::Create)
+    fn file(&self, dir: &PartitionDir) -> io::Result<Arc<dyn File>> {
+        dir.open(self.key, self.name, OpenMode::Create)
     }
 
-    /// Adds an entry, which the caller knows to be above all others.
-    pub(crate) fn push(&mut self, folder: &Folder, entry: E) -> io::Result<()> {
+    /// Appends an entry, which must sort after all others.
+    pub(crate) fn push(&mut self, dir: &PartitionDir, entry: E) -> io::Result<()> {
         entry.encode(&mut self.pending);
         self.last = Some(entry);
-        if self.pending.len() >= PENDING_MAX * E::WIDTH { self.write(folder) } else { Ok(()) }
+        if self.pending.len() >= PENDING_MAX * E::WIDTH { self.write(dir) } else { Ok(()) }
     }
 
-    /// Writes what is pending. Durability is the caller's.
-    pub(crate) fn write(&mut self, folder: &Folder) -> io::Result<()> {
+    /// Writes the pending entries. The caller syncs the file.
+    pub(crate) fn write(&mut self, dir: &PartitionDir) -> io::Result<()> {
         if self.pending.is_empty() {
             return Ok(());
         }
         let position = self.written * E::WIDTH as u64;
-        self.file(folder)?.write_all_at(&[IoSlice::new(&self.pending)], position)?;
+        self.file(dir)?.write_all_at(&[IoSlice::new(&self.pending)], position)?;
         self.written = self.len();
         self.pending = Vec::new();
         Ok(())
     }
 
-    /// Writes what is pending and answers the file, to be synced. Creates it where it is empty.
-    pub(crate) fn finish(&mut self, folder: &Folder) -> io::Result<Arc<dyn File>> {
-        self.write(folder)?;
-        self.file(folder)
+    /// Writes the pending entries and returns the file to sync. Creates the file even for an empty index.
+    pub(crate) fn finish(&mut self, dir: &PartitionDir) -> io::Result<Arc<dyn File>> {
+        self.write(dir)?;
+        self.file(dir)
     }
 
-    pub(crate) fn get(&self, folder: &Folder, index: u64) -> io::Result<E> {
+    pub(crate) fn get(&self, dir: &PartitionDir, index: u64) -> io::Result<E> {
         if let Some(pending) = index.checked_sub(self.written) {
             let start = pending as usize * E::WIDTH;
             let bytes = self.pending.get(start..start + E::WIDTH);
@@ -103,32 +103,32 @@ impl<E: IndexEntry> EntryFile<E> {
         }
         let mut bytes = [0; 64];
         let bytes = &mut bytes[..E::WIDTH];
-        self.file(folder)?.read_exact_at(bytes, index * E::WIDTH as u64)?;
+        self.file(dir)?.read_exact_at(bytes, index * E::WIDTH as u64)?;
         Ok(E::decode(bytes))
     }
 
-    pub(crate) fn last(&mut self, folder: &Folder) -> io::Result<Option<E>> {
+    pub(crate) fn last(&mut self, dir: &PartitionDir) -> io::Result<Option<E>> {
         if self.last.is_none() && self.len() > 0 {
-            self.last = Some(self.get(folder, self.len() - 1)?);
+            self.last = Some(self.get(dir, self.len() - 1)?);
         }
         Ok(self.last)
     }
 
-    /// The number of entries at the front for which `before` holds; it holds for none after them.
+    /// The number of leading entries that satisfy `before`. No later entry may satisfy it.
     pub(crate) fn partition_point(
         &self,
-        folder: &Folder,
+        dir: &PartitionDir,
         before: impl Fn(&E) -> bool,
     ) -> io::Result<u64> {
         let (mut low, mut high) = (0, self.len());
         while low < high {
             if high <= self.written && (high - low) as usize * E::WIDTH <= BLOCK_BYTES {
-                let block = self.read(folder, low, high)?;
+                let block = self.read(dir, low, high)?;
                 let passed = block.chunks_exact(E::WIDTH).take_while(|raw| before(&E::decode(raw)));
                 return Ok(low + passed.count() as u64);
             }
             let middle = low + (high - low) / 2;
-            if before(&self.get(folder, middle)?) {
+            if before(&self.get(dir, middle)?) {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -140,40 +140,40 @@ impl<E: IndexEntry> EntryFile<E> {
     /// The last entry for which `before` holds.
     pub(crate) fn floor(
         &self,
-        folder: &Folder,
+        dir: &PartitionDir,
         before: impl Fn(&E) -> bool,
     ) -> io::Result<Option<E>> {
-        match self.partition_point(folder, before)?.checked_sub(1) {
-            Some(index) => self.get(folder, index).map(Some),
+        match self.partition_point(dir, before)?.checked_sub(1) {
+            Some(index) => self.get(dir, index).map(Some),
             None => Ok(None),
         }
     }
 
     /// The bytes of written entries `from..to`.
-    fn read(&self, folder: &Folder, from: u64, to: u64) -> io::Result<Vec<u8>> {
+    fn read(&self, dir: &PartitionDir, from: u64, to: u64) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; (to - from) as usize * E::WIDTH];
-        self.file(folder)?.read_exact_at(&mut bytes, from * E::WIDTH as u64)?;
+        self.file(dir)?.read_exact_at(&mut bytes, from * E::WIDTH as u64)?;
         Ok(bytes)
     }
 
-    /// Entries from index `from` on, all of them.
-    pub(crate) fn tail(&self, folder: &Folder, from: u64) -> io::Result<Vec<E>> {
+    /// All entries from index `from` on.
+    pub(crate) fn entries_from(&self, dir: &PartitionDir, from: u64) -> io::Result<Vec<E>> {
         let mut bytes =
-            if from < self.written { self.read(folder, from, self.written)? } else { Vec::new() };
+            if from < self.written { self.read(dir, from, self.written)? } else { Vec::new() };
         let skip = from.saturating_sub(self.written) as usize * E::WIDTH;
         bytes.extend_from_slice(self.pending.get(skip..).unwrap_or_default());
         Ok(bytes.chunks_exact(E::WIDTH).map(E::decode).collect())
     }
 
     /// The CRC32C of the first `entries` entries, or `None` when there are fewer.
-    pub(crate) fn checksum(&self, folder: &Folder, entries: u64) -> io::Result<Option<u32>> {
+    pub(crate) fn checksum(&self, dir: &PartitionDir, entries: u64) -> io::Result<Option<u32>> {
         if entries > self.len() {
             return Ok(None);
         }
         let mut crc = 0;
         let on_file = entries.min(self.written);
         if on_file > 0 {
-            let file = self.file(folder)?;
+            let file = self.file(dir)?;
             let end = on_file * E::WIDTH as u64;
             let mut block = vec![0; end.min(64 * 1024) as usize];
             let mut position = 0;
@@ -188,19 +188,19 @@ impl<E: IndexEntry> EntryFile<E> {
         Ok(Some(crc32c::crc32c_append(crc, &self.pending[..rest])))
     }
 
-    /// Makes these the entries. The file is written over, not emptied before: whoever reads it after a
-    /// crash finds no less than there was.
-    pub(crate) fn replace(&mut self, folder: &Folder, entries: &[E]) -> io::Result<()> {
+    /// Replaces all entries. Overwrites the file instead of emptying it first, so that a crash does not leave
+    /// fewer entries than before.
+    pub(crate) fn replace(&mut self, dir: &PartitionDir, entries: &[E]) -> io::Result<()> {
         let is_filled = self.written > 0;
         (self.written, self.pending) = (0, Vec::new());
         entries.iter().for_each(|entry| entry.encode(&mut self.pending));
         self.last = entries.last().copied();
-        self.write(folder)?;
-        if is_filled { self.trim_file(folder) } else { Ok(()) }
+        self.write(dir)?;
+        if is_filled { self.trim_file(dir) } else { Ok(()) }
     }
 
     /// Keeps the first `entries` entries.
-    pub(crate) fn cut(&mut self, folder: &Folder, entries: u64) -> io::Result<()> {
+    pub(crate) fn truncate(&mut self, dir: &PartitionDir, entries: u64) -> io::Result<()> {
         if entries >= self.len() {
             return Ok(());
         }
@@ -211,11 +211,11 @@ impl<E: IndexEntry> EntryFile<E> {
         }
         self.pending = Vec::new();
         self.written = entries;
-        self.file(folder)?.set_len(entries * E::WIDTH as u64)
+        self.file(dir)?.set_len(entries * E::WIDTH as u64)
     }
 
-    /// Drops bytes of the file beyond whole entries: Kafka's zeros, or a torn write.
-    pub(crate) fn trim_file(&self, folder: &Folder) -> io::Result<()> {
-        self.file(folder)?.set_len(self.written * E::WIDTH as u64)
+    /// Truncates the file after its last entry, removing Kafka's preallocated zeros or a torn write.
+    pub(crate) fn trim_file(&self, dir: &PartitionDir) -> io::Result<()> {
+        self.file(dir)?.set_len(self.written * E::WIDTH as u64)
     }
 }

@@ -1,6 +1,6 @@
-//! `.index`: last offset of a batch, relative to the segment, and the batch's position.
+//! The 8-byte entry of the offset index (`.index`): a batch's relative last offset and its file position.
 //!
-//! Owns: the 8-byte entry. Never: I/O.
+//! This module does no I/O.
 
 use ottla_protocol::model::Offset;
 
@@ -16,7 +16,7 @@ pub struct OffsetEntry {
 }
 
 impl OffsetEntry {
-    /// `None` where the offset is too far from the base for an entry.
+    /// Returns `None` if the relative offset or the position does not fit an entry.
     #[must_use]
     pub fn new(base: Offset, last_offset: Offset, position: u64) -> Option<Self> {
         Some(Self {
@@ -31,7 +31,7 @@ impl OffsetEntry {
     }
 }
 
-/// `offset - base` where Kafka can write it: as a non-negative `int32`.
+/// `offset - base`, if it fits a non-negative `int32` as Kafka's format requires.
 #[must_use]
 pub fn relative(base: Offset, offset: Offset) -> Option<u32> {
     i32::try_from(offset.since(base)).ok().and_then(|relative| u32::try_from(relative).ok())

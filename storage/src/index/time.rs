@@ -1,6 +1,7 @@
-//! `.timeindex`: the largest timestamp so far, and the batch that brought it (KIP-33).
+//! The 12-byte entry of the time index (`.timeindex`, KIP-33): the largest timestamp so far and the offset of
+//! its batch.
 //!
-//! Owns: the 12-byte entry. Never: I/O.
+//! This module does no I/O.
 
 use ottla_protocol::model::{Offset, Timestamp};
 
@@ -10,7 +11,7 @@ use super::entries::IndexEntry;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TimeEntry {
     pub timestamp: Timestamp,
-    /// The last offset of the batch that has it, minus the segment's base.
+    /// The last offset of the batch with this timestamp, minus the segment's base offset.
     pub relative_offset: u32,
 }
 

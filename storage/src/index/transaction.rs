@@ -1,6 +1,7 @@
-//! `.txnindex`: the aborted transactions whose marker lies in the segment (KIP-98).
+//! The 34-byte entry of the transaction index (`.txnindex`, KIP-98), which lists the aborted transactions
+//! whose markers are in the segment.
 //!
-//! Owns: the 34-byte entry. Never: I/O.
+//! This module does no I/O.
 
 use ottla_protocol::model::{Offset, ProducerId};
 
@@ -21,7 +22,7 @@ pub struct AbortedTxn {
 
 impl AbortedTxn {
     /// The entry of a transaction, unless it was committed.
-    pub(crate) fn of(txn: &CompletedTxn, last_stable: Offset) -> Option<Self> {
+    pub(crate) fn from_completed(txn: &CompletedTxn, last_stable: Offset) -> Option<Self> {
         let CompletedTxn { producer_id, first_offset, last_offset, outcome } = *txn;
         let entry = Self { producer_id, first_offset, last_offset, last_stable };
         (outcome == TxnOutcome::Aborted).then_some(entry)

@@ -1,8 +1,9 @@
-//! Appending: as the leader, who assigns offsets, and as a follower, who takes them.
+//! Appends batches as the leader, which assigns offsets, or as a follower, which keeps the leader's offsets.
 //!
-//! Owns: the checks, the one vectored write, and what is updated after it. Never: validates
-//! records (`ottla_protocol::records::validate` did), or syncs.
-//! Invariant: after an error nothing was appended, and the file ends where the last batch ends.
+//! An append checks the batches, makes one vectored write and updates the derived state. It does not sync, or
+//! validate records: `ottla_protocol::records::validate` has done that.
+//!
+//! Invariant: after an error nothing was appended, and the file ends with the last complete batch.
 
 use std::io::{self, IoSlice};
 
@@ -18,15 +19,15 @@ use crate::error::{AppendError, LogError};
 use crate::fs::is_out_of_descriptors;
 use crate::index::AbortedTxn;
 use crate::producer_state::{
-    AppendOrigin, EndMarker, RecentBatch, Staged, StagedBatch, TxnOutcome, Verdict,
+    AppendOrigin, EndMarker, RecentBatch, StagedBatch, StagedChanges, TxnOutcome, Verdict,
 };
 use crate::segment::scan::FrameFault;
-use crate::tail_cache::Appended;
+use crate::tail_cache::AppendedBatch;
 
 /// A validated batch to append.
 #[derive(Clone, Debug)]
 pub struct LeaderBatch {
-    /// As it is to be stored, but for base offset and leader epoch.
+    /// The header to store, except for the base offset and leader epoch.
     pub header: BatchHeader,
     pub payload: Bytes,
 }
@@ -37,7 +38,7 @@ impl From<ValidatedBatch> for LeaderBatch {
     }
 }
 
-/// What a leader appends in one go: all of it or nothing.
+/// The batches of one leader append. Either all are appended or none.
 #[derive(Clone, Debug)]
 pub struct LeaderAppend<'a> {
     pub batches: &'a [LeaderBatch],
@@ -46,151 +47,156 @@ pub struct LeaderAppend<'a> {
     pub frame_bytes: usize,
 }
 
-/// Where the batches are now.
+/// The result of an append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AppendInfo {
     pub first_offset: Offset,
     pub last_offset: Offset,
-    /// The time the broker gave the records, or -1 where they keep their own. For a duplicate: the
-    /// batch's largest timestamp, as Kafka answers.
+    /// The broker-assigned timestamp, or -1 if the records keep their own. For a duplicate it is the batch's
+    /// largest timestamp, as in Kafka.
     pub log_append_time: Timestamp,
-    /// The producer's batch was in the log already; the offsets are where.
+    /// The batch was already in the log. The offsets are those of the original.
     pub duplicate: bool,
-    /// Of both tiers, where there are two.
+    /// The log start offset, including tiered storage.
     pub log_start: Offset,
 }
 
-/// One batch as it goes to the file.
-struct Placed {
+/// A batch with its final offset and epoch, ready to write.
+struct AssignedBatch {
     header: BatchHeader,
     head: [u8; HEADER],
     payload: Bytes,
 }
 
 impl PartitionLog {
-    /// Appends validated batches at the log's end, in `epoch`.
+    /// Appends validated batches at the end of the log, in `epoch`.
     ///
     /// # Errors
     ///
-    /// Nothing was appended. Producer rules (KIP-98), sizes, a fenced epoch, a full disk
-    /// (retriable), or a log that cannot be written.
+    /// A producer rule is violated (KIP-98), a size limit is exceeded, the epoch is fenced, the disk is full
+    /// (retriable), or the log is not writable. Nothing was appended.
     pub fn append_as_leader(
         &mut self,
         append: &LeaderAppend<'_>,
         epoch: LeaderEpoch,
         now: Now,
     ) -> Result<AppendInfo, AppendError> {
-        self.writable()?;
+        self.check_writable()?;
         if let Some(latest) = self.epochs.latest().filter(|latest| epoch < *latest) {
             return Err(AppendError::FencedEpoch { epoch, latest });
         }
-        let mut placed = Vec::with_capacity(append.batches.len());
+        let mut assigned = Vec::with_capacity(append.batches.len());
         let mut next = self.log_end;
         for batch in append.batches {
             self.check_size(batch)?;
-            let head = batch.header.assign(next, epoch);
+            let head = batch.header.encode_at(next, epoch);
             let header = BatchHeader { base_offset: next, leader_epoch: epoch, ..batch.header };
             next = header.next_offset();
-            placed.push(Placed { header, head, payload: batch.payload.clone() });
+            assigned.push(AssignedBatch { header, head, payload: batch.payload.clone() });
         }
-        let staged = match self.stage(&placed, append.origin)? {
+        let staged = match self.stage_producers(&assigned, append.origin)? {
             Ok(staged) => staged,
-            Err(duplicate) => return Ok(self.answer_duplicate(&duplicate)),
+            Err(duplicate) => return Ok(self.duplicate_info(&duplicate)),
         };
         let info = AppendInfo {
             first_offset: self.log_end,
             last_offset: next.plus(-1),
-            log_append_time: append_time(&placed),
+            log_append_time: append_time(&assigned),
             duplicate: false,
             log_start: self.tiered_start(),
         };
-        if !placed.is_empty() {
-            self.check_fits(&placed)?;
-            self.write(&placed, staged, append.frame_bytes, now)?;
+        if !assigned.is_empty() {
+            self.check_fits_segment(&assigned)?;
+            self.write(&assigned, staged, append.frame_bytes, now)?;
         }
         Ok(info)
     }
 
-    /// Appends batches whose offsets and epochs another replica has assigned. Offsets must go on
-    /// where the log ends; gaps within are refused unless the topic is compacted. What is given in one go
-    /// stands in one segment, however large.
+    /// Appends batches whose offsets and epochs another replica assigned. They must continue at the log end
+    /// offset. Gaps are rejected unless the topic is compacted. All batches of one call go into one segment,
+    /// regardless of size.
     ///
     /// # Errors
     ///
-    /// Nothing was appended: the bytes are no whole batches with good CRCs, do not continue the
-    /// log, or cannot be written.
+    /// The bytes are not complete batches with valid CRCs, do not continue the log, or cannot be written.
+    /// Nothing was appended.
     pub fn append_as_follower(
         &mut self,
         batches: &Bytes,
         now: Now,
     ) -> Result<AppendInfo, AppendError> {
-        self.writable()?;
-        let mut placed = Vec::new();
+        self.check_writable()?;
+        let mut assigned = Vec::new();
         let mut next = self.log_end;
         let mut position = 0;
         while position < batches.len() {
-            let (one, after) = self.take_batch(batches, position, next)?;
-            if one.header.base_offset > next {
-                self.seals.saw_gap(one.header.base_offset);
+            let (batch, after) = self.parse_batch(batches, position, next)?;
+            if batch.header.base_offset > next {
+                self.seals.record_gap(batch.header.base_offset);
             }
-            next = one.header.next_offset();
+            next = batch.header.next_offset();
             position = after;
-            placed.push(one);
+            assigned.push(batch);
         }
         let info = AppendInfo {
-            first_offset: placed.first().map_or(self.log_end, |one| one.header.base_offset),
+            first_offset: assigned.first().map_or(self.log_end, |batch| batch.header.base_offset),
             last_offset: next.plus(-1),
-            log_append_time: append_time(&placed),
+            log_append_time: append_time(&assigned),
             duplicate: false,
             log_start: self.tiered_start(),
         };
-        if !placed.is_empty() {
-            // The origin makes a duplicate impossible.
-            let staged = self.stage(&placed, AppendOrigin::Replication)?.unwrap_or_default();
-            self.write(&placed, staged, batches.len(), now)?;
+        if !assigned.is_empty() {
+            // Replicated batches are never treated as duplicates.
+            let staged =
+                self.stage_producers(&assigned, AppendOrigin::Replication)?.unwrap_or_default();
+            self.write(&assigned, staged, batches.len(), now)?;
         }
         Ok(info)
     }
 
-    /// The same for whole batches whose CRCs were found good. The first is appended, and in the same write
-    /// those behind it that go on from it in its segment. The files are as if each had come alone, except
-    /// that an index that fills up meanwhile ends its segment behind them. Answers how many that were.
+    /// A follower append of batches whose CRCs were already verified. Appends the first batch and, in the
+    /// same write, the contiguous batches after it that fit its segment. Returns the number appended.
+    ///
+    /// The files are the same as after separate appends, except that a full index rolls the segment only
+    /// after the write.
     ///
     /// # Errors
     ///
-    /// Nothing was appended: the first does not continue the log, or they cannot be written.
+    /// The first batch does not continue the log, or the write failed. Nothing was appended.
     pub fn append_checked(
         &mut self,
         batches: &[LeaderBatch],
         now: Now,
     ) -> Result<usize, AppendError> {
-        self.writable()?;
+        self.check_writable()?;
         let Some(first) = batches.first() else { return Ok(0) };
         self.check_follows(&first.header, self.log_end)?;
         if first.header.base_offset > self.log_end {
-            self.seals.saw_gap(first.header.base_offset);
+            self.seals.record_gap(first.header.base_offset);
         }
-        // What a marker aborts is noted with the stable offset behind that very marker.
+        // End the write at a marker: its index entry needs the last stable offset right after that marker.
         let follows = |pair: &&[LeaderBatch]| {
             let (before, next) = (&pair[0].header, &pair[1].header);
             !before.attributes.is_control() && next.base_offset == before.next_offset()
         };
         let count = 1 + batches.windows(2).take_while(follows).count();
-        let place = |LeaderBatch { header, payload }: &LeaderBatch| Placed {
+        let to_assigned = |LeaderBatch { header, payload }: &LeaderBatch| AssignedBatch {
             header: *header,
             head: header.encode(),
             payload: payload.clone(),
         };
-        let mut placed: Vec<Placed> = batches.iter().take(count).map(place).collect();
-        if count > 1 && !self.has_room_for(placed.iter().map(|one| &one.header), now) {
-            placed.truncate(1);
+        let mut assigned: Vec<AssignedBatch> =
+            batches.iter().take(count).map(to_assigned).collect();
+        if count > 1 && !self.fits_active_segment(assigned.iter().map(|batch| &batch.header), now) {
+            assigned.truncate(1);
         }
-        let staged = self.stage(&placed, AppendOrigin::Replication)?.unwrap_or_default();
-        self.write(&placed, staged, 0, now)?;
-        Ok(placed.len())
+        let staged =
+            self.stage_producers(&assigned, AppendOrigin::Replication)?.unwrap_or_default();
+        self.write(&assigned, staged, 0, now)?;
+        Ok(assigned.len())
     }
 
-    /// Gaps are refused unless the topic is compacted.
+    /// Rejects overlapping offsets, and gaps unless the topic is compacted.
     fn check_follows(&self, header: &BatchHeader, next: Offset) -> Result<(), AppendError> {
         let gap = header.base_offset > next && !self.settings.cleanup.compacts();
         if header.base_offset < next || gap {
@@ -199,12 +205,12 @@ impl PartitionLog {
         Ok(())
     }
 
-    fn take_batch(
+    fn parse_batch(
         &self,
         batches: &Bytes,
         position: usize,
         next: Offset,
-    ) -> Result<(Placed, usize), AppendError> {
+    ) -> Result<(AssignedBatch, usize), AppendError> {
         let rest = batches.get(position..).unwrap_or_default();
         let malformed = |fault| AppendError::Malformed { position: position as u64, fault };
         let batch = Batch::parse(rest).map_err(|error| malformed(error.into()))?;
@@ -216,7 +222,7 @@ impl PartitionLog {
         self.check_follows(&header, next)?;
         let head = header.encode();
         let end = position + header.size();
-        Ok((Placed { header, head, payload: batches.slice(position + HEADER..end) }, end))
+        Ok((AssignedBatch { header, head, payload: batches.slice(position + HEADER..end) }, end))
     }
 
     fn check_size(&self, batch: &LeaderBatch) -> Result<(), AppendError> {
@@ -234,31 +240,31 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// What a client gives fits into a segment, as Kafka's `UnifiedLog.append` wants it. What a leader has
-    /// is taken: its segments may have been larger.
-    fn check_fits(&self, placed: &[Placed]) -> Result<(), AppendError> {
-        let (bytes, max) = (bytes_of(placed), self.settings.segment_bytes);
+    /// A client's append must fit one segment, as in Kafka's `UnifiedLog.append`. Follower appends skip this
+    /// check, because the leader's segments may have been larger.
+    fn check_fits_segment(&self, assigned: &[AssignedBatch]) -> Result<(), AppendError> {
+        let (bytes, max) = (total_bytes(assigned), self.settings.segment_bytes);
         if bytes > u64::from(max) && !self.settings.oversized_appends {
             return Err(AppendError::AppendTooLarge { bytes, max });
         }
         Ok(())
     }
 
-    /// Checks producers; `Err` inside is a duplicate.
-    fn stage(
+    /// Validates and stages producer state changes. The inner `Err` is a duplicate batch.
+    fn stage_producers(
         &self,
-        placed: &[Placed],
+        assigned: &[AssignedBatch],
         origin: AppendOrigin,
-    ) -> Result<Result<Staged, RecentBatch>, AppendError> {
-        let mut staged = Staged::default();
-        for one in placed {
+    ) -> Result<Result<StagedChanges, RecentBatch>, AppendError> {
+        let mut staged = StagedChanges::default();
+        for one in assigned {
             if !one.header.has_producer_id() {
                 continue;
             }
             let batch = StagedBatch {
                 header: &one.header,
                 first_offset: one.header.base_offset,
-                marker: marker_of(&one.header, &one.payload),
+                marker: parse_end_marker(&one.header, &one.payload),
             };
             match self.producers.stage(&mut staged, batch, origin, &self.verifications)? {
                 Verdict::Append => {}
@@ -268,7 +274,7 @@ impl PartitionLog {
         Ok(Ok(staged))
     }
 
-    fn answer_duplicate(&self, known: &RecentBatch) -> AppendInfo {
+    fn duplicate_info(&self, known: &RecentBatch) -> AppendInfo {
         AppendInfo {
             first_offset: known.first_offset(),
             last_offset: known.last_offset,
@@ -278,32 +284,32 @@ impl PartitionLog {
         }
     }
 
-    /// Writes what was placed and takes it into account.
+    /// Writes the batches, then updates the tail cache, leader epochs and producer state.
     fn write(
         &mut self,
-        placed: &[Placed],
-        staged: Staged,
+        assigned: &[AssignedBatch],
+        staged: StagedChanges,
         frame_bytes: usize,
         now: Now,
     ) -> Result<(), AppendError> {
-        self.roll_for(placed.iter().map(|one| &one.header), bytes_of(placed), now)?;
-        let headers: Vec<BatchHeader> = placed.iter().map(|one| one.header).collect();
-        let mut parts = Vec::with_capacity(placed.len() * 2);
-        for one in placed {
-            parts.push(IoSlice::new(&one.head));
-            parts.push(IoSlice::new(&one.payload));
+        self.maybe_roll(assigned.iter().map(|batch| &batch.header), total_bytes(assigned), now)?;
+        let headers: Vec<BatchHeader> = assigned.iter().map(|batch| batch.header).collect();
+        let mut parts = Vec::with_capacity(assigned.len() * 2);
+        for batch in assigned {
+            parts.push(IoSlice::new(&batch.head));
+            parts.push(IoSlice::new(&batch.payload));
         }
-        self.active_mut().note_append(now.mono);
+        self.active_mut().record_append_time(now.mono);
         self.write_parts(&headers, &parts)?;
-        for one in placed {
-            self.tail.push(&Appended {
-                header: &one.header,
-                head: &one.head,
-                payload: &one.payload,
-                pinned: frame_bytes.max(HEADER + one.payload.len()),
+        for batch in assigned {
+            self.tail.push(&AppendedBatch {
+                header: &batch.header,
+                head: &batch.head,
+                payload: &batch.payload,
+                pinned: frame_bytes.max(HEADER + batch.payload.len()),
             });
-            self.verifications.settle(&one.header);
-            let (epoch, start) = (one.header.leader_epoch, one.header.base_offset);
+            self.verifications.on_append(&batch.header);
+            let (epoch, start) = (batch.header.leader_epoch, batch.header.base_offset);
             if self.epochs.latest() != Some(epoch) {
                 self.change_epochs(start, |epochs| epochs.assign(epoch, start));
             }
@@ -311,7 +317,7 @@ impl PartitionLog {
         let end = headers[headers.len() - 1].next_offset();
         self.log_end = end;
         self.commit_producers(staged, end);
-        self.check_step();
+        self.debug_validate();
         Ok(())
     }
 
@@ -321,30 +327,30 @@ impl PartitionLog {
         parts: &[IoSlice<'_>],
     ) -> Result<(), AppendError> {
         let interval = self.settings.index_interval_bytes;
-        let folder = self.folder.clone();
-        let Err(error) = self.active_mut().append(&folder, headers, parts, interval) else {
+        let dir = self.dir.clone();
+        let Err(error) = self.active_mut().append(&dir, headers, parts, interval) else {
             return Ok(());
         };
         if is_out_of_descriptors(&error) {
             // The file did not open, so there is nothing to undo.
-            return Err(LogError::io("open", &self.active().log_path(&folder))(error).into());
+            return Err(LogError::io("open", &self.active().log_path(&dir))(error).into());
         }
-        // What was written of the batches must not stay: the next append begins here.
-        if let Err(undo) = self.active().undo(&folder) {
+        // Remove the partial write, because the next append starts at the same position.
+        if let Err(undo) = self.active().undo_append(&dir) {
             self.go_offline(format!("a failed write could not be undone: {error}; {undo}"));
-        } else if !is_full(&error) {
+        } else if !is_disk_full(&error) {
             self.go_offline(format!("a write failed: {error}"));
         } else {
             return Err(AppendError::DiskFull(error));
         }
-        Err(LogError::io("append to", &self.active().log_path(&folder))(error).into())
+        Err(LogError::io("append to", &self.active().log_path(&dir))(error).into())
     }
 
-    fn commit_producers(&mut self, staged: Staged, end: Offset) {
+    fn commit_producers(&mut self, staged: StagedChanges, end: Offset) {
         for (txn, last_stable) in self.producers.commit(staged, end) {
-            if let Some(entry) = AbortedTxn::of(&txn, last_stable) {
-                let folder = self.folder.clone();
-                self.active_mut().push_aborted(&folder, entry);
+            if let Some(entry) = AbortedTxn::from_completed(&txn, last_stable) {
+                let dir = self.dir.clone();
+                self.active_mut().push_aborted(&dir, entry);
             }
         }
     }
@@ -356,8 +362,8 @@ impl PartitionLog {
     }
 }
 
-/// What a control batch ends; `None` where it ends nothing.
-pub(super) fn marker_of(header: &BatchHeader, payload: &[u8]) -> Option<EndMarker> {
+/// Decodes the commit or abort marker of a control batch. Returns `None` for any other batch.
+pub(super) fn parse_end_marker(header: &BatchHeader, payload: &[u8]) -> Option<EndMarker> {
     if !header.attributes.is_control() {
         return None;
     }
@@ -375,18 +381,18 @@ pub(super) fn marker_of(header: &BatchHeader, payload: &[u8]) -> Option<EndMarke
     }
 }
 
-fn bytes_of(placed: &[Placed]) -> u64 {
-    placed.iter().map(|one| one.header.size() as u64).sum()
+fn total_bytes(assigned: &[AssignedBatch]) -> u64 {
+    assigned.iter().map(|batch| batch.header.size() as u64).sum()
 }
 
-fn append_time(placed: &[Placed]) -> Timestamp {
-    placed
+fn append_time(assigned: &[AssignedBatch]) -> Timestamp {
+    assigned
         .last()
-        .filter(|one| one.header.attributes.timestamp_type() == TimestampType::LogAppendTime)
-        .map_or(Timestamp::NONE, |one| one.header.max_timestamp)
+        .filter(|batch| batch.header.attributes.timestamp_type() == TimestampType::LogAppendTime)
+        .map_or(Timestamp::NONE, |batch| batch.header.max_timestamp)
 }
 
-/// Whether there was no room: the disk's own, or a quota's.
-pub(super) fn is_full(error: &io::Error) -> bool {
+/// Whether the disk is full or a disk quota is exceeded.
+pub(super) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -1,6 +1,6 @@
-//! Producer snapshots, and closing a log so that it opens without being examined.
+//! Writes and prunes producer snapshots, and closes a log cleanly so that the next open needs no recovery.
 //!
-//! Owns: when snapshot files are written and pruned. Never: what a snapshot says.
+//! The snapshot format is in `producer_state`.
 
 use ottla_protocol::model::{Now, Offset};
 
@@ -11,8 +11,8 @@ use crate::fs::OpenMode;
 use crate::producer_state::snapshot::{self, Expiry};
 use crate::segment::Segment;
 
-/// Snapshots kept besides those at the beginning of a segment.
-const STRAY_SNAPSHOTS: usize = 2;
+/// The number of snapshots kept in addition to those at segment base offsets.
+const EXTRA_SNAPSHOTS: usize = 2;
 /// Replaying fewer offsets once costs less than a new file for the partition at every checkpoint.
 const SNAPSHOT_AFTER: i64 = 16;
 
@@ -24,56 +24,55 @@ impl PartitionLog {
         self.log_end.since(last) >= SNAPSHOT_AFTER
     }
 
-    /// Writes producer state as of the log's end. It becomes durable with the next flush. Called
-    /// when a segment is rolled; a driver that does it with every recovery-point checkpoint bounds
-    /// how much a restart has to replay.
+    /// Writes a producer snapshot at the log end offset. The next flush makes it durable. Every roll calls
+    /// this. Calling it at every recovery point checkpoint too bounds the replay after a restart.
     ///
     /// # Errors
     ///
-    /// The file cannot be written: nothing is lost, recovery replays more.
+    /// The file cannot be written. No data is lost, but recovery replays more.
     pub fn take_producer_snapshot(&mut self) -> Result<(), LogError> {
         let offset = self.log_end;
         if self.snapshots.contains(&offset) {
             return Ok(());
         }
         let name = SegmentFileName::live(offset, FileKind::ProducerSnapshot);
-        let path = self.folder.path(name);
-        match self.folder.write_small(&path, &snapshot::encode(&self.producers)) {
-            Ok(file) => self.durability.file(file),
+        let path = self.dir.path(name);
+        match self.dir.write_small(&path, &snapshot::encode(&self.producers)) {
+            Ok(file) => self.durability.add_file(file),
             Err(error) => {
-                // Half a snapshot is noticed by its CRC; best not to leave it.
-                let _ = self.folder.remove(&path);
+                // Best effort: the CRC would also reveal a partial snapshot.
+                let _ = self.dir.remove(&path);
                 return Err(LogError::io("write", &path)(error));
             }
         }
-        let dir = self.folder.dir.to_path_buf();
-        self.durability.dir(dir);
+        let dir = self.dir.root.to_path_buf();
+        self.durability.add_dir(dir);
         self.snapshots.insert(offset);
         self.prune_snapshots();
         Ok(())
     }
 
-    /// Makes the producer snapshot at the base of segment `index` durable, before what it was made
-    /// from goes: after a power cut nothing else could tell of a transaction that is open there, or
-    /// of the last batches of a producer that was quiet since. Syncs the folder.
-    pub(super) fn keep_producers_at(&mut self, index: usize) -> Result<(), LogError> {
+    /// Makes the producer snapshot at the base of segment `index` durable, before earlier batches are
+    /// removed. After a power failure it is the only record of transactions open at that offset, and of the
+    /// last batches of producers that have been idle since. Also syncs the directory.
+    pub(super) fn sync_producer_snapshot(&mut self, index: usize) -> Result<(), LogError> {
         let next = self.segments[index].base();
-        let path = self.folder.path(SegmentFileName::live(next, FileKind::ProducerSnapshot));
-        let open = |mode| self.folder.fs.open(&path, mode).map_err(LogError::io("open", &path));
-        // Written in vain by a process that a power cut ended, it is made again.
+        let path = self.dir.path(SegmentFileName::live(next, FileKind::ProducerSnapshot));
+        let open = |mode| self.dir.fs.open(&path, mode).map_err(LogError::io("open", &path));
+        // Rebuild the snapshot if a power failure lost or damaged it.
         let file = match self.read_snapshot(next, Expiry::Never)? {
             Some(_) => open(OpenMode::ReadWrite)?,
             None => {
                 let state = match self.producers_at(next, index) {
                     Ok(state) => state,
-                    // Damage in what is to go must not keep it for ever.
+                    // Damage must not prevent the segment's removal forever.
                     Err(LogError::Damaged(damage)) => {
                         tracing::warn!(%damage, "letting a segment go that cannot be read");
-                        return self.sync_names();
+                        return self.sync_dir();
                     }
                     Err(error) => return Err(error),
                 };
-                self.folder
+                self.dir
                     .write_small(&path, &snapshot::encode(&state))
                     .map_err(LogError::io("write", &path))?
             }
@@ -83,78 +82,78 @@ impl PartitionLog {
             self.fail_flush(&error);
             return Err(LogError::io("sync", &path)(error));
         }
-        self.sync_names()
+        self.sync_dir()
     }
 
-    /// Keeps those at segments' bases, from which one segment's state can be rebuilt, and the
-    /// newest of the others. Those of deleted segments go with the next deletion.
+    /// Keeps the snapshots at segment base offsets, from which a single segment's state can be rebuilt, and
+    /// the newest of the others. The next segment deletion removes the snapshots of deleted segments.
     fn prune_snapshots(&mut self) {
         let at_segment =
             |offset: &Offset| self.segments.iter().any(|segment| segment.base() == *offset);
-        let stray: Vec<Offset> = self
+        let extra: Vec<Offset> = self
             .snapshots
             .range(self.segments[0].base()..)
             .filter(|offset| !at_segment(offset))
             .copied()
             .collect();
-        let surplus = stray.len().saturating_sub(STRAY_SNAPSHOTS);
-        for offset in &stray[..surplus] {
+        let surplus = extra.len().saturating_sub(EXTRA_SNAPSHOTS);
+        for offset in &extra[..surplus] {
             let name = SegmentFileName::live(*offset, FileKind::ProducerSnapshot);
-            if self.folder.remove(&self.folder.path(name)).is_ok() {
+            if self.dir.remove(&self.dir.path(name)).is_ok() {
                 self.snapshots.remove(offset);
             }
         }
     }
 
-    /// Makes everything durable and notes what is true of every segment, so that the next opening
-    /// with [`Shutdown::Clean`](super::Shutdown::Clean) reads next to nothing. The log may be used
-    /// after it; then the shutdown is no longer clean.
+    /// Flushes the log and seals every segment, so that opening with
+    /// [`Shutdown::Clean`](super::Shutdown::Clean) reads almost nothing. The log may still be used
+    /// afterwards, but the shutdown is then no longer clean.
     ///
     /// # Errors
     ///
-    /// Something could not be written or synced, or the log is damaged or offline: the next
-    /// opening must not be told that the shutdown was clean.
+    /// A write or sync failed, or the log is damaged or offline. The next open must treat the shutdown as
+    /// unclean.
     pub fn close_clean(&mut self, now: Now) -> Result<(), LogError> {
         CloseStep::ALL.into_iter().try_for_each(|step| self.close_step(step, now))
     }
 
-    /// One step of [`Self::close_clean`], for who closes many logs and flushes them together between
-    /// the steps. What is not durable by then is flushed here.
+    /// Runs one step of [`Self::close_clean`], so that a caller can close many logs and flush them together
+    /// between steps. Flushes here if the previous step is not yet durable.
     ///
     /// # Errors
     ///
-    /// As of the whole: no further step is to be taken.
+    /// The same as for a clean close. The caller must not run further steps.
     pub fn close_step(&mut self, step: CloseStep, now: Now) -> Result<(), LogError> {
-        self.writable()?;
-        let unsettled = self.needs_flush() || self.durability.is_flushing();
-        if step != CloseStep::Settle && unsettled {
+        self.check_writable()?;
+        let unflushed = self.needs_flush() || self.durability.is_flushing();
+        if step != CloseStep::WriteState && unflushed {
             self.flush_now()?;
         }
-        let dir = self.folder.dir.to_path_buf();
+        let dir = self.dir.root.to_path_buf();
         match step {
-            CloseStep::Settle => {
+            CloseStep::WriteState => {
                 self.producers.expire(now.wall, self.settings.producer_id_expiration);
-                let recorded = self.segments.iter().any(|segment| segment.size() > 0);
-                if recorded || !self.producers.is_empty() {
+                let has_records = self.segments.iter().any(|segment| segment.size() > 0);
+                if has_records || !self.producers.is_empty() {
                     self.take_producer_snapshot()?;
                 }
-                // One that has its seal was not written to since.
+                // A segment that still has its seal was not written since it was sealed.
                 if self.active().size() > 0 && self.active().seal().is_none() {
                     self.seal_active();
                 }
             }
             CloseStep::WriteSeals => {
-                self.seals.settle_epochs(&self.epochs.to_text());
+                self.seals.commit_epochs(&self.epochs.to_text());
                 let seals = self.segments.iter().filter_map(Segment::seal);
-                let written = self.seals.write_fresh(&self.folder, seals);
+                let written = self.seals.write_tmp(&self.dir, seals);
                 if let Some(file) = written.map_err(LogError::io("write the seals of", &dir))? {
-                    self.durability.file(file);
+                    self.durability.add_file(file);
                 }
             }
-            CloseStep::NameSeals => {
-                let named = self.seals.name_fresh(&self.folder);
-                if named.map_err(LogError::io("replace the seals of", &dir))? {
-                    self.durability.dir(dir);
+            CloseStep::RenameSeals => {
+                let renamed = self.seals.rename_tmp(&self.dir);
+                if renamed.map_err(LogError::io("replace the seals of", &dir))? {
+                    self.durability.add_dir(dir);
                 }
             }
             CloseStep::End => {}
@@ -163,19 +162,19 @@ impl PartitionLog {
     }
 }
 
-/// What a clean close does, each step once that before it is durable.
+/// The steps of a clean close. Each runs once the previous one is durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CloseStep {
-    /// Writes what is only in memory.
-    Settle,
-    /// Says of all segments what is durable now, in a file that does not count yet.
+    /// Writes the state that is only in memory.
+    WriteState,
+    /// Writes the seals of all segments to a temporary file.
     WriteSeals,
-    /// It counts from now on.
-    NameSeals,
+    /// Renames the temporary file into place.
+    RenameSeals,
     /// Nothing is left to do.
     End,
 }
 
 impl CloseStep {
-    pub const ALL: [Self; 4] = [Self::Settle, Self::WriteSeals, Self::NameSeals, Self::End];
+    pub const ALL: [Self; 4] = [Self::WriteState, Self::WriteSeals, Self::RenameSeals, Self::End];
 }

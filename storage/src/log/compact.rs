@@ -1,31 +1,30 @@
-//! Compaction of this log, the parts that need its lock: what can be cleaned, and swapping the new
-//! segments in.
+//! The compaction steps that need the log's lock: planning a cleaning, and swapping in the cleaned segments.
 //!
-//! Owns: the order of the swap. Never: reads or writes records, which `cleaner` does unlocked.
+//! The `cleaner` module reads and writes the records without the lock.
 //!
 //! # The swap
 //!
 //! ```text
 //!   .cleaned synced ─> (seal) ─> .swap, synced ─> old .deleted, synced ─> live ─> (seal)
-//!   crash before: the old segments          crash behind: opening finishes the swap
+//!   crash before: the old segments          crash after: opening finishes the swap
 //! ```
 //!
-//! A seal that tells of more bytes than the file has would pass for damage; one that tells of fewer
-//! is only not believed. So where the new segment is the smaller one its seal goes first, and last
-//! where it is the larger one (several became one, or tombstones got their horizon).
+//! A seal that records more bytes than the file has looks like damage, while one that records fewer is merely
+//! ignored. So the seal is written first if the new segment is smaller, and last if it is larger (after
+//! merging segments or adding delete horizons).
 
 use std::collections::BTreeMap;
 
 use ottla_protocol::model::{Now, Offset, Timestamp};
 
 use super::PartitionLog;
-use super::retention::Doomed;
-use crate::cleaner::range::{CleanableRange, CompactionSettings, RangeInput, SegmentAge};
+use super::retention::PendingDelete;
+use crate::cleaner::range::{CleanableRange, ClosedSegmentInfo, CompactionSettings, RangeInput};
 use crate::cleaner::{CleanError, CleanPlan, CleanedGroup, LastRecord, SourceSegment};
 use crate::error::LogError;
 use crate::file_name::{FileKind, FileStage, SegmentFileName};
 use crate::fs::is_out_of_descriptors;
-use crate::seal::Thinned;
+use crate::seal::CompactedBounds;
 use crate::segment::{FileLengths, Segment};
 
 /// When a cleaned segment's seal is written.
@@ -35,48 +34,50 @@ enum SealOrder {
     Last,
 }
 
-/// Why a swap was not begun.
+/// Why preparing a swap failed.
 #[derive(Debug)]
-enum Unprepared {
-    /// Everything is as it was once the new files are gone.
-    Unwritten(std::io::Error),
-    /// What is on the disk is unknown, as after every failed sync.
-    Unsynced(std::io::Error),
+enum PrepareError {
+    /// Removing the new files restores the previous state.
+    Write(std::io::Error),
+    /// A sync failed, so the state on disk is unknown.
+    Sync(std::io::Error),
 }
 
 impl PartitionLog {
-    /// What of this log can be cleaned, with the cleaner checkpoint's offset and the last stable
-    /// offset. Cheap unless a compaction lag is set: then timestamps are looked up.
+    /// Computes the cleanable range from the cleaner checkpoint and the last stable offset. Cheap unless a
+    /// compaction lag is set, which requires timestamp lookups.
     ///
-    /// Only what is flushed: a record that a power cut may take must not have superseded one that
-    /// was acknowledged. What lies below the log start counts as clean: before it is cleaned the
-    /// log start is to be on the disk, or a power cut may bring back half of it. Where
-    /// [`closed_needs_flush`](Self::closed_needs_flush) there may be more once it is.
+    /// The range covers only flushed records, because a record that a power failure can lose must not
+    /// supersede an acknowledged one. If [`closed_needs_flush`](Self::closed_needs_flush), a flush may extend
+    /// the range.
+    ///
+    /// Records below the log start offset count as clean. The caller must checkpoint that offset before
+    /// cleaning, or a power failure may bring some of them back.
     ///
     /// # Errors
     ///
     /// Segments cannot be read, or the log is damaged or offline.
-    pub fn cleanable(
+    pub fn cleanable_range(
         &self,
         cleaned_up_to: Option<Offset>,
         last_stable: Offset,
         settings: &CompactionSettings,
         now: Timestamp,
     ) -> Result<CleanableRange, LogError> {
-        self.writable()?;
-        let closed: Vec<SegmentAge> = self
-            .closed()
+        self.check_writable()?;
+        let closed: Vec<ClosedSegmentInfo> = self
+            .closed_segments()
             .map(|segment| {
                 let first_timestamp = match settings.lag_max {
-                    Some(_) => segment.first_timestamp(&self.folder)?,
+                    Some(_) => segment.first_timestamp(&self.dir)?,
                     None => None,
                 };
                 let max_timestamp = match settings.lag_min.is_zero() {
                     true => None,
-                    false => Some(segment.max_timestamp(&self.folder)?.timestamp),
+                    false => Some(segment.max_timestamp(&self.dir)?.timestamp),
                 };
                 let (base, bytes) = (segment.base(), segment.size());
-                Ok(SegmentAge { base, bytes, first_timestamp, max_timestamp })
+                Ok(ClosedSegmentInfo { base, bytes, first_timestamp, max_timestamp })
             })
             .collect::<Result<_, LogError>>()?;
         let input = RangeInput {
@@ -88,10 +89,10 @@ impl PartitionLog {
             closed: &closed,
             now,
         };
-        Ok(CleanableRange::of(input, settings))
+        Ok(CleanableRange::compute(input, settings))
     }
 
-    /// Everything that a cleaning of this range needs, so that it can go on without the log.
+    /// Captures the inputs for cleaning this range, so that the cleaner can run without the log.
     ///
     /// # Errors
     ///
@@ -101,14 +102,14 @@ impl PartitionLog {
         range: &CleanableRange,
         settings: &CompactionSettings,
     ) -> Result<CleanPlan, LogError> {
-        self.writable()?;
+        self.check_writable()?;
         let mut segments = Vec::new();
-        for (index, segment) in self.closed().enumerate() {
-            let nothing = range.first_uncleanable <= range.first_dirty;
-            if nothing || segment.base() >= range.first_uncleanable {
+        for (index, segment) in self.closed_segments().enumerate() {
+            let is_empty = range.first_uncleanable <= range.first_dirty;
+            if is_empty || segment.base() >= range.first_uncleanable {
                 break;
             }
-            let log = segment.file(&self.folder).map_err(segment.io("open", &self.folder))?;
+            let log = segment.file(&self.dir).map_err(segment.io_error("open", &self.dir))?;
             let indexes = segment.indexes();
             segments.push(SourceSegment {
                 base: segment.base(),
@@ -130,8 +131,8 @@ impl PartitionLog {
             })
             .collect();
         Ok(CleanPlan {
-            fs: std::sync::Arc::clone(&self.folder.fs),
-            dir: self.folder.dir.to_path_buf(),
+            fs: std::sync::Arc::clone(&self.dir.fs),
+            dir: self.dir.root.to_path_buf(),
             segments,
             truncations: self.truncations,
             first_dirty: range.first_dirty,
@@ -146,38 +147,38 @@ impl PartitionLog {
         })
     }
 
-    /// Puts a cleaned segment in the place of those it was made from. Readers of those finish on
-    /// them; their files go after `file.delete.delay.ms`.
+    /// Replaces the source segments with the cleaned segment. Reads in progress finish on the old files,
+    /// which are removed after `file.delete.delay.ms`.
     ///
     /// # Errors
     ///
-    /// `Changed` when the log's segments are not those any more, or it was truncated anywhere (as
-    /// Kafka aborts a cleaning then): the group is discarded. `Io`: the
-    /// log is as it was, or offline where that is not known.
+    /// `Changed` if the source segments changed or the log was truncated anywhere (Kafka also aborts a
+    /// cleaning then). The group is discarded. After `Io` the log is unchanged, or offline if its state is
+    /// unknown.
     pub fn swap_in(&mut self, group: CleanedGroup, now: Now) -> Result<(), CleanError> {
         let base = group.base();
-        let Some(first) = self.place_of(&group) else {
-            group.discard(&*self.folder.fs);
+        let Some(first) = self.find_replaced(&group) else {
+            group.discard(&*self.dir.fs);
             return Err(CleanError::Changed);
         };
         let count = group.replaced.len();
-        // What is left says less about producers than what was there.
-        if let Err(error) = self.keep_producers_at(first + count) {
+        // The compacted batches are not enough to rebuild producer state.
+        if let Err(error) = self.sync_producer_snapshot(first + count) {
             let source = match error {
                 LogError::Io { source, .. } => source,
                 error => std::io::Error::other(error.to_string()),
             };
-            group.discard(&*self.folder.fs);
+            group.discard(&*self.dir.fs);
             return Err(CleanError::Io { base, source });
         }
         let shrinks = group.seal.log_bytes < self.segments[first].size();
         let order = if shrinks { SealOrder::First } else { SealOrder::Last };
         match self.prepare_swap(&group, order) {
             Ok(()) => {}
-            Err(Unprepared::Unwritten(source)) if self.undo_swap(&group) => {
+            Err(PrepareError::Write(source)) if self.undo_swap(&group) => {
                 return Err(CleanError::Io { base, source });
             }
-            Err(Unprepared::Unwritten(source) | Unprepared::Unsynced(source)) => {
+            Err(PrepareError::Write(source) | PrepareError::Sync(source)) => {
                 self.abort_change(
                     is_out_of_descriptors(&source),
                     format!("swapping in a cleaned segment failed: {source}"),
@@ -185,49 +186,49 @@ impl PartitionLog {
                 return Err(CleanError::Io { base, source });
             }
         }
-        if let Err(source) = self.exchange_files(&group, first, now) {
-            // Opening finishes what the folder says; in memory it cannot be told half done.
+        if let Err(source) = self.swap_files(&group, first, now) {
+            // The in-memory state cannot represent a partial swap. Reopening finishes it from the files.
             self.abort_change(
                 is_out_of_descriptors(&source),
                 format!("swapping in a cleaned segment failed: {source}"),
             );
             return Err(CleanError::Io { base, source });
         }
-        let lengths = lengths_of(&group);
-        let fresh = Segment::load(&self.folder, base, lengths, Some(group.seal), now.wall);
-        for mut old in self.segments.splice(first..first + count, [fresh]) {
-            old.forget_handles(&self.folder);
+        let lengths = file_lengths(&group);
+        let cleaned = Segment::load(&self.dir, base, lengths, Some(group.seal), now.wall);
+        for mut old in self.segments.splice(first..first + count, [cleaned]) {
+            old.close_handles(&self.dir);
         }
         if order == SealOrder::Last {
-            // Without it the indexes are rebuilt when they are first used after a restart.
-            match self.seals.append(&self.folder, &crate::seal::encode(&group.seal)) {
-                Ok(file) => self.durability.file(file),
+            // Without the seal, the indexes are rebuilt on first use after a restart.
+            match self.seals.append(&self.dir, &crate::seal::encode(&group.seal)) {
+                Ok(file) => self.durability.add_file(file),
                 Err(error) => tracing::warn!(%error, "a cleaned segment stays unsealed"),
             }
         }
-        // A reader sees the same whether it reads memory or files.
+        // The tail cache must return the same batches as the files.
         self.tail.clear();
-        let dir = self.folder.dir.to_path_buf();
-        self.durability.dir(dir);
-        self.check_step();
+        let dir = self.dir.root.to_path_buf();
+        self.durability.add_dir(dir);
+        self.debug_validate();
         Ok(())
     }
 
     /// All but the active segment.
-    fn closed(&self) -> impl Iterator<Item = &Segment> {
+    fn closed_segments(&self) -> impl Iterator<Item = &Segment> {
         self.segments[..self.segments.len() - 1].iter()
     }
 
-    /// Where the segments that a group replaces stand, if they are as they were.
-    fn place_of(&self, group: &CleanedGroup) -> Option<usize> {
-        self.writable().ok()?;
+    /// The index of the first segment that the group replaces, or `None` if the segments have changed.
+    fn find_replaced(&self, group: &CleanedGroup) -> Option<usize> {
+        self.check_writable().ok()?;
         if group.truncations != self.truncations {
-            // What superseded the records that are gone from it may have been cut.
+            // The truncation may have removed the records that superseded the dropped ones.
             return None;
         }
-        let first = self.closed().position(|segment| segment.base() == group.base())?;
+        let first = self.closed_segments().position(|segment| segment.base() == group.base())?;
         let same = self
-            .closed()
+            .closed_segments()
             .skip(first)
             .map(|segment| (segment.base(), segment.size()))
             .take(group.replaced.len())
@@ -235,44 +236,40 @@ impl PartitionLog {
         same.then_some(first)
     }
 
-    /// From here on a crash ends with the new segment.
-    fn prepare_swap(&mut self, group: &CleanedGroup, order: SealOrder) -> Result<(), Unprepared> {
-        // Whoever recovers the log may not know that the topic was compacted: its policy may change.
-        let thinned = Thinned { within: self.active().base(), between: Offset::ZERO };
-        let mut noted = self.seals.thin(&self.folder, thinned).map_err(Unprepared::Unwritten)?;
+    /// Once this succeeds, recovery after a crash completes the swap.
+    fn prepare_swap(&mut self, group: &CleanedGroup, order: SealOrder) -> Result<(), PrepareError> {
+        // Record that gaps are expected, because the cleanup policy may change before the next recovery.
+        let bounds = CompactedBounds { within: self.active().base(), between: Offset::ZERO };
+        let mut to_sync =
+            self.seals.record_compaction(&self.dir, bounds).map_err(PrepareError::Write)?;
         if order == SealOrder::First {
             let record = crate::seal::encode(&group.seal);
-            let file = self.seals.append(&self.folder, &record).map_err(Unprepared::Unwritten)?;
-            noted = Some(file);
+            let file = self.seals.append(&self.dir, &record).map_err(PrepareError::Write)?;
+            to_sync = Some(file);
         }
-        if let Some(file) = noted {
-            file.sync_data().map_err(Unprepared::Unsynced)?;
+        if let Some(file) = to_sync {
+            file.sync_data().map_err(PrepareError::Sync)?;
         }
         for kind in &group.kinds {
             self.rename(group.base(), *kind, FileStage::Cleaned, FileStage::Swap)
-                .map_err(Unprepared::Unwritten)?;
+                .map_err(PrepareError::Write)?;
         }
-        self.folder.fs.sync_dir(&self.folder.dir).map_err(Unprepared::Unsynced)
+        self.dir.fs.sync_dir(&self.dir.root).map_err(PrepareError::Sync)
     }
 
-    /// Takes back what `prepare_swap` did; false when that is not known to have worked.
+    /// Undoes `prepare_swap`. Returns false if that may have failed.
     fn undo_swap(&self, group: &CleanedGroup) -> bool {
         let removed = group.kinds.iter().all(|kind| {
             [FileStage::Swap, FileStage::Cleaned].into_iter().all(|stage| {
                 let name = SegmentFileName { base: group.base(), kind: *kind, stage };
-                self.folder.remove(&self.folder.path(name)).is_ok()
+                self.dir.remove(&self.dir.path(name)).is_ok()
             })
         });
-        removed && self.folder.fs.sync_dir(&self.folder.dir).is_ok()
+        removed && self.dir.fs.sync_dir(&self.dir.root).is_ok()
     }
 
-    fn exchange_files(
-        &mut self,
-        group: &CleanedGroup,
-        first: usize,
-        now: Now,
-    ) -> std::io::Result<()> {
-        let mut doomed = Doomed::new(now.mono.plus(self.settings.file_delete_delay));
+    fn swap_files(&mut self, group: &CleanedGroup, first: usize, now: Now) -> std::io::Result<()> {
+        let mut pending = PendingDelete::new(now.mono.plus(self.settings.file_delete_delay));
         for index in first..first + group.replaced.len() {
             let base = self.segments[index].base();
             for kind in [
@@ -282,20 +279,20 @@ impl PartitionLog {
                 FileKind::TransactionIndex,
             ] {
                 match self.rename(base, kind, FileStage::Live, FileStage::Deleted) {
-                    Ok(path) => doomed.add(path),
+                    Ok(path) => pending.add(path),
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                     Err(error) => return Err(error),
                 }
             }
         }
-        // An old segment that comes back beside the finished new one would be one too many; beside
-        // a `.swap` it is removed again.
-        self.folder.fs.sync_dir(&self.folder.dir)?;
-        // Indexes first: a log whose name is final has its indexes.
+        // Sync first. If an old segment reappears after a crash, recovery removes it next to a `.swap` file,
+        // but not next to the final segment.
+        self.dir.fs.sync_dir(&self.dir.root)?;
+        // Rename the indexes first, so that a live `.log` file always has its indexes.
         for kind in group.kinds.iter().rev() {
             self.rename(group.base(), *kind, FileStage::Swap, FileStage::Live)?;
         }
-        self.doomed.push(doomed);
+        self.pending_deletes.push(pending);
         Ok(())
     }
 
@@ -306,14 +303,14 @@ impl PartitionLog {
         from: FileStage,
         to: FileStage,
     ) -> std::io::Result<std::path::PathBuf> {
-        let name = |stage| self.folder.path(SegmentFileName { base, kind, stage });
+        let name = |stage| self.dir.path(SegmentFileName { base, kind, stage });
         let to = name(to);
-        self.folder.fs.rename(&name(from), &to)?;
+        self.dir.fs.rename(&name(from), &to)?;
         Ok(to)
     }
 }
 
-fn lengths_of(group: &CleanedGroup) -> FileLengths {
+fn file_lengths(group: &CleanedGroup) -> FileLengths {
     let seal = &group.seal;
     let transactions = u64::from(seal.transaction_index.entries) * 34;
     FileLengths {

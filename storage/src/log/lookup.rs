@@ -1,6 +1,6 @@
-//! Questions about a log that need more than its offsets: times, epochs, transactions.
+//! Looks up timestamps, leader epochs and aborted transactions in a log, and replays its batches.
 //!
-//! Owns: what ListOffsets, OffsetForLeaderEpoch and read-committed fetches ask. Never: appends.
+//! These queries serve ListOffsets, OffsetForLeaderEpoch and read-committed fetches. They never append.
 
 use std::ops::ControlFlow;
 
@@ -8,25 +8,25 @@ use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::records::{Batch, BatchHeader};
 
 use super::PartitionLog;
-use super::append::marker_of;
+use super::append::parse_end_marker;
 use crate::error::LogError;
 use crate::index::AbortedTxn;
 use crate::producer_state::snapshot::Expiry;
 use crate::producer_state::{ProducerState, StagedBatch};
 use crate::segment::scan::{Frame, ScanError, read_frame, verify_crc};
-use crate::segment::{Segment, Trust, is_cut};
+use crate::segment::{Segment, Trust, is_truncated};
 
-/// What ListOffsets answers for a timestamp.
+/// The result of a ListOffsets lookup by timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TimestampedOffset {
     pub offset: Offset,
     pub timestamp: Timestamp,
-    /// Of the batch the record is in.
+    /// The leader epoch of the record's batch.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// A batch that expands beyond this is not looked into for a timestamp.
-const EXPANDED_MAX: usize = 256 << 20;
+/// A timestamp lookup does not search the records of a batch that decompresses to more than this.
+const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
 impl PartitionLog {
     /// The first record at or after the log start whose timestamp is `timestamp` or later.
@@ -39,10 +39,10 @@ impl PartitionLog {
         timestamp: Timestamp,
     ) -> Result<Option<TimestampedOffset>, LogError> {
         for segment in &self.segments[self.segment_index(self.log_start)..] {
-            // Gaps of compaction, or a batch cut off by the log start, may hide the found batch's
-            // records: then the next batch answers.
+            // The batch's matching records may be compacted away or below the log start offset. Then try the
+            // next batch.
             let mut from = self.log_start;
-            while let Some(frame) = segment.locate_time(&self.folder, timestamp, from)? {
+            while let Some(frame) = segment.locate_time(&self.dir, timestamp, from)? {
                 let found = self.find_record(segment, &frame, |record_time, offset| {
                     record_time >= timestamp && offset >= self.log_start
                 })?;
@@ -63,14 +63,14 @@ impl PartitionLog {
     pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampedOffset>, LogError> {
         let mut best: Option<(usize, Timestamp)> = None;
         for index in self.segment_index(self.log_start)..self.segments.len() {
-            let max = self.segments[index].max_timestamp(&self.folder)?;
+            let max = self.segments[index].max_timestamp(&self.dir)?;
             if max.timestamp > best.map_or(Timestamp::NONE, |(_, timestamp)| timestamp) {
                 best = Some((index, max.timestamp));
             }
         }
         let Some((index, timestamp)) = best else { return Ok(None) };
         let segment = &self.segments[index];
-        match segment.locate_time(&self.folder, timestamp, self.log_start)? {
+        match segment.locate_time(&self.dir, timestamp, self.log_start)? {
             Some(frame) => {
                 self.find_record(segment, &frame, |record_time, _| record_time >= timestamp)
             }
@@ -84,13 +84,14 @@ impl PartitionLog {
         frame: &Frame,
         wanted: impl Fn(Timestamp, Offset) -> bool,
     ) -> Result<Option<TimestampedOffset>, LogError> {
-        let read = segment.io("read", &self.folder);
-        let file = segment.file(&self.folder).map_err(segment.io("open", &self.folder))?;
+        let read = segment.io_error("read", &self.dir);
+        let file = segment.file(&self.dir).map_err(segment.io_error("open", &self.dir))?;
         let bytes = read_frame(&*file, frame).map_err(read)?;
         let leader_epoch = frame.header.leader_epoch;
-        let records = Batch::parse(&bytes).ok().and_then(|b| b.records(EXPANDED_MAX).ok());
+        let records =
+            Batch::parse(&bytes).ok().and_then(|b| b.records(DECOMPRESSED_BYTES_MAX).ok());
         let Some(records) = records else {
-            // Records that cannot be read cannot be told apart: the batch answers as a whole.
+            // The records are unreadable, so return the batch's own offset and timestamp.
             let offset = frame.header.base_offset.max(self.log_start);
             let timestamp = frame.header.max_timestamp;
             return Ok(Some(TimestampedOffset { offset, timestamp, leader_epoch }));
@@ -103,13 +104,13 @@ impl PartitionLog {
         }))
     }
 
-    /// The end of `epoch` in this log, as OffsetForLeaderEpoch answers it (KIP-101, KIP-279).
+    /// The OffsetForLeaderEpoch result for `epoch` (KIP-101, KIP-279).
     #[must_use]
     pub fn epoch_end_offset(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         self.epochs.end_offset(epoch, self.log_end)
     }
 
-    /// Notes that a leader of `epoch` begins at `start`, before it appends anything.
+    /// Records that leader epoch `epoch` begins at `start`, before its first append.
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
         self.change_epochs(start, |epochs| epochs.assign(epoch, start));
     }
@@ -151,46 +152,46 @@ impl PartitionLog {
                 return Ok(Vec::new());
             }
             let before = |txn: &AbortedTxn| txn.last_offset < from;
-            let first = indexes.transactions.partition_point(&self.folder, before)?;
-            indexes.transactions.tail(&self.folder, first)
+            let first = indexes.transactions.partition_point(&self.dir, before)?;
+            indexes.transactions.entries_from(&self.dir, first)
         };
-        self.trust_transactions(index)?;
+        self.ensure_txn_index(index)?;
         let mut found = entries();
-        if found.as_ref().is_err_and(is_cut) {
-            segment.indexes().transaction_trust = Trust::Doubtful;
-            self.trust_transactions(index)?;
+        if found.as_ref().is_err_and(is_truncated) {
+            segment.indexes().transaction_trust = Trust::Untrusted;
+            self.ensure_txn_index(index)?;
             found = entries();
         }
-        found.map_err(segment.io("read the transaction index of", &self.folder))
+        found.map_err(segment.io_error("read the transaction index of", &self.dir))
     }
 
-    /// Checks a segment's transaction index, and rebuilds it where it is in doubt.
-    pub(super) fn trust_transactions(&self, index: usize) -> Result<(), LogError> {
+    /// Verifies a segment's transaction index, and rebuilds it if it cannot be trusted.
+    pub(super) fn ensure_txn_index(&self, index: usize) -> Result<(), LogError> {
         let segment = &self.segments[index];
         {
             let mut indexes = segment.indexes();
             indexes
-                .check(&self.folder)
-                .map_err(segment.io("check the indexes of", &self.folder))?;
+                .check(&self.dir)
+                .map_err(segment.io_error("check the indexes of", &self.dir))?;
             if indexes.transaction_trust == Trust::Trusted {
                 return Ok(());
             }
         }
-        let aborted = self.aborted_in(index)?;
+        let aborted = self.scan_aborted(index)?;
         let mut indexes = segment.indexes();
-        if let Err(error) = indexes.transactions.replace(&self.folder, &aborted) {
+        if let Err(error) = indexes.transactions.replace(&self.dir, &aborted) {
             tracing::debug!(%error, "rebuilt transaction index entries wait to be written");
         }
         indexes.transaction_trust = Trust::Trusted;
         Ok(())
     }
 
-    /// The aborted transactions whose markers a segment has, found by reading its headers and,
-    /// where it has markers at all, by replaying producers up to it.
-    fn aborted_in(&self, index: usize) -> Result<Vec<AbortedTxn>, LogError> {
+    /// Finds the aborted transactions whose markers are in a segment. Scans the headers first, and replays
+    /// producer state only if there are markers.
+    fn scan_aborted(&self, index: usize) -> Result<Vec<AbortedTxn>, LogError> {
         let segment = &self.segments[index];
         let mut has_marker = false;
-        self.walk(index, segment.base(), |frame, _| {
+        self.for_each_batch(index, segment.base(), |frame, _| {
             has_marker |= frame.header.attributes.is_control();
             Ok(())
         })?;
@@ -202,8 +203,8 @@ impl PartitionLog {
         Ok(aborted)
     }
 
-    /// Producer state as of `offset`, where segment `index` begins: from the newest snapshot before
-    /// it and the batches since.
+    /// Rebuilds the producer state at `offset`, the base of segment `index`, from the latest earlier snapshot
+    /// and the batches after it.
     pub(super) fn producers_at(
         &self,
         offset: Offset,
@@ -218,7 +219,7 @@ impl PartitionLog {
         Ok(state)
     }
 
-    /// Takes the batches of a segment from `from` on into `state`; `on_abort` hears of aborts.
+    /// Replays a segment's batches from `from` into `state`. Calls `on_abort` for each aborted transaction.
     pub(super) fn replay(
         &self,
         index: usize,
@@ -229,7 +230,7 @@ impl PartitionLog {
         self.replay_while(index, from, state, |_| true, on_abort)
     }
 
-    /// The same of the batches for which `within` holds.
+    /// Replays only the batches that satisfy `within`.
     pub(super) fn replay_while(
         &self,
         index: usize,
@@ -238,49 +239,53 @@ impl PartitionLog {
         within: impl Fn(&BatchHeader) -> bool,
         mut on_abort: impl FnMut(AbortedTxn),
     ) -> Result<(), LogError> {
-        self.walk(index, from, |frame, file| {
+        self.for_each_batch(index, from, |frame, file| {
             let header = &frame.header;
             if !header.has_producer_id() || !within(header) {
                 return Ok(());
             }
             let marker = if header.attributes.is_control() {
                 let bytes = read_frame(file, frame)?;
-                marker_of(header, bytes.get(ottla_protocol::records::HEADER..).unwrap_or_default())
+                parse_end_marker(
+                    header,
+                    bytes.get(ottla_protocol::records::HEADER..).unwrap_or_default(),
+                )
             } else {
                 None
             };
             let batch = StagedBatch { header, first_offset: header.base_offset, marker };
             for (txn, last_stable) in state.replay(batch) {
-                AbortedTxn::of(&txn, last_stable).into_iter().for_each(&mut on_abort);
+                AbortedTxn::from_completed(&txn, last_stable).into_iter().for_each(&mut on_abort);
             }
             Ok(())
         })
     }
 
-    /// Shows the header of every batch from the one that contains `from` on, up to the log's end or
-    /// until `see` says stop.
+    /// Passes each batch header to the callback, from the batch that contains `from` until the log ends or
+    /// the callback breaks.
     ///
     /// # Errors
     ///
     /// The files are damaged or unreadable.
-    pub fn headers(
+    pub fn for_each_header(
         &self,
         from: Offset,
-        mut see: impl FnMut(&BatchHeader) -> ControlFlow<()>,
+        mut visit: impl FnMut(&BatchHeader) -> ControlFlow<()>,
     ) -> Result<(), LogError> {
         let mut stopped = false;
         for index in self.segment_index(from)..self.segments.len() {
             let segment = &self.segments[index];
-            let path = segment.log_path(&self.folder);
-            let Some(first) = segment.locate(&self.folder, from)? else { continue };
+            let path = segment.log_path(&self.dir);
+            let Some(first) = segment.locate(&self.dir, from)? else { continue };
             let mut scan =
-                segment.scan(&self.folder, first.position).map_err(LogError::io("read", &path))?;
+                segment.scan(&self.dir, first.position).map_err(LogError::io("read", &path))?;
             while !stopped {
                 let expected = scan.expected();
-                let next =
-                    scan.advance().map_err(|error| LogError::scan(error, path.clone(), expected));
+                let next = scan
+                    .advance()
+                    .map_err(|error| LogError::from_scan(error, path.clone(), expected));
                 let Some(frame) = next? else { break };
-                stopped = see(&frame.header).is_break();
+                stopped = visit(&frame.header).is_break();
             }
             if stopped {
                 break;
@@ -289,8 +294,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Reads every batch from `from` on, and answers where the first one that is not as it was written
-    /// begins.
+    /// Verifies every batch from `from` on, and returns the offset of the first damaged one.
     ///
     /// # Errors
     ///
@@ -299,11 +303,9 @@ impl PartitionLog {
         let mut bad = None;
         let mut at = from;
         for index in self.segment_index(from)..self.segments.len() {
-            let walked =
-                self.walk(
-                    index,
-                    at.max(self.segments[index].base()),
-                    |frame, file| match verify_crc(file, frame) {
+            let result =
+                self.for_each_batch(index, at.max(self.segments[index].base()), |frame, file| {
+                    match verify_crc(file, frame) {
                         Ok(()) => {
                             at = frame.header.next_offset();
                             Ok(())
@@ -313,9 +315,9 @@ impl PartitionLog {
                             Err(std::io::ErrorKind::InvalidData.into())
                         }
                         Err(ScanError::Io(error)) => Err(error),
-                    },
-                );
-            match walked {
+                    }
+                });
+            match result {
                 Ok(()) => {}
                 Err(_) if bad.is_some() => return Ok(bad),
                 Err(LogError::Damaged(damage)) => return Ok(Some(damage.from)),
@@ -325,25 +327,25 @@ impl PartitionLog {
         Ok(None)
     }
 
-    /// Shows every batch of a segment that ends at or after `from`.
-    pub(super) fn walk(
+    /// Visits every batch of a segment that ends at or after `from`.
+    pub(super) fn for_each_batch(
         &self,
         index: usize,
         from: Offset,
-        mut see: impl FnMut(&Frame, &dyn crate::fs::File) -> std::io::Result<()>,
+        mut visit: impl FnMut(&Frame, &dyn crate::fs::File) -> std::io::Result<()>,
     ) -> Result<(), LogError> {
         let segment = &self.segments[index];
-        let path = segment.log_path(&self.folder);
-        let Some(first) = segment.locate(&self.folder, from)? else { return Ok(()) };
-        let file = segment.file(&self.folder).map_err(LogError::io("open", &path))?;
+        let path = segment.log_path(&self.dir);
+        let Some(first) = segment.locate(&self.dir, from)? else { return Ok(()) };
+        let file = segment.file(&self.dir).map_err(LogError::io("open", &path))?;
         let mut scan =
-            segment.scan(&self.folder, first.position).map_err(LogError::io("read", &path))?;
+            segment.scan(&self.dir, first.position).map_err(LogError::io("read", &path))?;
         loop {
             let expected = scan.expected();
             let next =
-                scan.advance().map_err(|error| LogError::scan(error, path.clone(), expected));
+                scan.advance().map_err(|error| LogError::from_scan(error, path.clone(), expected));
             let Some(frame) = next? else { return Ok(()) };
-            see(&frame, &*file).map_err(LogError::io("read", &path))?;
+            visit(&frame, &*file).map_err(LogError::io("read", &path))?;
         }
     }
 }

@@ -1,8 +1,7 @@
-//! Creating a log and opening one that is there.
+//! Creates a new log or opens an existing one.
 //!
-//! Owns: the order of opening: tidy the folder, find the end, then everything derived from it.
-//! Never: reads what the recovery point vouches for: opening costs the same for a megabyte and a
-//! terabyte.
+//! Opening cleans up the directory, finds the log end offset, and then loads the derived state. It does not
+//! scan data below the recovery point, so a terabyte opens as fast as a megabyte.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -10,47 +9,47 @@ use std::sync::Arc;
 
 use ottla_protocol::model::{Now, Offset, Uuid};
 
-use super::append::is_full;
+use super::append::is_disk_full;
 use super::durability::Durability;
 use super::orphans::{self, Listing};
 use super::recovery::{Lost, RecoveryReport};
-use super::seals::SealFile;
-use super::{LogHealth, LogResources, PartitionLog, Tier};
+use super::seal_file::SealFile;
+use super::{LogHealth, LogResources, PartitionLog, TieredRange};
 use crate::error::LogError;
 use crate::file_name::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
 use crate::fs::FileSystem;
-use crate::handles::{CacheTrust, Folder};
+use crate::handles::{PageCacheTrust, PartitionDir};
 use crate::leader_epoch::LeaderEpochCache;
 use crate::partition_metadata;
 use crate::producer_state::{ProducerState, Verifications};
-use crate::seal::{Seals, Thinned};
+use crate::seal::{CompactedBounds, Seals};
 use crate::segment::Segment;
 use crate::settings::LogSettings;
 use crate::tail_cache::TailCache;
 
-/// How the process that had the log before ended.
+/// How the log's previous process ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Shutdown {
-    /// Through [`PartitionLog::close_clean`] (or Kafka's `.kafka_cleanshutdown`): all is synced.
+    /// With [`PartitionLog::close_clean`], or Kafka's `.kafka_cleanshutdown`. Everything is synced.
     Clean,
-    /// In any other way: what lies past the recovery point is examined.
+    /// In any other way. The data past the recovery point is verified.
     Unclean,
 }
 
-/// What happens to a bad place past the recovery point that is followed by good batches. It may be
-/// damage in what was acknowledged, or blocks that a power cut kept from a batch that never was.
+/// How to handle an invalid batch past the recovery point that is followed by valid batches. It may be damage
+/// to acknowledged data, or an unacknowledged batch that lost blocks in a power failure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum AfterRecoveryPoint {
-    /// Nothing is cut: the log opens as damaged, readable up to the place.
+pub enum UnsyncedDamage {
+    /// Do not truncate. The log opens as damaged, and is readable up to the invalid batch.
     #[default]
     Report,
-    /// The log is cut there, and the report says so; what is cut is kept in a file of its own. For
-    /// those who know better: an operator, a replica that gets the records from others, or a start
-    /// after a power cut, which keeps unsynced blocks in any order.
-    Cut,
+    /// Truncate there, report it, and save the removed bytes in an `.aside` file. For callers that know this
+    /// is safe: an operator, a replica that can fetch the records again, or startup after a power failure,
+    /// which loses unsynced blocks in any order.
+    Truncate,
 }
 
-/// What opening needs to know besides the files.
+/// The inputs for opening a log, other than its files.
 #[derive(Clone, Debug)]
 pub struct OpenContext {
     pub now: Now,
@@ -58,27 +57,27 @@ pub struct OpenContext {
     pub recovery_point: Offset,
     /// From `log-start-offset-checkpoint`.
     pub log_start: Option<Offset>,
-    /// What another tier has of the log: epochs are kept from its start on.
-    pub tier: Option<Tier>,
+    /// The log's range in tiered storage. Leader epochs are kept from its start.
+    pub tiered_range: Option<TieredRange>,
     pub shutdown: Shutdown,
-    /// Nil when unknown: then whatever the folder says is taken.
+    /// If nil, the id stored in the directory is used.
     pub topic_id: Uuid,
-    pub after_recovery_point: AfterRecoveryPoint,
+    pub unsynced_damage: UnsyncedDamage,
     pub resources: Arc<LogResources>,
 }
 
 impl OpenContext {
-    /// For a log about which nothing is known: it is examined from its beginning.
+    /// A context without checkpoints, so the whole log is verified.
     #[must_use]
     pub fn new(now: Now, resources: Arc<LogResources>) -> Self {
         Self {
             now,
             recovery_point: Offset::ZERO,
             log_start: None,
-            tier: None,
+            tiered_range: None,
             shutdown: Shutdown::Unclean,
             topic_id: Uuid::nil(),
-            after_recovery_point: AfterRecoveryPoint::Report,
+            unsynced_damage: UnsyncedDamage::Report,
             resources,
         }
     }
@@ -89,7 +88,7 @@ impl PartitionLog {
     ///
     /// # Errors
     ///
-    /// There is a log in the folder already, or it cannot be written.
+    /// The directory already contains a log, or cannot be written.
     pub fn create(
         fs: Arc<dyn FileSystem>,
         dir: PathBuf,
@@ -105,19 +104,19 @@ impl PartitionLog {
         let opened = Self::open(Arc::clone(&fs), dir.clone(), settings, ctx);
         let (mut log, _) = opened.inspect_err(|error| {
             if entries.is_empty() && !error.is_disk_fault() {
-                // There was no room: half of a log would be in the way of another attempt.
-                let _what_stays = fs.remove_dir_all(&dir);
+                // The disk is probably full. Remove the partial log, which would block a retry.
+                let _best_effort = fs.remove_dir_all(&dir);
             }
         })?;
-        if let Some(parent) = log.folder.dir.parent() {
-            log.durability.dir(parent.to_path_buf());
+        if let Some(parent) = log.dir.root.parent() {
+            log.durability.add_dir(parent.to_path_buf());
         }
         Ok(log)
     }
 
-    /// Opens the log in a folder, ours or Kafka's; an empty folder becomes an empty log.
-    /// Damage does not fail the opening: the report and [`health`](Self::health) tell of it.
-    /// After an unclean shutdown the log may need a flush before all of it is durable.
+    /// Opens a log written by Ottla or Kafka. An empty directory becomes an empty log. Damage is not an error
+    /// here: the report and [`health`](Self::health) show it. After an unclean shutdown the log may need a
+    /// flush to become fully durable.
     ///
     /// # Errors
     ///
@@ -130,26 +129,26 @@ impl PartitionLog {
     ) -> Result<(Self, RecoveryReport), LogError> {
         let handles = Arc::clone(&ctx.resources.handles);
         let cache = match ctx.shutdown {
-            Shutdown::Clean => CacheTrust::Trusted,
-            Shutdown::Unclean => CacheTrust::Doubtful,
+            Shutdown::Clean => PageCacheTrust::Trusted,
+            Shutdown::Unclean => PageCacheTrust::Untrusted,
         };
-        let folder = Folder { cache, fs, dir: dir.into(), handles };
+        let folder = PartitionDir { cache, fs, root: dir.into(), handles };
         let mut report = RecoveryReport::default();
         let (mut seal_file, seals) =
-            SealFile::load(&folder).map_err(LogError::io("read the seals of", &folder.dir))?;
-        // A recovery point that was given out before the log was cut says too much.
-        let recovery_point = seals.cut.map_or(ctx.recovery_point, |cut| {
-            seal_file.note_cut(cut, ctx.recovery_point);
+            SealFile::load(&folder).map_err(LogError::io("read the seals of", &folder.root))?;
+        // A recovery point that was checkpointed before a truncation is too high.
+        let recovery_point = seals.truncated_at.map_or(ctx.recovery_point, |cut| {
+            seal_file.track_truncation(cut, ctx.recovery_point);
             cut.min(ctx.recovery_point)
         });
-        let listing = orphans::tidy(&folder, &mut report)?;
-        let taken_over = take_over(&folder, &listing, &mut seal_file)?;
+        let listing = orphans::clean_up(&folder, &mut report)?;
+        let adopted = adopt_kafka_log(&folder, &listing, &mut seal_file)?;
         let (segments, created) = load_segments(&folder, &listing, &seals, ctx)?;
         let mut log = Self {
             settings,
             topic_id: Uuid::nil(),
             segments,
-            stranded: Vec::new(),
+            detached: Vec::new(),
             log_start: Offset::ZERO,
             log_end: Offset::ZERO,
             epochs: LeaderEpochCache::default(),
@@ -159,60 +158,61 @@ impl PartitionLog {
             tail: TailCache::new(Arc::clone(&ctx.resources.tail)),
             durability: Durability::new(Offset::ZERO),
             seals: seal_file,
-            doomed: Vec::new(),
+            pending_deletes: Vec::new(),
             truncations: 0,
-            tier: ctx.tier,
+            tiered_range: ctx.tiered_range,
             health: LogHealth::Healthy,
-            folder,
+            dir: folder,
         };
         log.check_topic_id(ctx.topic_id)?;
         let epochs_lost = log.load_epochs(&seals, recovery_point)?;
-        log.durability.promise(ctx.recovery_point);
+        log.durability.raise_max_recovery_point(ctx.recovery_point);
         let ctx = &OpenContext { recovery_point, ..ctx.clone() };
-        log.drop_abandoned(&mut report)?;
+        log.remove_failed_rolls(&mut report)?;
         log.find_end(ctx, &seals, &mut report)?;
-        log.settle_start(ctx)?;
+        log.init_log_start(ctx)?;
         if epochs_lost == Lost::Yes || log.epochs_begin_late()? {
             log.rebuild_epochs(&mut report)?;
         }
         log.load_producers(ctx, &mut report)?;
-        log.settle_epochs();
-        // What a process before this one created or renamed it may not have synced.
+        log.trim_epochs();
+        // An earlier process may have created or renamed files without syncing the directory.
         let renamed = !report.removed.is_empty() || !report.swapped.is_empty();
-        if created || taken_over || renamed || ctx.shutdown == Shutdown::Unclean {
-            let dir = log.folder.dir.to_path_buf();
-            log.durability.dir(dir);
+        if created || adopted || renamed || ctx.shutdown == Shutdown::Unclean {
+            let dir = log.dir.root.to_path_buf();
+            log.durability.add_dir(dir);
         }
-        // It was believed for a quick start; a snapshot synced in vain must not be relied on.
-        log.folder.cache = CacheTrust::Doubtful;
+        // The page cache was trusted only for a fast start. Later reads must not rely on a snapshot whose
+        // sync failed.
+        log.dir.cache = PageCacheTrust::Untrusted;
         report.segments = log.segments.len();
-        log.check_step();
+        log.debug_validate();
         Ok((log, report))
     }
 
-    /// Compares the folder's topic id with the expected one, and writes it where there is none.
+    /// Compares the stored topic id with the expected one, and writes it if it is missing.
     fn check_topic_id(&mut self, expected: Uuid) -> Result<(), LogError> {
         let path = self.path_of(PARTITION_METADATA);
-        let bytes = self.folder.read_small(&path, 4096).map_err(LogError::io("read", &path))?;
+        let bytes = self.dir.read_small(&path, 4096).map_err(LogError::io("read", &path))?;
         let found = bytes
             .and_then(|bytes| String::from_utf8(bytes).ok())
             .and_then(|text| partition_metadata::parse(&text));
         self.topic_id = match found {
             Some(found) if expected.is_nil() || found == expected => found,
             Some(found) => {
-                let dir = self.folder.dir.to_path_buf();
+                let dir = self.dir.root.to_path_buf();
                 return Err(LogError::TopicId { dir, found, expected });
             }
             None => {
                 if !expected.is_nil() {
                     let text = partition_metadata::to_text(expected);
                     let file = self
-                        .folder
+                        .dir
                         .write_small(&path, text.as_bytes())
                         .map_err(LogError::io("write", &path))?;
-                    self.durability.file(file);
-                    let dir = self.folder.dir.to_path_buf();
-                    self.durability.dir(dir);
+                    self.durability.add_file(file);
+                    let dir = self.dir.root.to_path_buf();
+                    self.durability.add_dir(dir);
                 }
                 expected
             }
@@ -220,18 +220,18 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Reads the epoch checkpoint. Answers whether it was lost.
+    /// Reads the epoch checkpoint. Returns whether it was missing or damaged.
     fn load_epochs(&mut self, seals: &Seals, recovery_point: Offset) -> Result<Lost, LogError> {
         let path = self.path_of(LEADER_EPOCH_CHECKPOINT);
-        let bytes = self.folder.read_small(&path, 64 << 20).map_err(LogError::io("read", &path))?;
+        let bytes = self.dir.read_small(&path, 64 << 20).map_err(LogError::io("read", &path))?;
         let Some(bytes) = bytes else { return Ok(Lost::Yes) };
         let crc = crc32c::crc32c(&bytes);
-        let known = seals.knows_epochs(crc, recovery_point);
+        let known = seals.is_valid_epoch_crc(crc, recovery_point);
         let text = String::from_utf8(bytes).ok().filter(|_| known);
         match text.map(|text| LeaderEpochCache::parse(&text)) {
             Some(Ok(epochs)) => {
                 self.epochs = epochs;
-                self.seals.epochs[0] = Some(crc);
+                self.seals.epoch_crcs[0] = Some(crc);
                 Ok(Lost::No)
             }
             _ => {
@@ -241,26 +241,25 @@ impl PartitionLog {
         }
     }
 
-    /// Whether the log has batches before its first epoch: a segment that retention had let go came
-    /// back after a crash, and the epochs did not. Where compaction took the first batches, there are
-    /// none.
+    /// Whether the log has batches before its first epoch. This happens if a crash restores a deleted segment
+    /// but not its epochs. It is false if compaction removed the first batches.
     fn epochs_begin_late(&self) -> Result<bool, LogError> {
         let first = self.epochs.entries().first().map_or(self.log_end, |entry| entry.start);
         if first <= self.log_start {
             return Ok(false);
         }
-        let begun = self.segments.iter().find(|segment| segment.size() > 0);
-        let batch = begun.map(|segment| segment.frame_at(&self.folder, 0)).transpose();
+        let non_empty = self.segments.iter().find(|segment| segment.size() > 0);
+        let batch = non_empty.map(|segment| segment.frame_at(&self.dir, 0)).transpose();
         match batch {
             Ok(frame) => Ok(frame.flatten().is_some_and(|it| it.header.base_offset < first)),
-            // Whoever walks over the log says what of it is left.
+            // The rebuild's scan will report the damage.
             Err(LogError::Damaged(_)) => Ok(true),
             Err(error) => Err(error),
         }
     }
 
-    /// Drops epochs that lie outside the log and what another tier has of it.
-    fn settle_epochs(&mut self) {
+    /// Drops epochs that are outside both the local log and tiered storage.
+    fn trim_epochs(&mut self) {
         let (start, end) = (self.tiered_start(), self.log_end);
         self.change_epochs(self.log_start, |epochs| {
             // An epoch that begins at the end was assigned and has no records yet.
@@ -269,12 +268,12 @@ impl PartitionLog {
         });
     }
 
-    /// Where the log starts: as the checkpoint says, not before the first segment.
-    fn settle_start(&mut self, ctx: &OpenContext) -> Result<(), LogError> {
+    /// Sets the log start offset from the checkpoint, but not below the first segment.
+    fn init_log_start(&mut self, ctx: &OpenContext) -> Result<(), LogError> {
         let first = self.segments.first().map_or(Offset::ZERO, Segment::base);
         self.log_start = ctx.log_start.map_or(first, |start| start.max(first));
         if self.log_start > self.log_end && self.health == LogHealth::Healthy {
-            // As Kafka: records up to there were deleted, and what was kept is gone, too.
+            // Like Kafka, restart there: the earlier records were deleted, and the later ones are lost.
             let start = self.log_start;
             self.log_start = first;
             self.restart_at(start, ctx.now)?;
@@ -284,27 +283,34 @@ impl PartitionLog {
     }
 }
 
-/// Closed segments without a file of ours beside them are Apache Kafka's, and it may have compacted them:
-/// that is noted at once, as from now on there is such a file. Answers whether there was none.
-fn take_over(folder: &Folder, listing: &Listing, seals: &mut SealFile) -> Result<bool, LogError> {
+/// Closed segments without a seal file were written by Apache Kafka, which may have compacted them. Records
+/// this immediately, because a seal file will exist from now on. Returns whether the log was adopted.
+fn adopt_kafka_log(
+    dir: &PartitionDir,
+    listing: &Listing,
+    seals: &mut SealFile,
+) -> Result<bool, LogError> {
     let Some((active, _)) = listing.segments.last_key_value() else { return Ok(false) };
     if seals.exists || listing.segments.len() == 1 {
         return Ok(false);
     }
-    let thinned = Thinned { within: *active, between: *active };
-    // Synced: a power cut may leave the file's name without its bytes.
-    match seals.thin(folder, thinned).and_then(|file| file.map_or(Ok(()), |it| it.sync_data())) {
+    let bounds = CompactedBounds { within: *active, between: *active };
+    // Sync, because a power failure could leave the file empty.
+    match seals
+        .record_compaction(dir, bounds)
+        .and_then(|file| file.map_or(Ok(()), |it| it.sync_data()))
+    {
         Ok(()) => {}
-        // There is no room to say so.
-        Err(error) if is_full(&error) => seals.thinned = thinned,
-        Err(error) => return Err(LogError::io("write the seals of", &folder.dir)(error)),
+        // The disk is full, so keep the bounds in memory only.
+        Err(error) if is_disk_full(&error) => seals.compacted = bounds,
+        Err(error) => return Err(LogError::io("write the seals of", &dir.root)(error)),
     }
     Ok(true)
 }
 
-/// The segments that the listing has, or a first one. Answers whether one was created.
+/// Loads the listed segments, or creates the first one. Also returns whether one was created.
 fn load_segments(
-    folder: &Folder,
+    dir: &PartitionDir,
     listing: &Listing,
     seals: &Seals,
     ctx: &OpenContext,
@@ -312,17 +318,17 @@ fn load_segments(
     let now = ctx.now.wall;
     if listing.segments.is_empty() {
         let base = ctx.log_start.unwrap_or(Offset::ZERO);
-        let segment = Segment::create(folder, base, now)
-            .map_err(LogError::io("create a segment in", &folder.dir))?;
+        let segment = Segment::create(dir, base, now)
+            .map_err(LogError::io("create a segment in", &dir.root))?;
         return Ok((vec![segment], true));
     }
     let segments = listing.segments.iter().map(|(base, lengths)| {
-        Segment::load(folder, *base, *lengths, seals.by_base.get(base).copied(), now)
+        Segment::load(dir, *base, *lengths, seals.by_base.get(base).copied(), now)
     });
     Ok((segments.collect(), false))
 }
 
-/// The snapshots of a listing that can be used at or below `end`.
-pub(super) fn latest_below(snapshots: &BTreeSet<Offset>, end: Offset) -> Option<Offset> {
+/// The offset of the latest snapshot at or below `end`.
+pub(super) fn latest_at_or_below(snapshots: &BTreeSet<Offset>, end: Offset) -> Option<Offset> {
     snapshots.range(..=end).next_back().copied()
 }

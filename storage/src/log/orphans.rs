@@ -1,8 +1,9 @@
-//! What a crash may leave in a log's folder (Kafka's `LogLoader`).
+//! Cleans up the files that a crash left in a partition directory (Kafka's `LogLoader`).
 //!
-//! Owns: finishing or undoing swaps, removing what was on its way out, the listing. Never: reads
-//! segments, but for how far one reaches that was being swapped in or has an empty one behind it.
-//! Invariant: run again after a crash within it, it ends in the same place.
+//! Finishes or undoes compaction swaps, removes deleted and orphaned files, and lists the rest. It reads a
+//! segment only to find the end offset of a `.swap` file, or of a segment that precedes an empty one.
+//!
+//! Invariant: the cleanup gives the same result if it is repeated after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,55 +14,61 @@ use super::recovery::RecoveryReport;
 use crate::error::LogError;
 use crate::file_name::{FileKind, FileStage, SegmentFileName};
 use crate::fs::{EntryKind, OpenMode};
-use crate::handles::Folder;
+use crate::handles::PartitionDir;
 use crate::segment::scan::{BatchScan, ScanError};
 use crate::segment::{FileLengths, Segment};
 
-/// The folder's segments and snapshots.
+/// The directory's segments and producer snapshots.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
     pub(super) segments: BTreeMap<Offset, FileLengths>,
     pub(super) snapshots: BTreeSet<Offset>,
 }
 
-/// Brings the folder into order, and lists it.
-pub(super) fn tidy(folder: &Folder, report: &mut RecoveryReport) -> Result<Listing, LogError> {
-    let mut files = list(folder)?;
+/// Cleans up the directory and lists the remaining files.
+pub(super) fn clean_up(
+    dir: &PartitionDir,
+    report: &mut RecoveryReport,
+) -> Result<Listing, LogError> {
+    let mut files = list(dir)?;
     let cleaned = |file: &SegmentFileName| file.stage == FileStage::Cleaned;
-    // A group was still being cleaned: swaps at or behind it are not complete either.
+    // If a group was still being cleaned, swaps at or after its base offset are also incomplete.
     let unfinished = files.keys().filter(|file| cleaned(file)).map(|file| file.base).min();
-    let mut doomed = Vec::new();
+    let mut to_remove = Vec::new();
     for file in files.keys() {
         let incomplete = file.stage == FileStage::Swap
             && unfinished.is_some_and(|unfinished| file.base >= unfinished);
         if matches!(file.stage, FileStage::Deleted | FileStage::Cleaned) || incomplete {
-            doomed.push(*file);
+            to_remove.push(*file);
         }
     }
-    remove(folder, &mut files, &doomed, report)?;
-    finish_swaps(folder, &mut files, report)?;
+    remove(dir, &mut files, &to_remove, report)?;
+    finish_swaps(dir, &mut files, report)?;
     let orphans: Vec<SegmentFileName> = files
         .keys()
         .filter(|file| !matches!(file.kind, FileKind::Log | FileKind::ProducerSnapshot))
         .filter(|file| !files.contains_key(&SegmentFileName::live(file.base, FileKind::Log)))
         .copied()
         .collect();
-    remove(folder, &mut files, &orphans, report)?;
+    remove(dir, &mut files, &orphans, report)?;
     Ok(listing(&files))
 }
 
 impl PartitionLog {
-    /// Removes closed empty segments that the one before reaches behind: a roll failed half way, and the
-    /// log went on there. Left there they would read as damage of that one.
+    /// Removes closed empty segments that the previous segment overlaps. They result from a failed roll after
+    /// which appends continued in the old segment, and would make that segment look damaged.
     ///
-    /// Any other stays. Kafka's cleaner leaves a segment empty where it kept nothing of it, and the log
-    /// begins at the first one all the same; and a power cut may have taken the batches.
-    pub(super) fn drop_abandoned(&mut self, report: &mut RecoveryReport) -> Result<(), LogError> {
+    /// Other empty segments stay. Kafka's cleaner leaves a segment empty if it keeps no record, and the log
+    /// still starts at the first segment. A power failure may also have lost a segment's batches.
+    pub(super) fn remove_failed_rolls(
+        &mut self,
+        report: &mut RecoveryReport,
+    ) -> Result<(), LogError> {
         let is_empty = |segment: &Segment| segment.size() == 0;
         for index in (1..self.segments.len() - 1).rev() {
             let before = self.segments[..index].iter().rposition(|segment| !is_empty(segment));
             let Some(before) = before.filter(|_| is_empty(&self.segments[index])) else { continue };
-            if self.reach(before)? > self.segments[index].base() {
+            if self.find_segment_end(before)? > self.segments[index].base() {
                 let mut segment = self.segments.remove(index);
                 self.remove_files(&mut segment)?;
                 report.removed.push(segment.name(FileKind::Log).text());
@@ -73,12 +80,12 @@ impl PartitionLog {
 
 type Files = BTreeMap<SegmentFileName, u64>;
 
-fn list(folder: &Folder) -> Result<Files, LogError> {
-    let exists = folder.fs.exists(&folder.dir).map_err(LogError::io("find", &folder.dir))?;
+fn list(dir: &PartitionDir) -> Result<Files, LogError> {
+    let exists = dir.fs.exists(&dir.root).map_err(LogError::io("find", &dir.root))?;
     if !exists {
-        folder.fs.create_dir_all(&folder.dir).map_err(LogError::io("create", &folder.dir))?;
+        dir.fs.create_dir_all(&dir.root).map_err(LogError::io("create", &dir.root))?;
     }
-    let entries = folder.fs.list(&folder.dir).map_err(LogError::io("list", &folder.dir))?;
+    let entries = dir.fs.list(&dir.root).map_err(LogError::io("list", &dir.root))?;
     Ok(entries
         .into_iter()
         .filter(|entry| entry.kind == EntryKind::File)
@@ -87,14 +94,14 @@ fn list(folder: &Folder) -> Result<Files, LogError> {
 }
 
 fn remove(
-    folder: &Folder,
+    dir: &PartitionDir,
     files: &mut Files,
     names: &[SegmentFileName],
     report: &mut RecoveryReport,
 ) -> Result<(), LogError> {
     for name in names {
-        let path = folder.path(*name);
-        folder.remove(&path).map_err(LogError::io("remove", &path))?;
+        let path = dir.path(*name);
+        dir.remove(&path).map_err(LogError::io("remove", &path))?;
         files.remove(name);
         report.removed.push(name.text());
     }
@@ -103,7 +110,7 @@ fn remove(
 
 /// Swaps that are complete replace the segments in their range.
 fn finish_swaps(
-    folder: &Folder,
+    dir: &PartitionDir,
     files: &mut Files,
     report: &mut RecoveryReport,
 ) -> Result<(), LogError> {
@@ -111,8 +118,8 @@ fn finish_swaps(
         files.keys().filter(|file| file.stage == FileStage::Swap).copied().collect();
     let mut replaced = BTreeSet::new();
     for swap in swaps.iter().filter(|swap| swap.kind == FileKind::Log) {
-        let end = end_of(folder, *swap, files.get(swap).copied().unwrap_or(0))?;
-        // The first segment of the range goes in any case, even where nothing was kept of it.
+        let end = end_offset(dir, *swap, files.get(swap).copied().unwrap_or(0))?;
+        // Always replace the first segment of the range, even if none of its records were kept.
         let range = swap.base..end.max(swap.base.next());
         let old = files.keys().filter(|file| {
             file.stage == FileStage::Live
@@ -122,18 +129,18 @@ fn finish_swaps(
         replaced.extend(old.copied());
     }
     let replaced: Vec<SegmentFileName> = replaced.into_iter().collect();
-    remove(folder, files, &replaced, report)?;
+    remove(dir, files, &replaced, report)?;
     if !replaced.is_empty() {
-        // One that came back beside the finished segment would not be recognised any more.
-        folder.fs.sync_dir(&folder.dir).map_err(LogError::io("sync", &folder.dir))?;
+        // Recovery would not recognise an old segment that reappeared next to the final one.
+        dir.fs.sync_dir(&dir.root).map_err(LogError::io("sync", &dir.root))?;
     }
-    // Indexes first: a log whose name is final has its indexes.
+    // Rename the indexes first, so that a live `.log` file always has its indexes.
     let (logs, others): (Vec<_>, Vec<_>) =
         swaps.into_iter().partition(|swap| swap.kind == FileKind::Log);
     for swap in others.into_iter().chain(logs) {
-        let live = swap.at(FileStage::Live);
-        let (from, to) = (folder.path(swap), folder.path(live));
-        folder.fs.rename(&from, &to).map_err(LogError::io("rename", &from))?;
+        let live = swap.with_stage(FileStage::Live);
+        let (from, to) = (dir.path(swap), dir.path(live));
+        dir.fs.rename(&from, &to).map_err(LogError::io("rename", &from))?;
         if let Some(len) = files.remove(&swap) {
             files.insert(live, len);
         }
@@ -142,16 +149,16 @@ fn finish_swaps(
     Ok(())
 }
 
-/// The offset after the last batch of a file, as far as its batches go.
-fn end_of(folder: &Folder, name: SegmentFileName, len: u64) -> Result<Offset, LogError> {
-    let path = folder.path(name);
-    let file = folder.fs.open(&path, OpenMode::Read).map_err(LogError::io("open", &path))?;
+/// The offset after the last valid batch of a file.
+fn end_offset(dir: &PartitionDir, name: SegmentFileName, len: u64) -> Result<Offset, LogError> {
+    let path = dir.path(name);
+    let file = dir.fs.open(&path, OpenMode::Read).map_err(LogError::io("open", &path))?;
     let mut scan = BatchScan::new(file, 0..len, name.base);
     loop {
         match scan.advance() {
             Ok(Some(_)) => {}
             Ok(None) | Err(ScanError::Fault { .. }) => return Ok(scan.expected()),
-            // What stands behind it is not known: taken for the end, half of a swap would be undone.
+            // Do not treat a read error as the end, or only part of the old segments would be replaced.
             Err(ScanError::Io(source)) => return Err(LogError::io("read", &path)(source)),
         }
     }

@@ -1,22 +1,21 @@
-//! Reading: whole batches from an offset on, as slices.
+//! Reads complete batches from an offset, as tail cache slices or file ranges.
 //!
-//! Owns: what a read may answer. Never: reads a batch's bytes; it answers where they are.
+//! A read only locates the batches. It does not load their records from the file.
 
 use ottla_protocol::model::Offset;
 
 use super::{LogHealth, LogRead, LogSlice, MinOneBatch, PartitionLog};
 use crate::error::{LogError, ReadError};
-use crate::segment::{Limit, Stretch};
+use crate::segment::{BatchRange, ReadLimit};
 
 impl PartitionLog {
-    /// Batches from the one that contains `from` on, about `max_bytes` of them, all ending below
-    /// `bound`: the high watermark, the last stable offset, or the log's end. Only whole batches
-    /// are answered; with [`MinOneBatch::Yes`] the first one is, whatever its size.
+    /// Returns up to `max_bytes` of complete batches, starting with the one that contains `from`. All end
+    /// below `bound`: the high watermark, last stable offset or log end offset. With [`MinOneBatch::Yes`] the
+    /// first batch is returned regardless of its size.
     ///
     /// # Errors
     ///
-    /// `from` is not between log start and log end, or in another tier, or the files are damaged or
-    /// unreadable.
+    /// `from` is out of range or only in tiered storage, or the files are damaged or unreadable.
     pub fn read(
         &self,
         from: Offset,
@@ -27,11 +26,11 @@ impl PartitionLog {
         self.read_from(self.log_start, from, max_bytes, (bound, min_one))
     }
 
-    /// As [`Self::read`], with what lies below the log's start in segments that are still there: a
-    /// replica that lacks it needs it to have the same batches.
+    /// Like [`Self::read`], but also reads below the log start offset in segments that still exist. A lagging
+    /// replica needs these batches to have an identical log.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// The same as [`Self::read`].
     pub fn read_stored(
         &self,
         from: Offset,
@@ -67,8 +66,8 @@ impl PartitionLog {
         Ok(self.read_files(from, max_bytes, bound, min_one)?)
     }
 
-    /// Where reading ends at the latest. An offline log may hold bytes past `flushed` that no disk
-    /// has: they are not served.
+    /// The upper bound of all reads. An offline log does not serve data past `flushed`, which may not be on
+    /// disk.
     fn readable_end(&self) -> Offset {
         match self.health {
             LogHealth::Offline(_) | LogHealth::Full => self.flushed(),
@@ -92,43 +91,44 @@ impl PartitionLog {
             if !first && left == 0 {
                 break;
             }
-            let Some(stretch) = self.stretch_in(index, target, left, bound)? else {
+            let Some(range) = self.batch_range_in(index, target, left, bound)? else {
                 // The rest of this segment was compacted away, or the bound lies in it.
                 index += 1;
                 target = target.max(self.segments.get(index).map_or(bound, |next| next.base()));
                 continue;
             };
-            let len = u32::try_from(stretch.end - stretch.position).unwrap_or(u32::MAX);
+            let len = u32::try_from(range.end - range.position).unwrap_or(u32::MAX);
             if len > left && !(first && min_one == MinOneBatch::Yes) {
                 break;
             }
             let segment = &self.segments[index];
-            let file = segment.file(&self.folder).map_err(segment.io("open", &self.folder))?;
-            read.slices.push(LogSlice::File { file, position: stretch.position, len });
+            let file = segment.file(&self.dir).map_err(segment.io_error("open", &self.dir))?;
+            read.slices.push(LogSlice::File { file, position: range.position, len });
             if first {
-                read.first_offset = stretch.first_offset;
+                read.first_offset = range.first_offset;
             }
             read.bytes += len;
-            read.next_offset = stretch.next_offset;
-            if stretch.end < segment.size() {
+            read.next_offset = range.next_offset;
+            if range.end < segment.size() {
                 break;
             }
             index += 1;
-            target = stretch.next_offset;
+            target = range.next_offset;
         }
         Ok(read)
     }
 
-    fn stretch_in(
+    fn batch_range_in(
         &self,
         index: usize,
         target: Offset,
         bytes: u32,
         bound: Offset,
-    ) -> Result<Option<Stretch>, LogError> {
+    ) -> Result<Option<BatchRange>, LogError> {
         let segment = &self.segments[index];
-        let Some(first) = segment.locate(&self.folder, target)? else { return Ok(None) };
-        let limit = Limit { bytes: u64::from(bytes), bound, segment_end: self.segment_end(index) };
-        segment.stretch(&self.folder, first, limit)
+        let Some(first) = segment.locate(&self.dir, target)? else { return Ok(None) };
+        let limit =
+            ReadLimit { bytes: u64::from(bytes), bound, segment_end: self.segment_end(index) };
+        segment.batch_range(&self.dir, first, limit)
     }
 }

@@ -1,17 +1,17 @@
-//! Finding where a log ends, and what of it can be believed.
+//! Log recovery: finds the log end offset, distinguishes a torn tail from damage, and rebuilds leader epochs
+//! and producer state.
 //!
-//! Owns: the scan past the recovery point, telling a torn end from damage, rebuilding epochs and
-//! producers. Never: cuts anything that may have been acknowledged: only an end behind which no
-//! good batch follows, past the recovery point.
+//! Recovery scans the data past the recovery point. By default it never truncates data that may have been
+//! acknowledged, only a tail past the recovery point with no valid batch after it.
 //!
-//! # How a bad place is judged
+//! # Handling an invalid batch
 //!
 //! ```text
 //!   below the recovery point                        damage
-//!   past it, a good batch follows somewhere         damage; or, if the context says so, cut,
-//!                                                   and what is cut is kept in a file
-//!   past it, a whole batch with a wrong offset      the same: a torn write does not look like that
-//!   past it, nothing follows                        torn: never acknowledged, cut
+//!   past it, a valid batch follows                  damage; or, if the context allows, truncate
+//!                                                   and save the removed bytes in a file
+//!   past it, a complete batch with a wrong offset   the same: a torn write cannot cause this
+//!   past it, nothing follows                        torn and never acknowledged: truncate
 //! ```
 
 use std::collections::BTreeMap;
@@ -21,30 +21,30 @@ use std::sync::Arc;
 
 use ottla_protocol::model::{LeaderEpoch, Offset};
 
-use super::open::{AfterRecoveryPoint, OpenContext, Shutdown, latest_below};
+use super::open::{OpenContext, Shutdown, UnsyncedDamage, latest_at_or_below};
 use super::{LogHealth, PartitionLog};
 use crate::error::{Damage, DamageFault, LogError};
-use crate::file_name::{FileKind, SegmentFileName, aside_text};
+use crate::file_name::{FileKind, SegmentFileName, aside_file_name};
 use crate::fs::OpenMode;
-use crate::known_bugs::KnownBug;
+use crate::known_bugs::PlantedStorageBug;
 use crate::producer_state::ProducerState;
 use crate::producer_state::snapshot::{self, Expiry};
 use crate::seal::{Seal, Seals};
 use crate::segment::scan::{BatchScan, Gaps, ScanError, find_frame, verify_crc};
 use crate::segment::{Segment, old_format};
 
-/// An end that was cut off: written in part when the process or the machine stopped.
+/// A tail that recovery truncated, because a crash left it partly written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TornTail {
     pub file: PathBuf,
     pub position: u64,
     pub bytes: u64,
-    /// The log's end now.
+    /// The new log end offset.
     pub end: Offset,
     pub fault: DamageFault,
 }
 
-/// What opening found and did.
+/// The findings and repairs of opening a log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RecoveryReport {
     pub segments: usize,
@@ -52,13 +52,13 @@ pub struct RecoveryReport {
     pub scanned_bytes: u64,
     pub torn: Option<TornTail>,
     pub damage: Option<Damage>,
-    /// Files that were on their way out, or had no log.
+    /// Removed files: leftovers of deletion and compaction, and orphaned indexes.
     pub removed: Vec<String>,
-    /// Files of compaction that got their final names.
+    /// The files of compaction swaps that recovery finished.
     pub swapped: Vec<String>,
     /// The epoch checkpoint was missing or damaged.
     pub epochs_rebuilt: bool,
-    /// The snapshot that producer state began with.
+    /// The offset of the producer snapshot that was loaded.
     pub snapshot: Option<Offset>,
 }
 
@@ -68,9 +68,9 @@ pub(super) enum Lost {
     No,
 }
 
-/// A place where the walk over a log stopped.
+/// The position where a scan found invalid or missing data.
 #[derive(Debug)]
-struct BadPlace {
+struct ScanFailure {
     index: usize,
     position: u64,
     expected: Offset,
@@ -78,14 +78,14 @@ struct BadPlace {
 }
 
 impl PartitionLog {
-    /// Sets the log's end, after examining what the context does not vouch for.
+    /// Sets the log end offset, after verifying the data that is not known to be durable.
     pub(super) fn find_end(
         &mut self,
         ctx: &OpenContext,
         seals: &Seals,
         report: &mut RecoveryReport,
     ) -> Result<(), LogError> {
-        // Until it is known, nothing may look beyond the segments' own files.
+        // Until the end is known, only the segment files bound a scan.
         self.log_end = Offset(i64::MAX);
         let last = self.segments.len() - 1;
         let from = match ctx.shutdown {
@@ -99,49 +99,50 @@ impl PartitionLog {
         let from_base = self.segments[from].base();
         let mut bad = self.check_sealed(closed, seals)?;
         let scan_from = bad.is_none().then(|| match ctx.shutdown {
-            Shutdown::Clean => self.walk_to_end(last),
+            Shutdown::Clean => self.scan_to_end(last),
             Shutdown::Unclean => self.scan_from(from, ctx, report),
         });
         let mut end = Offset::ZERO;
         match scan_from.transpose()? {
             Some(Ok(found)) => end = found,
-            Some(Err(place)) => bad = Some(place),
+            Some(Err(failure)) => bad = Some(failure),
             None => {}
         }
         let synced = ctx.recovery_point;
         if bad.is_none() && end < synced {
             let position = self.segments[last].size();
             let fault = DamageFault::EndsEarly { synced, found: end };
-            bad = Some(BadPlace { index: last, position, expected: end, fault });
+            bad = Some(ScanFailure { index: last, position, expected: end, fault });
         }
         match bad {
             None => self.log_end = end,
-            Some(bad) => self.judge(bad, ctx, report)?,
+            Some(bad) => self.truncate_or_report(bad, ctx, report)?,
         }
         if ctx.shutdown == Shutdown::Unclean {
-            self.void_stale_seals(seals, from_base)?;
-            // A power cut may keep an entry and take the marker; what comes in its place is no part of it.
+            self.invalidate_stale_seals(seals, from_base)?;
+            // A power failure may keep an index entry but lose its marker. The entry must not apply to later
+            // appends.
             if let (LogHealth::Healthy, Some(last)) = (&self.health, self.segments.last_mut()) {
-                let fail = last.io("cut the transaction index of", &self.folder);
-                last.forget_aborted(&self.folder, self.log_end).map_err(fail)?;
+                let fail = last.io_error("cut the transaction index of", &self.dir);
+                last.truncate_txn_index(&self.dir, self.log_end).map_err(fail)?;
             }
         }
-        self.durability.restart(match ctx.shutdown {
+        self.durability.reset(match ctx.shutdown {
             Shutdown::Clean => self.log_end,
             Shutdown::Unclean => ctx.recovery_point.min(self.log_end),
         });
         Ok(())
     }
 
-    /// Takes back what was sealed past the recovery point and is not so: a seal may have reached
-    /// the disk before its segment. Believed later, when another segment stands there, it would
-    /// pass for damage. What belongs to damage stays as it is.
-    fn void_stale_seals(&mut self, seals: &Seals, from: Offset) -> Result<(), LogError> {
+    /// Invalidates seals past the recovery point that do not match their segment. A seal can reach the disk
+    /// before its segment, and would later make a rewritten segment look damaged. The seals of a damaged
+    /// log's segments are kept.
+    fn invalidate_stale_seals(&mut self, seals: &Seals, from: Offset) -> Result<(), LogError> {
         let healthy = self.health == LogHealth::Healthy;
         let segments: BTreeMap<Offset, u64> = self
             .segments
             .iter()
-            .chain(&self.stranded)
+            .chain(&self.detached)
             .map(|segment| (segment.base(), segment.size()))
             .collect();
         let is_stale = |base: &Offset, seal: &Seal| match segments.get(base) {
@@ -157,113 +158,113 @@ impl PartitionLog {
         if stale.is_empty() {
             return Ok(());
         }
-        let dir = self.folder.dir.to_path_buf();
+        let dir = self.dir.root.to_path_buf();
         self.seals
-            .void(&self.folder, &stale, self.log_end, self.durability.promised())
+            .sync_truncation(&self.dir, &stale, self.log_end, self.durability.max_recovery_point())
             .map_err(LogError::io("take back the seals of", &dir))
     }
 
-    /// Whether segments below `to` are as they were when they were closed, by their lengths.
-    fn check_sealed(&self, to: usize, seals: &Seals) -> Result<Option<BadPlace>, LogError> {
+    /// Compares the lengths of the first `to` segments with their seals.
+    fn check_sealed(&self, to: usize, seals: &Seals) -> Result<Option<ScanFailure>, LogError> {
         for (index, segment) in self.segments[..to].iter().enumerate() {
             let Some(seal) = seals.by_base.get(&segment.base()) else { continue };
             let next = self.segments.get(index + 1).map_or(seal.next_offset, Segment::base);
             let fault = if segment.size() < seal.log_bytes {
                 DamageFault::Shortened { sealed: seal.log_bytes, found: segment.size() }
             } else if segment.size() == seal.log_bytes
-                && self.gaps_in(segment) == Gaps::Refused
+                && self.gaps_in(segment) == Gaps::Rejected
                 && seal.next_offset < next
             {
                 DamageFault::EndsEarly { synced: next, found: seal.next_offset }
             } else {
                 continue;
             };
-            let expected = self.reach(index)?;
+            let expected = self.find_segment_end(index)?;
             let position = segment.size();
-            return Ok(Some(BadPlace { index, position, expected, fault }));
+            return Ok(Some(ScanFailure { index, position, expected, fault }));
         }
         Ok(None)
     }
 
-    /// Where a segment ends, as far as its batches go.
-    pub(super) fn reach(&self, index: usize) -> Result<Offset, LogError> {
-        Ok(self.walk_to_end(index)?.unwrap_or_else(|place| place.expected))
+    /// The offset after a segment's last valid batch.
+    pub(super) fn find_segment_end(&self, index: usize) -> Result<Offset, LogError> {
+        Ok(self.scan_to_end(index)?.unwrap_or_else(|failure| failure.expected))
     }
 
-    /// The end of a segment whose bytes are believed: from the last indexed batch on.
-    fn walk_to_end(&self, index: usize) -> Result<Result<Offset, BadPlace>, LogError> {
+    /// Finds the end of a trusted segment from its seal, or by scanning from its last indexed batch.
+    fn scan_to_end(&self, index: usize) -> Result<Result<Offset, ScanFailure>, LogError> {
         let segment = &self.segments[index];
         if let Some(seal) = segment.seal() {
             return Ok(Ok(seal.next_offset));
         }
-        let start = segment.opening_start(&self.folder, None)?;
+        let start = segment.recovery_scan_start(&self.dir, None)?;
         let mut scan =
-            segment.scan(&self.folder, start).map_err(segment.io("read", &self.folder))?;
+            segment.scan(&self.dir, start).map_err(segment.io_error("read", &self.dir))?;
         loop {
             match scan.advance() {
                 Ok(Some(_)) => {}
                 Ok(None) => return Ok(Ok(scan.expected())),
                 Err(error) => {
-                    return self.bad_place(index, scan.expected(), error).map(Err);
+                    return self.scan_failure(index, scan.expected(), error).map(Err);
                 }
             }
         }
     }
 
-    fn bad_place(
+    fn scan_failure(
         &self,
         index: usize,
         expected: Offset,
         error: ScanError,
-    ) -> Result<BadPlace, LogError> {
+    ) -> Result<ScanFailure, LogError> {
         match error {
-            ScanError::Io(error) => Err(self.segments[index].io("read", &self.folder)(error)),
+            ScanError::Io(error) => Err(self.segments[index].io_error("read", &self.dir)(error)),
             ScanError::Fault { position, fault } => {
-                Ok(BadPlace { index, position, expected, fault: fault.into() })
+                Ok(ScanFailure { index, position, expected, fault: fault.into() })
             }
         }
     }
 
     /// Whether a segment's batches may leave gaps between offsets: the topic is compacted, or was.
     fn gaps_in(&self, segment: &Segment) -> Gaps {
-        let thinned = segment.base() < self.seals.thinned.within;
-        if thinned || self.settings.cleanup.compacts() { Gaps::Allowed } else { Gaps::Refused }
+        let compacted = segment.base() < self.seals.compacted.within;
+        if compacted || self.settings.cleanup.compacts() { Gaps::Allowed } else { Gaps::Rejected }
     }
 
-    /// Examines every batch from the recovery point on. Answers the log's end.
+    /// Verifies every batch from the recovery point on. Returns the log end offset.
     fn scan_from(
         &mut self,
         from: usize,
         ctx: &OpenContext,
         report: &mut RecoveryReport,
-    ) -> Result<Result<Offset, BadPlace>, LogError> {
+    ) -> Result<Result<Offset, ScanFailure>, LogError> {
         let mut expected = self.segments[from].base();
         let saved = self.epochs.clone();
         for index in from..self.segments.len() {
             let segment = &self.segments[index];
             let base = segment.base();
-            // Gaps that compaction leaves lie within segments; ours keeps the last batch of each. One
-            // between segments is what a power cut took, unless Kafka compacted them.
-            let thinned = expected < base && base <= self.seals.thinned.between;
-            if index > from && expected != base && !thinned {
+            // Ottla's cleaner keeps each segment's last batch, so its gaps are inside segments. A gap between
+            // segments means data lost in a power failure, unless Kafka compacted them.
+            let compacted = expected < base && base <= self.seals.compacted.between;
+            if index > from && expected != base && !compacted {
                 let fault = DamageFault::EndsEarly { synced: base, found: expected };
                 let position = self.segments[index - 1].size();
-                return Ok(Err(BadPlace { index: index - 1, position, expected, fault }));
+                return Ok(Err(ScanFailure { index: index - 1, position, expected, fault }));
             }
             let position = if index == from {
-                segment.opening_start(&self.folder, Some(ctx.recovery_point))?
+                segment.recovery_scan_start(&self.dir, Some(ctx.recovery_point))?
             } else {
                 0
             };
             if index == from {
-                self.forget_epochs(index, position)?;
+                self.truncate_epochs(index, position)?;
             }
             match self.scan_segment(index, position, report)? {
                 Ok(end) => expected = end,
-                Err(place) => return Ok(Err(place)),
+                Err(failure) => return Ok(Err(failure)),
             }
         }
-        // One that was assigned and has no batch yet.
+        // Restore an epoch that was assigned but has no batch yet.
         if let Some(last) = saved.entries().last().filter(|last| last.start == expected)
             && self.epochs.latest().is_none_or(|latest| latest < last.epoch)
         {
@@ -272,43 +273,43 @@ impl PartitionLog {
         Ok(Ok(expected))
     }
 
-    /// Past the place where the scan begins only batches say which epochs there were: the file may
-    /// be older than a truncation.
-    fn forget_epochs(&mut self, index: usize, position: u64) -> Result<(), LogError> {
+    /// Drops the epochs from the start of the scan on. The scan rebuilds them from the batches, because the
+    /// checkpoint may predate a truncation.
+    fn truncate_epochs(&mut self, index: usize, position: u64) -> Result<(), LogError> {
         let segment = &self.segments[index];
         let start = match position {
             0 => segment.base(),
             _ => segment
-                .frame_at(&self.folder, position)?
+                .frame_at(&self.dir, position)?
                 .map_or_else(|| segment.base(), |frame| frame.header.base_offset),
         };
         self.change_epochs(start, |epochs| epochs.truncate_from_end(start));
         Ok(())
     }
 
-    /// Examines one segment from `position` on, and indexes it anew from there.
+    /// Verifies and reindexes one segment from `position` on.
     fn scan_segment(
         &mut self,
         index: usize,
         position: u64,
         report: &mut RecoveryReport,
-    ) -> Result<Result<Offset, BadPlace>, LogError> {
+    ) -> Result<Result<Offset, ScanFailure>, LogError> {
         let gaps = self.gaps_in(&self.segments[index]);
         let interval = self.settings.index_interval_bytes;
-        let folder = self.folder.clone();
+        let dir = self.dir.clone();
         let segment = &mut self.segments[index];
         let (base, size) = (segment.base(), segment.size());
-        let path = segment.log_path(&folder);
-        let file = segment.file(&folder).map_err(LogError::io("open", &path))?;
-        // What counts is on the disk: the cache keeps, as clean, pages whose sync failed in a
-        // process before this one. Dirty pages stay, and are for the next flush.
-        file.forget_cached(position).map_err(LogError::io("read", &path))?;
-        // Where the recovery point led us, offsets go on from what is there.
+        let path = segment.log_path(&dir);
+        let file = segment.file(&dir).map_err(LogError::io("open", &path))?;
+        // Read from the disk: the page cache may hold clean pages whose sync failed in an earlier process.
+        // Dirty pages stay cached for the next flush.
+        file.drop_page_cache(position).map_err(LogError::io("read", &path))?;
+        // A scan from the middle of a segment starts at the offset of the batch there.
         let start = match position {
             0 => base,
-            _ => segment.frame_at(&folder, position)?.map_or(base, |f| f.header.base_offset),
+            _ => segment.frame_at(&dir, position)?.map_or(base, |f| f.header.base_offset),
         };
-        segment.rewind(&folder, position, start).map_err(LogError::io("index", &path))?;
+        segment.rewind(&dir, position, start).map_err(LogError::io("index", &path))?;
         let mut scan =
             BatchScan::new(Arc::clone(&file), position..size, base).expecting(start, gaps);
         loop {
@@ -320,63 +321,63 @@ impl PartitionLog {
             let frame = match next {
                 Ok(Some(frame)) => frame,
                 Ok(None) => return Ok(Ok(expected)),
-                Err(error) => return self.bad_place(index, expected, error).map(Err),
+                Err(error) => return self.scan_failure(index, expected, error).map(Err),
             };
             report.scanned_bytes += frame.size();
-            segment.note(&folder, &frame.header, interval);
+            segment.index_batch(&dir, &frame.header, interval);
             let (epoch, start) = (frame.header.leader_epoch, frame.header.base_offset);
             if self.epochs.latest().is_none_or(|latest| epoch > latest)
                 && self.epochs.assign(epoch, start)
             {
                 self.durability.epochs_changed(start);
             }
-            // It may be in the page cache only: the next flush is to make it durable.
+            // The data may be only in the page cache, so the next flush must sync it.
             if frame.end() == size {
-                self.durability.file(Arc::clone(&file));
+                self.durability.add_file(Arc::clone(&file));
             }
         }
     }
 
-    /// Decides what a bad place is, and sets the log's end before it.
-    fn judge(
+    /// Classifies a scan failure as damage or a torn tail, and ends the log before it.
+    fn truncate_or_report(
         &mut self,
-        bad: BadPlace,
+        bad: ScanFailure,
         ctx: &OpenContext,
         report: &mut RecoveryReport,
     ) -> Result<(), LogError> {
-        let BadPlace { index, position, expected, mut fault } = bad;
-        let path = self.segments[index].log_path(&self.folder);
+        let ScanFailure { index, position, expected, mut fault } = bad;
+        let path = self.segments[index].log_path(&self.dir);
         self.log_end = expected;
         let file_len = self.file_len(index)?;
-        let next_good = self.good_batch_after(index, position, file_len, expected)?;
+        let next_valid = self.next_valid_batch(index, position, file_len, expected)?;
         let old = self.old_format_at(index, position, file_len)?;
         if let Some(magic) = old {
             fault = DamageFault::OldFormat(magic);
         }
-        let careless = KnownBug::TruncateOnBadChecksum.is_back();
-        let vouched = ctx.shutdown == Shutdown::Clean || expected < ctx.recovery_point;
-        let whole = self.whole_batch_at(index, position, file_len)?;
-        let doubtful = next_good.is_some() || whole;
-        let reported = doubtful && ctx.after_recovery_point == AfterRecoveryPoint::Report;
-        if (vouched || reported || old.is_some()) && !careless {
-            let damage = Damage { file: path, position, from: expected, to: next_good, fault };
-            self.confine(index, position, damage.clone());
+        let always_truncate = PlantedStorageBug::TruncateOnBadChecksum.is_planted();
+        let was_synced = ctx.shutdown == Shutdown::Clean || expected < ctx.recovery_point;
+        let whole = self.is_valid_batch_at(index, position, file_len)?;
+        let ambiguous = next_valid.is_some() || whole;
+        let reported = ambiguous && ctx.unsynced_damage == UnsyncedDamage::Report;
+        if (was_synced || reported || old.is_some()) && !always_truncate {
+            let damage = Damage { file: path, position, from: expected, to: next_valid, fault };
+            self.mark_damaged(index, position, damage.clone());
             report.damage = Some(damage);
             return Ok(());
         }
         let bytes = file_len.saturating_sub(position);
-        if doubtful {
-            let kept = self.keep_aside(index, position, file_len, expected)?;
+        if ambiguous {
+            let kept = self.save_aside(index, position, file_len, expected)?;
             tracing::error!(file = %path.display(), position, %fault, kept = %kept.display(),
                 "cutting a bad place and what follows it, none of which was known to be durable");
         } else {
             tracing::warn!(file = %path.display(), position, %fault, "cutting an unfinished end");
         }
         report.torn = Some(TornTail { file: path, position, bytes, end: expected, fault });
-        self.cut_behind(index, position, expected)
+        self.truncate_at(index, position, expected)
     }
 
-    /// The format of a whole message from before Kafka 0.11, where one stands there.
+    /// The magic byte of the message at `position`, if it is a valid message from before Kafka 0.11.
     fn old_format_at(
         &self,
         index: usize,
@@ -385,13 +386,13 @@ impl PartitionLog {
     ) -> Result<Option<i8>, LogError> {
         let segment = &self.segments[index];
         let found = segment
-            .file(&self.folder)
+            .file(&self.dir)
             .and_then(|file| old_format::message_at(&*file, position..file_len));
-        Ok(found.map_err(segment.io("read", &self.folder))?.map(|message| message.magic))
+        Ok(found.map_err(segment.io_error("read", &self.dir))?.map(|message| message.magic))
     }
 
-    /// Copies what stands behind a bad place to a file beside the log, for whoever wants to look.
-    fn keep_aside(
+    /// Copies all data from `position` on to an `.aside` file in the partition directory, for inspection.
+    fn save_aside(
         &self,
         index: usize,
         position: u64,
@@ -399,33 +400,33 @@ impl PartitionLog {
         end: Offset,
     ) -> Result<PathBuf, LogError> {
         const CHUNK: usize = 1 << 20;
-        let path = self.unused_aside(end)?;
+        let path = self.unused_aside_path(end)?;
         let io = || LogError::io("keep what is cut in", &path);
-        let aside = self.folder.fs.open(&path, OpenMode::CreateNew).map_err(io())?;
+        let aside = self.dir.fs.open(&path, OpenMode::CreateNew).map_err(io())?;
         let mut to = 0;
         for (at, segment) in self.segments.iter().enumerate().skip(index) {
             let range = if at == index { position..file_len } else { 0..segment.size() };
-            let file = segment.file(&self.folder).map_err(segment.io("open", &self.folder))?;
+            let file = segment.file(&self.dir).map_err(segment.io_error("open", &self.dir))?;
             for from in range.clone().step_by(CHUNK) {
                 let len = usize::try_from(range.end - from).unwrap_or(CHUNK).min(CHUNK);
                 let bytes =
-                    file.read_bytes_at(from, len).map_err(segment.io("read", &self.folder))?;
+                    file.read_bytes_at(from, len).map_err(segment.io_error("read", &self.dir))?;
                 aside.write_all_at(&[IoSlice::new(&bytes)], to).map_err(io())?;
                 to += bytes.len() as u64;
             }
         }
         aside.sync_data().map_err(io())?;
-        self.folder.fs.sync_dir(&self.folder.dir).map_err(io())?;
+        self.dir.fs.sync_dir(&self.dir.root).map_err(io())?;
         Ok(path)
     }
 
-    /// A name that no file has: where the power went while a hole was being cut, the next start finds
-    /// less behind it than this one did.
-    fn unused_aside(&self, end: Offset) -> Result<PathBuf, LogError> {
+    /// Picks an unused name. If a power failure interrupts the truncation, the next start finds less data and
+    /// must not overwrite the first copy.
+    fn unused_aside_path(&self, end: Offset) -> Result<PathBuf, LogError> {
         let mut attempt = 0;
         loop {
-            let path = self.folder.dir.join(aside_text(end, attempt));
-            if !self.folder.fs.exists(&path).map_err(LogError::io("look for", &path))? {
+            let path = self.dir.root.join(aside_file_name(end, attempt));
+            if !self.dir.fs.exists(&path).map_err(LogError::io("look for", &path))? {
                 return Ok(path);
             }
             attempt += 1;
@@ -434,12 +435,12 @@ impl PartitionLog {
 
     fn file_len(&self, index: usize) -> Result<u64, LogError> {
         let segment = &self.segments[index];
-        let file = segment.file(&self.folder).map_err(segment.io("open", &self.folder))?;
-        file.len().map_err(segment.io("read", &self.folder))
+        let file = segment.file(&self.dir).map_err(segment.io_error("open", &self.dir))?;
+        file.len().map_err(segment.io_error("read", &self.dir))
     }
 
-    /// The base offset of the first good batch behind a bad place.
-    fn good_batch_after(
+    /// The base offset of the first valid batch after `position`.
+    fn next_valid_batch(
         &self,
         index: usize,
         position: u64,
@@ -448,9 +449,9 @@ impl PartitionLog {
     ) -> Result<Option<Offset>, LogError> {
         for (at, segment) in self.segments.iter().enumerate().skip(index) {
             let range = if at == index { position + 1..file_len } else { 0..segment.size() };
-            let file = segment.file(&self.folder).map_err(segment.io("open", &self.folder))?;
+            let file = segment.file(&self.dir).map_err(segment.io_error("open", &self.dir))?;
             let found = find_frame(&*file, range, segment.base(), expected)
-                .map_err(segment.io("read", &self.folder))?;
+                .map_err(segment.io_error("read", &self.dir))?;
             if let Some(frame) = found {
                 return Ok(Some(frame.header.base_offset));
             }
@@ -458,42 +459,47 @@ impl PartitionLog {
         Ok(None)
     }
 
-    /// Whether a whole batch with a good CRC stands at a bad place: then what is wrong is its
-    /// offset, which the CRC does not cover.
-    fn whole_batch_at(&self, index: usize, position: u64, file_len: u64) -> Result<bool, LogError> {
+    /// Whether a complete batch with a valid CRC is at the failed position. If so, its offset is wrong, which
+    /// the CRC does not cover.
+    fn is_valid_batch_at(
+        &self,
+        index: usize,
+        position: u64,
+        file_len: u64,
+    ) -> Result<bool, LogError> {
         let segment = &self.segments[index];
-        let file = segment.file(&self.folder).map_err(segment.io("open", &self.folder))?;
-        crate::segment::scan::is_whole_batch(&*file, position, file_len)
-            .map_err(segment.io("read", &self.folder))
+        let file = segment.file(&self.dir).map_err(segment.io_error("open", &self.dir))?;
+        crate::segment::scan::is_valid_batch(&*file, position, file_len)
+            .map_err(segment.io_error("read", &self.dir))
     }
 
-    /// The log ends at damage; what is behind it stays on disk and is no part of the log.
-    fn confine(&mut self, index: usize, position: u64, damage: Damage) {
-        self.stranded.extend(self.segments.drain(index + 1..));
-        self.segments[index].confine(position);
+    /// Ends the log at the damage. Later data stays on disk but is not part of the log.
+    fn mark_damaged(&mut self, index: usize, position: u64, damage: Damage) {
+        self.detached.extend(self.segments.drain(index + 1..));
+        self.segments[index].end_at_damage(position);
         self.log_end = damage.from;
         self.log_start = self.log_start.min(self.log_end);
-        self.durability.cut(self.log_end);
+        self.durability.on_truncate(self.log_end);
         tracing::error!(%damage, "the log is damaged");
         self.health = LogHealth::Damaged(Box::new(damage));
     }
 
-    /// Assigns epochs again from the batches' headers.
+    /// Rebuilds the leader epochs from the batch headers.
     pub(super) fn rebuild_epochs(&mut self, report: &mut RecoveryReport) -> Result<(), LogError> {
         self.epochs.clear();
         let mut found: Vec<(LeaderEpoch, Offset)> = Vec::new();
         for index in 0..self.segments.len() {
-            // Fewer than there were, where damage was met.
+            // Damage may have shortened the list of segments.
             let Some(segment) = self.segments.get(index) else { break };
             let base = segment.base();
-            let walked = self.walk(index, base, |frame, _| {
+            let result = self.for_each_batch(index, base, |frame, _| {
                 let epoch = frame.header.leader_epoch;
                 if found.last().is_none_or(|(latest, _)| epoch > *latest) {
                     found.push((epoch, frame.header.base_offset));
                 }
                 Ok(())
             });
-            self.tolerate(walked, report)?;
+            self.handle_damage(result, report)?;
         }
         for (epoch, start) in found {
             if start < self.log_end {
@@ -504,13 +510,13 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Damage met on the way ends the log before it, instead of failing the opening.
-    fn tolerate(
+    /// If a scan found damage, ends the log there instead of failing the open.
+    fn handle_damage(
         &mut self,
-        walked: Result<(), LogError>,
+        result: Result<(), LogError>,
         report: &mut RecoveryReport,
     ) -> Result<Lost, LogError> {
-        let damage = match walked {
+        let damage = match result {
             Ok(()) => return Ok(Lost::No),
             Err(LogError::Damaged(damage)) => *damage,
             Err(error) => return Err(error),
@@ -524,11 +530,12 @@ impl PartitionLog {
         let index = self.segment_index(base);
         let position = damage.position;
         report.damage = Some(damage.clone());
-        self.confine(index, position, damage);
+        self.mark_damaged(index, position, damage);
         Ok(Lost::Yes)
     }
 
-    /// Brings producer state to the log's end: the newest usable snapshot, and the batches since.
+    /// Rebuilds producer state up to the log end offset, from the latest valid snapshot and the batches after
+    /// it.
     pub(super) fn load_producers(
         &mut self,
         ctx: &OpenContext,
@@ -543,8 +550,8 @@ impl PartitionLog {
             let mut index = self.segment_index(at);
             while index < self.segments.len() && lost == Lost::No {
                 let from = at.max(self.segments[index].base());
-                let walked = self.replay(index, from, &mut state, |_| {});
-                lost = self.tolerate(walked, report)?;
+                let result = self.replay(index, from, &mut state, |_| {});
+                lost = self.handle_damage(result, report)?;
                 index += 1;
             }
             if lost == Lost::Yes {
@@ -559,8 +566,8 @@ impl PartitionLog {
         self.drop_snapshots_beyond(self.log_end)
     }
 
-    /// Removes the snapshots behind `usable` up to the log's end, which could not be read: there is
-    /// room for better ones.
+    /// Removes the unreadable snapshots between `usable` and the log end offset, so that they can be
+    /// rewritten.
     fn drop_unusable_snapshots(&mut self, usable: Option<Offset>) -> Result<(), LogError> {
         let first = self.segments.first().map_or(Offset::ZERO, Segment::base);
         let from = usable.map_or(first, Offset::next);
@@ -571,15 +578,15 @@ impl PartitionLog {
             .filter(|at| (from..=self.log_end).contains(at))
             .collect();
         for at in bad {
-            let path = self.folder.path(SegmentFileName::live(at, FileKind::ProducerSnapshot));
-            self.folder.remove(&path).map_err(LogError::io("remove", &path))?;
+            let path = self.dir.path(SegmentFileName::live(at, FileKind::ProducerSnapshot));
+            self.dir.remove(&path).map_err(LogError::io("remove", &path))?;
             self.snapshots.remove(&at);
         }
         Ok(())
     }
 
-    /// The newest snapshot at or below `limit` that can be read, where it begins, and whether there
-    /// was one; else an empty state at the first segment.
+    /// Loads the latest readable snapshot at or below `limit`, or an empty state at the first segment.
+    /// Returns the state, the offset to replay from, and the snapshot's offset if one was used.
     pub(super) fn load_snapshot(
         &self,
         limit: Offset,
@@ -587,9 +594,9 @@ impl PartitionLog {
     ) -> Result<(ProducerState, Offset, Option<Offset>), LogError> {
         let first = self.segments.first().map_or(Offset::ZERO, Segment::base);
         let mut limit = limit;
-        // One from before the first segment knows transactions whose ends went with the segments
-        // in between: they would stay open for ever.
-        while let Some(at) = latest_below(&self.snapshots, limit).filter(|at| *at >= first) {
+        // Skip snapshots from before the first segment. The markers of their transactions may have been
+        // deleted, so those would stay open forever.
+        while let Some(at) = latest_at_or_below(&self.snapshots, limit).filter(|at| *at >= first) {
             if let Some(state) = self.read_snapshot(at, expiry)? {
                 return Ok((state, at, Some(at)));
             }
@@ -607,8 +614,8 @@ impl PartitionLog {
         at: Offset,
         expiry: Expiry,
     ) -> Result<Option<ProducerState>, LogError> {
-        let path = self.folder.path(SegmentFileName::live(at, FileKind::ProducerSnapshot));
-        let bytes = self.folder.read_small(&path, 1 << 30).map_err(LogError::io("read", &path))?;
+        let path = self.dir.path(SegmentFileName::live(at, FileKind::ProducerSnapshot));
+        let bytes = self.dir.read_small(&path, 1 << 30).map_err(LogError::io("read", &path))?;
         match snapshot::decode(&bytes.unwrap_or_default(), at, expiry) {
             Ok(state) => Ok(Some(state)),
             Err(error) => {

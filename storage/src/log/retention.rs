@@ -1,8 +1,7 @@
-//! Rolling to a new segment, and letting old ones go.
+//! Rolls segments and applies retention, by Kafka's rules (`LogSegment.shouldRoll`,
+//! `UnifiedLog.deleteOldSegments`).
 //!
-//! Owns: Kafka's conditions for both (`LogSegment.shouldRoll`, `UnifiedLog.deleteOldSegments`).
-//! Never: a timer; a driver calls.
-//! Both go by the records' own time where they have one.
+//! Both use record timestamps where they exist. There is no timer: the caller triggers retention.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
@@ -12,7 +11,7 @@ use ottla_protocol::model::{MonoTime, Now, Offset, Timestamp};
 use ottla_protocol::records::BatchHeader;
 
 use super::PartitionLog;
-use super::append::is_full;
+use super::append::is_disk_full;
 use crate::error::{AppendError, LogError};
 use crate::file_name::{FileKind, FileStage, SegmentFileName};
 use crate::index::offset::relative;
@@ -40,12 +39,12 @@ pub struct DeletedSegment {
 
 /// Files that wait for `file.delete.delay.ms`.
 #[derive(Debug)]
-pub(super) struct Doomed {
+pub(super) struct PendingDelete {
     due: MonoTime,
     paths: Vec<PathBuf>,
 }
 
-impl Doomed {
+impl PendingDelete {
     pub(super) const fn new(due: MonoTime) -> Self {
         Self { due, paths: Vec::new() }
     }
@@ -62,79 +61,79 @@ impl PartitionLog {
     ///
     /// The new segment's files cannot be created; the active one stays.
     pub fn roll(&mut self, now: Now) -> Result<(), LogError> {
-        self.writable()?;
+        self.check_writable()?;
         if self.active().size() == 0 {
             return Ok(());
         }
-        let dir = self.folder.dir.to_path_buf();
+        let dir = self.dir.root.to_path_buf();
         let base = self.log_end;
-        self.keep_seals_there()?;
-        self.keep_name_of_active()?;
-        // Without it, what transactions were open here could not be told once older segments go.
+        self.ensure_seal_file()?;
+        self.sync_dir_before_roll()?;
+        // The snapshot preserves the open transactions after older segments are deleted.
         self.take_producer_snapshot()?;
-        let fresh = match Segment::create(&self.folder, base, now.wall) {
-            Ok(fresh) => fresh,
+        let segment = match Segment::create(&self.dir, base, now.wall) {
+            Ok(segment) => segment,
             Err(source) => {
-                self.abandon_files(base);
+                self.remove_partial_segment(base);
                 return Err(LogError::io("create a segment in", &dir)(source));
             }
         };
         self.seal_active();
-        self.segments.push(fresh);
-        self.durability.dir(dir);
-        self.writable()
+        self.segments.push(segment);
+        self.durability.add_dir(dir);
+        self.check_writable()
     }
 
-    /// With a second segment the folder has a file of seals, whose name is as durable as the first one's:
-    /// by that opening tells a log of ours from one of Apache Kafka's, in which ends may be missing.
-    fn keep_seals_there(&mut self) -> Result<(), LogError> {
-        let begun = self.seals.begin(&self.folder);
-        let begun = begun.map_err(LogError::io("write the seals of", &self.folder.dir))?;
-        begun.into_iter().for_each(|file| self.durability.file(file));
+    /// Creates the seal file before the second segment, so that its directory entry is as durable as the
+    /// first segment's. Opening uses it to distinguish an Ottla log from a Kafka log, whose segments may lack
+    /// their last batches.
+    fn ensure_seal_file(&mut self) -> Result<(), LogError> {
+        let created = self.seals.ensure_exists(&self.dir);
+        let created = created.map_err(LogError::io("write the seals of", &self.dir.root))?;
+        created.into_iter().for_each(|file| self.durability.add_file(file));
         Ok(())
     }
 
-    /// Makes the active segment's name durable, where no flush has done so since it was created: a
-    /// power cut that keeps the next segment's name and loses this one's would move the log's start.
-    fn keep_name_of_active(&mut self) -> Result<(), LogError> {
-        if !self.durability.names_unsynced(&self.folder.dir) && !self.seals.is_fresh {
+    /// Syncs the directory if no flush has done so since the active segment was created. Otherwise a power
+    /// failure could keep the next segment and lose this one, which would move the log start offset.
+    fn sync_dir_before_roll(&mut self) -> Result<(), LogError> {
+        if !self.durability.is_dir_dirty(&self.dir.root) && !self.seals.is_new {
             return Ok(());
         }
-        self.sync_names()?;
-        self.seals.is_fresh = false;
+        self.sync_dir()?;
+        self.seals.is_new = false;
         Ok(())
     }
 
-    /// Removes what a segment that could not be created left. What stays, opening removes.
-    fn abandon_files(&self, base: Offset) {
+    /// Removes the files of a segment whose creation failed. Opening the log removes any that remain.
+    fn remove_partial_segment(&self, base: Offset) {
         for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
-            let path = self.folder.path(SegmentFileName::live(base, kind));
-            if let Err(error) = self.folder.remove(&path) {
+            let path = self.dir.path(SegmentFileName::live(base, kind));
+            if let Err(error) = self.dir.remove(&path) {
                 tracing::warn!(file = %path.display(), %error, "left behind by a failed roll");
             }
         }
     }
 
-    /// Completes the active segment's indexes and notes what is true of it. Errors cost a rebuild
-    /// of the indexes later, and nothing else.
+    /// Finishes the active segment's indexes and writes its seal. An error only causes a later index rebuild.
     pub(super) fn seal_active(&mut self) {
-        let folder = self.folder.clone();
+        let dir = self.dir.clone();
         let last = self.segments.len() - 1;
         let next_offset = self.log_end;
-        if let Err(error) = self.trust_indexes(last) {
+        if let Err(error) = self.ensure_indexes(last) {
             tracing::warn!(%error, "closing a segment without its indexes");
         }
         let segment = &mut self.segments[last];
         if let Some(file) = segment.pinned() {
-            self.durability.file(std::sync::Arc::clone(file));
+            self.durability.add_file(std::sync::Arc::clone(file));
         }
         segment.unpin();
-        match segment.close_indexes(&folder, next_offset) {
+        match segment.close_indexes(&dir, next_offset) {
             Ok(closed) => {
-                closed.files.into_iter().for_each(|file| self.durability.file(file));
+                closed.files.into_iter().for_each(|file| self.durability.add_file(file));
                 if let Some(seal) = closed.seal {
-                    match self.seals.append(&folder, &crate::seal::encode(&seal)) {
-                        Ok(file) => self.durability.file(file),
+                    match self.seals.append(&dir, &crate::seal::encode(&seal)) {
+                        Ok(file) => self.durability.add_file(file),
                         Err(error) => tracing::warn!(%error, "a segment stays unsealed"),
                     }
                 }
@@ -146,24 +145,24 @@ impl PartitionLog {
         }
     }
 
-    /// Writes the seals of the segments that there are, and no others.
+    /// Rewrites the seal file with only the existing segments.
     fn drop_old_seals(&mut self) {
         let seals = self.segments.iter().filter_map(Segment::seal);
-        match self.seals.rewrite(&self.folder, seals) {
-            // A failure has taken the log offline, which the caller finds.
-            Ok(()) => drop(self.sync_names()),
+        match self.seals.rewrite(&self.dir, seals) {
+            // A failure takes the log offline, which the caller checks.
+            Ok(()) => drop(self.sync_dir()),
             Err(error) => tracing::warn!(%error, "the seals of deleted segments stay"),
         }
     }
 
-    /// Rebuilds a segment's indexes where they are in doubt.
-    pub(super) fn trust_indexes(&self, index: usize) -> Result<(), LogError> {
-        self.segments[index].max_timestamp(&self.folder)?;
-        self.trust_transactions(index)
+    /// Verifies a segment's indexes, and rebuilds those that cannot be trusted.
+    pub(super) fn ensure_indexes(&self, index: usize) -> Result<(), LogError> {
+        self.segments[index].max_timestamp(&self.dir)?;
+        self.ensure_txn_index(index)
     }
 
-    /// Rolls if these batches do not belong into the active segment any more.
-    pub(super) fn roll_for<'a>(
+    /// Rolls if these batches need a new segment.
+    pub(super) fn maybe_roll<'a>(
         &mut self,
         headers: impl Iterator<Item = &'a BatchHeader>,
         bytes: u64,
@@ -178,15 +177,15 @@ impl PartitionLog {
             return Ok(());
         }
         match self.roll(now) {
-            Err(LogError::Io { source, .. }) if is_full(&source) => {
+            Err(LogError::Io { source, .. }) if is_disk_full(&source) => {
                 Err(AppendError::DiskFull(source))
             }
             result => Ok(result?),
         }
     }
 
-    /// Whether these batches go into the active segment behind others.
-    pub(super) fn has_room_for<'a>(
+    /// Whether the active segment is non-empty and takes these batches without a roll.
+    pub(super) fn fits_active_segment<'a>(
         &mut self,
         headers: impl Iterator<Item = &'a BatchHeader>,
         now: Now,
@@ -207,22 +206,22 @@ impl PartitionLog {
         }
         let base = self.active().base();
         size + bytes > u64::from(max)
-            || self.waited(latest, now) > self.segment_age(base)
+            || self.active_age_millis(latest, now) > self.roll_age_millis(base)
             || relative(base, last).is_none()
             || self.active_mut().index_full(index_max)
     }
 
-    /// How old the active segment is: by its records' time, or by the clock where they have none.
-    fn waited(&self, latest: Timestamp, now: Now) -> i64 {
-        match self.active().first_timestamp(&self.folder) {
+    /// The active segment's age by record timestamps, or by the clock if the records have none.
+    fn active_age_millis(&self, latest: Timestamp, now: Now) -> i64 {
+        match self.active().first_timestamp(&self.dir) {
             Ok(Some(first)) if first >= Timestamp(0) => latest.millis_since(first),
             _ => now.wall.millis_since(self.active().created()),
         }
     }
 
-    /// `segment.ms` less this segment's share of `segment.jitter.ms`, which follows from its name:
-    /// topics that are created together do not roll together.
-    fn segment_age(&self, base: Offset) -> i64 {
+    /// `segment.ms` minus a share of `segment.jitter.ms` derived from the segment's path, so that topics
+    /// created together do not roll together.
+    fn roll_age_millis(&self, base: Offset) -> i64 {
         let millis = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
         let age = millis(self.settings.segment_age);
         let jitter = millis(self.settings.segment_jitter.min(self.settings.segment_age));
@@ -230,30 +229,32 @@ impl PartitionLog {
             return age;
         }
         let mut hasher = DefaultHasher::new();
-        (&*self.folder.dir, base).hash(&mut hasher);
+        (&*self.dir.root, base).hash(&mut hasher);
         age - (hasher.finish() % jitter.unsigned_abs()) as i64
     }
 
-    /// Lets go of the segments that lie below the log start, or that `retention.bytes` or
-    /// `retention.ms` no longer keep, as long as they end at or below `bound`, the high watermark.
-    /// With a second tier `local.retention.*` stands in their place, and what is not there stays; an active
-    /// segment that is past it is rolled, so that it can be uploaded and then deleted.
-    /// Their files are renamed, and removed by [`remove_deleted`](Self::remove_deleted) later:
-    /// readers finish on them.
+    /// Deletes segments that are below the log start offset or exceed `retention.bytes` or `retention.ms`, if
+    /// they end at or below `bound`, the high watermark.
+    ///
+    /// With tiered storage, `local.retention.*` applies instead, and segments that are not uploaded stay. An
+    /// active segment past local retention is rolled, so that it can be uploaded and then deleted.
+    ///
+    /// The files are renamed, so that reads in progress can finish. [`remove_deleted`](Self::remove_deleted)
+    /// removes them later.
     ///
     /// # Errors
     ///
-    /// A segment's timestamps cannot be read, or its files not be renamed. What was answered as
-    /// deleted before stays deleted.
+    /// A segment's timestamps cannot be read, or its files cannot be renamed. Earlier deletions are not
+    /// undone.
     pub fn delete_old_segments(
         &mut self,
         now: Now,
         bound: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
-        self.writable()?;
-        let disposable = self.disposable(bound);
+        self.check_writable()?;
+        let deletable = self.local_delete_bound(bound);
         let mut deleted = Vec::new();
-        while let Some(reason) = self.first_is_old(now, disposable)? {
+        while let Some(reason) = self.first_deletion_reason(now, deletable)? {
             if self.segments.len() == 1 {
                 self.roll(now)?;
             }
@@ -263,43 +264,48 @@ impl PartitionLog {
             deleted.push(DeletedSegment { base, bytes, reason });
         }
         let waits_for_upload = self.segments.len() == 1 && self.settings.local_retention.is_some();
-        if waits_for_upload && self.first_is_old(now, self.log_end)?.is_some() {
+        if waits_for_upload && self.first_deletion_reason(now, self.log_end)?.is_some() {
             self.roll(now)?;
         }
-        self.check_step();
+        self.debug_validate();
         Ok(deleted)
     }
 
-    /// The offset up to which [`delete_old_segments`](Self::delete_old_segments) would delete now; the
-    /// log start where nothing is old.
+    /// The offset up to which [`delete_old_segments`](Self::delete_old_segments) would delete now, or the log
+    /// start offset if nothing has expired.
     ///
     /// # Errors
     ///
     /// A segment's timestamps cannot be read.
     pub fn retention_end(&self, now: Now, bound: Offset) -> Result<Offset, LogError> {
-        self.end_of_old(now, self.disposable(bound), self.settings.disk_retention())
+        self.deletable_end(now, self.local_delete_bound(bound), self.settings.disk_retention())
     }
 
-    /// The offset up to which `retention.*` deletes, of a log with a second tier in which there is nothing to
-    /// be read: what it could not take must not fill the disk. The log start where nothing is old, where the
-    /// other tier has older records, which go first, and where there is none.
+    /// The offset up to which `retention.*` deletes a tiered log that has no remote records, so that failing
+    /// uploads cannot fill the disk. Returns the log start offset if nothing has expired, if older remote
+    /// records must be deleted first, or if the topic is not tiered.
     ///
     /// # Errors
     ///
     /// A segment's timestamps cannot be read.
     pub fn expired_end(&self, now: Now, bound: Offset) -> Result<Offset, LogError> {
-        let elsewhere = self.tier.is_some_and(|tier| tier.start < tier.copied);
-        if self.settings.local_retention.is_none() || elsewhere {
+        let has_remote = self.tiered_range.is_some_and(|tier| tier.start < tier.uploaded);
+        if self.settings.local_retention.is_none() || has_remote {
             return Ok(self.log_start);
         }
-        self.end_of_old(now, bound, self.settings.retention())
+        self.deletable_end(now, bound, self.settings.retention())
     }
 
-    fn end_of_old(&self, now: Now, bound: Offset, keep: Retention) -> Result<Offset, LogError> {
+    fn deletable_end(
+        &self,
+        now: Now,
+        bound: Offset,
+        retention: Retention,
+    ) -> Result<Offset, LogError> {
         let mut end = self.log_start;
         let mut left = self.size_bytes();
         for index in 0..self.segments.len() {
-            if self.is_old((index, left), now, bound, keep)?.is_none() {
+            if self.deletion_reason((index, left), now, bound, retention)?.is_none() {
                 break;
             }
             left = left.saturating_sub(self.segments[index].size());
@@ -308,90 +314,94 @@ impl PartitionLog {
         Ok(end)
     }
 
-    fn first_is_old(&self, now: Now, bound: Offset) -> Result<Option<DeletionReason>, LogError> {
-        self.is_old((0, self.size_bytes()), now, bound, self.settings.disk_retention())
+    fn first_deletion_reason(
+        &self,
+        now: Now,
+        bound: Offset,
+    ) -> Result<Option<DeletionReason>, LogError> {
+        self.deletion_reason((0, self.size_bytes()), now, bound, self.settings.disk_retention())
     }
 
-    /// Why a segment is to go, if it is and those before it are gone. `total` counts the bytes from it
-    /// on.
-    fn is_old(
+    /// The reason to delete a segment, if any, assuming that all earlier segments are deleted. `total` is the
+    /// size of this and all later segments.
+    fn deletion_reason(
         &self,
         (index, total): (usize, u64),
         now: Now,
         bound: Offset,
-        keep: Retention,
+        retention: Retention,
     ) -> Result<Option<DeletionReason>, LogError> {
         let first = &self.segments[index];
-        let only = self.segments.len() == index + 1;
+        let is_last = self.segments.len() == index + 1;
         let end = self.segment_end(index);
-        if end > bound || (only && first.size() == 0) {
+        if end > bound || (is_last && first.size() == 0) {
             return Ok(None);
         }
-        if !only && end <= self.log_start {
+        if !is_last && end <= self.log_start {
             return Ok(Some(DeletionReason::LogStart));
         }
         if !self.settings.cleanup.deletes() {
             return Ok(None);
         }
-        if let Some(limit) = keep.bytes
+        if let Some(limit) = retention.bytes
             && total.saturating_sub(first.size()) >= limit
             && first.size() > 0
         {
             return Ok(Some(DeletionReason::Size));
         }
-        let Some(limit) = keep.age else { return Ok(None) };
+        let Some(limit) = retention.age else { return Ok(None) };
         let limit = i64::try_from(limit.as_millis()).unwrap_or(i64::MAX);
-        // Cheap first: nothing is younger than the segment itself is known to be.
+        // Fast path: a recent cached timestamp keeps the segment without an index check.
         let known = first.indexes().max_timestamp.map(|max| max.timestamp);
         if known.is_some_and(|known| now.wall.millis_since(known) <= limit) {
             return Ok(None);
         }
-        let latest = self.time_of(first)?;
+        let latest = self.retention_timestamp(first)?;
         Ok((now.wall.millis_since(latest) > limit).then_some(DeletionReason::Age))
     }
 
-    /// When the newest record of a segment was written, as retention takes it.
-    pub(super) fn time_of(&self, segment: &Segment) -> Result<Timestamp, LogError> {
-        Ok(match segment.max_timestamp(&self.folder)?.timestamp {
-            // No records, or none with a time; batches that compaction emptied still say when they were.
+    /// The timestamp of a segment's newest record, for retention.
+    pub(super) fn retention_timestamp(&self, segment: &Segment) -> Result<Timestamp, LogError> {
+        Ok(match segment.max_timestamp(&self.dir)?.timestamp {
+            // No record has a timestamp. Batches that compaction emptied still have one.
             Timestamp::NONE => segment
-                .first_timestamp(&self.folder)?
+                .first_timestamp(&self.dir)?
                 .filter(|first| *first > Timestamp::NONE)
                 .unwrap_or_else(|| segment.created()),
             latest => latest,
         })
     }
 
-    /// Removes the snapshots of segments whose deletion is durable. Not with the segment: it may
-    /// come back after a power cut, and then needs it.
+    /// Removes the producer snapshots of segments whose deletion is durable. Until then a power failure may
+    /// restore the segment, which needs its snapshot.
     fn remove_snapshots_of_deleted(&mut self) {
         let kept = self.snapshots.split_off(&self.segments[0].base());
         for offset in std::mem::replace(&mut self.snapshots, kept) {
-            let path = self.folder.path(SegmentFileName::live(offset, FileKind::ProducerSnapshot));
-            if let Err(error) = self.folder.remove(&path) {
+            let path = self.dir.path(SegmentFileName::live(offset, FileKind::ProducerSnapshot));
+            if let Err(error) = self.dir.remove(&path) {
                 tracing::warn!(file = %path.display(), %error, "left behind");
             }
         }
     }
 
-    /// Takes the first segment out of the log; there is another one.
+    /// Deletes the first segment. The log must have at least two.
     fn delete_first(&mut self, now: Now) -> Result<(), LogError> {
         let next = self.segments[1].base();
-        // Syncs the folder, so that segments go one at a time: if this one were gone after a crash
-        // and the one before it were back, there would be a hole.
-        self.keep_producers_at(1)?;
+        // This also syncs the directory, so deletions become durable in order. Otherwise a crash could
+        // restore the previous segment but not this one, leaving a gap.
+        self.sync_producer_snapshot(1)?;
         self.remove_snapshots_of_deleted();
-        let mut doomed =
-            Doomed { due: now.mono.plus(self.settings.file_delete_delay), paths: vec![] };
-        // The log's own name first: without it the rest are orphans.
+        let mut pending =
+            PendingDelete { due: now.mono.plus(self.settings.file_delete_delay), paths: vec![] };
+        // Rename the `.log` file first. Without it the indexes count as orphans.
         for kind in
             [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex]
         {
             let name = self.segments[0].name(kind);
             let (from, to) =
-                (self.folder.path(name), self.folder.path(name.at(FileStage::Deleted)));
-            match self.folder.fs.rename(&from, &to) {
-                Ok(()) => doomed.paths.push(to),
+                (self.dir.path(name), self.dir.path(name.with_stage(FileStage::Deleted)));
+            match self.dir.fs.rename(&from, &to) {
+                Ok(()) => pending.paths.push(to),
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                 Err(error) if kind == FileKind::Log => {
                     return Err(LogError::io("rename", &from)(error));
@@ -401,22 +411,22 @@ impl PartitionLog {
             }
         }
         let mut segment = self.segments.remove(0);
-        segment.forget_handles(&self.folder);
-        self.doomed.push(doomed);
+        segment.close_handles(&self.dir);
+        self.pending_deletes.push(pending);
         if self.log_start < next {
             self.log_start = next;
-            self.forget_old_epochs();
+            self.drop_old_epochs();
             self.producers.on_log_start(next);
         }
-        let dir = self.folder.dir.to_path_buf();
-        self.durability.dir(dir);
+        let dir = self.dir.root.to_path_buf();
+        self.durability.add_dir(dir);
         Ok(())
     }
 
     /// Closes the files of a deleted or moved log. The disk gets their space back only then, and the shared
     /// handle cache would keep them open until it is full.
     pub fn release_files(&mut self) {
-        self.segments.iter_mut().for_each(|segment| segment.forget_handles(&self.folder));
+        self.segments.iter_mut().for_each(|segment| segment.close_handles(&self.dir));
     }
 
     /// Removes the files of deleted segments whose `file.delete.delay.ms` is over. Answers when
@@ -426,15 +436,15 @@ impl PartitionLog {
     ///
     /// A file cannot be removed; it is tried again with the next call.
     pub fn remove_deleted(&mut self, now: MonoTime) -> Result<Option<MonoTime>, LogError> {
-        while let Some(doomed) = self.doomed.first_mut() {
-            if doomed.due > now {
-                return Ok(Some(doomed.due));
+        while let Some(pending) = self.pending_deletes.first_mut() {
+            if pending.due > now {
+                return Ok(Some(pending.due));
             }
-            while let Some(path) = doomed.paths.last() {
-                self.folder.remove(path).map_err(LogError::io("remove", path))?;
-                doomed.paths.pop();
+            while let Some(path) = pending.paths.last() {
+                self.dir.remove(path).map_err(LogError::io("remove", path))?;
+                pending.paths.pop();
             }
-            self.doomed.remove(0);
+            self.pending_deletes.remove(0);
         }
         Ok(None)
     }

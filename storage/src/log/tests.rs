@@ -21,11 +21,11 @@ use crate::fs::memory::MemoryFileSystem;
 use crate::producer_state::{AppendOrigin, ProducerError};
 use crate::settings::CleanupPolicy;
 
-mod following;
+mod compaction_gaps;
+mod follower;
 mod lookups;
 mod producers;
 mod reopening;
-mod thinned;
 mod tiered;
 mod transactions;
 
@@ -89,7 +89,7 @@ impl Fixture {
     }
 }
 
-/// A batch of `values`, the first record of which has `timestamp` and the others one more each.
+/// A batch of `values` with consecutive timestamps, starting at `timestamp`.
 pub(super) fn batch(timestamp: i64, values: &[&[u8]]) -> LeaderBatch {
     leader_batch(build(BatchBuilder::new(Compression::NONE), timestamp, values))
 }
@@ -127,7 +127,7 @@ pub(super) fn try_append(
     log.append_as_leader(&append, epoch, now(2_000))
 }
 
-/// The base offsets and first values of what a read answers.
+/// The base offset and first value of each batch in a read.
 pub(super) fn contents(read: &LogRead) -> Vec<(i64, Vec<u8>)> {
     let bytes = read.to_bytes().unwrap();
     assert_eq!(bytes.len(), read.bytes as usize);
@@ -172,14 +172,14 @@ pub(super) fn expected(from: i64, to: i64) -> Vec<(i64, Vec<u8>)> {
 }
 
 #[test]
-fn what_is_appended_can_be_read() {
+fn appended_batches_can_be_read() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();
     fill(&mut log, 100);
     assert_eq!(log.log_end(), Offset(100));
     assert!(log.segment_count() > 5);
     assert_eq!(read_all(&log, 0), expected(0, 100));
-    log.shed_tail();
+    log.clear_tail_cache();
     assert_eq!(read_all(&log, 0), expected(0, 100), "from the files");
     for from in 0..100 {
         assert_eq!(read_all(&log, from), expected(from, 100));
@@ -191,14 +191,14 @@ fn what_is_appended_can_be_read() {
 }
 
 #[test]
-fn reads_answer_whole_batches_within_their_limits() {
+fn reads_return_whole_batches_within_their_limits() {
     for from_files in [false, true] {
         let mut log = Fixture::small_segments().create();
         append(&mut log, batch(0, &[b"a", b"b", b"c"]));
         append(&mut log, batch(0, &[&[b'x'; 200]]));
         append(&mut log, batch(0, &[b"d"]));
         if from_files {
-            log.shed_tail();
+            log.clear_tail_cache();
         }
         let read = |from, max, bound, min_one| {
             let read = log.read(Offset(from), max, Offset(bound), min_one).unwrap();
@@ -251,7 +251,7 @@ fn sizes_are_limited() {
     assert_eq!(log.log_end(), Offset(0));
 }
 
-/// The leader's topic had larger segments when it was appended.
+/// The topic had a larger segment size when the leader appended the batch.
 #[test]
 fn a_follower_takes_a_batch_larger_than_its_segments() {
     let fixture = Fixture::new(LogSettings { segment_bytes: 300, ..LogSettings::default() });
@@ -302,7 +302,7 @@ fn a_follower_has_the_leaders_bytes() {
 }
 
 #[test]
-fn truncation_takes_whole_batches_and_everything_behind() {
+fn truncation_removes_whole_batches_up_to_the_end() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();
     fill(&mut log, 40);
@@ -326,7 +326,7 @@ fn truncation_takes_whole_batches_and_everything_behind() {
 }
 
 #[test]
-fn deleted_records_go_with_their_segments() {
+fn segments_below_the_log_start_are_deleted() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();
     fill(&mut log, 50);
@@ -349,7 +349,7 @@ fn deleted_records_go_with_their_segments() {
 }
 
 #[test]
-fn retention_goes_by_size_and_by_the_records_own_time() {
+fn retention_uses_size_and_record_timestamps() {
     let mut fixture = Fixture::small_segments();
     fixture.settings.retention_bytes = Some(2_000);
     let mut log = fixture.create();
@@ -442,7 +442,7 @@ fn full_indexes_roll() {
 }
 
 #[test]
-fn files_of_other_topics_are_refused() {
+fn files_of_other_topics_are_rejected() {
     let fixture = Fixture::small_segments();
     let ctx = OpenContext { topic_id: Uuid::from_u128(7), ..fixture.context() };
     let (log, _) = fixture.open(&ctx);
@@ -450,14 +450,14 @@ fn files_of_other_topics_are_refused() {
     drop(log);
     let other = OpenContext { topic_id: Uuid::from_u128(8), ..fixture.context() };
     let fs: Arc<dyn FileSystem> = fixture.fs.clone();
-    let refused = PartitionLog::open(fs, DIR.into(), LogSettings::default(), &other);
-    assert!(matches!(refused, Err(LogError::TopicId { .. })));
+    let rejected = PartitionLog::open(fs, DIR.into(), LogSettings::default(), &other);
+    assert!(matches!(rejected, Err(LogError::TopicId { .. })));
     let (log, _) = fixture.open(&fixture.context());
     assert_eq!(log.topic_id(), Uuid::from_u128(7));
 }
 
 #[test]
-fn only_a_flush_makes_durable() {
+fn only_a_flush_advances_the_flushed_offset() {
     let mut log = Fixture::small_segments().create();
     fill(&mut log, 30);
     assert_eq!(log.flushed(), Offset(0));
@@ -466,7 +466,7 @@ fn only_a_flush_makes_durable() {
     fill(&mut log, 5);
     log.complete_flush(job.up_to).unwrap();
     assert_eq!(log.flushed(), Offset(30));
-    // Cut while a flush runs: what is written since is not covered by it.
+    // After a truncation during a flush, that flush does not cover the new appends.
     let job = log.begin_flush().unwrap();
     log.truncate_to(Offset(20), now(0)).unwrap();
     fill(&mut log, 20);
@@ -479,15 +479,15 @@ fn only_a_flush_makes_durable() {
 }
 
 #[test]
-fn a_failed_sync_kills_the_log_and_not_the_data() {
+fn a_failed_sync_stops_appends_and_keeps_flushed_data_readable() {
     let mut log = Fixture::small_segments().create();
     fill(&mut log, 30);
     log.flush_now().unwrap();
     fill(&mut log, 3);
     log.begin_flush().unwrap();
     log.fail_flush(&std::io::ErrorKind::Other.into());
-    let refused = try_append(&mut log, batch(0, &[b"x"]), AppendOrigin::Client);
-    assert!(matches!(refused, Err(AppendError::Log(LogError::Offline { .. }))));
+    let rejected = try_append(&mut log, batch(0, &[b"x"]), AppendOrigin::Client);
+    assert!(matches!(rejected, Err(AppendError::Log(LogError::Offline { .. }))));
     assert!(log.begin_flush().is_err());
     let read = log.read(Offset(29), 1000, log.log_end(), MinOneBatch::Yes).unwrap();
     assert_eq!(contents(&read), expected(29, 30), "what was synced can be read");
@@ -496,7 +496,7 @@ fn a_failed_sync_kills_the_log_and_not_the_data() {
 }
 
 #[test]
-fn memory_for_the_tail_is_bounded() {
+fn the_tail_cache_is_bounded() {
     let fixture = Fixture {
         resources: LogResources::new(64, 64 * 1024),
         ..Fixture::new(LogSettings::default())
@@ -510,7 +510,7 @@ fn memory_for_the_tail_is_bounded() {
         .collect();
     for round in 0..40 {
         for (index, log) in logs.iter_mut().enumerate() {
-            // Small ones are copied, large ones are kept as they are.
+            // Small batches are copied, and large ones share their buffer.
             let size = if round % 2 == 0 { 700 } else { 6_000 + index };
             append(log, batch(0, &[&vec![b'a' + index as u8; size]]));
             assert!(fixture.resources.tail().used() <= 64 * 1024 + 20_000);

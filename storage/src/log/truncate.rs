@@ -1,13 +1,13 @@
-//! Making a log shorter: at its end, at its start, or altogether.
+//! Truncates a log at its end, advances its start offset, or empties it.
 //!
-//! Owns: the order in which files go, so that a crash in between leaves a shorter or the old log.
-//! Never: decides that something is to be cut.
+//! Files are removed in such an order that a crash leaves either the old log or a shorter one. Callers decide
+//! when to truncate.
 
 use std::sync::Arc;
 
 use ottla_protocol::model::{Now, Offset};
 
-use super::append::is_full;
+use super::append::is_disk_full;
 use super::{LogHealth, PartitionLog};
 use crate::error::{LogError, ReadError};
 use crate::file_name::{FileKind, SegmentFileName};
@@ -17,15 +17,15 @@ use crate::producer_state::snapshot::Expiry;
 use crate::segment::Segment;
 
 impl PartitionLog {
-    /// Removes every record from `offset` on; where it lies within a batch, that batch goes whole.
-    /// Durable on return. Answers the log's new end. A damaged log is healthy after it.
+    /// Removes all records from `offset` on, including the whole batch that contains it, and returns the new
+    /// log end offset. Durable on return. A damaged log becomes healthy.
     ///
     /// # Errors
     ///
-    /// The log is offline, or its files cannot be changed. A full disk leaves the log as it was.
+    /// The log is offline, or its files cannot be changed. A full disk leaves the log unchanged.
     pub fn truncate_to(&mut self, offset: Offset, now: Now) -> Result<Offset, LogError> {
-        if self.health.is_unsure() {
-            self.writable()?;
+        if self.health.needs_reopen() {
+            self.check_writable()?;
         }
         let damaged = self.health != LogHealth::Healthy;
         if offset >= self.log_end && !damaged {
@@ -39,43 +39,43 @@ impl PartitionLog {
         let offset = offset.min(self.log_end);
         let index = self.segment_index(offset);
         let segment = &self.segments[index];
-        let (position, end) = match segment.locate(&self.folder, offset) {
+        let (position, end) = match segment.locate(&self.dir, offset) {
             Ok(Some(frame)) => (frame.position, frame.header.base_offset.min(offset)),
             Ok(None) => (segment.size(), offset),
-            // Whoever cuts at damage that was found since the log was opened.
+            // The caller truncates at damage that was found after the log was opened.
             Err(LogError::Damaged(damage)) if damage.from <= offset => {
                 (damage.position, damage.from)
             }
             Err(error) => return Err(error),
         };
-        self.cut_behind(index, position, end)?;
-        self.reload_producers(now).inspect_err(|error| self.without_producers(error))?;
+        self.truncate_at(index, position, end)?;
+        self.reload_producers(now).inspect_err(|error| self.on_reload_error(error))?;
         self.health = LogHealth::Healthy;
-        self.check_step();
+        self.debug_validate();
         Ok(end)
     }
 
-    /// Removes everything; the log goes on at `start`.
+    /// Removes all records and restarts the log at `start`.
     ///
     /// # Errors
     ///
-    /// As [`Self::truncate_to`].
+    /// The same as [`Self::truncate_to`].
     pub fn truncate_fully_and_start_at(&mut self, start: Offset, now: Now) -> Result<(), LogError> {
-        if self.health.is_unsure() {
-            self.writable()?;
+        if self.health.needs_reopen() {
+            self.check_writable()?;
         }
         self.restart_at(start, now)?;
         self.health = LogHealth::Healthy;
-        self.check_step();
+        self.debug_validate();
         Ok(())
     }
 
-    /// Records below `offset` are not to be read any more (DeleteRecords, KIP-107). Their segments
-    /// go with the next [`delete_old_segments`](Self::delete_old_segments). Answers the log start.
+    /// Makes the records below `offset` unreadable (DeleteRecords, KIP-107), and returns the log start
+    /// offset. The next [`delete_old_segments`](Self::delete_old_segments) deletes their segments.
     ///
     /// # Errors
     ///
-    /// `offset` lies behind the log's end.
+    /// `offset` is past the log end offset.
     pub fn advance_log_start(&mut self, offset: Offset) -> Result<Offset, ReadError> {
         if offset > self.log_end {
             let (start, end) = (self.log_start, self.log_end);
@@ -83,32 +83,32 @@ impl PartitionLog {
         }
         if offset > self.log_start {
             self.log_start = offset;
-            self.forget_old_epochs();
+            self.drop_old_epochs();
             self.producers.on_log_start(offset);
-            self.check_step();
+            self.debug_validate();
         }
         Ok(self.log_start)
     }
 
-    /// Where the log was cut on purpose, until it is durable again as far as it was before: whoever noted
-    /// until then that it was durable beyond finds nothing missing.
+    /// The offset of a deliberate truncation, until the log is again durable up to its old recovery point. A
+    /// caller that recorded a higher durable offset must not treat the difference as data loss.
     #[must_use]
-    pub fn cut_at(&self) -> Option<Offset> {
-        self.seals.cut_at()
+    pub fn truncated_at(&self) -> Option<Offset> {
+        self.seals.truncated_at()
     }
 
-    /// Cuts the log at `position` of a segment, where `end` is; what lies behind goes. The log is
-    /// offline where that fails half way.
-    pub(super) fn cut_behind(
+    /// Truncates the log at `position` in a segment, which corresponds to offset `end`. A failure partway
+    /// takes the log offline.
+    pub(super) fn truncate_at(
         &mut self,
         index: usize,
         position: u64,
         end: Offset,
     ) -> Result<(), LogError> {
         let changed = self.segments[index..].iter().map(Segment::base);
-        let bases: Vec<Offset> = changed.chain(self.stranded.iter().map(Segment::base)).collect();
-        self.announce_cut(&bases, end)?;
-        self.cut_files_behind(index, position, end).inspect_err(|error| {
+        let bases: Vec<Offset> = changed.chain(self.detached.iter().map(Segment::base)).collect();
+        self.record_truncation(&bases, end)?;
+        self.truncate_files(index, position, end).inspect_err(|error| {
             self.abort_change(
                 error.is_out_of_descriptors(),
                 format!("a truncation failed: {error}"),
@@ -116,74 +116,69 @@ impl PartitionLog {
         })
     }
 
-    /// Notes durably that the segments from `bases` on are about to be cut at `at`. Nothing of them has been
-    /// touched by then: a full disk is waited out.
-    fn announce_cut(&mut self, bases: &[Offset], at: Offset) -> Result<(), LogError> {
-        let promised = self.durability.promised();
-        let noted = match self.seals.announce(&self.folder, bases, at, promised) {
-            Err(error) if is_full(&error) => {
-                return Err(LogError::io("note a truncation in", &self.folder.dir)(error));
+    /// Durably records that the segments in `bases` are about to be truncated to `at`. They are still
+    /// unchanged, so the caller can retry if the disk is full.
+    fn record_truncation(&mut self, bases: &[Offset], at: Offset) -> Result<(), LogError> {
+        let max_point = self.durability.max_recovery_point();
+        let recorded = match self.seals.write_truncation(&self.dir, bases, at, max_point) {
+            Err(error) if is_disk_full(&error) => {
+                return Err(LogError::io("note a truncation in", &self.dir.root)(error));
             }
             Ok(Some(file)) => file.sync_data(),
             result => result.map(|_| ()),
         };
         self.truncations += 1;
-        noted.map_err(|error| {
+        recorded.map_err(|error| {
             self.abort_change(
                 is_out_of_descriptors(&error),
                 format!("a truncation could not be noted: {error}"),
             );
-            LogError::io("note a truncation in", &self.folder.dir)(error)
+            LogError::io("note a truncation in", &self.dir.root)(error)
         })
     }
 
-    fn cut_files_behind(
-        &mut self,
-        index: usize,
-        position: u64,
-        end: Offset,
-    ) -> Result<(), LogError> {
-        // From the last one backwards: a crash in between leaves a log without holes.
-        let mut gone: Vec<Segment> = self.segments.drain(index + 1..).collect();
-        gone.append(&mut self.stranded);
-        gone.sort_by_key(|segment| std::cmp::Reverse(segment.base()));
-        for segment in &mut gone {
+    fn truncate_files(&mut self, index: usize, position: u64, end: Offset) -> Result<(), LogError> {
+        // Remove the last segment first, so that a crash leaves no gap.
+        let mut obsolete: Vec<Segment> = self.segments.drain(index + 1..).collect();
+        obsolete.append(&mut self.detached);
+        obsolete.sort_by_key(|segment| std::cmp::Reverse(segment.base()));
+        for segment in &mut obsolete {
             self.remove_files(segment)?;
         }
-        let folder = self.folder.clone();
+        let dir = self.dir.clone();
         let segment = &mut self.segments[index];
-        let fail = segment.io("truncate", &folder);
-        segment.cut(&folder, position, end).map_err(fail)?;
+        let fail = segment.io_error("truncate", &dir);
+        segment.truncate(&dir, position, end).map_err(fail)?;
         self.tail.clear();
         self.log_end = end;
         self.log_start = self.log_start.min(end);
-        self.durability.cut(end);
+        self.durability.on_truncate(end);
         self.change_epochs(end, |epochs| epochs.truncate_from_end(end));
         self.drop_snapshots_beyond(end)
     }
 
     pub(super) fn restart_at(&mut self, start: Offset, now: Now) -> Result<(), LogError> {
         let bases: Vec<Offset> = self.segments.iter().map(Segment::base).collect();
-        // All goes first: until there is a new segment, a start misses nothing.
+        // All segments are removed first. A crash before the new one exists must not look like data loss.
         let first = bases.first().map_or(start, |first| start.min(*first));
-        self.announce_cut(&bases, first)?;
-        let dir = self.folder.dir.to_path_buf();
-        let mut gone: Vec<Segment> = self.segments.drain(..).collect();
-        gone.append(&mut self.stranded);
-        gone.sort_by_key(|segment| std::cmp::Reverse(segment.base()));
-        let removed = gone.iter_mut().try_for_each(|segment| self.remove_files(segment));
-        // Before there is a new segment: one at its base would be believed.
+        self.record_truncation(&bases, first)?;
+        let dir = self.dir.root.to_path_buf();
+        let mut obsolete: Vec<Segment> = self.segments.drain(..).collect();
+        obsolete.append(&mut self.detached);
+        obsolete.sort_by_key(|segment| std::cmp::Reverse(segment.base()));
+        let removed = obsolete.iter_mut().try_for_each(|segment| self.remove_files(segment));
+        // Remove the snapshots first, or a stale one at the new base offset would be loaded.
         let cleared = removed.and_then(|()| self.drop_snapshots_beyond(Offset::NONE));
         let created = cleared.and_then(|()| {
-            Segment::create(&self.folder, start, now.wall)
+            Segment::create(&self.dir, start, now.wall)
                 .map_err(LogError::io("create a segment in", &dir))
         });
         match created {
             Ok(segment) => self.segments.push(segment),
             Err(error) => {
-                // Without its segments the log cannot go on in this process.
-                gone.sort_by_key(Segment::base);
-                self.segments = gone;
+                // The log is unusable without its segments.
+                obsolete.sort_by_key(Segment::base);
+                self.segments = obsolete;
                 self.abort_change(
                     error.is_out_of_descriptors(),
                     format!("its files could not be replaced: {error}"),
@@ -194,9 +189,9 @@ impl PartitionLog {
         self.tail.clear();
         self.log_start = start;
         self.log_end = start;
-        self.durability.restart(start);
-        self.durability.dir(dir);
-        let continued = self.is_continued_at(start);
+        self.durability.reset(start);
+        self.durability.add_dir(dir);
+        let continued = self.continues_remote_at(start);
         self.change_epochs(Offset::ZERO, |epochs| {
             if continued {
                 epochs.truncate_from_end(start);
@@ -209,31 +204,32 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Removes a segment's files at once, durably: if the segment before it were gone after a crash
-    /// and this one were not, there would be a hole. Readers that have them open go on reading.
+    /// Removes a segment's files immediately and durably. Otherwise a crash could restore this segment but
+    /// not the previous one, leaving a gap. Readers with open files can continue.
     pub(super) fn remove_files(&mut self, segment: &mut Segment) -> Result<(), LogError> {
-        segment.forget_handles(&self.folder);
+        segment.close_handles(&self.dir);
         // The log last: indexes without a log are orphans, a log without indexes is readable.
         for kind in
             [FileKind::TransactionIndex, FileKind::TimeIndex, FileKind::OffsetIndex, FileKind::Log]
         {
-            let path = self.folder.path(segment.name(kind));
-            self.folder.remove(&path).map_err(LogError::io("remove", &path))?;
+            let path = self.dir.path(segment.name(kind));
+            self.dir.remove(&path).map_err(LogError::io("remove", &path))?;
         }
-        self.sync_names()
+        self.sync_dir()
     }
 
-    /// Makes the folder's names durable; the log is offline where that fails.
-    pub(super) fn sync_names(&mut self) -> Result<(), LogError> {
-        let dir = Arc::clone(&self.folder.dir);
-        self.folder.fs.sync_dir(&dir).map_err(|error| {
+    /// Syncs the partition directory. A failure takes the log offline.
+    pub(super) fn sync_dir(&mut self) -> Result<(), LogError> {
+        let dir = Arc::clone(&self.dir.root);
+        self.dir.fs.sync_dir(&dir).map_err(|error| {
             self.fail_flush(&error);
             LogError::io("sync", &dir)(error)
         })
     }
 
-    /// What is known of producers is as of a longer log: no batch may be compared with it.
-    fn without_producers(&mut self, error: &LogError) {
+    /// Stops appends after producer state could not be reloaded. The state still describes the longer log, so
+    /// no batch may be validated against it.
+    fn on_reload_error(&mut self, error: &LogError) {
         match (error, &self.health) {
             (LogError::Damaged(damage), _) => self.health = LogHealth::Damaged(damage.clone()),
             (_, LogHealth::Damaged(_)) => {}
@@ -244,7 +240,7 @@ impl PartitionLog {
         }
     }
 
-    /// Producer state as of the log's end, from a snapshot and the batches after it.
+    /// Rebuilds producer state at the log end offset, from a snapshot and the batches after it.
     fn reload_producers(&mut self, now: Now) -> Result<(), LogError> {
         let expiry = Expiry::At(now.wall, self.settings.producer_id_expiration);
         let (mut state, at, _) = self.load_snapshot(self.log_end, expiry)?;
@@ -253,25 +249,25 @@ impl PartitionLog {
             self.replay(index, from, &mut state, |_| {})?;
         }
         state.set_end(self.log_end);
-        // Of those that ended before the newest snapshot the batches say nothing any more.
-        state.keep_undecided(&self.producers);
+        // The replay misses unreplicated transactions that ended before the snapshot.
+        state.merge_unreplicated(&self.producers);
         state.on_log_start(self.log_start);
         self.producers = state;
         Ok(())
     }
 
-    /// Removes snapshots above `end`, durably: one that came back would be believed.
+    /// Durably removes the snapshots above `end`, because one that reappeared after a crash would be loaded.
     pub(super) fn drop_snapshots_beyond(&mut self, end: Offset) -> Result<(), LogError> {
-        let gone = self.snapshots.split_off(&end.next());
-        for offset in &gone {
+        let obsolete = self.snapshots.split_off(&end.next());
+        for offset in &obsolete {
             let name = SegmentFileName::live(*offset, FileKind::ProducerSnapshot);
-            let path = self.folder.path(name);
-            self.folder.remove(&path).map_err(LogError::io("remove", &path))?;
+            let path = self.dir.path(name);
+            self.dir.remove(&path).map_err(LogError::io("remove", &path))?;
         }
-        if gone.is_empty() {
+        if obsolete.is_empty() {
             return Ok(());
         }
-        self.sync_names()
+        self.sync_dir()
     }
 }
 

@@ -1,39 +1,38 @@
-//! Whether a log directory works.
+//! Tracks whether a log directory is offline, and classifies I/O errors as disk failures.
 //!
-//! Owns: the one flag that says it does not, what a failed sync leaves to the next start, and which errors
-//! are a disk's failure. Never: acts on it. Invariant: what went offline stays so until the directory is
-//! opened anew.
+//! This module also records a failed sync for the next start. Callers react to the state.
+//!
+//! Invariant: an offline directory stays offline until it is reopened.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use super::boot;
+use super::boot_id;
 use super::space::SpaceGuard;
 use crate::activity::DiskActivity;
 use crate::fs::{FileSystem, is_out_of_descriptors};
 
-/// The health of one log directory, shared by everything that works in it. A look at it is one
-/// load.
+/// The health of one log directory, shared by all its users. A check costs one atomic load.
 #[derive(Debug)]
 pub struct DirHealth {
     path: PathBuf,
     offline: OnceLock<String>,
-    /// Where a failed sync is noted.
+    /// Used to record a failed sync.
     fs: Option<Arc<dyn FileSystem>>,
     space: SpaceGuard,
     activity: Arc<DiskActivity>,
 }
 
 impl DirHealth {
-    /// A directory that works.
+    /// Creates the state of an online directory.
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
         let (space, activity) = (SpaceGuard::new(None), Arc::default());
         Self { path, offline: OnceLock::new(), fs: None, space, activity }
     }
 
-    pub(super) fn noting(path: PathBuf, fs: Arc<dyn FileSystem>) -> Self {
+    pub(super) fn with_file_system(path: PathBuf, fs: Arc<dyn FileSystem>) -> Self {
         let space = SpaceGuard::new(Some((Arc::clone(&fs), path.clone())));
         let activity = fs.activity(&path).unwrap_or_default();
         Self { path, offline: OnceLock::new(), fs: Some(fs), space, activity }
@@ -50,17 +49,17 @@ impl DirHealth {
         &self.activity
     }
 
-    /// As [`Self::go_offline`], after a sync that failed: of what it was to cover any block may be
-    /// missing, as after a power cut, and the next start is told so.
+    /// Like [`Self::go_offline`], but also records a failed sync for the next start. Any block of that sync
+    /// may be missing, as after a power failure.
     pub fn sync_failed(&self, reason: &str) -> bool {
-        self.note_missing();
+        self.record_failed_sync();
         self.go_offline(reason)
     }
 
-    /// Notes for the next start that blocks may be missing of what no good sync covered.
-    pub fn note_missing(&self) {
+    /// Records for the next start that unsynced blocks may be missing.
+    pub fn record_failed_sync(&self) {
         if let Some(fs) = &self.fs
-            && let Err(error) = boot::forget(&**fs, &self.path)
+            && let Err(error) = boot_id::invalidate(&**fs, &self.path)
         {
             tracing::warn!(path = %self.path.display(), %error, "the failed sync is not noted");
         }
@@ -71,7 +70,7 @@ impl DirHealth {
         &self.path
     }
 
-    /// Takes the directory out of use; says whether it was in use. The first reason stays.
+    /// Takes the directory offline, and returns whether it was online. Only the first reason is kept.
     pub fn go_offline(&self, reason: &str) -> bool {
         let first = self.offline.set(reason.to_owned()).is_ok();
         if first {
@@ -85,19 +84,19 @@ impl DirHealth {
         self.offline.get().is_some()
     }
 
-    /// Why it is out of use; `None` while it is in use.
+    /// Why the directory is offline, or `None` if it is online.
     #[must_use]
     pub fn reason(&self) -> Option<&str> {
         self.offline.get().map(String::as_str)
     }
 }
 
-/// Whether an error says that the disk, and not one file or the process, has failed. A full disk has
-/// not, nor has one whose file is shorter than it should be, and open files are the process's own
-/// shortage. Apache Kafka takes a directory offline for each of these.
+/// Whether an error means that the disk failed, rather than one file or the process. A full disk, a file that
+/// is too short and a lack of file descriptors are not disk failures. Apache Kafka takes a directory offline
+/// for each of these.
 #[must_use]
 pub fn is_disk_fault(error: &io::Error) -> bool {
-    let own = matches!(
+    let is_benign = matches!(
         error.kind(),
         ErrorKind::StorageFull
             | ErrorKind::QuotaExceeded
@@ -108,7 +107,7 @@ pub fn is_disk_fault(error: &io::Error) -> bool {
             | ErrorKind::WouldBlock
             | ErrorKind::OutOfMemory
     );
-    !own && !is_out_of_descriptors(error)
+    !is_benign && !is_out_of_descriptors(error)
 }
 
 #[cfg(test)]

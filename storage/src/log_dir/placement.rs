@@ -1,23 +1,23 @@
-//! Which log directory takes a new partition.
+//! Chooses the log directory for a new partition.
 //!
-//! Owns: the rule. Never: asks a disk.
+//! This module does no I/O.
 
-/// An online log directory as the rule sees it.
+/// The free space and partition count of an online log directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Candidate {
+pub struct LogDirCandidate {
     /// Free bytes on its disk.
     pub available: u64,
-    /// Partitions that it holds or was given.
+    /// The number of partitions that it holds or was assigned.
     pub partitions: usize,
 }
 
-/// The index of the directory that offers a new partition the most room: its free bytes, shared
-/// with the partitions that are there already. So an empty disk fills first, equal disks take
-/// turns, and a burst of new topics, which changes no disk's free space yet, is spread.
-/// Apache Kafka counts partitions only. `None` without candidates.
+/// The index of the directory with the most free bytes per partition, or `None` without candidates. An empty
+/// disk fills first, equal disks alternate, and a burst of new topics is spread although it uses no space
+/// yet. Apache Kafka counts only partitions.
 #[must_use]
-pub fn place(candidates: &[Candidate]) -> Option<usize> {
-    let share = |candidate: &Candidate| candidate.available / (candidate.partitions as u64 + 1);
+pub fn choose_log_dir(candidates: &[LogDirCandidate]) -> Option<usize> {
+    let share =
+        |candidate: &LogDirCandidate| candidate.available / (candidate.partitions as u64 + 1);
     let best = candidates.iter().map(share).max()?;
     candidates.iter().position(|candidate| share(candidate) == best)
 }
@@ -27,18 +27,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_is_spread_in_proportion_to_room() {
+    fn a_burst_is_spread_in_proportion_to_free_space() {
         let mut dirs = [
-            Candidate { available: 100 << 30, partitions: 0 },
-            Candidate { available: 300 << 30, partitions: 0 },
+            LogDirCandidate { available: 100 << 30, partitions: 0 },
+            LogDirCandidate { available: 300 << 30, partitions: 0 },
         ];
         for _ in 0..400 {
-            let chosen = place(&dirs).unwrap();
+            let chosen = choose_log_dir(&dirs).unwrap();
             dirs[chosen].partitions += 1;
         }
         assert_eq!([dirs[0].partitions, dirs[1].partitions], [100, 300]);
-        assert_eq!(place(&[]), None);
-        let full = Candidate { available: 0, partitions: 0 };
-        assert_eq!(place(&[full, full]), Some(0));
+        assert_eq!(choose_log_dir(&[]), None);
+        let full = LogDirCandidate { available: 0, partitions: 0 };
+        assert_eq!(choose_log_dir(&[full, full]), Some(0));
     }
 }

@@ -1,8 +1,10 @@
-//! Keeps the last free bytes of a log directory's disk for the metadata.
+//! Rejects writes when a log directory's disk is nearly full, to keep the last free bytes for metadata.
 //!
-//! Owns: the limits, who may write below which, and the reserve file for a disk that another program fills.
-//! Never: deletes data. Invariant: far from the limit a write costs one atomic subtraction; the disk is
-//! measured again before writes can have used up what the last measurement found.
+//! Each kind of writer has its own limit. A reserve file provides space if another program fills the disk.
+//! This module never deletes data.
+//!
+//! Invariants: far from the limit, a write costs one atomic subtraction. Free space is measured again before
+//! writes can use up the last measured amount.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -14,15 +16,15 @@ use parking_lot::Mutex;
 
 use crate::fs::{DiskSpace, FileSystem, OpenMode};
 
-/// Holds disk space and no data.
+/// A file that only reserves disk space.
 pub(super) const RESERVE_FILE: &str = "ottla-reserve";
 /// The reserve's size while there is plenty of space, and near the limit.
 const RESERVE_BYTES: (u64, u64) = (1 << 20, 32 << 20);
-/// The reserve is released in pieces, because the program that filled the disk may take each at once.
+/// The reserve is released in steps, because the program that filled the disk may consume each step at once.
 const RELEASE_BYTES: u64 = 128 << 10;
 const BLOCK_BYTES: usize = 16 << 10;
 const DEFAULT_MIN_FREE: u64 = 256 << 20;
-/// Stands for a limit that follows from the disk's size.
+/// A sentinel: derive the limit from the disk's size.
 const AUTOMATIC: u64 = u64::MAX;
 
 /// How much space is left.
@@ -30,7 +32,7 @@ const AUTOMATIC: u64 = u64::MAX;
 pub enum SpaceLevel {
     Enough = 0,
     Low = 1,
-    /// Producers are refused.
+    /// Producers are rejected.
     Full = 2,
 }
 
@@ -60,17 +62,17 @@ impl SpaceLevel {
     }
 }
 
-/// Who wants to write, in the order in which they are refused.
+/// The kinds of writers, in the order in which they are rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Writer {
+pub enum WriterKind {
     Producer,
-    /// A follower or a new log. It goes on longer, so that what a leader accepted can be committed.
+    /// A follower or a new log. It has a lower limit, so that records the leader accepted can be committed.
     Replica,
-    /// The same of an internal topic, so that consumers can still commit offsets.
+    /// A replica of an internal topic. It has the lowest limit, so that consumers can still commit offsets.
     InternalReplica,
 }
 
-impl Writer {
+impl WriterKind {
     #[must_use]
     pub fn replica_of(topic: &str) -> Self {
         if topic.starts_with("__") { Self::InternalReplica } else { Self::Replica }
@@ -119,7 +121,7 @@ impl SpaceGuard {
     /// # Errors
     /// `StorageFull`: too little is free for this writer.
     #[inline]
-    pub fn admit(&self, writer: Writer, bytes: usize) -> io::Result<()> {
+    pub fn admit(&self, writer: WriterKind, bytes: usize) -> io::Result<()> {
         let charged = i64::try_from(bytes).unwrap_or(i64::MAX);
         if self.budget.fetch_sub(charged, Relaxed) > charged {
             return Ok(());
@@ -128,18 +130,19 @@ impl SpaceGuard {
     }
 
     #[cold]
-    fn admit_measured(&self, writer: Writer, bytes: u64) -> io::Result<()> {
+    fn admit_measured(&self, writer: WriterKind, bytes: u64) -> io::Result<()> {
         let Some((free, min_free)) = self.measure() else { return Ok(()) };
-        let needed =
-            bytes.saturating_add(min_free / if writer == Writer::InternalReplica { 4 } else { 2 });
-        if free >= needed && (writer != Writer::Producer || self.level() != SpaceLevel::Full) {
+        let needed = bytes
+            .saturating_add(min_free / if writer == WriterKind::InternalReplica { 4 } else { 2 });
+        if free >= needed && (writer != WriterKind::Producer || self.level() != SpaceLevel::Full) {
             return Ok(());
         }
         let text = format!("{free} bytes are free, and ottla.log.dir.min.free.bytes is {min_free}");
         Err(io::Error::new(io::ErrorKind::StorageFull, text))
     }
 
-    /// The free bytes and their limit; `None` if the file system does not tell.
+    /// Returns the free bytes and the minimum to keep free, or `None` if the file system does not report
+    /// them.
     fn measure(&self) -> Option<(u64, u64)> {
         let measured = self.disk.as_ref().and_then(|(fs, dir)| Some((fs.space(dir).ok()?, dir)));
         let Some((space, dir)) = measured.filter(|(space, _)| space.total > 0) else {
@@ -155,7 +158,7 @@ impl SpaceGuard {
         let budget = if level == SpaceLevel::Full { 0 } else { (space.available - min_free) / 4 };
         self.budget.store(budget.cast_signed(), Relaxed);
         if self.level.swap(level as u8, Relaxed) != level as u8 {
-            log_level(level, dir, space.available, min_free);
+            log_level_change(level, dir, space.available, min_free);
         }
         Some((space.available, min_free))
     }
@@ -175,9 +178,9 @@ impl SpaceGuard {
         }
     }
 
-    /// Releases part of the reserve if a write of the metadata, of a start or of a deletion would not fit.
-    /// Returns whether there is space for it.
-    pub fn make_room(&self, bytes: usize) -> bool {
+    /// Releases part of the reserve if a write for metadata, startup or a deletion would not fit. Returns
+    /// whether the write fits now.
+    pub fn ensure_space(&self, bytes: usize) -> bool {
         let Some((fs, dir)) = &self.disk else { return true };
         let needed = bytes as u64 + RELEASE_BYTES / 2;
         let fits = || !fs.space(dir).is_ok_and(|space| space.total > 0 && space.available < needed);
@@ -188,7 +191,7 @@ impl SpaceGuard {
         if release(needed + RELEASE_BYTES / 2) && fits() {
             return true;
         }
-        // Only a write can tell: root may use blocks that are not reported as free.
+        // Try a write, because root may use blocks that are not reported as free.
         let trial = (bytes + BLOCK_BYTES) as u64;
         self.resize_reserve(|len| len + trial).is_ok() && release(trial)
     }
@@ -200,11 +203,11 @@ impl SpaceGuard {
         let before = file.len()?;
         let after = to(before);
         if after < before {
-            // Some file systems hand the blocks out again only after a commit.
+            // Some file systems reuse freed blocks only after a commit.
             return file.set_len(after).and_then(|()| file.sync_data());
         }
         for position in (before..after).step_by(BLOCK_BYTES) {
-            let mut block = noise(position);
+            let mut block = incompressible_block(position);
             block.truncate(usize::try_from(after - position).unwrap_or(BLOCK_BYTES));
             if let Err(error) = file.write_all_at(&[IoSlice::new(&block)], position) {
                 return file.set_len(before).and(Err(error));
@@ -214,8 +217,8 @@ impl SpaceGuard {
     }
 }
 
-/// A block that takes its full size on a file system that compresses, too.
-fn noise(seed: u64) -> Vec<u8> {
+/// A block that uses its full size even on a compressing file system.
+fn incompressible_block(seed: u64) -> Vec<u8> {
     let (mut block, mut state) = (Vec::with_capacity(BLOCK_BYTES), seed);
     while block.len() < BLOCK_BYTES {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -224,7 +227,7 @@ fn noise(seed: u64) -> Vec<u8> {
     block
 }
 
-fn log_level(level: SpaceLevel, dir: &Path, free_bytes: u64, min_free_bytes: u64) {
+fn log_level_change(level: SpaceLevel, dir: &Path, free_bytes: u64, min_free_bytes: u64) {
     let path = dir.display();
     match level {
         SpaceLevel::Enough => {
@@ -253,16 +256,17 @@ mod tests {
     }
 
     #[test]
-    fn writers_are_refused_in_order_and_the_reserve_is_left_for_the_metadata() {
+    fn writers_are_rejected_in_order_and_the_reserve_is_left_for_the_metadata() {
         let (fs, dir) = (SimFileSystem::new(1, SimOptions::default()), PathBuf::from("/d"));
         fs.set_capacity(8 << 20);
         fs.create_dir_all(&dir).unwrap();
         let guard = SpaceGuard::new(Some((Arc::new(fs.clone()), dir.clone())));
         guard.refresh();
-        let (file, block) = (fs.open(&dir.join("log"), OpenMode::Create).unwrap(), noise(0));
+        let (file, block) =
+            (fs.open(&dir.join("log"), OpenMode::Create).unwrap(), incompressible_block(0));
         let write = || file.write_all_at(&[IoSlice::new(&block)], file.len().unwrap());
         let mut levels = Vec::new();
-        for writer in [Writer::Producer, Writer::Replica, Writer::InternalReplica] {
+        for writer in [WriterKind::Producer, WriterKind::Replica, WriterKind::InternalReplica] {
             guard.admit(writer, block.len()).unwrap();
             while guard.admit(writer, block.len()).is_ok() {
                 write().unwrap();
@@ -271,10 +275,10 @@ mod tests {
         }
         levels.dedup();
         assert_eq!(levels, [SpaceLevel::Enough, SpaceLevel::Low, SpaceLevel::Full]);
-        // Another program takes all that is free, again and again.
-        for has_room in [true, true, false] {
+        // Another program repeatedly consumes all free space.
+        for has_space in [true, true, false] {
             while write().is_ok() {}
-            assert_eq!((guard.make_room(block.len()), write().is_ok()), (has_room, has_room));
+            assert_eq!((guard.ensure_space(block.len()), write().is_ok()), (has_space, has_space));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Opening, refusing, marking and failing of log directories.
+//! Tests the locking, identity checks, markers and failures of log directories.
 
 use super::*;
 use crate::fs::OpenMode;
@@ -38,7 +38,7 @@ fn an_empty_directory_is_marked_and_survives_a_crash() {
 }
 
 #[test]
-fn another_clusters_or_nodes_directory_is_refused_by_name() {
+fn another_clusters_or_nodes_directory_is_rejected_with_both_ids() {
     let (_, fs) = simulated(1);
     drop(open(&fs, &identity(Some("ours"), 3)).unwrap());
     let error = open(&fs, &identity(Some("theirs"), 3)).unwrap_err().to_string();
@@ -58,7 +58,7 @@ fn a_directory_is_used_by_one_process() {
 }
 
 #[test]
-fn partitions_without_an_identity_are_refused() {
+fn partitions_without_meta_properties_are_rejected() {
     let (_, fs) = simulated(3);
     fs.create_dir_all(Path::new("/var/ottla/orders-0")).unwrap();
     let error = open(&fs, &identity(None, 0)).unwrap_err();
@@ -67,7 +67,7 @@ fn partitions_without_an_identity_are_refused() {
 }
 
 #[test]
-fn a_clean_shutdown_is_believed_once() {
+fn the_clean_shutdown_marker_is_used_once() {
     for seed in 0..20 {
         let (sim, fs) = simulated(seed);
         let dir = open(&fs, &identity(None, 0)).unwrap();
@@ -81,7 +81,7 @@ fn a_clean_shutdown_is_believed_once() {
 }
 
 #[test]
-fn a_power_cut_is_told_from_a_kill() {
+fn a_power_cut_is_distinguished_from_a_kill() {
     for seed in 0..20 {
         let (sim, fs) = simulated(seed);
         assert!(!open(&fs, &identity(None, 0)).unwrap().machine_restarted(), "it is new");
@@ -92,7 +92,7 @@ fn a_power_cut_is_told_from_a_kill() {
         sim.kill_process();
         let dir = open(&fs, &identity(None, 0)).unwrap();
         assert!(dir.machine_restarted(), "seed {seed}: nobody recovered the logs");
-        dir.note_recovered().unwrap();
+        dir.mark_recovered().unwrap();
         sim.kill_process();
         assert!(!open(&fs, &identity(None, 0)).unwrap().machine_restarted(), "seed {seed}");
         sim.crash();
@@ -101,12 +101,12 @@ fn a_power_cut_is_told_from_a_kill() {
 }
 
 #[test]
-fn contents_are_told_apart() {
+fn a_scan_classifies_subdirectories() {
     let (_, fs) = simulated(4);
     let dir = open(&fs, &identity(None, 0)).unwrap();
-    let gone = FolderName::in_stage(
+    let gone = PartitionDirName::in_stage(
         TopicPartition::new("old", 1),
-        FolderStage::Deleting,
+        DirStage::Deleting,
         Uuid::from_u128(1),
     );
     for name in ["orders-0", "orders-10", "lost+found", &gone.text()] {
@@ -114,15 +114,16 @@ fn contents_are_told_apart() {
     }
     fs.open(&dir.path().join("a-file-0"), OpenMode::Create).unwrap();
     let found = dir.scan().unwrap();
-    let names: Vec<FolderName> = found.folders.iter().map(|folder| folder.name.clone()).collect();
-    let orders = |partition| FolderName::live(TopicPartition::new("orders", partition));
+    let names: Vec<PartitionDirName> =
+        found.partition_dirs.iter().map(|folder| folder.name.clone()).collect();
+    let orders = |partition| PartitionDirName::live(TopicPartition::new("orders", partition));
     assert_eq!(names, [gone, orders(0), orders(10)]);
-    assert_eq!(found.folders[1].path, dir.partition_path(&orders(0).partition));
+    assert_eq!(found.partition_dirs[1].path, dir.partition_path(&orders(0).partition));
     assert_eq!(found.unknown, ["lost+found"]);
 }
 
 #[test]
-fn an_offline_directory_promises_nothing() {
+fn an_offline_directory_writes_no_checkpoint_or_marker() {
     let (_, fs) = simulated(5);
     let dir = open(&fs, &identity(None, 0)).unwrap();
     let offsets: PartitionOffsets = [(TopicPartition::new("t", 0), Offset(5))].into();
@@ -138,7 +139,7 @@ fn an_offline_directory_promises_nothing() {
 #[test]
 fn a_directory_that_kafka_wrote_opens() {
     let folder = tempfile::tempdir().unwrap();
-    let source = crate::oracle_records().join("data-directory");
+    let source = crate::kafka_samples_dir().join("data-directory");
     for entry in std::fs::read_dir(source).unwrap() {
         let entry = entry.unwrap();
         std::fs::copy(entry.path(), folder.path().join(entry.file_name())).unwrap();
@@ -151,14 +152,14 @@ fn a_directory_that_kafka_wrote_opens() {
 }
 
 #[test]
-fn a_failed_sync_is_told_to_the_next_start() {
+fn a_failed_sync_is_recorded_for_the_next_start() {
     let (_sim, fs) = simulated(1);
     let dir = open(&fs, &identity(None, 0)).unwrap();
     assert!(dir.health().sync_failed("EIO"), "it goes offline");
     drop(dir);
     let dir = open(&fs, &identity(None, 0)).unwrap();
     assert!(dir.machine_restarted(), "the machine was not, but blocks may be missing as if it was");
-    dir.note_recovered().unwrap();
+    dir.mark_recovered().unwrap();
     drop(dir);
     assert!(!open(&fs, &identity(None, 0)).unwrap().machine_restarted());
 

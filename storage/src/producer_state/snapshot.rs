@@ -1,9 +1,9 @@
-//! The bytes of a `.snapshot` file (Kafka's `ProducerSnapshot`, version 1).
+//! Encodes and decodes producer snapshot files (`.snapshot`, Kafka's `ProducerSnapshot`, version 1). This
+//! module does no I/O.
 //!
-//! Owns: encoding and checked decoding. Never: I/O.
-//! Kafka stores one batch per producer. Where we know more, an extension follows Kafka's entries,
-//! under the same CRC; Kafka's reader stops before it. Without it a clean restart would forget
-//! four of the five batches, and a retry of one of those would be refused instead of recognised.
+//! Kafka stores one batch per producer. Ottla stores the others in an extension after Kafka's entries, under
+//! the same CRC, and Kafka's reader ignores it. Without the extension a clean restart would lose four of the
+//! five batches, and their retries would be rejected instead of deduplicated.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::{ProducerEntry, ProducerState, RECENT_BATCHES, RecentBatch, is_expire
 
 const VERSION: i16 = 1;
 const CRC_AT: usize = 2;
-/// Where the CRC begins to count: the entries.
+/// The position of the entries, where the CRC's coverage starts.
 const ENTRIES_AT: usize = 6;
 const ENTRY_BYTES: usize = 46;
 const EXTENSION_MAGIC: [u8; 4] = *b"OTL1";
@@ -57,13 +57,14 @@ pub fn encode(state: &ProducerState) -> Vec<u8> {
     out
 }
 
-/// The batches of every producer that Kafka's entry does not say all about.
+/// Encodes the batches of each producer that Kafka's entry does not fully describe.
 fn encode_extension(state: &ProducerState, out: &mut Vec<u8>) {
     let start = out.len();
     for (id, entry) in state.iter() {
         let count = entry.batches().count();
-        let told = entry.last_batch().is_none_or(|last| last.timestamp == entry.last_timestamp);
-        if count <= 1 && told {
+        let same_timestamp =
+            entry.last_batch().is_none_or(|last| last.timestamp == entry.last_timestamp);
+        if count <= 1 && same_timestamp {
             continue;
         }
         if out.len() == start {
@@ -80,10 +81,10 @@ fn encode_extension(state: &ProducerState, out: &mut Vec<u8>) {
     }
 }
 
-/// Which producers a snapshot brings back.
+/// Which producers to load from a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub enum Expiry {
-    /// Those that would not have been forgotten by now.
+    /// Only producers that have not expired at this time.
     At(Timestamp, Duration),
     Never,
 }
@@ -142,7 +143,7 @@ fn decode_entry(input: &mut Input<'_>) -> Result<(ProducerId, ProducerEntry), Sn
         if offset_delta < 0 || i64::from(offset_delta) > last_offset.get() {
             return Err(SnapshotError::Values);
         }
-        entry.remember(RecentBatch { last_sequence, last_offset, offset_delta, timestamp });
+        entry.push_batch(RecentBatch { last_sequence, last_offset, offset_delta, timestamp });
     }
     Ok((id, entry))
 }
@@ -163,7 +164,7 @@ fn decode_extension(input: &mut Input<'_>, state: &mut ProducerState) -> Result<
                 timestamp: Timestamp(i64::from_be_bytes(input.take()?)),
             });
         }
-        // Absent when it expired.
+        // The entry is absent if the producer expired.
         if let Some(entry) = state.producers.get_mut(&id) {
             entry.batches = batches;
         }

@@ -1,7 +1,7 @@
-//! Changes to producer state that wait for their batches to be written (Kafka's
-//! `ProducerAppendInfo`).
+//! Validates producer epochs, sequences and markers, and stages the resulting changes until the batches are
+//! written (Kafka's `ProducerAppendInfo`).
 //!
-//! Owns: the rules for epochs, sequences and markers. Never: changes the state itself.
+//! This module does not change the producer state itself.
 
 use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchHeader, NO_SEQUENCE};
@@ -10,15 +10,15 @@ use super::{
     AppendOrigin, CompletedTxn, EndMarker, ProducerEntry, ProducerError, RecentBatch, StagedBatch,
 };
 
-/// What the batches of one append change. Dropping it changes nothing.
+/// The producer state changes of one append. Dropping the value discards them.
 #[derive(Debug, Default)]
-pub struct Staged {
+pub struct StagedChanges {
     pub(super) producers: Vec<(ProducerId, ProducerEntry)>,
     pub(super) started: Vec<(Offset, ProducerId)>,
     pub(super) completed: Vec<CompletedTxn>,
 }
 
-impl Staged {
+impl StagedChanges {
     pub(super) fn append(
         &mut self,
         known: &ProducerEntry,
@@ -49,7 +49,7 @@ impl Staged {
             check_sequence(entry, known.epoch, header)?;
         }
         entry.enter_epoch(header.producer_epoch);
-        entry.remember(RecentBatch {
+        entry.push_batch(RecentBatch {
             last_sequence: header.last_sequence(),
             last_offset: batch.last_offset(),
             offset_delta: header.last_offset_delta,
@@ -78,8 +78,8 @@ fn check_epoch(
     let (epoch, current) = (header.producer_epoch, entry.epoch);
     let is_old = match origin {
         AppendOrigin::Replication => false,
-        // One that comes again finds its own epoch, and nothing open.
-        AppendOrigin::MarkerAbove if entry.txn_first.is_some() => epoch <= current,
+        // A retried marker has the current epoch, but finds no open transaction.
+        AppendOrigin::BumpedEpochMarker if entry.txn_first.is_some() => epoch <= current,
         _ => epoch < current,
     };
     if is_old {
@@ -98,7 +98,7 @@ fn check_sequence(
     header: &BatchHeader,
 ) -> Result<(), ProducerError> {
     let first = header.base_sequence;
-    let refuse = |expected_after| {
+    let reject = |expected_after| {
         Err(ProducerError::OutOfOrderSequence {
             producer_id: header.producer_id,
             sequence: first,
@@ -111,12 +111,12 @@ fn check_sequence(
         return if first == 0 || entry.epoch == ProducerEpoch::NONE {
             Ok(())
         } else {
-            refuse(NO_SEQUENCE)
+            reject(NO_SEQUENCE)
         };
     }
     let last = entry.last_sequence();
     let follows = i64::from(first) == i64::from(last) + 1 || (first == 0 && last == i32::MAX);
-    if follows || known_epoch == ProducerEpoch::NONE { Ok(()) } else { refuse(last) }
+    if follows || known_epoch == ProducerEpoch::NONE { Ok(()) } else { reject(last) }
 }
 
 fn end_transaction(

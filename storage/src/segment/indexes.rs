@@ -1,6 +1,7 @@
-//! The three indexes of one segment together, and how far they can be trusted.
+//! A segment's three indexes, and whether they can be trusted.
 //!
-//! Owns: entries on append, cutting, sealing, checking against the seal. Never: reads the log.
+//! This module adds entries on append, truncates and seals the indexes, and verifies them against their seal.
+//! It does not read the log file.
 
 use std::io;
 use std::sync::Arc;
@@ -8,75 +9,75 @@ use std::sync::Arc;
 use ottla_protocol::model::{Offset, Timestamp};
 use ottla_protocol::records::BatchHeader;
 
-use super::{FileLengths, is_cut};
+use super::{FileLengths, is_truncated};
 use crate::file_name::{FileKind, SegmentFileName};
 use crate::fs::File;
-use crate::handles::Folder;
+use crate::handles::PartitionDir;
 use crate::index::entries::IndexEntry;
 use crate::index::offset::relative;
-use crate::index::{AbortedTxn, EntryFile, OffsetEntry, TimeEntry};
+use crate::index::{AbortedTxn, IndexFile, OffsetEntry, TimeEntry};
 use crate::seal::{IndexSeal, MaxTimestamp, Seal};
 
-/// What is known of an index's content.
+/// The verification state of an index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Trust {
-    /// There is a seal, and it was not compared yet.
+    /// The index has a seal, but has not been verified against it yet.
     Unchecked,
-    /// This process wrote it, or it agrees with its seal.
+    /// This process wrote the index, or it matches its seal.
     Trusted,
-    /// Rebuild it before an answer depends on it.
-    Doubtful,
+    /// The index must be rebuilt before a result depends on it.
+    Untrusted,
 }
 
-/// A segment's indexes, complete.
+/// The result of closing a segment's indexes.
 #[derive(Debug)]
-pub(crate) struct Closed {
-    /// To be synced.
+pub(crate) struct ClosedIndexes {
+    /// The files for the caller to sync.
     pub(crate) files: Vec<Arc<dyn File>>,
-    /// What is true of the segment, unless its indexes are in doubt.
+    /// `None` if the indexes are untrusted or the segment is empty.
     pub(crate) seal: Option<Seal>,
 }
 
-/// Where a reader stopped: the next one that continues there needs no search.
+/// The number of cached positions where reads ended. A read that continues at one needs no index search.
 const HINTS: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Indexes {
     base: Offset,
-    pub(crate) offsets: EntryFile<OffsetEntry>,
-    pub(crate) times: EntryFile<TimeEntry>,
-    pub(crate) transactions: EntryFile<AbortedTxn>,
-    /// Of offsets and times.
+    pub(crate) offsets: IndexFile<OffsetEntry>,
+    pub(crate) times: IndexFile<TimeEntry>,
+    pub(crate) transactions: IndexFile<AbortedTxn>,
+    /// Applies to the offset and time indexes.
     pub(crate) trust: Trust,
     pub(crate) transaction_trust: Trust,
-    /// Whether the last offset entry was compared with the log; for doubtful indexes.
+    /// Whether the last entry of an untrusted offset index was checked against the log.
     pub(crate) end_checked: bool,
     pub(crate) max_timestamp: Option<MaxTimestamp>,
     pub(crate) first_timestamp: Option<Timestamp>,
-    /// What the files are compared with, while a trust is `Unchecked`.
-    reference: Option<Seal>,
+    /// The seal to verify `Unchecked` indexes against.
+    expected_seal: Option<Seal>,
     hints: [(Offset, u64); HINTS],
     next_hint: usize,
 }
 
 impl Indexes {
-    pub(super) fn over(folder: &Folder, base: Offset, lengths: FileLengths) -> Self {
+    pub(super) fn new(dir: &PartitionDir, base: Offset, lengths: FileLengths) -> Self {
         let name = |kind| SegmentFileName::live(base, kind);
         Self {
             base,
-            offsets: EntryFile::new(folder, name(FileKind::OffsetIndex), lengths.offset_index),
-            times: EntryFile::new(folder, name(FileKind::TimeIndex), lengths.time_index),
-            transactions: EntryFile::new(
-                folder,
+            offsets: IndexFile::new(dir, name(FileKind::OffsetIndex), lengths.offset_index),
+            times: IndexFile::new(dir, name(FileKind::TimeIndex), lengths.time_index),
+            transactions: IndexFile::new(
+                dir,
                 name(FileKind::TransactionIndex),
                 lengths.transaction_index,
             ),
-            trust: Trust::Doubtful,
-            transaction_trust: Trust::Doubtful,
+            trust: Trust::Untrusted,
+            transaction_trust: Trust::Untrusted,
             end_checked: false,
             max_timestamp: None,
             first_timestamp: None,
-            reference: None,
+            expected_seal: None,
             hints: [(Offset::NONE, 0); HINTS],
             next_hint: 0,
         }
@@ -88,7 +89,7 @@ impl Indexes {
         self.max_timestamp = Some(max_timestamp);
     }
 
-    /// The segment is as it was when it was sealed; whether its indexes are shows the first use.
+    /// Adopts the seal of an unchanged segment. The indexes are verified on first use.
     pub(super) fn trust_until_checked(&mut self, seal: &Seal) {
         self.trust = Trust::Unchecked;
         self.transaction_trust = Trust::Unchecked;
@@ -96,26 +97,27 @@ impl Indexes {
         self.offsets.limit(u64::from(seal.offset_index.entries));
         self.times.limit(u64::from(seal.time_index.entries));
         self.transactions.limit(u64::from(seal.transaction_index.entries));
-        self.reference = Some(*seal);
+        self.expected_seal = Some(*seal);
     }
 
     /// Empties the offset and time index files, and creates them where they are missing.
-    pub(super) fn clear_lookup(&mut self, folder: &Folder) -> io::Result<()> {
-        self.offsets.cut(folder, 0)?;
-        self.times.cut(folder, 0)?;
-        self.offsets.trim_file(folder)?;
-        self.times.trim_file(folder)?;
+    pub(super) fn clear_lookup(&mut self, dir: &PartitionDir) -> io::Result<()> {
+        self.offsets.truncate(dir, 0)?;
+        self.times.truncate(dir, 0)?;
+        self.offsets.trim_file(dir)?;
+        self.times.trim_file(dir)?;
         self.hints = [(Offset::NONE, 0); HINTS];
         Ok(())
     }
 
-    /// A batch at `position` begins to count for timestamps.
-    pub(super) fn see(&mut self, base: Offset, position: u64, header: &BatchHeader) {
+    /// Updates the first and largest timestamps for the batch at `position`.
+    pub(super) fn update_timestamps(&mut self, base: Offset, position: u64, header: &BatchHeader) {
         debug_assert!(header.base_offset >= base);
         if position == 0 {
             self.first_timestamp = Some(header.max_timestamp);
         }
-        // Unknown stays unknown: earlier batches may have a later one. What compaction emptied has none.
+        // An unknown maximum stays unknown, because earlier batches may have a larger timestamp. Batches that
+        // compaction emptied do not count.
         if header.records_count > 0
             && let Some(max) = &mut self.max_timestamp
             && header.max_timestamp > max.timestamp
@@ -127,7 +129,7 @@ impl Indexes {
     /// Adds the entries for the batch at `position`.
     pub(super) fn push(
         &mut self,
-        folder: &Folder,
+        dir: &PartitionDir,
         base: Offset,
         position: u64,
         header: &BatchHeader,
@@ -135,116 +137,120 @@ impl Indexes {
         let Some(entry) = OffsetEntry::new(base, header.last_offset(), position) else {
             return Ok(());
         };
-        let offsets = self.offsets.push(folder, entry);
-        self.push_time(folder, base).and(offsets)
+        let offsets = self.offsets.push(dir, entry);
+        self.push_time(dir, base).and(offsets)
     }
 
-    /// Writes everything, as after a rebuild: with the largest timestamp as the last entry.
-    pub(super) fn write(&mut self, folder: &Folder, base: Offset) -> io::Result<()> {
-        self.push_time(folder, base)?;
-        self.offsets.write(folder)?;
-        self.times.write(folder)
+    /// Writes all pending entries after a rebuild, ending the time index with the largest timestamp.
+    pub(super) fn write(&mut self, dir: &PartitionDir, base: Offset) -> io::Result<()> {
+        self.push_time(dir, base)?;
+        self.offsets.write(dir)?;
+        self.times.write(dir)
     }
 
     /// Adds the largest timestamp so far, if the index does not have it.
-    fn push_time(&mut self, folder: &Folder, base: Offset) -> io::Result<()> {
+    fn push_time(&mut self, dir: &PartitionDir, base: Offset) -> io::Result<()> {
         let Some(max) = self.max_timestamp else { return Ok(()) };
-        let known = self.times.last(folder)?.map_or(Timestamp::NONE, |entry| entry.timestamp);
+        let known = self.times.last(dir)?.map_or(Timestamp::NONE, |entry| entry.timestamp);
         match relative(base, max.offset) {
             Some(relative_offset) if max.timestamp > known => {
-                self.times.push(folder, TimeEntry { timestamp: max.timestamp, relative_offset })
+                self.times.push(dir, TimeEntry { timestamp: max.timestamp, relative_offset })
             }
             _ => Ok(()),
         }
     }
 
-    /// Drops offset and time entries of batches at or behind `position`, where the batch at `offset`
-    /// begins.
-    pub(super) fn cut(&mut self, folder: &Folder, position: u64, offset: Offset) -> io::Result<()> {
+    /// Drops the offset and time entries from `position` on, the start of the batch at `offset`.
+    pub(super) fn truncate(
+        &mut self,
+        dir: &PartitionDir,
+        position: u64,
+        offset: Offset,
+    ) -> io::Result<()> {
         self.hints = [(Offset::NONE, 0); HINTS];
         if position == 0 {
-            self.clear_lookup(folder)?;
+            self.clear_lookup(dir)?;
             self.trust_all(MaxTimestamp::NONE);
             self.first_timestamp = None;
             return Ok(());
         }
         let keep =
-            self.offsets.partition_point(folder, |entry| u64::from(entry.position) < position)?;
-        self.offsets.cut(folder, keep)?;
-        let keep = self.times.partition_point(folder, |entry| entry.offset(self.base) < offset)?;
-        self.times.cut(folder, keep)?;
-        // Which timestamps are gone is known only by reading what is left.
-        self.doubt();
+            self.offsets.partition_point(dir, |entry| u64::from(entry.position) < position)?;
+        self.offsets.truncate(dir, keep)?;
+        let keep = self.times.partition_point(dir, |entry| entry.offset(self.base) < offset)?;
+        self.times.truncate(dir, keep)?;
+        // The new largest timestamp is unknown until the remaining batches are scanned.
+        self.distrust();
         Ok(())
     }
 
-    /// Nothing here is believed any more without the log's word.
-    pub(super) fn doubt(&mut self) {
-        self.trust = Trust::Doubtful;
-        self.transaction_trust = Trust::Doubtful;
+    /// Marks all indexes as untrusted and clears the cached values.
+    pub(super) fn distrust(&mut self) {
+        self.trust = Trust::Untrusted;
+        self.transaction_trust = Trust::Untrusted;
         self.end_checked = false;
         self.max_timestamp = None;
         self.hints = [(Offset::NONE, 0); HINTS];
     }
 
-    pub(super) fn full(&self, index_bytes_max: u32) -> bool {
+    pub(super) fn is_full(&self, index_bytes_max: u32) -> bool {
         let max = u64::from(index_bytes_max);
-        // The last place of the time index is kept for the entry that closing adds.
+        // The last slot of the time index is reserved for the entry that closing adds.
         self.offsets.bytes() + OffsetEntry::WIDTH as u64 > max
             || self.times.bytes() + 2 * TimeEntry::WIDTH as u64 > max
     }
 
     pub(super) fn close(
         &mut self,
-        folder: &Folder,
+        dir: &PartitionDir,
         base: Offset,
         size: u64,
         next_offset: Offset,
-    ) -> io::Result<Closed> {
+    ) -> io::Result<ClosedIndexes> {
         if self.trust == Trust::Trusted {
-            self.push_time(folder, base)?;
+            self.push_time(dir, base)?;
         }
-        let mut files = vec![self.offsets.finish(folder)?, self.times.finish(folder)?];
+        let mut files = vec![self.offsets.finish(dir)?, self.times.finish(dir)?];
         if self.transactions.len() > 0 {
-            files.push(self.transactions.finish(folder)?);
+            files.push(self.transactions.finish(dir)?);
         }
         let trusted = self.trust == Trust::Trusted && self.transaction_trust == Trust::Trusted;
         let Some(max_timestamp) = self.max_timestamp.filter(|_| trusted && size > 0) else {
-            return Ok(Closed { files, seal: None });
+            return Ok(ClosedIndexes { files, seal: None });
         };
         let seal = Seal {
             base,
             next_offset,
             log_bytes: size,
             max_timestamp,
-            offset_index: seal_of(&self.offsets, folder)?,
-            time_index: seal_of(&self.times, folder)?,
-            transaction_index: seal_of(&self.transactions, folder)?,
+            offset_index: seal_of(&self.offsets, dir)?,
+            time_index: seal_of(&self.times, dir)?,
+            transaction_index: seal_of(&self.transactions, dir)?,
         };
-        Ok(Closed { files, seal: Some(seal) })
+        Ok(ClosedIndexes { files, seal: Some(seal) })
     }
 
-    /// Compares the indexes with their seal, once; they are doubtful where they differ.
-    pub(crate) fn check(&mut self, folder: &Folder) -> io::Result<()> {
+    /// Verifies the indexes against their seal, once. An index that differs becomes untrusted.
+    pub(crate) fn check(&mut self, dir: &PartitionDir) -> io::Result<()> {
         let lookup = self.trust == Trust::Unchecked;
         let transactions = self.transaction_trust == Trust::Unchecked;
         if !lookup && !transactions {
             return Ok(());
         }
-        let agrees = |same: bool| if same { Trust::Trusted } else { Trust::Doubtful };
+        let agrees = |same: bool| if same { Trust::Trusted } else { Trust::Untrusted };
         if lookup {
-            let same = match self.reference {
+            let same = match self.expected_seal {
                 Some(seal) => {
-                    matches(&mut self.offsets, folder, seal.offset_index)?
-                        && matches(&mut self.times, folder, seal.time_index)?
+                    matches_seal(&mut self.offsets, dir, seal.offset_index)?
+                        && matches_seal(&mut self.times, dir, seal.time_index)?
                 }
                 None => false,
             };
             self.trust = agrees(same);
         }
         if transactions {
-            let same = match self.reference {
-                Some(seal) => matches(&mut self.transactions, folder, seal.transaction_index)?,
+            let same = match self.expected_seal {
+                Some(seal) => matches_seal(&mut self.transactions, dir, seal.transaction_index)?,
                 None => false,
             };
             self.transaction_trust = agrees(same);
@@ -256,34 +262,34 @@ impl Indexes {
         self.hints.iter().find(|(at, _)| *at == offset).map(|(_, position)| *position)
     }
 
-    pub(crate) fn remember(&mut self, offset: Offset, position: u64) {
+    pub(crate) fn add_hint(&mut self, offset: Offset, position: u64) {
         if self.hint(offset).is_none() {
             self.hints[self.next_hint] = (offset, position);
             self.next_hint = (self.next_hint + 1) % HINTS;
         }
     }
 
-    pub(super) fn forget_handles(&self, folder: &Folder) {
+    pub(super) fn close_handles(&self, dir: &PartitionDir) {
         for key in [self.offsets.key(), self.times.key(), self.transactions.key()] {
-            folder.handles.forget(key);
+            dir.handles.evict(key);
         }
     }
 }
 
-fn seal_of<E: IndexEntry>(index: &EntryFile<E>, folder: &Folder) -> io::Result<IndexSeal> {
+fn seal_of<E: IndexEntry>(index: &IndexFile<E>, dir: &PartitionDir) -> io::Result<IndexSeal> {
     let entries = index.len();
-    let crc = index.checksum(folder, entries)?.unwrap_or(0);
+    let crc = index.checksum(dir, entries)?.unwrap_or(0);
     Ok(IndexSeal { entries: u32::try_from(entries).unwrap_or(u32::MAX), crc })
 }
 
-/// Whether the file begins as it was sealed; what a process after that appended stays.
-fn matches<E: IndexEntry>(
-    index: &mut EntryFile<E>,
-    folder: &Folder,
+/// Whether the sealed prefix of the index has the right checksum. Entries appended later are kept.
+fn matches_seal<E: IndexEntry>(
+    index: &mut IndexFile<E>,
+    dir: &PartitionDir,
     seal: IndexSeal,
 ) -> io::Result<bool> {
-    match index.checksum(folder, u64::from(seal.entries)) {
-        Err(error) if is_cut(&error) => Ok(false),
+    match index.checksum(dir, u64::from(seal.entries)) {
+        Err(error) if is_truncated(&error) => Ok(false),
         found => Ok(found? == Some(seal.crc)),
     }
 }

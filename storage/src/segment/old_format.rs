@@ -1,12 +1,14 @@
-//! Messages in the formats 0 and 1, as Kafka wrote them before 0.11.
+//! Recognises messages in formats 0 and 1, which Kafka wrote before 0.11.
 //!
-//! Owns: telling a whole one from a torn write or rot. Never: appends them, or serves them to clients.
+//! This module distinguishes a valid message from a torn write or corruption. The broker never appends or
+//! serves these formats.
 //!
 //! ```text
 //!   offset i64 | size i32 | crc32 u32 | magic i8 | attributes i8 | timestamp i64 (format 1) | key | value
 //! ```
-//! The size counts from the checksum on, the checksum covers what follows it. Key and value have their length
-//! before them as an i32, -1 for none. The value of a compressed message holds other messages.
+//!
+//! The size includes the checksum, and the checksum covers the bytes after it. Key and value have an i32
+//! length prefix, which is -1 for null. The value of a compressed message contains other messages.
 
 use std::io;
 
@@ -18,17 +20,17 @@ use crate::fs::File;
 const HEAD: usize = 12;
 /// Checksum, magic, attributes, and the lengths of key and value.
 const SIZE_MIN: u64 = 14;
-/// Where the magic stands, as in later formats.
+/// The position of the magic byte, the same as in later formats.
 const MAGIC_AT: usize = 16;
 
-/// A whole message, by its checksum.
+/// A complete message with a valid checksum.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OldMessage {
-    /// Of the last record within, where it is compressed.
+    /// For a compressed message, the offset of its last inner record.
     pub offset: Offset,
     /// 0 or 1.
     pub magic: i8,
-    /// All of it, from the offset on.
+    /// The whole message, starting with the offset.
     pub bytes: Vec<u8>,
 }
 
@@ -56,7 +58,7 @@ pub fn message_at(file: &dyn File, range: std::ops::Range<u64>) -> io::Result<Op
     Ok(is_whole.then_some(OldMessage { offset, magic: magic as i8, bytes }))
 }
 
-/// The checksum of zlib, bit by bit: later formats have another one, and these are rare.
+/// The zlib CRC32, computed bit by bit. Speed does not matter, because only these rare formats use it.
 fn crc32(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0_u32, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc: u32, _| {
@@ -74,7 +76,7 @@ mod tests {
     use crate::fs::{FileSystem, MemoryFileSystem, OpenMode};
 
     #[test]
-    fn a_message_is_told_from_anything_else() {
+    fn only_valid_messages_are_recognised() {
         assert_eq!(crc32(b"123456789"), 0xcbf4_3926);
         let body =
             [&[1, 0][..], &1_000_i64.to_be_bytes(), &[0xff; 4], &[0, 0, 0, 1, b'v']].concat();

@@ -1,8 +1,9 @@
-//! Walking over the batches of a `.log` file.
+//! Scans the batches of a `.log` file: validates headers and CRCs, and finds the next valid batch after
+//! damage.
 //!
-//! Owns: finding each batch's header, checking it, checking CRCs, finding the next good batch after
-//! a bad place. Never: changes the file, or trusts a length it has not compared with the file's.
-//! Invariant: `position` is always where a batch begins, or is expected to.
+//! A scan never changes the file, and checks every batch length against the file's size.
+//!
+//! Invariant: `position` is always the actual or expected start of a batch.
 
 use std::io;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ impl Frame {
     }
 }
 
-/// What is wrong with the bytes where a batch should be.
+/// Why the bytes at a position are not a valid batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum FrameFault {
     #[error(transparent)]
@@ -49,7 +50,7 @@ pub enum FrameFault {
     OffsetRange(Offset),
 }
 
-/// Why a walk stopped before the end.
+/// Why a scan stopped before the end.
 #[derive(Debug, Error)]
 pub enum ScanError {
     #[error(transparent)]
@@ -58,21 +59,21 @@ pub enum ScanError {
     Fault { position: u64, fault: FrameFault },
 }
 
-/// How many bytes one read brings while batches are small.
+/// The read size while batches are small.
 const WINDOW_BYTES: u64 = 16 * 1024;
-/// Batches from this size on are hopped over one header at a time.
-const HOP_BYTES: u64 = 4 * 1024;
-/// How many bytes at once a checksum or a search takes.
+/// After a batch of at least this size, the scan reads only the next header.
+const LARGE_BATCH_BYTES: u64 = 4 * 1024;
+/// The read size for checksums and searches.
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Whether offsets may be missing between batches: compaction leaves such gaps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Gaps {
     Allowed,
-    Refused,
+    Rejected,
 }
 
-/// A walk over the headers from one position to another.
+/// A scan of the batch headers in a file range.
 #[derive(Debug)]
 pub struct BatchScan {
     file: Arc<dyn File>,
@@ -87,7 +88,7 @@ pub struct BatchScan {
 }
 
 impl BatchScan {
-    /// Over `position..end` of a segment with this base. No batch may begin below `expected`.
+    /// Scans `range` of a segment with base offset `base`. No batch may start below that offset.
     #[must_use]
     pub fn new(file: Arc<dyn File>, range: std::ops::Range<u64>, base: Offset) -> Self {
         Self {
@@ -103,7 +104,7 @@ impl BatchScan {
         }
     }
 
-    /// Says where the first batch has to begin (or, with gaps, may at the earliest).
+    /// Sets the base offset that the first batch must have, or its minimum if gaps are allowed.
     #[must_use]
     pub fn expecting(mut self, offset: Offset, gaps: Gaps) -> Self {
         self.expected = offset;
@@ -123,11 +124,11 @@ impl BatchScan {
         self.expected
     }
 
-    /// The next batch, or `None` at the end.
+    /// Returns the next batch, or `None` at the end.
     ///
     /// # Errors
     ///
-    /// The bytes there are no batch, or cannot be read. The walk stays where it is.
+    /// The bytes are invalid or unreadable. The scan does not advance.
     pub fn advance(&mut self) -> Result<Option<Frame>, ScanError> {
         if self.position >= self.end {
             return Ok(None);
@@ -136,8 +137,8 @@ impl BatchScan {
         let available = self.end - position;
         let (base, expected, gaps) = (self.base, self.expected, self.gaps);
         let head = self.head()?;
-        let header =
-            check(head, available, base).and_then(|header| follows(header, expected, gaps));
+        let header = check_header(head, available, base)
+            .and_then(|header| check_order(header, expected, gaps));
         let header = header.map_err(|fault| ScanError::Fault { position, fault })?;
         let frame = Frame { position, header };
         self.position = frame.end();
@@ -153,7 +154,8 @@ impl BatchScan {
         let inside = self.position >= self.window_start
             && start.saturating_add(want) <= self.window.len() as u64;
         if !inside {
-            let window = if self.last_size < HOP_BYTES { WINDOW_BYTES } else { HEADER as u64 };
+            let window =
+                if self.last_size < LARGE_BATCH_BYTES { WINDOW_BYTES } else { HEADER as u64 };
             self.window.resize(window.min(self.end - self.position) as usize, 0);
             self.file.read_exact_at(&mut self.window, self.position)?;
             self.window_start = self.position;
@@ -163,8 +165,8 @@ impl BatchScan {
     }
 }
 
-/// The header in `head`, if a batch with it can stand in `available` bytes of this segment.
-fn check(head: &[u8], available: u64, base: Offset) -> Result<BatchHeader, FrameFault> {
+/// Parses `head`, and checks that the batch fits `available` bytes and the segment's offset range.
+fn check_header(head: &[u8], available: u64, base: Offset) -> Result<BatchHeader, FrameFault> {
     let header = BatchHeader::parse(head)?;
     if header.size() as u64 > available {
         return Err(FrameFault::Cut { needed: header.size() as u64, available });
@@ -180,9 +182,13 @@ fn check(head: &[u8], available: u64, base: Offset) -> Result<BatchHeader, Frame
     }
 }
 
-fn follows(header: BatchHeader, expected: Offset, gaps: Gaps) -> Result<BatchHeader, FrameFault> {
+fn check_order(
+    header: BatchHeader,
+    expected: Offset,
+    gaps: Gaps,
+) -> Result<BatchHeader, FrameFault> {
     let base = header.base_offset;
-    if base < expected || (gaps == Gaps::Refused && base != expected) {
+    if base < expected || (gaps == Gaps::Rejected && base != expected) {
         return Err(FrameFault::OffsetOrder { base, expected });
     }
     Ok(header)
@@ -211,8 +217,8 @@ pub fn verify_crc(file: &dyn File, frame: &Frame) -> Result<(), ScanError> {
     Err(ScanError::Fault { position: frame.position, fault })
 }
 
-/// Whether a whole batch with a good CRC stands at `position`, whatever its offset says.
-pub fn is_whole_batch(file: &dyn File, position: u64, end: u64) -> io::Result<bool> {
+/// Whether a complete batch with a valid CRC is at `position`, regardless of its offset.
+pub fn is_valid_batch(file: &dyn File, position: u64, end: u64) -> io::Result<bool> {
     let available = end.saturating_sub(position);
     if available < HEADER as u64 {
         return Ok(false);
@@ -230,15 +236,15 @@ pub fn is_whole_batch(file: &dyn File, position: u64, end: u64) -> io::Result<bo
     }
 }
 
-/// A batch's bytes, whole.
+/// Reads a whole batch.
 pub fn read_frame(file: &dyn File, frame: &Frame) -> io::Result<Bytes> {
     let mut bytes = vec![0; frame.header.size()];
     file.read_exact_at(&mut bytes, frame.position)?;
     Ok(Bytes::from(bytes))
 }
 
-/// The first whole batch with a good CRC in `range` whose base offset is at least `expected`,
-/// looked for at every byte: what tells damage in the middle of a log from a torn end.
+/// Searches every byte position in `range` for a complete batch with a valid CRC and a base offset of at
+/// least `expected`. This distinguishes damage in the middle of a log from a torn tail.
 pub fn find_frame(
     file: &dyn File,
     range: std::ops::Range<u64>,
@@ -251,12 +257,12 @@ pub fn find_frame(
         window.resize(((range.end - start) as usize).min(CHUNK_BYTES), 0);
         file.read_exact_at(&mut window, start)?;
         for (index, head) in window.windows(HEADER).enumerate() {
-            // The magic is the cheapest test and refuses nearly every place.
+            // The magic byte is the cheapest check, and rules out nearly every position.
             if head[16] != 2 {
                 continue;
             }
             let position = start + index as u64;
-            let Ok(header) = check(head, range.end - position, base) else { continue };
+            let Ok(header) = check_header(head, range.end - position, base) else { continue };
             if header.base_offset < expected {
                 continue;
             }

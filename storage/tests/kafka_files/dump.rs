@@ -1,4 +1,4 @@
-//! Kafka's DumpLogSegments reads what we wrote, with no complaint.
+//! Tests that Kafka's DumpLogSegments reads Ottla's files without errors.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +11,7 @@ use ottla_protocol::records::{
     NewRecord,
 };
 use ottla_storage::cleaner::range::CompactionSettings;
-use ottla_storage::cleaner::{CleanRun, MapMemory, Unlimited};
+use ottla_storage::cleaner::{CleanRun, OffsetMapOptions, Unlimited};
 use ottla_storage::fs::os::OsFileSystem;
 use ottla_storage::{
     AppendOrigin, CleanupPolicy, LeaderAppend, LeaderBatch, LogSettings, MinOneBatch, PartitionLog,
@@ -19,10 +19,10 @@ use ottla_storage::{
 
 use super::{context, now};
 
-/// Where the kit's `kafka` is, if anywhere, with all of Kafka's jars.
+/// The path of the kit's `kafka` script, if it exists. Fetches Kafka's jars first.
 pub(crate) fn kit() -> Option<PathBuf> {
-    // The kit fetches them at its first use, without a lock: on a new machine one test would run a jar that
-    // another one is writing.
+    // Fetch only once. The kit takes no lock, so on a new machine one test could run a jar that another is
+    // still writing.
     static KIT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
         let named = std::env::var_os("OTTLA_KAFKA_KIT").map(PathBuf::from);
         let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/kit/kafka");
@@ -96,8 +96,9 @@ fn write_log_with(
     log
 }
 
-/// What Kafka's tool says of every file of the log. `gap` says where offsets may be missing.
-fn dump_without_complaint(kit: &Path, dir: &Path, gap: impl Fn(i64, i64) -> bool) -> String {
+/// Dumps every file of the log with Kafka's tool and asserts that it reports no problem. `gap` accepts the
+/// expected offset gaps.
+fn dump_and_check(kit: &Path, dir: &Path, gap: impl Fn(i64, i64) -> bool) -> String {
     let mut files: Vec<String> = std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path().to_str().unwrap().to_owned())
@@ -118,7 +119,7 @@ fn dump_without_complaint(kit: &Path, dir: &Path, gap: impl Fn(i64, i64) -> bool
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.success(), "{text}\n{errors}");
-        // That is where it complains.
+        // The tool reports problems on stderr.
         text + &errors
     };
     for more in [&["--deep-iteration", "--print-data-log"][..], &["--index-sanity-check"]] {
@@ -148,8 +149,8 @@ fn kafkas_dump_tool_reads_our_files() {
         eprintln!("no Kafka kit here (OTTLA_KAFKA_KIT): Kafka's dump tool was not asked");
         return;
     };
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("topic-0");
+    let tmp = tempfile::tempdir().unwrap();
+    let dir = tmp.path().join("topic-0");
     let mut log = write_log(&dir);
     log.close_clean(now()).unwrap();
     let segments: Vec<Offset> = log.segments().map(|(base, _)| base).collect();
@@ -158,8 +159,8 @@ fn kafkas_dump_tool_reads_our_files() {
     let aborted = log.aborted_transactions(Offset(0), end).unwrap();
     assert!(!aborted.is_empty());
     drop(log);
-    let text = dump_without_complaint(&kit, &dir, |before, after| {
-        // What Kafka says of its own segments after the first, too.
+    let text = dump_and_check(&kit, &dir, |before, after| {
+        // The tool also reports this for every Kafka segment after the first.
         before == -1 && segments.contains(&Offset(after))
     });
     let last = format!("| offset: {} ", end.get() - 1);
@@ -181,9 +182,9 @@ fn clean(log: &mut PartitionLog, from: Offset, now: Now) -> Offset {
         ..CompactionSettings::default()
     };
     let end = log.last_stable(log.log_end());
-    let range = log.cleanable(Some(from), end, &settings, now.wall).unwrap();
+    let range = log.cleanable_range(Some(from), end, &settings, now.wall).unwrap();
     let plan = log.clean_plan(&range, &settings).unwrap();
-    let memory = MapMemory { bytes: 1 << 16, seeds: [1, 2] };
+    let memory = OffsetMapOptions { bytes: 1 << 16, seeds: [1, 2] };
     let mut run = CleanRun::start(plan, memory, now.wall, &mut Unlimited).unwrap();
     while let Some(group) = run.next_group(&mut Unlimited).unwrap() {
         log.swap_in(group, now).unwrap();
@@ -191,16 +192,16 @@ fn clean(log: &mut PartitionLog, from: Offset, now: Now) -> Offset {
     run.report().cleaned_up_to
 }
 
-/// Superseded records, tombstones before and after their time, emptied batches of producers, ends
-/// of transactions, in every codec.
+/// Covers superseded records, tombstones before and after their delete horizon, emptied producer batches and
+/// transaction markers, in every codec.
 #[test]
 fn kafkas_dump_tool_reads_our_compacted_files() {
     let Some(kit) = kit() else {
         eprintln!("no Kafka kit here (OTTLA_KAFKA_KIT): Kafka's dump tool was not asked");
         return;
     };
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("topic-0");
+    let tmp = tempfile::tempdir().unwrap();
+    let dir = tmp.path().join("topic-0");
     let mut log = write_log_with(&dir, CleanupPolicy::Compact, |round, record| {
         let key = format!("key-{}", (round * 5 + record) % 17);
         (key, round % 7 == 3)
@@ -209,9 +210,9 @@ fn kafkas_dump_tool_reads_our_compacted_files() {
     let (bytes, count) = (log.size_bytes(), log.segment_count());
     let cleaned = clean(&mut log, Offset::ZERO, now());
     assert!(log.size_bytes() < bytes, "{} of {bytes}", log.size_bytes());
-    // Of some segments nothing is left but what says where they ended.
+    // Some segments keep only an empty last batch.
     log.close_clean(now()).unwrap();
-    dump_without_complaint(&kit, &dir, |_, _| true);
+    dump_and_check(&kit, &dir, |_, _| true);
     log.update_settings(LogSettings { segment_bytes: 20_000, ..log.settings().clone() });
     let later = Now { wall: Timestamp(now().wall.get() + 120_000), ..now() };
     log.roll(later).unwrap();
@@ -232,11 +233,10 @@ fn kafkas_dump_tool_reads_our_compacted_files() {
         at = read.next_offset;
     }
     drop(log);
-    // Gaps are what compaction is about; Kafka names those of its own files in the same words. That
-    // an offset comes twice, or before a smaller one, it would say in the same words, too.
-    let text = dump_without_complaint(&kit, &dir, |before, after| {
-        before < after && bounds.contains(&after)
-    });
+    // Compaction leaves gaps, and the tool reports them in Kafka's files too. It uses the same message for
+    // duplicate or decreasing offsets, so check the order.
+    let text =
+        dump_and_check(&kit, &dir, |before, after| before < after && bounds.contains(&after));
     assert!(text.contains("deleteHorizonMs: OptionalLong["), "{text}");
     assert!(text.contains("count: 0 "), "{text}");
 }

@@ -1,7 +1,7 @@
-//! Our log on files that a real Kafka wrote, and Kafka's tools on files that we wrote.
+//! Tests file compatibility: Ottla opens files written by Apache Kafka, and Kafka's tools read Ottla's files.
 //!
-//! The samples are in `tests/records`. Kafka and its dump tool come with the workshop's kit; where it
-//! is not there, those tests say so and check nothing.
+//! The samples are in `tests/records`. Kafka and its dump tool come from the Kafka kit (`OTTLA_KAFKA_KIT`).
+//! Without the kit, those tests print a notice and check nothing.
 
 #![allow(
     clippy::unwrap_used,
@@ -9,11 +9,11 @@
     reason = "a test: what is not as it should be ends it"
 )]
 
-mod adopted;
 mod dump;
-mod live;
+mod killed_kafka;
+mod open_transaction;
 mod replay;
-mod returned;
+mod rollback;
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ pub(crate) fn context() -> OpenContext {
     OpenContext::new(now(), LogResources::new(64, 1 << 20))
 }
 
-/// The sample's files on a memory file system, so that the sample stays as it is.
+/// Copies a sample to a memory file system, so that the original is not modified.
 pub(crate) fn copy(sample: &Path) -> Arc<MemoryFileSystem> {
     let fs = Arc::new(MemoryFileSystem::new());
     fs.create_dir_all(Path::new(DIR)).unwrap();
@@ -102,7 +102,7 @@ pub(crate) fn batches(log: &PartitionLog) -> Vec<(i64, i64, i64)> {
     all
 }
 
-/// What Kafka's dump says of the batches.
+/// The batches listed in the sample's Kafka dump.
 fn dumped(sample: &Path) -> Vec<(i64, i64, i64)> {
     dumped_batches(&std::fs::read_to_string(sample.join("dump.txt")).unwrap())
 }
@@ -122,7 +122,7 @@ pub(crate) fn dumped_batches(text: &str) -> Vec<(i64, i64, i64)> {
 }
 
 #[test]
-fn kafkas_folders_open_after_any_shutdown() {
+fn kafkas_directories_open_after_any_shutdown() {
     let dumped_samples = samples().into_iter().filter(|sample| sample.join("dump.txt").exists());
     let dumped_samples: Vec<PathBuf> = dumped_samples.collect();
     assert!(dumped_samples.len() >= 8, "{dumped_samples:?}");
@@ -148,7 +148,7 @@ fn producers_are_those_of_kafkas_snapshot() {
     let mut with_producers = 0;
     for sample in samples() {
         let fs = copy(&sample);
-        // The newest snapshot is at the log's end: what Kafka had in memory when it stopped.
+        // The latest snapshot is at the log end offset, and holds Kafka's state at shutdown.
         let names = fs.list(Path::new(DIR)).unwrap();
         let snapshots = names.iter().filter(|entry| entry.name.ends_with(".snapshot"));
         let newest = snapshots.map(|entry| entry.name.clone()).max().unwrap();

@@ -1,7 +1,7 @@
-//! Cleaning the log, and what it may have taken away.
+//! Compacts the log in a random history, and checks that every removal was allowed.
 //!
-//! Owns: the rules for a record that is gone: superseded by a later one that was cleaned, a
-//! tombstone whose time is over, data or marker of a transaction that ended.
+//! A record may be removed if a later cleaned record supersedes it, if it is an expired tombstone, or if it
+//! is aborted data or a transaction marker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::BatchIter;
 use ottla_storage::cleaner::range::CompactionSettings;
-use ottla_storage::cleaner::{CleanError, CleanRun, MapMemory, Unlimited};
+use ottla_storage::cleaner::{CleanError, CleanRun, OffsetMapOptions, Unlimited};
 use ottla_storage::{LogHealth, MinOneBatch};
 
 use crate::driver::History;
@@ -25,10 +25,11 @@ impl History {
             ..CompactionSettings::default()
         };
         let now = self.now();
-        self.say(&format_args!("clean from {}", self.cleaned));
+        self.trace(&format_args!("clean from {}", self.cleaned));
         let log = self.log.as_ref().unwrap();
         let last_stable = log.last_stable(log.flushed());
-        let range = match log.cleanable(Some(self.cleaned), last_stable, &settings, now.wall) {
+        let range = match log.cleanable_range(Some(self.cleaned), last_stable, &settings, now.wall)
+        {
             Ok(range) if range.dirty_bytes > 0 => range,
             Ok(_) => return,
             Err(error) => return self.failed(&error),
@@ -37,17 +38,18 @@ impl History {
             Ok(plan) => plan,
             Err(error) => return self.failed(&error),
         };
-        // As the driver does: else what lies below it may come back, and was taken for clean.
+        // Checkpoint the log start offset as the broker does. Otherwise records below it, which count as
+        // clean, could reappear.
         self.log_start = self.model.start;
         let end = range.first_uncleanable;
         let touched = log.segments().map(|(base, _)| base).find(|base| *base >= end).unwrap();
-        self.say(&format_args!("{range:?}, touches {touched}"));
-        // What is flushed is committed here, and so are the ends of transactions in it.
+        self.trace(&format_args!("{range:?}, touches {touched}"));
+        // In this test, flushed records and transaction markers count as committed.
         let touched = touched.max(log.flushed());
         self.model.untouched = self.model.untouched.max(touched);
         self.model.on_clean(end, self.clock);
         let bytes = if self.random.chance(300_000) { 150 } else { 1 << 12 };
-        let memory = MapMemory { bytes, seeds: [1, 2] };
+        let memory = OffsetMapOptions { bytes, seeds: [1, 2] };
         let mut run = match CleanRun::start(plan, memory, now.wall, &mut Unlimited) {
             Ok(run) => run,
             Err(error) => return self.failed(&error),
@@ -59,7 +61,7 @@ impl History {
                 Err(error) => return self.failed(&error),
             };
             let segments: Vec<_> = self.log().segments().collect();
-            let truncated = self.meanwhile();
+            let truncated = self.concurrent_step();
             if self.crashed {
                 return;
             }
@@ -70,7 +72,7 @@ impl History {
                     .collect::<Vec<_>>()
                     .starts_with(&segments[..segments.len() - 1]);
             match self.log().swap_in(group, now) {
-                Ok(()) => self.take_over_cleaned(),
+                Ok(()) => self.verify_cleaned(),
                 Err(CleanError::Changed) => {
                     assert!(changed, "the segments are what they were");
                     return;
@@ -82,16 +84,16 @@ impl History {
             }
         }
         assert_eq!(self.log().health(), &LogHealth::Healthy);
-        // The checkpoint of the cleaner may be an older one after a crash: that is no harm.
+        // A crash may leave an older cleaner checkpoint, which is harmless.
         if self.random.chance(700_000) {
             self.cleaned = run.report().cleaned_up_to;
         }
     }
 
-    /// The log is used while it is cleaned; says whether it may have been truncated.
-    fn meanwhile(&mut self) -> bool {
-        let what = self.random.below(12);
-        match what {
+    /// Runs a random operation during the cleaning. Returns whether it may have truncated the log.
+    fn concurrent_step(&mut self) -> bool {
+        let step = self.random.below(12);
+        match step {
             0 | 1 => self.append(),
             2 => self.flush(),
             3 => self.roll(),
@@ -100,11 +102,11 @@ impl History {
             6 => self.delete_records(),
             _ => {}
         }
-        what == 4
+        step == 4
     }
 
-    /// Checks what cleaning left, and takes it over into the model.
-    pub(crate) fn take_over_cleaned(&mut self) {
+    /// Verifies the batches that remain after a cleaning, and updates the model with them.
+    pub(crate) fn verify_cleaned(&mut self) {
         let log = self.log.as_ref().unwrap();
         let mut bytes = Vec::new();
         let mut at = log.log_start();
@@ -121,16 +123,16 @@ impl History {
             at = read.next_offset;
         }
         let left: Vec<ModelBatch> = BatchIter::new(&bytes)
-            .map(|batch| ModelBatch::of(Bytes::copy_from_slice(batch.unwrap().bytes())))
+            .map(|batch| ModelBatch::parse(Bytes::copy_from_slice(batch.unwrap().bytes())))
             .collect();
-        if let Err(wrong) = self.model.take_over(left, self.clock) {
+        if let Err(wrong) = self.model.apply_cleaned(left, self.clock) {
             panic!("{wrong}\n{:?}", self.log);
         }
     }
 }
 
 impl crate::model::Model {
-    /// A cleaning of everything below `end` begins.
+    /// Records the start of a cleaning of all offsets below `end`.
     fn on_clean(&mut self, end: Offset, clock: i64) {
         self.uncleaned = self.uncleaned.max(end);
         for record in self.batches.iter().flat_map(|batch| &batch.records) {
@@ -140,22 +142,23 @@ impl crate::model::Model {
         }
     }
 
-    /// Checks that `left`, from the log start on, is what cleaning may leave; it is the log now.
-    fn take_over(&mut self, left: Vec<ModelBatch>, clock: i64) -> Result<(), String> {
+    /// Checks that `left` is a valid compaction result from the log start offset on, and stores it in the
+    /// model.
+    fn apply_cleaned(&mut self, left: Vec<ModelBatch>, clock: i64) -> Result<(), String> {
         let known: BTreeMap<Offset, &ModelBatch> =
             self.history.iter().map(|batch| (batch.base(), batch)).collect();
         let mut present = BTreeSet::new();
         for batch in &left {
-            let Some(was) = known.get(&batch.base()) else {
+            let Some(original) = known.get(&batch.base()) else {
                 return Err(format!("a batch at {} that was never appended", batch.base()));
             };
-            if batch.next() != was.next() {
+            if batch.next() != original.next() {
                 return Err(format!("the batch at {} ends at {}", batch.base(), batch.next()));
             }
-            if batch.base() >= self.untouched && batch.bytes != was.bytes {
+            if batch.base() >= self.untouched && batch.bytes != original.bytes {
                 return Err(format!("the batch at {} changed", batch.base()));
             }
-            let (ours, theirs) = (&batch.header, &was.header);
+            let (ours, theirs) = (&batch.header, &original.header);
             let same =
                 (ours.producer_id, ours.producer_epoch, ours.base_sequence, ours.leader_epoch)
                     == (
@@ -170,7 +173,7 @@ impl crate::model::Model {
                 return Err(format!("the batch at {}: {ours:?} and not {theirs:?}", batch.base()));
             }
             for record in &batch.records {
-                if !was.records.contains(record) {
+                if !original.records.contains(record) {
                     return Err(format!("{record:?} was never appended"));
                 }
                 present.insert(record.offset);
@@ -195,7 +198,7 @@ impl crate::model::Model {
                     continue;
                 }
                 let at = record.offset;
-                // What was aborted for good may go with its segment, wherever it lies in it.
+                // Records of a finally aborted transaction may be removed anywhere in a cleaned segment.
                 let ended = is_aborted(batch) && at < self.untouched;
                 if at >= self.uncleaned && !ended {
                     return Err(format!("{record:?} is gone, and was not cleaned"));
@@ -205,9 +208,9 @@ impl crate::model::Model {
                     later.key == record.key && later.offset > at && later.offset < self.uncleaned
                 });
                 let due = self.tombstones_cleaned.get(&at);
-                let over = record.value.is_none()
+                let expired = record.value.is_none()
                     && due.is_some_and(|due| clock >= due + DELETE_RETENTION_MILLIS);
-                if over && !ended && !superseded {
+                if expired && !ended && !superseded {
                     let revived = committed.iter().find(|r| {
                         r.key == record.key && r.offset < at && present.contains(&r.offset)
                     });
@@ -215,7 +218,7 @@ impl crate::model::Model {
                         return Err(format!("{revived:?} is back without {record:?}"));
                     }
                 }
-                if !(ended || superseded || over) {
+                if !(ended || superseded || expired) {
                     return Err(format!(
                         "{record:?} is gone at {clock}: {:?}; aborted {aborted:?}",
                         batch.header
@@ -223,7 +226,7 @@ impl crate::model::Model {
                 }
             }
         }
-        // Below the log start nothing is seen; it may come back with a deletion that is undone.
+        // Keep the unreadable batches below the log start offset, because a crash may undo their deletion.
         let first = left.first().map_or(self.end, ModelBatch::base);
         self.batches.retain(|batch| batch.base() < first && batch.next() <= self.start);
         self.batches.extend(left);

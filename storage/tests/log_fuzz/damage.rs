@@ -1,78 +1,78 @@
-//! Histories that end with rot: one place of one file is flipped, cut, zeroed or swapped.
+//! Histories that end with corruption at one position of one file: a bit flip, truncation, zeros or swapped
+//! bytes.
 
 use std::path::Path;
 
 use ottla_protocol::model::Offset;
 use ottla_storage::fs::{DirEntry, FileSystem, OpenMode, SimFileSystem};
-use ottla_storage::{AfterRecoveryPoint, MinOneBatch, RecoveryReport, Shutdown};
+use ottla_storage::{MinOneBatch, RecoveryReport, Shutdown, UnsyncedDamage};
 
 use crate::driver::History;
 use crate::model::Model;
 
 const DIR: &str = "/data/topic-0";
 
-/// Each that is tried on a place: a flipped bit, a cut, zeros, bytes that changed places.
+/// The kinds of corruption: a flipped bit, a truncation, zeros, and swapped bytes.
 const KINDS: [&str; 4] = ["a flip", "a cut", "zeros", "a swap"];
 
-/// A log with a history, then rot, then one opening: what it answers is right, or it says that
-/// something is wrong.
+/// Runs a history, corrupts a file and opens the log. The log must return correct data or report the damage.
 pub(crate) fn history(mut history: History) {
-    let Some(sound) = Sound::after(&mut history) else { return };
+    let Some(intact) = IntactLog::after(&mut history) else { return };
     for _ in 0..5 {
-        let files = sound.files();
+        let files = intact.files();
         if files.is_empty() {
             return;
         }
-        let disk = history.random.next();
+        let disk_seed = history.random.next();
         let file = &files[history.random.below(files.len() as u64) as usize];
         let at = history.random.below(file.1.len() as u64) as usize;
         let (kind, bit) = (history.random.below(4) as usize, history.random.below(8));
-        sound.rot(&mut history, file, Place { disk, at, kind, bit });
+        intact.corrupt(&mut history, file, Corruption { disk_seed, at, kind, bit });
     }
 }
 
-/// The same at every byte of the last batches and entries of every file, of a log that was not cut on purpose
-/// before: such a one is examined from the cut on, until it has grown again. Answers which files there were.
-pub(crate) fn everywhere(mut history: History) -> Vec<String> {
+/// Corrupts each of the last bytes of every file in turn, and returns the file names. The log must have no
+/// recent truncation, because recovery scans from the truncation offset until the log has grown back.
+pub(crate) fn corrupt_every_byte(mut history: History) -> Vec<String> {
     const LAST: usize = 200;
-    let sound = Sound::after(&mut history).unwrap();
-    for file in &sound.files() {
+    let intact = IntactLog::after(&mut history).unwrap();
+    for file in &intact.files() {
         for at in file.1.len().saturating_sub(LAST)..file.1.len() {
             for kind in 0..KINDS.len() {
-                let place = Place { disk: at as u64, at, kind, bit: at as u64 % 8 };
-                let (report, end) = sound.rot(&mut history, file, place);
+                let corruption = Corruption { disk_seed: at as u64, at, kind, bit: at as u64 % 8 };
+                let (report, end) = intact.corrupt(&mut history, file, corruption);
                 assert_eq!(report.torn, None, "all of it was synced");
-                let told = report.damage.is_some() || end == sound.model.end;
-                assert!(told, "it is shorter, and says nothing: {report:?}");
+                let reported = report.damage.is_some() || end == intact.model.end;
+                assert!(reported, "it is shorter, and says nothing: {report:?}");
             }
         }
     }
-    sound.files().into_iter().map(|(name, _)| name).collect()
+    intact.files().into_iter().map(|(name, _)| name).collect()
 }
 
-/// Where something is wrong, and what.
-struct Place {
+/// The position and kind of one corruption.
+struct Corruption {
     /// The seed of the disk.
-    disk: u64,
+    disk_seed: u64,
     at: usize,
     kind: usize,
     bit: u64,
 }
 
 /// A log on a disk without faults, closed after its history.
-struct Sound {
+struct IntactLog {
     fs: SimFileSystem,
     model: Model,
     shutdown: Shutdown,
 }
 
-impl Sound {
-    /// `None` where the disk failed before.
+impl IntactLog {
+    /// Returns `None` if the disk failed during the history.
     fn after(history: &mut History) -> Option<Self> {
         for _ in 0..20 + history.random.below(40) {
             history.step();
         }
-        history.power_stays();
+        history.cancel_power_off();
         let now = history.now();
         let clean = history.random.chance(300_000);
         let flushed = match history.log.as_mut().unwrap() {
@@ -85,14 +85,14 @@ impl Sound {
         let log = history.log.take().unwrap();
         history.recovery_point = log.recovery_point();
         if history.compacts() {
-            // What it hid was cleaned unseen, and the model does not know how.
+            // The model does not know how the records below the log start offset were compacted.
             history.log_start = log.log_start();
         }
         let shutdown = if clean { Shutdown::Clean } else { Shutdown::Unclean };
         Some(Self { fs: history.fs.clone(), model: history.model.clone(), shutdown })
     }
 
-    /// The log's files that hold something.
+    /// The log's non-empty files.
     fn files(&self) -> Vec<(String, Vec<u8>)> {
         let entries = self.fs.list(Path::new(DIR)).unwrap().into_iter();
         let read = |entry: DirEntry| {
@@ -102,27 +102,27 @@ impl Sound {
         entries.filter(|entry| entry.len > 0).map(read).collect()
     }
 
-    /// One fault at a time: each begins with the sound disk.
-    fn rot(
+    /// Applies one corruption to a fresh copy of the intact disk, and checks the log.
+    fn corrupt(
         &self,
         history: &mut History,
-        (name, sound): &(String, Vec<u8>),
-        place: Place,
+        (name, intact): &(String, Vec<u8>),
+        corruption: Corruption,
     ) -> (RecoveryReport, Offset) {
-        let Place { disk, at, kind, bit } = place;
-        history.fs = self.fs.fork(disk);
+        let Corruption { disk_seed, at, kind, bit } = corruption;
+        history.fs = self.fs.fork(disk_seed);
         history.model = self.model.clone();
-        let rot = |bytes: &mut Vec<u8>| match kind {
-            // What is on the disk may be shorter than what is in memory.
+        let corrupt = |bytes: &mut Vec<u8>| match kind {
+            // The durable content may be shorter than the cached content.
             _ if at >= bytes.len() => {}
             0 => bytes[at] ^= 1 << bit,
             1 => bytes.truncate(at),
             2 => bytes.iter_mut().skip(at).take(64).for_each(|byte| *byte = 0),
             _ => bytes.swap(at, at / 2),
         };
-        history.fs.damage(&Path::new(DIR).join(name), rot).unwrap();
+        history.fs.damage(&Path::new(DIR).join(name), corrupt).unwrap();
         let what = format!("{} at {at} of {name}", KINDS[kind]);
-        let found = check(history, self.shutdown, name, &what, sound);
+        let found = check(history, self.shutdown, name, &what, intact);
         history.log = None;
         found
     }
@@ -133,13 +133,14 @@ fn check(
     shutdown: Shutdown,
     name: &str,
     what: &str,
-    sound: &[u8],
+    intact: &[u8],
 ) -> (RecoveryReport, Offset) {
-    let (log, report) = history.open(shutdown, AfterRecoveryPoint::Report);
+    let (log, report) = history.open(shutdown, UnsyncedDamage::Report);
     let end = log.log_end();
     log.validate().unwrap();
     if report.damage.is_some() || name.ends_with(".log") {
-        // Up to the damage all is right; where only headers were trusted, a reader's CRC says so.
+        // The data before the damage is correct. Where only headers were checked, the consumer's CRC check
+        // detects it.
         let mut at = log.log_start();
         while at < end {
             let Ok(read) = log.read(at, 700, end, MinOneBatch::Yes) else { break };
@@ -157,7 +158,7 @@ fn check(
                     .find(|known| known.base() == batch.header().base_offset);
                 let same = known.is_some_and(|known| known.bytes == batch.bytes());
                 wrong |= !same;
-                let noticed = batch.check_crc().is_err() || outside_crc(sound, &batch);
+                let noticed = batch.check_crc().is_err() || outside_crc(intact, &batch);
                 assert!(same || noticed || report.damage.is_some(), "{what}: not noticed");
             }
             if wrong || read.next_offset <= at {
@@ -165,7 +166,7 @@ fn check(
             }
             at = read.next_offset;
         }
-        // What cannot be told of damaged batches cannot be told a moment later, either.
+        // A lookup that fails on damaged batches must fail again when it is repeated.
         let now = history.now();
         let latest = [0, 1].map(|_| log.offset_of_max_timestamp().is_ok());
         let old = [0, 1].map(|_| log.retention_end(now, end).is_ok());
@@ -181,9 +182,9 @@ fn check(
     (report, end)
 }
 
-/// Base offset and leader epoch are outside the CRC. Where the log is trusted because it was synced,
-/// nothing reads them again before a consumer does; `ottla log verify` finds them.
-fn outside_crc(sound: &[u8], batch: &ottla_protocol::records::Batch<'_>) -> bool {
+/// The CRC does not cover the base offset and leader epoch. In synced data nothing checks them before a
+/// consumer reads them. `ottla log verify` detects such damage.
+fn outside_crc(intact: &[u8], batch: &ottla_protocol::records::Batch<'_>) -> bool {
     let covered = &batch.bytes()[16..];
-    sound.windows(covered.len()).any(|there| there == covered)
+    intact.windows(covered.len()).any(|there| there == covered)
 }

@@ -1,4 +1,4 @@
-//! One random history: takes steps, keeps the model in step, compares.
+//! Runs one random history: applies each step to the log and the model, and compares them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,9 +17,8 @@ use ottla_storage::fs::sim::{
     DiskError, FailedSyncReads, Op, OpMatcher, SimFileSystem, SimOptions, SimRandom,
 };
 use ottla_storage::{
-    AfterRecoveryPoint, AppendError, AppendOrigin, CleanupPolicy, LeaderAppend, LeaderBatch,
-    LogError, LogHealth, LogResources, LogSettings, OpenContext, PartitionLog, RecoveryReport,
-    Shutdown,
+    AppendError, AppendOrigin, CleanupPolicy, LeaderAppend, LeaderBatch, LogError, LogHealth,
+    LogResources, LogSettings, OpenContext, PartitionLog, RecoveryReport, Shutdown, UnsyncedDamage,
 };
 
 use crate::model::{Model, ModelBatch};
@@ -33,9 +32,9 @@ pub(crate) enum Stop {
     Machine,
 }
 
-/// A change that was begun when the power went: it may have happened in part.
+/// An operation that a power failure interrupted. It may have been applied in part.
 #[derive(Debug, Default)]
-pub(crate) struct InDoubt {
+pub(crate) struct UnknownOutcome {
     pub(crate) appended: Vec<ModelBatch>,
     pub(crate) truncated: Option<Offset>,
     pub(crate) restarted: Option<Offset>,
@@ -51,12 +50,12 @@ pub(crate) struct History {
     pub(crate) resources: Arc<LogResources>,
     pub(crate) clock: i64,
     pub(crate) epoch: LeaderEpoch,
-    /// What a checkpoint file has, durably.
+    /// The value in the durable checkpoint file.
     pub(crate) recovery_point: Offset,
     pub(crate) log_start: Offset,
     /// The largest offset that a complete flush has covered.
     pub(crate) synced: Offset,
-    pub(crate) doubt: InDoubt,
+    pub(crate) unknown: UnknownOutcome,
     pub(crate) crashed: bool,
     /// The cleaner's checkpoint.
     pub(crate) cleaned: Offset,
@@ -67,7 +66,7 @@ impl History {
         Self::with_cleanup(seed, CleanupPolicy::Delete)
     }
 
-    /// One in which the log is compacted, too, or only.
+    /// A history with the cleanup policy `compact` or `compact,delete`.
     pub(crate) fn compacted(seed: u64) -> Self {
         let both = SimRandom::new(!seed).chance(400_000);
         let cleanup = if both { CleanupPolicy::CompactAndDelete } else { CleanupPolicy::Compact };
@@ -82,7 +81,7 @@ impl History {
                 block_bytes: if random.chance(500_000) { 512 } else { 4096 },
                 failed_sync_reads: [FailedSyncReads::AsWritten, FailedSyncReads::AsOnDisk]
                     [random.below(2) as usize],
-                trace_lines: if replayed() { 1 << 20 } else { 0 },
+                trace_lines: if is_replay() { 1 << 20 } else { 0 },
                 ..SimOptions::default()
             },
         );
@@ -114,11 +113,11 @@ impl History {
             recovery_point: Offset::ZERO,
             log_start: Offset::ZERO,
             synced: Offset::ZERO,
-            doubt: InDoubt::default(),
+            unknown: UnknownOutcome::default(),
             crashed: false,
             cleaned: Offset::ZERO,
         };
-        history.log = Some(history.open(Shutdown::Unclean, AfterRecoveryPoint::Report).0);
+        history.log = Some(history.open(Shutdown::Unclean, UnsyncedDamage::Report).0);
         history
     }
 
@@ -136,12 +135,12 @@ impl History {
         Now { mono, wall: Timestamp(self.clock) }
     }
 
-    pub(crate) fn context(&self, shutdown: Shutdown, after: AfterRecoveryPoint) -> OpenContext {
+    pub(crate) fn context(&self, shutdown: Shutdown, after: UnsyncedDamage) -> OpenContext {
         OpenContext {
             recovery_point: self.recovery_point,
             log_start: Some(self.log_start),
             shutdown,
-            after_recovery_point: after,
+            unsynced_damage: after,
             ..OpenContext::new(self.now(), Arc::clone(&self.resources))
         }
     }
@@ -149,7 +148,7 @@ impl History {
     pub(crate) fn open(
         &self,
         shutdown: Shutdown,
-        after: AfterRecoveryPoint,
+        after: UnsyncedDamage,
     ) -> (PartitionLog, RecoveryReport) {
         self.try_open(shutdown, after).unwrap_or_else(|error| panic!("{error}"))
     }
@@ -157,13 +156,13 @@ impl History {
     pub(crate) fn try_open(
         &self,
         shutdown: Shutdown,
-        after: AfterRecoveryPoint,
+        after: UnsyncedDamage,
     ) -> Result<(PartitionLog, RecoveryReport), LogError> {
         let fs: Arc<dyn FileSystem> = Arc::new(self.fs.clone());
         let ctx = self.context(shutdown, after);
         let mut settings = self.settings.clone();
         if self.fs.calls().is_multiple_of(3) {
-            // The policy was another one for a while: what it left is the same log.
+            // Opening with a different cleanup policy must recover the same log.
             settings.cleanup = CleanupPolicy::Delete;
         }
         let (mut log, report) = PartitionLog::open(fs, PathBuf::from(DIR), settings, &ctx)?;
@@ -171,18 +170,18 @@ impl History {
         Ok((log, report))
     }
 
-    /// No power cut is ordered any more.
-    pub(crate) fn power_stays(&self) {
+    /// Cancels a scheduled power failure.
+    pub(crate) fn cancel_power_off(&self) {
         self.fs.power_off_at(u64::MAX);
     }
 
-    /// Says in a replay what is done; the disk's calls go between.
-    pub(crate) fn say(&self, what: &dyn std::fmt::Display) {
-        if replayed() {
+    /// During a replay, prints the disk calls since the last message, and then this message.
+    pub(crate) fn trace(&self, message: &dyn std::fmt::Display) {
+        if is_replay() {
             for line in self.fs.take_trace() {
                 eprintln!("  {line}");
             }
-            eprintln!("{what}");
+            eprintln!("{message}");
         }
     }
 
@@ -204,7 +203,7 @@ impl History {
             }
         }
         let kind = self.random.below(100);
-        self.say(&format_args!(
+        self.trace(&format_args!(
             "step {kind}: model {}..{}, synced {}, recovery point {}",
             self.model.start, self.model.end, self.synced, self.recovery_point
         ));
@@ -212,7 +211,7 @@ impl History {
             0..45 => self.append(),
             45..50 => self.append_duplicate(),
             50..58 => self.flush(),
-            58..61 => self.flush_around_others(),
+            58..61 => self.interleaved_flush(),
             61..64 => self.roll(),
             64..68 => self.truncate(),
             68..69 => self.restart(),
@@ -236,9 +235,9 @@ impl History {
         self.settings.cleanup.compacts()
     }
 
-    /// An operation failed: only because the power went, or the log went offline before.
+    /// Crashes and recovers after a failed operation. Only a power failure or an offline log causes one.
     pub(crate) fn failed(&mut self, error: &dyn std::fmt::Display) {
-        self.say(&format_args!("failed: {error}"));
+        self.trace(&format_args!("failed: {error}"));
         self.crash();
     }
 
@@ -300,13 +299,13 @@ impl History {
         while self.random.chance(150_000) {
             batches.push(self.data(BatchBuilder::new(Compression::NONE)));
         }
-        let mut placed = Vec::new();
+        let mut assigned = Vec::new();
         let mut next = self.model.end;
         for batch in &batches {
-            let mut bytes = batch.header.assign(next, self.epoch).to_vec();
+            let mut bytes = batch.header.encode_at(next, self.epoch).to_vec();
             bytes.extend_from_slice(&batch.payload);
-            placed.push(ModelBatch::of(bytes.into()));
-            next = placed[placed.len() - 1].next();
+            assigned.push(ModelBatch::parse(bytes.into()));
+            next = assigned[assigned.len() - 1].next();
         }
         let origin = match batches[0].header.attributes.is_control() {
             true => AppendOrigin::Coordinator,
@@ -318,12 +317,12 @@ impl History {
             Ok(info) => {
                 assert!(!info.duplicate);
                 assert_eq!(info.first_offset, self.model.end);
-                placed.into_iter().for_each(|batch| self.model.push(batch));
+                assigned.into_iter().for_each(|batch| self.model.push(batch));
                 assert_eq!(info.last_offset.next(), self.model.end);
             }
             Err(AppendError::AppendTooLarge { .. }) => {}
             Err(error) => {
-                self.doubt.appended = placed;
+                self.unknown.appended = assigned;
                 self.failed(&error);
             }
         }
@@ -337,7 +336,7 @@ impl History {
         }
         let pick = self.random.below(recent.len() as u64) as usize;
         let known = recent[pick].clone();
-        // What was deleted may be forgotten with it; what can be read is known.
+        // Duplicate detection is guaranteed only for batches that were not deleted.
         if known.base() < self.model.start {
             return;
         }
@@ -360,18 +359,18 @@ impl History {
     }
 
     pub(crate) fn on_flushed(&mut self) {
-        self.doubt = InDoubt::default();
+        self.unknown = UnknownOutcome::default();
         let log = self.log.as_ref().unwrap();
         self.synced = log.flushed();
         if self.random.chance(500_000) {
-            // The checkpoint files of the driver.
+            // Write the checkpoints, as the broker does.
             let log = self.log.as_ref().unwrap();
             self.recovery_point = log.recovery_point();
             self.log_start = log.log_start();
         }
     }
 
-    fn flush_around_others(&mut self) {
+    fn interleaved_flush(&mut self) {
         let job = match self.log().begin_flush() {
             Ok(job) => job,
             Err(error) => return self.failed(&error),
@@ -416,23 +415,26 @@ impl History {
         let back = self.random.below(1 + span.min(30)) as i64;
         let mut target = self.model.end.plus(-back);
         if self.compacts() {
-            // What was committed is never cut, and nothing else is cleaned.
+            // Committed records are never truncated, and only committed records are cleaned.
             target = target.max(self.model.untouched).max(self.synced.min(self.model.end));
         }
         let end = self.model.boundary(target);
         let now = self.now();
-        // Who cuts below the checkpointed log start writes the checkpoint first: otherwise opening
-        // goes on there, as Kafka does.
+        // Lower the checkpointed log start offset before truncating below it. Otherwise opening restarts the
+        // log there, as Kafka does.
         self.log_start = self.log_start.min(end);
-        self.say(&format_args!("truncate to {target}, {end}; untouched {}", self.model.untouched));
+        self.trace(&format_args!(
+            "truncate to {target}, {end}; untouched {}",
+            self.model.untouched
+        ));
         match self.log().truncate_to(target, now) {
-            Ok(answer) => {
-                assert_eq!(answer, end);
+            Ok(new_end) => {
+                assert_eq!(new_end, end);
                 self.model.truncate(end);
                 self.synced = self.synced.min(end);
             }
             Err(error) => {
-                self.doubt.truncated = Some(end);
+                self.unknown.truncated = Some(end);
                 self.failed(&error);
             }
         }
@@ -441,7 +443,7 @@ impl History {
     fn restart(&mut self) {
         let start = self.model.end.plus(self.random.below(50) as i64 - 10).max(Offset::ZERO);
         let now = self.now();
-        // It may begin below what was cleaned, and nothing of what comes there is.
+        // The log may restart below the cleaner checkpoint, and its new records are dirty.
         self.cleaned = Offset::ZERO;
         match self.log().truncate_fully_and_start_at(start, now) {
             Ok(()) => {
@@ -452,7 +454,7 @@ impl History {
                 self.flush();
             }
             Err(error) => {
-                self.doubt.restarted = Some(start);
+                self.unknown.restarted = Some(start);
                 self.recovery_point = Offset::ZERO;
                 self.log_start = Offset::ZERO;
                 self.failed(&error);
@@ -476,7 +478,7 @@ impl History {
                 }
             }
             Err(error) => {
-                self.doubt.deleted = true;
+                self.unknown.deleted = true;
                 self.failed(&error);
             }
         }
@@ -503,7 +505,7 @@ impl History {
         }
     }
 
-    /// A write finds no room: it is undone, reads go on, and later there is room again.
+    /// Fails one write with a full disk. The write is undone, reads continue, and later writes succeed.
     fn full_disk(&mut self) {
         let before = self.model.end;
         let skip = self.random.below(3);
@@ -519,21 +521,21 @@ impl History {
             let (epoch, now) = (self.epoch, self.now());
             match self.log().append_as_leader(&request, epoch, now) {
                 Ok(_) => {
-                    let mut bytes = batch.header.assign(self.model.end, self.epoch).to_vec();
+                    let mut bytes = batch.header.encode_at(self.model.end, self.epoch).to_vec();
                     bytes.extend_from_slice(&batch.payload);
-                    self.model.push(ModelBatch::of(bytes.into()));
+                    self.model.push(ModelBatch::parse(bytes.into()));
                 }
                 Err(AppendError::DiskFull(_)) => {
-                    // It was cut back, and a crash may undo the cut: a refused batch may be there,
-                    // as after any other error.
-                    let mut bytes = batch.header.assign(self.model.end, self.epoch).to_vec();
+                    // A crash may undo the rollback, so the rejected batch may reappear, as after any other
+                    // error.
+                    let mut bytes = batch.header.encode_at(self.model.end, self.epoch).to_vec();
                     bytes.extend_from_slice(&batch.payload);
-                    self.doubt.appended = vec![ModelBatch::of(bytes.into())];
+                    self.unknown.appended = vec![ModelBatch::parse(bytes.into())];
                 }
                 Err(error) => {
-                    let mut bytes = batch.header.assign(self.model.end, self.epoch).to_vec();
+                    let mut bytes = batch.header.encode_at(self.model.end, self.epoch).to_vec();
                     bytes.extend_from_slice(&batch.payload);
-                    self.doubt.appended = vec![ModelBatch::of(bytes.into())];
+                    self.unknown.appended = vec![ModelBatch::parse(bytes.into())];
                     self.fs.clear_faults();
                     return self.failed(&error);
                 }
@@ -548,13 +550,13 @@ impl History {
 impl Drop for History {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.say(&format_args!("{:?}", self.log));
+            self.trace(&format_args!("{:?}", self.log));
         }
     }
 }
 
-/// Whether one history is looked at, so that it may tell of itself.
-fn replayed() -> bool {
+/// Whether a single seed is being replayed, which enables tracing.
+fn is_replay() -> bool {
     std::env::var_os("LOG_FUZZ_SEED").is_some()
 }
 

@@ -1,13 +1,12 @@
-//! Random histories of one log on a simulated disk, compared with a model in memory.
+//! Runs random histories of one log on a simulated disk, and compares them with an in-memory model.
 //!
-//! Each seed is a history: appends of plain, idempotent and transactional batches, flushes, rolls,
-//! truncation, retention, deletion of records, full disks, failing syncs, and crashes of the process
-//! and of the machine, also in the middle of an operation. After each step the log is compared
-//! with the model; after a crash the recovered log is to be a prefix of it that has everything
-//! synced, or the damage is reported.
+//! Each seed gives one history: appends of plain, idempotent and transactional batches, flushes, rolls,
+//! truncation, retention, record deletion, full disks, failed syncs, and process and machine crashes, also
+//! during an operation. The log is compared with the model after each step. After a crash the log must be a
+//! prefix of the model with all synced records, or must report the damage.
 //!
-//! `LOG_FUZZ_SEED=n cargo test -p ottla-storage --test log_fuzz` replays one history;
-//! `LOG_FUZZ_SEEDS=n` runs that many, from `LOG_FUZZ_FROM` on.
+//! `LOG_FUZZ_SEED=n cargo test -p ottla-storage --test log_fuzz` replays one history. `LOG_FUZZ_SEEDS=n` runs
+//! that many, starting at `LOG_FUZZ_FROM`.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,7 +15,7 @@
 )]
 
 mod compaction;
-mod comparing;
+mod compare;
 mod damage;
 mod driver;
 mod model;
@@ -47,7 +46,7 @@ fn histories_with_crashes() {
     run("histories_with_crashes", SEEDS, |seed| History::new(seed).run(100));
 }
 
-/// Histories that once found something that is mended.
+/// Regression seeds for fixed bugs.
 #[test]
 fn histories_that_failed_once() {
     for seed in [5, 136, 239, 1361, 4252, 4773, 25416, 40280, 1_007_741, 20_090_499, 20_100_768] {
@@ -70,9 +69,11 @@ fn histories_with_rot() {
 }
 
 #[test]
-fn rot_at_every_byte_of_the_last_batches() {
-    let files: Vec<String> =
-        [2, 9].into_iter().flat_map(|seed| damage::everywhere(History::new(seed))).collect();
+fn corruption_at_every_byte_of_the_last_batches() {
+    let files: Vec<String> = [2, 9]
+        .into_iter()
+        .flat_map(|seed| damage::corrupt_every_byte(History::new(seed)))
+        .collect();
     for kind in [".log", ".index", ".timeindex", ".txnindex", ".snapshot", "-checkpoint", "-seals"]
     {
         assert!(files.iter().any(|name| name.ends_with(kind)), "{kind} in {files:?}");

@@ -1,4 +1,4 @@
-//! What a log is, in memory and without any file: a list of batches.
+//! The in-memory model of a log: a list of batches.
 
 use std::collections::BTreeMap;
 
@@ -26,12 +26,12 @@ pub(crate) struct ModelBatch {
 }
 
 impl ModelBatch {
-    pub(crate) fn of(bytes: Bytes) -> Self {
+    pub(crate) fn parse(bytes: Bytes) -> Self {
         let batch = Batch::parse(&bytes).unwrap();
         let header = *batch.header();
         let records = batch.records(1 << 24).unwrap();
         let records: Vec<_> = records.iter().map(Result::unwrap).collect();
-        // The cleaner may have emptied it.
+        // The cleaner may have emptied the batch.
         let control = header.attributes.is_control() && !records.is_empty();
         let marker = control.then(|| {
             match ControlRecord::decode(records[0].key, records[0].value).unwrap() {
@@ -63,14 +63,14 @@ impl ModelBatch {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Model {
-    /// As they were appended, deleted and cleaned ones too. Without gaps, but for the jump when the
-    /// log was restarted.
+    /// All batches as they were appended, including deleted and compacted ones. Offsets are contiguous since
+    /// the last restart of the log.
     pub(crate) history: Vec<ModelBatch>,
-    /// As they stand in the log.
+    /// The batches as the log currently stores them.
     pub(crate) batches: Vec<ModelBatch>,
-    /// From here on no cleaning has taken anything away.
+    /// No cleaning has removed records from this offset on.
     pub(crate) uncleaned: Offset,
-    /// From here on no cleaning has written anything anew: the end of a segment.
+    /// No cleaning has rewritten batches from this offset on, which is the end of a segment.
     pub(crate) untouched: Offset,
     /// When a tombstone was first part of a cleaning.
     pub(crate) tombstones_cleaned: BTreeMap<Offset, i64>,
@@ -138,7 +138,7 @@ impl Model {
         recent.split_off(recent.len().saturating_sub(5))
     }
 
-    /// What the log is to know of every producer: what all its batches say, deleted ones too.
+    /// The expected producer state, replayed from all batches including deleted ones.
     pub(crate) fn producers(&self) -> Vec<(ProducerId, ProducerEntry)> {
         let mut state = ProducerState::default();
         for batch in &self.history {
@@ -201,8 +201,8 @@ impl Model {
             .map(ModelBatch::base)
     }
 
-    /// Whether a transaction's records stand in `from..to`, which a reader would take for part of
-    /// one that is said to reach there.
+    /// Whether the producer has transactional records in `from..to`. A consumer would attribute them to an
+    /// aborted transaction that covers this range.
     pub(crate) fn transactional_data(&self, id: ProducerId, from: Offset, to: Offset) -> bool {
         self.readable()
             .filter(|batch| batch.header.producer_id == id)

@@ -1,11 +1,11 @@
-//! Ends of processes and machines, and what a log is afterwards.
+//! Simulates shutdowns, kills and power failures, and checks the recovered log.
 
 use std::path::Path;
 
 use ottla_protocol::model::Offset;
 use ottla_storage::fs::FileSystem;
 use ottla_storage::fs::sim::{DiskError, Op, OpMatcher};
-use ottla_storage::{AfterRecoveryPoint, LogError, LogHealth, MinOneBatch, Shutdown};
+use ottla_storage::{LogError, LogHealth, MinOneBatch, Shutdown, UnsyncedDamage};
 
 use crate::driver::{DIR, History, Stop};
 
@@ -24,14 +24,14 @@ impl History {
                 let start = self.model.start;
                 let log = self.log.as_ref().unwrap();
                 assert!(!log.is_writable());
-                // What was synced is still there to be read.
+                // Synced records are still readable.
                 if start < synced && self.fs.exists(Path::new(DIR)).is_ok() {
                     let _ = log.read(start, 100, synced, MinOneBatch::Yes);
                 }
                 if self.fs.exists(Path::new(DIR)).is_ok() && self.random.chance(700_000) {
-                    // A new process on the same machine: the page cache holds, as clean, what the
-                    // disk does not. What it accepts it must be able to keep.
-                    self.power_stays();
+                    // Restart on the same machine, where the page cache has clean pages that the disk lacks.
+                    // The new process must accept only data that it can make durable.
+                    self.cancel_power_off();
                     self.log = None;
                     self.fs.kill_process();
                     return self.recover(synced, Stop::Process);
@@ -51,11 +51,11 @@ impl History {
         self.recover(self.synced, Stop::Machine);
     }
 
-    /// The process dies; what it wrote stays.
+    /// Kills the process. Its writes stay in the page cache.
     pub(crate) fn kill(&mut self) {
-        self.power_stays();
+        self.cancel_power_off();
         if self.fs.exists(Path::new(DIR)).is_err() {
-            // It went already, in a write whose failure costs nothing.
+            // The power already failed, during a write whose error is ignored.
             return self.crash();
         }
         self.log = None;
@@ -75,11 +75,11 @@ impl History {
                 self.log_start = self.model.start;
                 self.synced = self.model.end;
                 self.log = None;
-                self.power_stays();
+                self.cancel_power_off();
                 if self.random.chance(500_000) {
                     self.fs.crash();
                 }
-                let (log, report) = self.open(Shutdown::Clean, AfterRecoveryPoint::Report);
+                let (log, report) = self.open(Shutdown::Clean, UnsyncedDamage::Report);
                 assert_eq!(report.damage, None);
                 assert_eq!(report.torn, None);
                 assert_eq!(report.scanned_bytes, 0);
@@ -94,15 +94,15 @@ impl History {
         }
     }
 
-    /// Opens after a stop in the middle of whatever, and brings the model to what was recovered.
+    /// Opens the log after an unclean stop at any point, and updates the model to the recovered state.
     pub(crate) fn recover(&mut self, at_least: Offset, stop: Stop) {
         self.crashed = true;
         let after = match self.random.chance(500_000) {
-            true => AfterRecoveryPoint::Cut,
-            false => AfterRecoveryPoint::Report,
+            true => UnsyncedDamage::Truncate,
+            false => UnsyncedDamage::Report,
         };
         if stop == Stop::Machine && self.random.chance(200_000) {
-            // The power goes again while the log is being opened.
+            // The power fails again during recovery.
             self.fs.power_off_at(self.fs.calls() + self.random.below(60));
             match self.try_open(Shutdown::Unclean, after) {
                 Ok((log, _)) => drop(log),
@@ -112,27 +112,28 @@ impl History {
             self.fs.crash();
         }
         let (mut log, report) = self.open(Shutdown::Unclean, after);
-        let doubt = std::mem::take(&mut self.doubt);
+        let unknown = std::mem::take(&mut self.unknown);
         let mut at_least = at_least;
-        if let Some(end) = doubt.truncated {
+        if let Some(end) = unknown.truncated {
             at_least = at_least.min(end);
         }
-        if let Some(start) = doubt.restarted {
+        if let Some(start) = unknown.restarted {
             at_least = Offset::ZERO;
             if log.log_end() == start && log.log_start() == start {
                 self.model.restart(start);
             }
         }
         if let Some(damage) = &report.damage {
-            // Holes in what was never synced may be reported, and healed by cutting.
-            assert_eq!(after, AfterRecoveryPoint::Report, "{damage}; {}", self.recovery_point);
+            // Holes in unsynced data may be reported as damage. Truncation repairs them.
+            assert_eq!(after, UnsyncedDamage::Report, "{damage}; {}", self.recovery_point);
             assert!(damage.from >= at_least, "{damage}; synced {at_least}");
             assert!(!log.is_writable());
             log.truncate_to(damage.from, self.now()).unwrap();
             assert!(log.is_writable());
         }
-        if let Some(start) = doubt.restarted.filter(|_| self.compacts()) {
-            // Who began it ends it: what is left half way is not to be judged by what was cleaned.
+        if let Some(start) = unknown.restarted.filter(|_| self.compacts()) {
+            // Repeat the interrupted restart, because the compaction checks do not apply to its partial
+            // result.
             log.truncate_fully_and_start_at(start, self.now()).unwrap();
             self.model.restart(start);
         }
@@ -141,31 +142,31 @@ impl History {
             end >= at_least,
             "lost what was synced: ends at {end}, synced {at_least}, {report:?}",
         );
-        let (doubt_deleted, doubt_restarted) = (doubt.deleted, doubt.restarted);
-        for batch in doubt.appended {
+        let (maybe_deleted, maybe_restarted) = (unknown.deleted, unknown.restarted);
+        for batch in unknown.appended {
             if batch.base() == self.model.end && batch.next() <= end {
                 self.model.push(batch);
             }
         }
         assert!(
             end <= self.model.end,
-            "{end} > {}: {report:?}; {doubt_restarted:?}",
+            "{end} > {}: {report:?}; {maybe_restarted:?}",
             self.model.end,
         );
         self.model.truncate(end);
-        // Deletions below the checkpointed start are for good, later ones may have been undone.
+        // Deletions below the checkpointed start offset are permanent. Later ones may have been undone.
         let start = log.log_start();
         assert!(
-            doubt_deleted || start <= self.model.start.max(self.log_start),
-            "starts at {start} and not {}; {doubt_restarted:?}",
+            maybe_deleted || start <= self.model.start.max(self.log_start),
+            "starts at {start} and not {}; {maybe_restarted:?}",
             self.model.start,
         );
         self.model.start = start;
         self.synced = log.flushed();
         self.log = Some(log);
         if self.compacts() {
-            // A cleaning that was under way got anywhere.
-            self.take_over_cleaned();
+            // An interrupted cleaning may have stopped at any point.
+            self.verify_cleaned();
         }
         self.compare();
         // As a broker does after an unclean start.

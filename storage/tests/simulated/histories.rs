@@ -1,7 +1,7 @@
-//! Random histories of a compacted log: append, roll, flush, clean, faults, kills and power cuts.
+//! Random histories of a compacted log: appends, rolls, flushes, cleanings, faults, kills and power failures.
 //!
-//! Owns: what may be missing after each. `OTTLA_CLEAN_SEED=17` replays one history,
-//! `OTTLA_CLEAN_SEEDS=1000000` runs as many as there is time for.
+//! The test checks which records may be missing after each. `OTTLA_CLEAN_SEED=17` replays one history, and
+//! `OTTLA_CLEAN_SEEDS=1000000` sets how many to run.
 
 use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId};
 use ottla_storage::checkpoint::CheckpointKind;
@@ -10,24 +10,24 @@ use ottla_storage::fs::sim::{
 };
 use ottla_storage::{CleanupPolicy, LogHealth, LogSettings, PartitionLog, Shutdown};
 
+use super::fixture::{Fixture, plain};
 use super::model::{Model, Record};
-use super::world::{World, plain};
 
 const PRODUCERS: usize = 3;
 
 struct History {
-    world: World,
+    fixture: Fixture,
     random: SimRandom,
     log: PartitionLog,
     model: Model,
-    /// What each producer sends next.
+    /// The next sequence number of each producer.
     sequences: [i32; PRODUCERS],
 }
 
-/// Says how to replay a history that fails, and what its disk did last.
-struct Replay(u64, ottla_storage::fs::SimFileSystem);
+/// On a panic, prints the last disk calls and the command that replays the history.
+struct ReplayHint(u64, ottla_storage::fs::SimFileSystem);
 
-impl Drop for Replay {
+impl Drop for ReplayHint {
     #[allow(clippy::print_stderr, reason = "a failing test says how to replay it")]
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -40,16 +40,16 @@ impl Drop for Replay {
     }
 }
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 #[test]
-fn what_is_current_and_synced_survives_any_history() {
-    if let Some(seed) = number("OTTLA_CLEAN_SEED") {
+fn the_latest_synced_values_survive_any_history() {
+    if let Some(seed) = env_number("OTTLA_CLEAN_SEED") {
         return run(seed);
     }
-    for seed in 0..number("OTTLA_CLEAN_SEEDS").unwrap_or(60) {
+    for seed in 0..env_number("OTTLA_CLEAN_SEEDS").unwrap_or(60) {
         run(seed);
     }
 }
@@ -76,11 +76,11 @@ fn run(seed: u64) {
         cleanup: CleanupPolicy::Compact,
         ..LogSettings::default()
     };
-    let world = World::new(seed, options, settings);
-    let _replay = Replay(seed, world.sim.clone());
-    let log = world.create();
+    let fixture = Fixture::new(seed, options, settings);
+    let _replay = ReplayHint(seed, fixture.sim.clone());
+    let log = fixture.create();
     let model = Model::default();
-    let mut history = History { world, random, log, model, sequences: [0; PRODUCERS] };
+    let mut history = History { fixture, random, log, model, sequences: [0; PRODUCERS] };
     for _ in 0..100 {
         history.step();
     }
@@ -88,31 +88,31 @@ fn run(seed: u64) {
 
 impl History {
     fn step(&mut self) {
-        self.world.millis += self.random.below(60) as i64;
+        self.fixture.millis += self.random.below(60) as i64;
         match self.random.below(32) {
             0..15 => self.append(),
             15..19 => self.flush(),
-            19 => drop(self.log.roll(self.world.now())),
+            19 => drop(self.log.roll(self.fixture.now())),
             20..24 => self.clean(),
             24 => self.checkpoint(),
-            25 => self.order_fault(),
+            25 => self.schedule_fault(),
             26 => self.close_and_open(),
             27 => self.kill(),
             28 => self.crash(),
             29..31 => self.power_off_soon(),
             _ => {
-                self.world.sim.clear_faults();
+                self.fixture.sim.clear_faults();
                 self.model.check(&self.log);
             }
         }
         if self.log.health() != &LogHealth::Healthy {
-            self.world.sim.clear_faults();
-            // After a failed sync the page cache holds what the disk may not, and calls it clean: a
-            // new process must not believe it.
+            self.fixture.sim.clear_faults();
+            // After a failed sync the page cache has clean pages that may not be on disk. A new process must
+            // not trust them.
             if self.random.chance(500_000) {
-                self.world.sim.kill_process();
+                self.fixture.sim.kill_process();
             } else {
-                self.world.sim.crash();
+                self.fixture.sim.crash();
             }
             self.recover();
         }
@@ -122,7 +122,7 @@ impl History {
         let count = 1 + self.random.below(4);
         let records: Vec<Record> = (0..count)
             .map(|_| Record {
-                timestamp: self.world.millis - self.random.below(50) as i64,
+                timestamp: self.fixture.millis - self.random.below(50) as i64,
                 key: format!("key-{}", self.random.below(9)).into_bytes(),
                 value: (self.random.below(5) > 0)
                     .then(|| vec![self.random.next() as u8; self.random.below(120) as usize]),
@@ -133,7 +133,7 @@ impl History {
             Some(sequence) => plain().with_producer(id(producer), ProducerEpoch(0), *sequence),
             None => plain(),
         };
-        if let Ok(info) = self.world.append(&mut self.log, builder, &records) {
+        if let Ok(info) = self.fixture.append(&mut self.log, builder, &records) {
             assert!(!info.duplicate);
             if let Some(sequence) = self.sequences.get_mut(producer) {
                 *sequence += records.len() as i32;
@@ -151,7 +151,7 @@ impl History {
 
     fn clean(&mut self) {
         let from = Offset(self.random.below(self.model.cleaned as u64 + 1) as i64);
-        match self.world.clean(&mut self.log, from) {
+        match self.fixture.clean(&mut self.log, from) {
             Ok(Some(cleaned)) => self.model.cleaned = self.model.cleaned.max(cleaned.0),
             Ok(None) => {}
             // Groups may have been swapped in before it failed.
@@ -161,24 +161,24 @@ impl History {
 
     fn checkpoint(&mut self) {
         let point = self.log.recovery_point();
-        let _ = self.world.checkpoint(CheckpointKind::RecoveryPoint, point);
+        let _ = self.fixture.checkpoint(CheckpointKind::RecoveryPoint, point);
     }
 
-    fn order_fault(&mut self) {
+    fn schedule_fault(&mut self) {
         let error = [DiskError::Io, DiskError::NoSpace][self.random.below(2) as usize];
         let op = [Op::Write, Op::SyncData, Op::SyncDir, Op::Rename, Op::Open, Op::SetLen]
             [self.random.below(6) as usize];
         let matcher = OpMatcher::op(op).on("topic-0").after(self.random.below(4));
-        self.world.sim.fail_next(matcher, error);
+        self.fixture.sim.fail_next(matcher, error);
     }
 
     fn power_off_soon(&mut self) {
-        self.world.sim.power_off_at(self.world.sim.calls() + self.random.below(60));
+        self.fixture.sim.power_off_at(self.fixture.sim.calls() + self.random.below(60));
         for _ in 0..6 {
             match self.random.below(8) {
                 0..2 => self.append(),
                 2..4 => self.flush(),
-                4 => drop(self.log.roll(self.world.now())),
+                4 => drop(self.log.roll(self.fixture.now())),
                 _ => self.clean(),
             }
         }
@@ -186,14 +186,14 @@ impl History {
     }
 
     fn close_and_open(&mut self) {
-        self.world.sim.clear_faults();
-        if self.log.close_clean(self.world.now()).is_err() {
+        self.fixture.sim.clear_faults();
+        if self.log.close_clean(self.fixture.now()).is_err() {
             return self.crash();
         }
         self.model.durable = self.model.end;
         self.checkpoint();
-        self.world.sim.kill_process();
-        let (log, report) = self.world.open(Shutdown::Clean).expect("open");
+        self.fixture.sim.kill_process();
+        let (log, report) = self.fixture.open(Shutdown::Clean).expect("open");
         assert_eq!(report.damage, None);
         self.log = log;
         self.check_producers();
@@ -202,9 +202,9 @@ impl History {
 
     /// The process dies: everything that was written is in the page cache.
     fn kill(&mut self) {
-        self.world.sim.clear_faults();
-        self.world.sim.kill_process();
-        let (log, report) = self.world.open(Shutdown::Unclean).expect("open");
+        self.fixture.sim.clear_faults();
+        self.fixture.sim.kill_process();
+        let (log, report) = self.fixture.open(Shutdown::Unclean).expect("open");
         assert_eq!((report.damage, report.torn), (None, None));
         self.log = log;
         self.check_producers();
@@ -212,14 +212,14 @@ impl History {
     }
 
     fn crash(&mut self) {
-        self.world.sim.clear_faults();
-        self.world.sim.crash();
+        self.fixture.sim.clear_faults();
+        self.fixture.sim.crash();
         self.recover();
     }
 
-    /// Opens after a loss and accepts what may be lost, and nothing more.
+    /// Reopens the log after a failure, and checks that only unsynced records were lost.
     fn recover(&mut self) {
-        let (log, report) = self.world.open(Shutdown::Unclean).expect("open");
+        let (log, report) = self.fixture.open(Shutdown::Unclean).expect("open");
         self.log = log;
         let end = self.log.log_end().0;
         let (durable, appended) = (self.model.durable, self.model.end);
@@ -228,11 +228,11 @@ impl History {
             "{durable} was synced, {appended} appended, the log ends at {end}: {report:?}"
         );
         assert_eq!(self.log.health(), &LogHealth::Healthy, "{report:?}");
-        // The name of a first segment that was never synced may be gone and the second's there.
+        // An unsynced first segment may be lost while the second survives.
         if end == appended && self.log.log_start() == Offset::ZERO {
             self.check_producers();
         }
-        // A cleaning that was under way may have got anywhere.
+        // An interrupted cleaning may have stopped at any point.
         self.model.cleaned = self.model.end;
         self.model.truncate(end);
         self.model.durable = durable;
@@ -241,11 +241,11 @@ impl History {
             let entry = self.log.producers().get(id(index));
             *sequence = entry.map_or(0, |entry| entry.last_sequence() + 1);
         }
-        // What recovery found is made durable before it is served.
+        // Recovered records are flushed before they are served.
         self.flush();
     }
 
-    /// Every producer can go on where it was: compaction kept its last batch.
+    /// Checks that every producer can continue its sequence, because compaction kept its last batch.
     fn check_producers(&self) {
         for (index, sequence) in self.sequences.iter().enumerate() {
             let entry = self.log.producers().get(id(index));

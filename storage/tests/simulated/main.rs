@@ -1,9 +1,10 @@
-//! Compaction of logs on a simulated disk, with crashes and faults, against a model in memory.
+//! Tests compaction and recovery on a simulated disk, with crashes and faults, against an in-memory model.
 //!
-//! Owns: the crash-at-every-call tests of the cleaner, and its random histories. The log's own histories are in `log_fuzz`.
+//! Contains the cleaner's crash-at-every-call tests and its random histories. The log's general random
+//! histories are in `log_fuzz`.
 
+mod fixture;
 mod histories;
-mod losses;
 mod model;
+mod power_loss;
 mod swaps;
-mod world;

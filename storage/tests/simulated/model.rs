@@ -1,6 +1,6 @@
-//! What a log should hold: every batch that was appended, and what may have become of it.
+//! The in-memory model of a compacted log: all appended records, and which of them may be missing.
 //!
-//! Owns: the comparison with what a log answers. Never: touches a file system.
+//! The model is compared with reads from the log, and does not access the file system itself.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ impl Model {
             assert_eq!(self.records.get(offset), Some(record), "offset {offset}");
         }
         for (offset, record) in self.records.range(from..) {
-            if !found.contains_key(offset) && !self.may_be_gone(*offset, record) {
+            if !found.contains_key(offset) && !self.may_be_compacted(*offset, record) {
                 missing.push(*offset);
             }
         }
@@ -73,14 +73,14 @@ impl Model {
     }
 
     /// Whether compaction may have dropped a record: a later one has its key, or it is a tombstone.
-    fn may_be_gone(&self, offset: i64, record: &Record) -> bool {
+    fn may_be_compacted(&self, offset: i64, record: &Record) -> bool {
         offset < self.cleaned
             && (record.value.is_none()
                 || self.records.range(offset + 1..).any(|(_, later)| later.key == record.key))
     }
 }
 
-/// Every record that a reader finds, through as many reads as it takes.
+/// Reads all records of the log.
 pub(crate) fn read_all(log: &PartitionLog) -> BTreeMap<i64, Record> {
     let mut found = BTreeMap::new();
     let mut at = log.log_start();

@@ -1,8 +1,6 @@
-//! Record batches of magic v2, right or wrong on purpose.
+//! Builds valid and deliberately invalid record batches (magic v2), and summarizes fetched ones.
 //!
-//! Owns the batch layout from the client's side and the summary of fetched batches. Never validates
-//! what it encodes.
-//! Invariant: with no field overridden the batch is one that Kafka accepts.
+//! The encoder validates nothing. Invariant: Kafka accepts a batch in which no field is overridden.
 
 use std::io::Write;
 use std::sync::OnceLock;
@@ -17,9 +15,8 @@ use crate::codec::hex;
 pub const CODECS: [(&str, i16); 5] =
     [("none", 0), ("gzip", 1), ("snappy", 2), ("lz4", 3), ("zstd", 4)];
 
-/// The base timestamp of all batches that do not say otherwise, in milliseconds: an hour ago, to
-/// the minute and the same for both sides. Anything older would meet the retention while the test
-/// runs.
+/// The default base timestamp, in milliseconds: an hour ago, rounded to the minute and the same for both
+/// brokers. Retention could delete older records while the test runs.
 pub fn time() -> i64 {
     static TIME: OnceLock<i64> = OnceLock::new();
     *TIME.get_or_init(|| {
@@ -28,7 +25,7 @@ pub fn time() -> i64 {
     })
 }
 
-/// What is later than this was stamped by a broker.
+/// Whether a timestamp is so recent that a broker must have set it.
 pub fn stamped_by_broker(timestamp: i64) -> bool {
     timestamp > time() + 30 * 60_000
 }
@@ -61,9 +58,9 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// `count` records with keys and values that compress.
+    /// A batch of `count` records with compressible keys and values.
     #[must_use]
-    pub fn of(count: usize) -> Batch {
+    pub fn new(count: usize) -> Batch {
         let record = |i: usize| Record {
             offset_delta: i as i64,
             timestamp_delta: i as i64,
@@ -184,11 +181,10 @@ fn compress(codec: i16, bytes: &[u8]) -> Result<Vec<u8>> {
     })
 }
 
-/// What a Fetch answer's records say, batch by batch; the producer's id is replaced where it was
-/// given by the broker.
+/// Summarizes each batch of a Fetch response. Producer ids that the broker assigned become a placeholder.
 ///
 /// # Errors
-/// When the bytes are not whole batches, but for a last one that was cut by the size limit.
+/// The bytes are not complete batches. Only the last one may be truncated by the size limit.
 pub fn summary(mut bytes: &[u8]) -> Result<Value> {
     let mut batches = Vec::new();
     while !bytes.is_empty() {
@@ -206,7 +202,7 @@ pub fn summary(mut bytes: &[u8]) -> Result<Value> {
         let length = usize::try_from(signed(8, 4)).context("batch length")? + 12;
         ensure!(length >= 61, "batch length {length}");
         let attributes = signed(21, 2);
-        // Markers are a broker's own.
+        // Transaction markers have the broker's timestamp too.
         let append_time = attributes & 0x28 != 0;
         let stamp =
             |t: i64| if append_time && stamped_by_broker(t) { json!("<time>") } else { json!(t) };
@@ -232,9 +228,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_tells_what_it_was_made_of() {
+    fn the_summary_matches_the_encoded_batch() {
         for (_, codec) in CODECS {
-            let bytes = Batch::of(3).with(|b| b.attributes = codec).encode();
+            let bytes = Batch::new(3).with(|b| b.attributes = codec).encode();
             let summary = summary(&bytes).expect("one batch");
             assert_eq!(summary[0]["count"], 3);
             assert_eq!(summary[0]["crcIsRight"], true);
@@ -243,8 +239,8 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_checksum_shows() {
-        let bytes = Batch::of(1).with(|b| b.crc_error = 1).encode();
+    fn the_summary_reports_a_wrong_checksum() {
+        let bytes = Batch::new(1).with(|b| b.crc_error = 1).encode();
         assert_eq!(summary(&bytes).expect("one batch")[0]["crcIsRight"], false);
     }
 }

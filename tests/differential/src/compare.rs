@@ -1,11 +1,9 @@
-//! Two transcripts side by side: which answers differ, where, and which of the differences are
-//! meant.
+//! Compares two transcripts and reports which responses differ, in which fields, and whether that is
+//! intended.
 //!
-//! Owns the list of intended differences (`differences.json`: a pattern and a reason each) and the
-//! report.
-//! Never hides: an intended difference that no longer occurs is reported as stale.
-//! Invariant: elements of arrays are matched by what identifies them, so a missing one does not
-//! shift the others.
+//! `differences.json` lists the intended differences, each with a pattern and a reason. An entry that no
+//! longer matches is reported as stale.
+//! Invariant: array elements are matched by key, so a missing element does not shift the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,19 +12,19 @@ use serde_json::Value;
 
 use crate::session::Entry;
 
-/// A difference that was looked at and is meant.
+/// A difference that was reviewed and is intended.
 #[derive(Debug, Clone, Deserialize)]
-pub struct Intended {
+pub struct IntendedDifference {
     /// `api/scenario/label/path`, with `*` for anything; `{a,b}` stands for two patterns.
     pub pattern: String,
-    /// What the reference must have said there; anything when it is not given.
+    /// The value that the reference broker must return there. If absent, any value matches.
     #[serde(default)]
     pub kafka: Option<Value>,
     pub reason: String,
 }
 
-impl Intended {
-    /// A pattern for each of the alternatives, so that each can turn out stale by itself.
+impl IntendedDifference {
+    /// Expands `{a,b}` to one pattern per alternative, so that each can be reported as stale separately.
     #[must_use]
     pub fn alternatives(self) -> Vec<Self> {
         let braces = self.pattern.split_once('{').and_then(|(before, rest)| {
@@ -40,22 +38,22 @@ impl Intended {
             .collect()
     }
 
-    fn covers(&self, place: &str, reference: Option<&Value>) -> bool {
-        let said = reference.cloned().unwrap_or_else(|| "(absent)".into());
+    fn covers(&self, location: &str, reference: Option<&Value>) -> bool {
+        let actual = reference.cloned().unwrap_or_else(|| "(absent)".into());
         let as_expected = match &self.kafka {
-            // JSON has one null only: in the list it is written as a word.
-            Some(Value::String(text)) if text == "null" => said.is_null(),
-            Some(value) => *value == said,
+            // A JSON null would be read as `None`, so the list uses the string "null".
+            Some(Value::String(text)) if text == "null" => actual.is_null(),
+            Some(value) => *value == actual,
             None => true,
         };
-        as_expected && matches(&self.pattern, place)
+        as_expected && matches(&self.pattern, location)
     }
 }
 
-/// One place at which the two answers are not the same.
+/// A field in which the two responses differ.
 #[derive(Debug, Clone)]
 pub struct Difference {
-    pub place: String,
+    pub location: String,
     pub version: i16,
     pub a: Value,
     pub b: Value,
@@ -63,7 +61,7 @@ pub struct Difference {
 }
 
 #[derive(Debug, Default, Clone)]
-pub struct Count {
+pub struct ApiCounts {
     pub versions: BTreeSet<i16>,
     pub compared: usize,
     pub differ: usize,
@@ -72,47 +70,47 @@ pub struct Count {
 
 #[derive(Debug, Default)]
 pub struct Report {
-    pub apis: BTreeMap<String, Count>,
+    pub apis: BTreeMap<String, ApiCounts>,
     pub differences: Vec<Difference>,
     pub stale: Vec<String>,
 }
 
 /// Compares entry by entry; the scenarios must have taken the same steps.
 #[must_use]
-pub fn compare(a: &[Entry], b: &[Entry], intended: &[Intended]) -> Report {
+pub fn compare(a: &[Entry], b: &[Entry], intended: &[IntendedDifference]) -> Report {
     let mut report = Report::default();
     let mut used = BTreeSet::new();
-    for (left, right) in pairs(a, b) {
+    for (left, right) in pair_entries(a, b) {
         let entry = left.or(right).expect("one of a pair");
         let mut found = Vec::new();
         match (left, right) {
-            (Some(l), Some(r)) => diff("", Some(&l.reply), Some(&r.reply), &mut found),
+            (Some(l), Some(r)) => diff("", Some(&l.response), Some(&r.response), &mut found),
             _ => found.push((
                 String::new(),
-                left.map(|l| l.reply.clone()),
-                right.map(|r| r.reply.clone()),
+                left.map(|l| l.response.clone()),
+                right.map(|r| r.response.clone()),
             )),
         }
         let count = report.apis.entry(entry.api.clone()).or_default();
         count.versions.insert(entry.version);
         count.compared += 1;
-        let mut open = false;
+        let mut unintended = false;
         let any = !found.is_empty();
         for (path, x, y) in found {
-            let place = format!("{}/{}/{}/{path}", entry.api, entry.scenario, entry.label);
-            let hit = intended.iter().position(|i| i.covers(&place, x.as_ref()));
+            let location = format!("{}/{}/{}/{path}", entry.api, entry.scenario, entry.label);
+            let hit = intended.iter().position(|i| i.covers(&location, x.as_ref()));
             used.extend(hit);
-            open |= hit.is_none();
+            unintended |= hit.is_none();
             report.differences.push(Difference {
-                place,
+                location,
                 version: entry.version,
                 a: x.unwrap_or_else(|| "(absent)".into()),
                 b: y.unwrap_or_else(|| "(absent)".into()),
                 reason: hit.map(|i| intended[i].reason.clone()),
             });
         }
-        count.differ += usize::from(open);
-        count.intended += usize::from(any && !open);
+        count.differ += usize::from(unintended);
+        count.intended += usize::from(any && !unintended);
     }
     report.stale = (0..intended.len())
         .filter(|i| !used.contains(i))
@@ -121,8 +119,8 @@ pub fn compare(a: &[Entry], b: &[Entry], intended: &[Intended]) -> Report {
     report
 }
 
-/// Entries of both sides with the same scenario, label and version, in the order of the first side.
-fn pairs<'a>(a: &'a [Entry], b: &'a [Entry]) -> Vec<(Option<&'a Entry>, Option<&'a Entry>)> {
+/// Pairs the entries that have the same scenario, label, API and version, in the order of `a`.
+fn pair_entries<'a>(a: &'a [Entry], b: &'a [Entry]) -> Vec<(Option<&'a Entry>, Option<&'a Entry>)> {
     let mut seen: BTreeMap<(&str, &str, &str, i16), usize> = BTreeMap::new();
     let mut keyed = |entries: &'a [Entry]| {
         seen.clear();
@@ -142,9 +140,9 @@ fn pairs<'a>(a: &'a [Entry], b: &'a [Entry]) -> Vec<(Option<&'a Entry>, Option<&
     all
 }
 
-type Found = Vec<(String, Option<Value>, Option<Value>)>;
+type Mismatches = Vec<(String, Option<Value>, Option<Value>)>;
 
-fn diff(path: &str, a: Option<&Value>, b: Option<&Value>, found: &mut Found) {
+fn diff(path: &str, a: Option<&Value>, b: Option<&Value>, found: &mut Mismatches) {
     let join =
         |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
     match (a, b) {
@@ -164,8 +162,8 @@ fn diff(path: &str, a: Option<&Value>, b: Option<&Value>, found: &mut Found) {
     }
 }
 
-/// What tells the elements of an array apart, the most telling first.
-const IDENTITIES: [&str; 20] = [
+/// The fields that identify an array element, in order of preference.
+const KEY_FIELDS: [&str; 20] = [
     "Name",
     "TopicName",
     "Topic",
@@ -188,13 +186,13 @@ const IDENTITIES: [&str; 20] = [
     "User",
 ];
 
-/// Elements by identity; plain values and nameless ones by their place, after sorting (Kafka's
-/// order is a hash's order).
+/// Indexes elements by key. Scalars and elements without a key are indexed by position after sorting, because
+/// Kafka returns them in hash order.
 fn keyed_elements(items: &[Value]) -> BTreeMap<String, &Value> {
     let mut sorted: Vec<(String, &Value)> = items
         .iter()
         .map(|v| {
-            let name = IDENTITIES.iter().find_map(|k| match v.get(*k)? {
+            let name = KEY_FIELDS.iter().find_map(|k| match v.get(*k)? {
                 Value::Null => None,
                 Value::String(s) => Some(s.clone()),
                 other => Some(other.to_string()),
@@ -219,7 +217,7 @@ fn element_key(name: &str, nth: usize) -> String {
     }
 }
 
-/// A pattern with `*` against a text, from the first character to the last.
+/// Whether a pattern with `*` wildcards matches the whole text.
 #[must_use]
 pub fn matches(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
@@ -246,13 +244,13 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn entry(label: &str, reply: Value) -> Entry {
+    fn entry(label: &str, response: Value) -> Entry {
         Entry {
             scenario: "s".into(),
             label: label.into(),
             api: "Metadata".into(),
             version: 1,
-            reply,
+            response,
         }
     }
 
@@ -262,15 +260,15 @@ mod tests {
         let b = [entry("l", json!({"Topics": [{"Name": "y", "E": 1}]}))];
         let report = compare(&a, &b, &[]);
         assert_eq!(report.differences.len(), 1);
-        assert_eq!(report.differences[0].place, "Metadata/s/l/Topics[x]");
+        assert_eq!(report.differences[0].location, "Metadata/s/l/Topics[x]");
         assert_eq!(compare(&a, &a, &[]).differences.len(), 0);
     }
 
     #[test]
-    fn an_intended_difference_is_counted_apart_and_a_stale_one_is_told() {
+    fn intended_differences_are_counted_and_stale_ones_reported() {
         let (a, b) = ([entry("l", json!({"E": 0}))], [entry("l", json!({"E": 1}))]);
         let intended =
-            |p: &str| Intended { pattern: p.into(), kafka: None, reason: "meant".into() };
+            |p: &str| IntendedDifference { pattern: p.into(), kafka: None, reason: "meant".into() };
         let report = compare(&a, &b, &[intended("Metadata/*/E"), intended("Fetch/*")]);
         assert_eq!((report.apis["Metadata"].differ, report.apis["Metadata"].intended), (0, 1));
         assert_eq!(report.stale, ["Fetch/*"]);
@@ -279,7 +277,7 @@ mod tests {
     #[test]
     fn each_alternative_can_turn_out_stale() {
         let (a, b) = ([entry("l", json!({"E": 0}))], [entry("l", json!({"E": 1}))]);
-        let both = Intended {
+        let both = IntendedDifference {
             pattern: "{Metadata,Fetch}/*/{E,F}".into(),
             kafka: None,
             reason: "meant".into(),
@@ -290,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_match_whole_places() {
+    fn patterns_match_whole_locations() {
         assert!(
             matches("a/*/c", "a/b/c")
                 && matches("*", "x")
@@ -301,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_only_one_side_gave_differs() {
+    fn a_response_from_only_one_broker_is_a_difference() {
         assert_eq!(compare(&[entry("l", json!(1))], &[], &[]).apis["Metadata"].differ, 1);
     }
 }

@@ -1,8 +1,7 @@
-//! One connection to a broker: frames out, frames in, with a limit on every wait.
+//! A connection to a broker that sends request frames and receives response frames with a timeout.
 //!
-//! Owns the socket and the correlation ids. Never retries.
-//! Invariant: a reply is told apart as answered, closed or silent; silence is never taken for an
-//! answer.
+//! It assigns correlation ids and never retries. A response, a closed connection and a timeout are three
+//! distinct results.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -18,11 +17,11 @@ use crate::schema::{Message, Schemas};
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum Reply {
-    /// The body behind the response header.
-    Answer(Vec<u8>),
+pub enum Received {
+    /// The response frame without its length prefix.
+    Response(Vec<u8>),
     Closed,
-    Silent,
+    TimedOut,
 }
 
 #[derive(Debug)]
@@ -33,29 +32,31 @@ pub struct Connection {
 
 impl Connection {
     /// # Errors
-    /// When nobody listens at `address`.
+    /// The connection to `address` fails.
     pub fn open(address: &str) -> Result<Connection> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         Ok(Connection { stream, next_correlation: 1 })
     }
 
-    /// Proves by PLAIN to be a user whose password is its name.
+    /// Authenticates with SASL/PLAIN as a user whose password is its name.
     ///
     /// # Errors
-    /// When the broker does not let it in.
-    pub fn log_in(&mut self, user: &str, limit: Duration) -> Result<()> {
+    /// The broker rejects the user.
+    pub fn authenticate(&mut self, user: &str, timeout: Duration) -> Result<()> {
         const HANDSHAKE: i16 = 17;
         const AUTHENTICATE: i16 = 36;
-        let proof = codec::hex(format!("\0{user}\0{user}").as_bytes());
+        let auth_bytes = codec::hex(format!("\0{user}\0{user}").as_bytes());
         for (key, body) in [
             (HANDSHAKE, json!({"Mechanism": "PLAIN"})),
-            (AUTHENTICATE, json!({"AuthBytes": proof})),
+            (AUTHENTICATE, json!({"AuthBytes": auth_bytes})),
         ] {
             let correlation = self.send(key, 1, &body)?;
-            let Reply::Answer(frame) = self.receive(limit)? else { bail!("{user} is cut off") };
-            let answer = open_response(key, 1, correlation, &frame)?;
-            ensure!(answer["ErrorCode"] == 0, "{user} is not let in: {answer}");
+            let Received::Response(frame) = self.receive(timeout)? else {
+                bail!("{user} is cut off")
+            };
+            let response = decode_response(key, 1, correlation, &frame)?;
+            ensure!(response["ErrorCode"] == 0, "{user} is not let in: {response}");
         }
         Ok(())
     }
@@ -63,8 +64,7 @@ impl Connection {
     /// Sends one request and returns its correlation id.
     ///
     /// # Errors
-    /// When the body does not encode. A connection that the broker has closed shows when the reply
-    /// is awaited.
+    /// The body cannot be encoded. A closed connection is only detected by `receive`.
     pub fn send(&mut self, key: i16, version: i16, body: &Value) -> Result<i32> {
         let message = Schemas::get().request(key);
         let correlation = self.next_correlation;
@@ -83,31 +83,31 @@ impl Connection {
         let _closed_already = self.stream.write_all(bytes);
     }
 
-    /// The next frame behind its length, at the latest after `limit`.
+    /// Waits for the next frame until the timeout, and returns it without its length prefix.
     ///
     /// # Errors
-    /// When the length is absurd or the socket fails otherwise.
-    pub fn receive(&mut self, limit: Duration) -> Result<Reply> {
-        self.stream.set_read_timeout(Some(limit))?;
+    /// The length is invalid, or the socket fails.
+    pub fn receive(&mut self, timeout: Duration) -> Result<Received> {
+        self.stream.set_read_timeout(Some(timeout))?;
         let mut length = [0; 4];
         match self.stream.read_exact(&mut length) {
             Ok(()) => {}
             Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                return Ok(Reply::Silent);
+                return Ok(Received::TimedOut);
             }
-            Err(_) => return Ok(Reply::Closed),
+            Err(_) => return Ok(Received::Closed),
         }
         let length = usize::try_from(i32::from_be_bytes(length))?;
         ensure!(length <= RESPONSE_BYTES_MAX, "a response of {length} bytes");
         let mut frame = vec![0; length];
         match self.stream.read_exact(&mut frame) {
-            Ok(()) => Ok(Reply::Answer(frame)),
-            Err(_) => Ok(Reply::Closed),
+            Ok(()) => Ok(Received::Response(frame)),
+            Err(_) => Ok(Received::Closed),
         }
     }
 }
 
-/// A whole request frame, with its length in front.
+/// Builds a request frame, including its length prefix.
 #[must_use]
 pub fn frame(message: &Message, version: i16, correlation: i32, body: &[u8]) -> Vec<u8> {
     let client = b"differential";
@@ -126,11 +126,11 @@ pub fn frame(message: &Message, version: i16, correlation: i32, body: &[u8]) -> 
     out
 }
 
-/// The body of a response frame, decoded; ApiVersions answers with a header of v0 at every version.
+/// Decodes a response frame. ApiVersions responses have a v0 header at every version.
 ///
 /// # Errors
-/// When the correlation id is another one or the body does not decode.
-pub fn open_response(key: i16, version: i16, correlation: i32, frame: &[u8]) -> Result<Value> {
+/// The correlation id does not match, or the body cannot be decoded.
+pub fn decode_response(key: i16, version: i16, correlation: i32, frame: &[u8]) -> Result<Value> {
     let message = Schemas::get().response(key);
     ensure!(frame.len() >= 4, "a response of {} bytes", frame.len());
     let got = i32::from_be_bytes([frame[0], frame[1], frame[2], frame[3]]);
@@ -141,7 +141,7 @@ pub fn open_response(key: i16, version: i16, correlation: i32, frame: &[u8]) -> 
         body = &body[1..];
     }
     match codec::decode(message, version, body) {
-        // An unsupported version of ApiVersions is answered in the shape of v0, whatever was asked.
+        // An ApiVersions request of an unsupported version gets a v0 response.
         Err(_) if message.name == "ApiVersions" => codec::decode(message, 0, body),
         other => other,
     }

@@ -1,11 +1,11 @@
-//! Kafka's protocol from the tester's side, and the comparison of two brokers that is made with it.
+//! Differential testing: a Kafka protocol client, and the comparison of two brokers' responses.
 //!
-//! Owns an encoder and decoder of its own, driven by `schemas.txt` (every request and response that
-//! Kafka 4.4 serves, at every version), so that a mistake in the broker's codec can't hide behind
-//! the same mistake here.
-//! Never: a dependency on the broker's crates.
-//! Invariant: a request is a JSON object with the field names of Kafka's definitions; what is left
-//! out has its default.
+//! The crate has an independent encoder and decoder, driven by `schemas.txt` (every request and response that
+//! Kafka 4.4 serves, at every version), so that a bug in the broker's codec cannot be hidden by the same bug
+//! here. It must not depend on the broker's crates.
+//!
+//! A request is a JSON object with the field names of Kafka's message definitions. Omitted fields have their
+//! defaults.
 
 pub mod batch;
 pub mod codec;

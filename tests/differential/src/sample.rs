@@ -1,11 +1,10 @@
-//! Random requests in the right shape, and a small generator to draw them from.
+//! Generates random requests that match their schema.
 //!
-//! Owns nothing but arithmetic. Never ambient randomness: everything follows from a seed.
-//! Invariant: what `sample` makes encodes without an error.
+//! All randomness comes from a seed. Invariant: the result of `sample` can always be encoded.
 
 use serde_json::{Map, Value};
 
-use crate::schema::{Field, Kind, Message};
+use crate::schema::{Field, FieldType, Message};
 
 /// SplitMix64: good enough to choose test inputs, and two lines long.
 #[derive(Debug, Clone)]
@@ -25,7 +24,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number from 0 to `bound`, which is left out.
+    /// A number in `0..bound`.
     pub fn below(&mut self, bound: usize) -> usize {
         (self.next_u64() % bound.max(1) as u64) as usize
     }
@@ -55,13 +54,13 @@ fn sample_struct(fields: &[Field], version: i16, random: &mut Random) -> Value {
 fn sample_value(field: &Field, version: i16, random: &mut Random) -> Value {
     let small = i64::try_from(random.below(5)).unwrap_or_default() - 1;
     match field.kind {
-        Kind::Bool => (random.below(2) == 1).into(),
-        Kind::Int8 | Kind::Int16 | Kind::Int32 | Kind::Int64 => small.into(),
-        Kind::Uint16 => (small + 1).into(),
-        Kind::Float64 => (small as f64).into(),
-        Kind::String => ["", "a", "topic-1", "group"][random.below(4)].into(),
-        Kind::Uuid => format!("{:032x}", random.below(3)).into(),
-        Kind::Bytes => "00ff".repeat(random.below(40)).into(),
-        Kind::Struct => sample_struct(&field.fields, version, random),
+        FieldType::Bool => (random.below(2) == 1).into(),
+        FieldType::Int8 | FieldType::Int16 | FieldType::Int32 | FieldType::Int64 => small.into(),
+        FieldType::Uint16 => (small + 1).into(),
+        FieldType::Float64 => (small as f64).into(),
+        FieldType::String => ["", "a", "topic-1", "group"][random.below(4)].into(),
+        FieldType::Uuid => format!("{:032x}", random.below(3)).into(),
+        FieldType::Bytes => "00ff".repeat(random.below(40)).into(),
+        FieldType::Struct => sample_struct(&field.fields, version, random),
     }
 }

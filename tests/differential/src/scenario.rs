@@ -1,15 +1,15 @@
-//! The scenarios: what both brokers are asked, in which order.
+//! The list of scenarios (request sequences for both brokers), and the setup steps that they share.
 //!
-//! Owns the list and the steps that many scenarios share. Never compares.
-//! Invariants: every scenario has topics and groups of its own, so none depends on another; all run
-//! on brokers that are new, in this order, because listings show what came before.
+//! Scenarios do not compare responses. Each has separate topics and groups, so none depends on another. They
+//! must run in this order on new brokers, because listings include the resources of earlier scenarios.
 
 mod admin;
+pub mod authorization;
 mod configs;
 mod consumers;
 mod credentials;
-mod edge;
 mod fetch;
+mod framing;
 mod groups;
 mod members;
 mod metadata;
@@ -17,10 +17,9 @@ mod offsets;
 mod produce;
 mod producers;
 mod quotas;
-pub mod rights;
 mod security;
 mod streams;
-mod tiers;
+mod tiered_storage;
 mod topics;
 mod transactions;
 
@@ -32,18 +31,18 @@ use serde_json::{Value, json};
 use crate::schema::{Schemas, Versions};
 use crate::session::Session;
 
-/// How long a broker may take to show what it said it did.
-const SETTLE: Duration = Duration::from_secs(20);
+/// How long a broker may take to make an acknowledged change visible.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A name, and the steps.
+/// A scenario's name and function.
 type Scenario = (&'static str, fn(&mut Session) -> Result<()>);
-pub type Run = Box<dyn Fn(&mut Session) -> Result<()>>;
+pub type ScenarioFn = Box<dyn Fn(&mut Session) -> Result<()>>;
 
-/// Those for brokers that ask nobody who they are, and at first those that look at a new one.
+/// The scenarios for brokers without authentication. Those that need an empty broker come first.
 #[must_use]
-pub fn open() -> Vec<(String, Run)> {
-    named(&[
-        edge::SCENARIOS,
+pub fn unsecured() -> Vec<(String, ScenarioFn)> {
+    boxed(&[
+        framing::SCENARIOS,
         metadata::SCENARIOS,
         topics::SCENARIOS,
         configs::SCENARIOS,
@@ -61,98 +60,99 @@ pub fn open() -> Vec<(String, Run)> {
     ])
 }
 
-/// Those for brokers with users and an authorizer, after [`prepare`].
+/// The scenarios for brokers with users and an authorizer. Call [`prepare`] first.
 #[must_use]
-pub fn guarded() -> Vec<(String, Run)> {
-    let mut all = rights::scenarios();
-    all.extend(named(&[credentials::SCENARIOS, quotas::SCENARIOS]));
+pub fn secured() -> Vec<(String, ScenarioFn)> {
+    let mut all = authorization::scenarios();
+    all.extend(boxed(&[credentials::SCENARIOS, quotas::SCENARIOS]));
     all
 }
 
-/// Those for brokers with tiered storage.
+/// The scenarios for brokers with tiered storage.
 #[must_use]
-pub fn tiered() -> Vec<(String, Run)> {
-    named(&[tiers::SCENARIOS])
+pub fn tiered() -> Vec<(String, ScenarioFn)> {
+    boxed(&[tiered_storage::SCENARIOS])
 }
 
-fn named(lists: &[&[Scenario]]) -> Vec<(String, Run)> {
-    let run = |(name, run): &Scenario| ((*name).to_owned(), Box::new(*run) as Run);
+fn boxed(lists: &[&[Scenario]]) -> Vec<(String, ScenarioFn)> {
+    let run = |(name, run): &Scenario| ((*name).to_owned(), Box::new(*run) as ScenarioFn);
     lists.iter().copied().flatten().map(run).collect()
 }
 
-/// Makes what the scenarios for guarded brokers ask about.
+/// Creates the resources and ACLs that the scenarios for secured brokers need.
 ///
 /// # Errors
-/// When a broker refuses a part of it.
+/// The broker rejects a request.
 pub fn prepare(s: &mut Session) -> Result<()> {
-    topic(s, BARRIER, 1)?;
-    rights::prepare(s)
+    create_topic(s, BARRIER, 1)?;
+    authorization::prepare(s)
 }
 
-/// A topic whose settings tell how far a broker's metadata are.
+/// A topic whose config is changed to detect how far a broker has applied the metadata log.
 const BARRIER: &str = "barrier";
 
-/// Waits until the broker that is asked has carried out what the controller has decided so far.
+/// Waits until the broker has applied all metadata changes that the controller has committed so far.
 ///
-/// Kafka answers once the controller has decided. A change that shows later tells that the ones before were
-/// taken over; the second one, that everybody within the broker has heard of the first.
-fn caught_up(s: &mut Session) -> Result<()> {
-    let asked = json!({"Resources": [
+/// Kafka responds as soon as the controller has committed a change. Once a later change is visible, the
+/// broker has loaded the earlier ones. Once a second one is, all components of the broker have applied the
+/// first.
+fn wait_for_metadata(s: &mut Session) -> Result<()> {
+    let request = json!({"Resources": [
         {"ResourceType": 2, "ResourceName": BARRIER, "ConfigurationKeys": ["retention.ms"]}]});
     for _ in 0..2 {
-        let shown = |answer: &Value| answer["Results"][0]["Configs"][0]["Value"].clone();
-        let before = shown(&s.quietly("DescribeConfigs", 4, &asked)?);
+        let config_value = |response: &Value| response["Results"][0]["Configs"][0]["Value"].clone();
+        let before = config_value(&s.call_unrecorded("DescribeConfigs", 4, &request)?);
         let before: i64 = before.as_str().context("a setting")?.parse()?;
         let next = (before + 1).to_string();
         let config = json!({"Name": "retention.ms", "ConfigOperation": 0, "Value": next});
         let change = json!({"Resources": [
             {"ResourceType": 2, "ResourceName": BARRIER, "Configs": [config]}], "ValidateOnly": false});
-        s.quietly("IncrementalAlterConfigs", 1, &change)?;
-        until("a change of settings", || {
-            Ok(shown(&s.quietly("DescribeConfigs", 4, &asked)?) == next)
+        s.call_unrecorded("IncrementalAlterConfigs", 1, &change)?;
+        wait_until("a change of settings", || {
+            Ok(config_value(&s.call_unrecorded("DescribeConfigs", 4, &request)?) == next)
         })?;
     }
     Ok(())
 }
 
-/// The versions of an API that a real Kafka serves, and so must we.
+/// The versions of an API that Kafka serves, and that Ottla must serve too.
 fn versions(api: &str) -> Versions {
-    Schemas::get().named(api).versions
+    Schemas::get().request_by_name(api).versions
 }
 
-fn latest(api: &str) -> i16 {
+fn latest_version(api: &str) -> i16 {
     versions(api).last
 }
 
-/// Makes a topic outside of the transcript and waits until it can be used.
-fn topic(s: &mut Session, name: &str, partitions: i32) -> Result<String> {
-    topic_with(s, name, partitions, &[])
+/// Creates a topic without a transcript entry, and waits until it can be used.
+fn create_topic(s: &mut Session, name: &str, partitions: i32) -> Result<String> {
+    create_topic_with(s, name, partitions, &[])
 }
 
-/// As `topic`, with settings; answers the topic's id.
-fn topic_with(
+/// Creates a topic with configs in the same way, and returns its id.
+fn create_topic_with(
     s: &mut Session,
     name: &str,
     partitions: i32,
     configs: &[(&str, &str)],
 ) -> Result<String> {
     let configs: Vec<Value> = configs.iter().map(|(k, v)| json!({"Name": k, "Value": v})).collect();
-    let made = s.quietly(
+    let created = s.call_unrecorded(
         "CreateTopics",
         7,
         &json!({"Topics": [{"Name": name, "NumPartitions": partitions, "ReplicationFactor": 1, "Configs": configs}]}),
     )?;
-    if made["Topics"][0]["ErrorCode"] != 0 {
-        bail!("{name} was not created: {made}");
+    if created["Topics"][0]["ErrorCode"] != 0 {
+        bail!("{name} was not created: {created}");
     }
-    settle(s, name, partitions)?;
-    Ok(made["Topics"][0]["TopicId"].as_str().unwrap_or_default().to_owned())
+    wait_for_topic(s, name, partitions)?;
+    Ok(created["Topics"][0]["TopicId"].as_str().unwrap_or_default().to_owned())
 }
 
-/// Waits until `name` has leaders for that many partitions and its log answers.
-fn settle(s: &mut Session, name: &str, partitions: i32) -> Result<()> {
-    until(name, || {
-        let m = s.quietly(
+/// Waits until topic `name` has that many partitions and all of them serve ListOffsets.
+fn wait_for_topic(s: &mut Session, name: &str, partitions: i32) -> Result<()> {
+    wait_until(name, || {
+        let m = s.call_unrecorded(
             "Metadata",
             12,
             &json!({"Topics": [{"Name": name}], "AllowAutoTopicCreation": false}),
@@ -161,32 +161,32 @@ fn settle(s: &mut Session, name: &str, partitions: i32) -> Result<()> {
         let each: Vec<Value> =
             (0..partitions).map(|p| json!({"PartitionIndex": p, "Timestamp": -1})).collect();
         let ends = json!({"ReplicaId": -1, "Topics": [{"Name": name, "Partitions": each}]});
-        let offsets = s.quietly("ListOffsets", 7, &ends)?;
-        let answering = |parts: &Vec<Value>| parts.iter().all(|p| p["ErrorCode"] == 0);
+        let offsets = s.call_unrecorded("ListOffsets", 7, &ends)?;
+        let all_ok = |parts: &Vec<Value>| parts.iter().all(|p| p["ErrorCode"] == 0);
         Ok(m["Topics"][0]["ErrorCode"] == 0
             && all >= usize::try_from(partitions)?
-            && offsets["Topics"][0]["Partitions"].as_array().is_some_and(answering))
+            && offsets["Topics"][0]["Partitions"].as_array().is_some_and(all_ok))
     })
 }
 
-/// Repeats a step until it says true.
-fn until(what: &str, mut step: impl FnMut() -> Result<bool>) -> Result<()> {
-    let deadline = Instant::now() + SETTLE;
+/// Repeats `step` until it returns true.
+fn wait_until(what: &str, mut step: impl FnMut() -> Result<bool>) -> Result<()> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !step()? {
         if Instant::now() > deadline {
-            bail!("{what}: not within {SETTLE:?}");
+            bail!("{what}: not within {WAIT_TIMEOUT:?}");
         }
-        // Paces a poll of the broker's process, which says nothing by itself.
+        // Paces a poll of the broker process, which sends no notification.
         std::thread::sleep(Duration::from_millis(5));
     }
     Ok(())
 }
 
-/// Appends one batch outside of the transcript.
+/// Appends one batch without a transcript entry.
 fn append(s: &mut Session, topic: &str, partition: i32, records: &str) -> Result<()> {
-    let answer = s.quietly("Produce", 9, &produce_body(topic, partition, records))?;
-    if answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] != 0 {
-        bail!("not appended to {topic}-{partition}: {answer}");
+    let response = s.call_unrecorded("Produce", 9, &produce_body(topic, partition, records))?;
+    if response["Responses"][0]["PartitionResponses"][0]["ErrorCode"] != 0 {
+        bail!("not appended to {topic}-{partition}: {response}");
     }
     Ok(())
 }
@@ -198,12 +198,13 @@ fn produce_body(topic: &str, partition: i32, records: &str) -> Value {
 }
 
 /// Waits until the coordinator of `group` serves it.
-fn coordinator(s: &mut Session, group: &str) -> Result<()> {
-    until("a group coordinator", || {
-        let found = s.quietly("FindCoordinator", 3, &json!({"Key": group, "KeyType": 0}))?;
-        let beat = json!({"GroupId": group, "GenerationId": 1, "MemberId": "nobody"});
-        let answer = s.quietly("Heartbeat", 3, &beat)?;
-        let loading = [14, 15, 16].iter().any(|code| answer["ErrorCode"] == *code);
+fn wait_for_coordinator(s: &mut Session, group: &str) -> Result<()> {
+    wait_until("a group coordinator", || {
+        let found =
+            s.call_unrecorded("FindCoordinator", 3, &json!({"Key": group, "KeyType": 0}))?;
+        let heartbeat = json!({"GroupId": group, "GenerationId": 1, "MemberId": "nobody"});
+        let response = s.call_unrecorded("Heartbeat", 3, &heartbeat)?;
+        let loading = [14, 15, 16].iter().any(|code| response["ErrorCode"] == *code);
         Ok(found["ErrorCode"] == 0 && !loading)
     })
 }

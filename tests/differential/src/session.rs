@@ -1,10 +1,8 @@
-//! One side of the comparison: asks a broker, writes down what it said in a form that two brokers
-//! can share.
+//! Sends requests to one broker and records the normalized responses in a transcript.
 //!
-//! Owns the connections, the transcript and the names given to what a broker chooses (ids, ports,
-//! times).
-//! Never judges: `compare` does. Invariant: a scenario that takes the same steps leaves transcripts
-//! with the same labels.
+//! Values that a broker chooses (ids, ports, times) are replaced by aliases or placeholders, so that
+//! `compare` can compare two transcripts.
+//! Invariant: a scenario that takes the same steps produces transcripts with the same labels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,15 +12,15 @@ use serde_json::{Map, Value, json};
 
 use crate::batch;
 use crate::codec;
-use crate::connection::{Connection, Reply, open_response};
+use crate::connection::{Connection, Received, decode_response};
 use crate::schema::Schemas;
 
-/// How long an answer may take: longer than any wait that a request asks for.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// How long a broker is watched that is not expected to answer.
-const SILENCE: Duration = Duration::from_millis(1500);
+/// Longer than any wait that a request specifies.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long to wait for a broker that is not expected to respond.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Settings whose values belong to one process: addresses and folders.
+/// Configs whose values are specific to one process: addresses and directories.
 const LOCAL_CONFIGS: [&str; 6] = [
     "advertised.listeners",
     "listeners",
@@ -33,29 +31,29 @@ const LOCAL_CONFIGS: [&str; 6] = [
 ];
 const DESCRIBE_QUORUM: i16 = 55;
 
-/// One request and what came back.
+/// One request and its result.
 #[derive(Debug, Clone)]
 pub struct Entry {
     pub scenario: String,
     pub label: String,
     pub api: String,
     pub version: i16,
-    pub reply: Value,
+    pub response: Value,
 }
 
 #[derive(Debug)]
 pub struct Session {
     address: String,
-    /// Who asks, where the broker wants to know.
+    /// The user to authenticate as, if the broker requires authentication.
     user: Option<String>,
     connections: BTreeMap<(Option<String>, u8), Connection>,
     pending: BTreeMap<u8, (i16, i16, i32, String)>,
-    names: BTreeMap<String, String>,
+    aliases: BTreeMap<String, String>,
     scenario: String,
-    /// The name for the member id of the next answer.
-    member: Option<String>,
-    /// Whether the words of refusals are compared, too.
-    words: bool,
+    /// The alias for the member id in the next response.
+    member_alias: Option<String>,
+    /// Whether error messages are compared too.
+    compares_messages: bool,
     pub transcript: Vec<Entry>,
 }
 
@@ -67,10 +65,10 @@ impl Session {
             user: None,
             connections: BTreeMap::new(),
             pending: BTreeMap::new(),
-            names: BTreeMap::new(),
+            aliases: BTreeMap::new(),
             scenario: String::new(),
-            member: None,
-            words: false,
+            member_alias: None,
+            compares_messages: false,
             transcript: Vec::new(),
         }
     }
@@ -80,45 +78,45 @@ impl Session {
         scenario.clone_into(&mut self.scenario);
         self.connections.clear();
         self.pending.clear();
-        self.words = false;
+        self.compares_messages = false;
     }
 
-    /// From now on requests are those of a user whose password is its name, on connections of its own.
-    pub fn act_as(&mut self, user: &str) {
+    /// Sends later requests as this user, on separate connections. The password is the user name.
+    pub fn set_user(&mut self, user: &str) {
         self.user = Some(user.to_owned());
     }
 
-    /// To the end of the scenario, refusals must be in the same words.
-    pub fn mind_words(&mut self) {
-        self.words = true;
+    /// Requires equal error messages for the rest of the scenario.
+    pub fn compare_error_messages(&mut self) {
+        self.compares_messages = true;
     }
 
-    fn line(&mut self, line: u8) -> Result<&mut Connection> {
-        let key = (self.user.clone(), line);
+    fn connection(&mut self, slot: u8) -> Result<&mut Connection> {
+        let key = (self.user.clone(), slot);
         if !self.connections.contains_key(&key) {
             let mut connection = Connection::open(&self.address)?;
             if let Some(user) = &self.user {
-                connection.log_in(user, PATIENCE)?;
+                connection.authenticate(user, RESPONSE_TIMEOUT)?;
             }
             self.connections.insert(key.clone(), connection);
         }
         self.connections.get_mut(&key).context("just opened")
     }
 
-    /// Asks on the first connection and notes the answer, which is null when there was none.
+    /// Sends a request on the first connection and records the response. Returns null if there was none.
     ///
     /// # Errors
-    /// When the request does not encode or the broker can't be reached.
-    pub fn ask(&mut self, label: &str, api: &str, version: i16, body: &Value) -> Result<Value> {
+    /// The request cannot be encoded, or the broker is unreachable.
+    pub fn call(&mut self, label: &str, api: &str, version: i16, body: &Value) -> Result<Value> {
         self.send(0, label, api, version, body)?;
-        self.receive(0, PATIENCE)
+        self.receive(0, RESPONSE_TIMEOUT)
     }
 
-    /// As `ask`, for requests that Kafka leaves without an answer.
+    /// As `call`, for requests to which Kafka does not respond.
     ///
     /// # Errors
-    /// As `ask`.
-    pub fn ask_briefly(
+    /// As `call`.
+    pub fn call_with_short_timeout(
         &mut self,
         label: &str,
         api: &str,
@@ -126,63 +124,61 @@ impl Session {
         body: &Value,
     ) -> Result<Value> {
         self.send(0, label, api, version, body)?;
-        self.receive(0, SILENCE)
+        self.receive(0, SHORT_TIMEOUT)
     }
 
-    /// As `ask`, without an entry in the transcript: for setting the scene and for waiting until
-    /// something is so.
+    /// As `call`, without a transcript entry. Used for setup and polling.
     ///
     /// # Errors
-    /// As `ask`.
-    pub fn quietly(&mut self, api: &str, version: i16, body: &Value) -> Result<Value> {
+    /// As `call`.
+    pub fn call_unrecorded(&mut self, api: &str, version: i16, body: &Value) -> Result<Value> {
         let before = self.transcript.len();
-        let answer = self.ask("quiet", api, version, body);
+        let response = self.call("quiet", api, version, body);
         self.transcript.truncate(before);
-        answer
+        response
     }
 
-    /// Sends on a connection of its own number; `receive` gets the answer, so that several can wait
-    /// at once.
+    /// Sends a request on a numbered connection without waiting, so that several can be in flight.
+    /// `receive_on` gets the response.
     ///
     /// # Errors
-    /// As `ask`.
+    /// As `call`.
     pub fn send(
         &mut self,
-        line: u8,
+        slot: u8,
         label: &str,
         api: &str,
         version: i16,
         body: &Value,
     ) -> Result<()> {
-        let key = Schemas::get().named(api).key;
+        let key = Schemas::get().request_by_name(api).key;
         let correlation =
-            self.line(line)?.send(key, version, body).with_context(|| label.to_owned())?;
-        self.pending.insert(line, (key, version, correlation, label.to_owned()));
+            self.connection(slot)?.send(key, version, body).with_context(|| label.to_owned())?;
+        self.pending.insert(slot, (key, version, correlation, label.to_owned()));
         Ok(())
     }
 
-    /// The answer to what was sent on `line`.
+    /// Receives the response on a numbered connection.
     ///
     /// # Errors
-    /// When nothing was sent there or the socket fails.
-    pub fn receive_on(&mut self, line: u8) -> Result<Value> {
-        self.receive(line, PATIENCE)
+    /// No request is in flight there, or the socket fails.
+    pub fn receive_on(&mut self, slot: u8) -> Result<Value> {
+        self.receive(slot, RESPONSE_TIMEOUT)
     }
 
-    /// As `receive_on`, and gives a name to the member id in the answer before that is written
-    /// down.
+    /// As `receive_on`, but gives the response's member id an alias before recording it.
     ///
     /// # Errors
     /// As `receive_on`.
-    pub fn receive_named(&mut self, line: u8, name: &str) -> Result<Value> {
-        self.member = Some(name.to_owned());
-        self.receive(line, PATIENCE)
+    pub fn receive_named(&mut self, slot: u8, name: &str) -> Result<Value> {
+        self.member_alias = Some(name.to_owned());
+        self.receive(slot, RESPONSE_TIMEOUT)
     }
 
-    /// Joins a group and gives a name to the new member.
+    /// Joins a group and gives the new member id an alias.
     ///
     /// # Errors
-    /// As `ask`.
+    /// As `call`.
     pub fn join_named(
         &mut self,
         label: &str,
@@ -194,71 +190,73 @@ impl Session {
         self.receive_named(0, name)
     }
 
-    fn receive(&mut self, line: u8, limit: Duration) -> Result<Value> {
+    fn receive(&mut self, slot: u8, timeout: Duration) -> Result<Value> {
         let (key, version, correlation, label) =
-            self.pending.remove(&line).context("nothing was sent")?;
-        let reply = self.line(line)?.receive(limit)?;
-        let (shown, answer) = match reply {
-            Reply::Answer(frame) => match open_response(key, version, correlation, &frame) {
-                Ok(answer) => {
-                    self.learn(&answer);
+            self.pending.remove(&slot).context("nothing was sent")?;
+        let received = self.connection(slot)?.receive(timeout)?;
+        let (recorded, response) = match received {
+            Received::Response(frame) => match decode_response(key, version, correlation, &frame) {
+                Ok(response) => {
+                    self.alias_topic_ids(&response);
                     if let (Some(name), Some(id)) =
-                        (self.member.take(), answer["MemberId"].as_str())
+                        (self.member_alias.take(), response["MemberId"].as_str())
                     {
-                        self.name(id, &name);
+                        self.set_alias(id, &name);
                     }
                     let quorum = key == DESCRIBE_QUORUM;
-                    (self.normal(if quorum { "quorum" } else { "" }, &answer), answer)
+                    (self.normalize(if quorum { "quorum" } else { "" }, &response), response)
                 }
                 Err(e) => (json!({"undecodable": format!("{e:#}")}), Value::Null),
             },
-            Reply::Closed => (json!("closed"), Value::Null),
-            Reply::Silent => (json!("silent"), Value::Null),
+            Received::Closed => (json!("closed"), Value::Null),
+            Received::TimedOut => (json!("silent"), Value::Null),
         };
-        if answer.is_null() {
-            self.connections.remove(&(self.user.clone(), line));
+        if response.is_null() {
+            self.connections.remove(&(self.user.clone(), slot));
         }
-        self.note(&label, &Schemas::get().request(key).name, version, shown);
-        Ok(answer)
+        self.record(&label, &Schemas::get().request(key).name, version, recorded);
+        Ok(response)
     }
 
-    /// Sends raw bytes on a connection of their own and notes what came back, undecoded.
+    /// Sends raw bytes on a new connection and records the result without decoding it.
     ///
     /// # Errors
-    /// When the broker can't be reached.
-    pub fn raw(&mut self, label: &str, api: &str, bytes: &[u8]) -> Result<()> {
+    /// The broker is unreachable.
+    pub fn call_raw(&mut self, label: &str, api: &str, bytes: &[u8]) -> Result<()> {
         let mut connection = Connection::open(&self.address)?;
         connection.send_raw(bytes);
-        let shown = match connection.receive(SILENCE)? {
-            Reply::Answer(frame) => json!({"answer": codec::hex(&frame[..frame.len().min(6)])}),
-            Reply::Closed => json!("closed"),
-            Reply::Silent => json!("silent"),
+        let recorded = match connection.receive(SHORT_TIMEOUT)? {
+            Received::Response(frame) => {
+                json!({"answer": codec::hex(&frame[..frame.len().min(6)])})
+            }
+            Received::Closed => json!("closed"),
+            Received::TimedOut => json!("silent"),
         };
-        self.note(label, api, -1, shown);
+        self.record(label, api, -1, recorded);
         Ok(())
     }
 
-    fn note(&mut self, label: &str, api: &str, version: i16, reply: Value) {
+    fn record(&mut self, label: &str, api: &str, version: i16, response: Value) {
         self.transcript.push(Entry {
             scenario: self.scenario.clone(),
             label: label.to_owned(),
             api: api.to_owned(),
             version,
-            reply,
+            response,
         });
     }
 
-    /// Gives a name of the test's own to a value that the broker chose.
-    pub fn name(&mut self, value: &str, name: &str) {
+    /// Sets the alias under which a value that the broker chose appears in the transcript.
+    pub fn set_alias(&mut self, value: &str, name: &str) {
         if !value.is_empty() {
-            self.names.insert(value.to_owned(), format!("<{name}>"));
+            self.aliases.insert(value.to_owned(), format!("<{name}>"));
         }
     }
 
-    /// Topic ids are named after the topic wherever both stand side by side.
-    fn learn(&mut self, value: &Value) {
+    /// Derives an alias for each topic id that appears together with its topic name.
+    fn alias_topic_ids(&mut self, value: &Value) {
         match value {
-            Value::Array(items) => items.iter().for_each(|v| self.learn(v)),
+            Value::Array(items) => items.iter().for_each(|v| self.alias_topic_ids(v)),
             Value::Object(map) => {
                 let topic =
                     ["Name", "TopicName", "Topic"].iter().find_map(|k| map.get(*k)?.as_str());
@@ -266,19 +264,20 @@ impl Session {
                 if let (Some(topic), Some(id)) = (topic, map.get("TopicId").and_then(Value::as_str))
                     && id.bytes().any(|b| b != b'0')
                 {
-                    self.names.insert(id.to_owned(), format!("<id of {topic}>"));
+                    self.aliases.insert(id.to_owned(), format!("<id of {topic}>"));
                 }
-                map.values().for_each(|v| self.learn(v));
+                map.values().for_each(|v| self.alias_topic_ids(v));
             }
             _ => {}
         }
     }
 
-    fn normal(&self, field: &str, value: &Value) -> Value {
+    fn normalize(&self, field: &str, value: &Value) -> Value {
         match value {
             Value::Array(items) => {
-                let mut items: Vec<Value> = items.iter().map(|v| self.normal(field, v)).collect();
-                // The parts of whom a quota is for, which tell its entry from others.
+                let mut items: Vec<Value> =
+                    items.iter().map(|v| self.normalize(field, v)).collect();
+                // A quota entity's components are the key of its entry, so they need a fixed order.
                 if field == "Entity" {
                     items.sort_by_cached_key(Value::to_string);
                 }
@@ -297,24 +296,24 @@ impl Session {
                             (k.clone(), (v.as_i64() >= Some(0)).into())
                         }
                         _ if quorum && (v.is_array() || v.is_object()) => {
-                            (k.clone(), self.normal("quorum", v))
+                            (k.clone(), self.normalize("quorum", v))
                         }
-                        _ => (k.clone(), self.normal(k, v)),
+                        _ => (k.clone(), self.normalize(k, v)),
                     })
                     .collect::<Map<_, _>>()
                     .into()
             }
-            Value::String(text) => self.normal_text(field, text),
-            Value::Number(number) => normal_number(field, number.as_i64().unwrap_or(-1), value),
+            Value::String(text) => self.normalize_text(field, text),
+            Value::Number(number) => normalize_number(field, number.as_i64().unwrap_or(-1), value),
             other => other.clone(),
         }
     }
 
-    fn normal_text(&self, field: &str, text: &str) -> Value {
-        if let Some(name) = self.names.get(text) {
+    fn normalize_text(&self, field: &str, text: &str) -> Value {
+        if let Some(name) = self.aliases.get(text) {
             return name.clone().into();
         }
-        let chosen = match field {
+        let varies = match field {
             "Records" => {
                 let bytes = codec::from_hex(text).unwrap_or_default();
                 return batch::summary(&bytes).unwrap_or_else(|e| json!(format!("{e:#}")));
@@ -323,17 +322,17 @@ impl Session {
                 text.bytes().any(|b| b != b'0')
             }
             "MemberId" | "Leader" | "ClusterId" | "LogDir" => !text.is_empty(),
-            "ErrorMessage" => !self.words,
+            "ErrorMessage" => !self.compares_messages,
             "BatchIndexErrorMessage" | "Documentation" | "Host" => true,
             _ => false,
         };
-        if chosen { format!("<{field}>").into() } else { text.into() }
+        if varies { format!("<{field}>").into() } else { text.into() }
     }
 }
 
-/// Numbers that a broker chooses; the rest, throttle times among them, must be the same.
-fn normal_number(field: &str, number: i64, value: &Value) -> Value {
-    let chosen = match field {
+/// Replaces numbers that a broker chooses. All others, including throttle times, must be equal.
+fn normalize_number(field: &str, number: i64, value: &Value) -> Value {
+    let varies = match field {
         "Port" | "TotalBytes" | "UsableBytes" | "FinalizedFeaturesEpoch" => number >= 0,
         "ProducerId" | "SessionId" => number > 0 || field == "ProducerId" && number == 0,
         "LogAppendTimeMs"
@@ -343,5 +342,5 @@ fn normal_number(field: &str, number: i64, value: &Value) -> Value {
         | "LastCaughtUpTimestamp" => batch::stamped_by_broker(number),
         _ => false,
     };
-    if chosen { format!("<{field}>").into() } else { value.clone() }
+    if varies { format!("<{field}>").into() } else { value.clone() }
 }

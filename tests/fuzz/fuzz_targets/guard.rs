@@ -1,6 +1,4 @@
-//! Bodies of requests through the guard and the decoder.
-//!
-//! Owns: the target. Never: holds the property, which is in `entry.rs`. Invariant: no panic.
+//! Fuzz target for the request guard and decoder, which must not panic. The property is in `entry.rs`.
 
 #![no_main]
 

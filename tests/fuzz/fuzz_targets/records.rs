@@ -1,6 +1,5 @@
-//! Record batches through validation and back.
-//!
-//! Owns: the target. Never: holds the property, which is in `entry.rs`. Invariant: no panic.
+//! Fuzz target for validating and reading record batches, which must not panic. The property is in
+//! `entry.rs`.
 
 #![no_main]
 

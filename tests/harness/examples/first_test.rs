@@ -1,6 +1,4 @@
-//! A first test against a broker of its own: `cargo run -p ottla-harness --example first_test`.
-//!
-//! Owns: showing what a user's test looks like. Never: more than that.
+//! A minimal example of a test with its own broker: `cargo run -p ottla-harness --example first_test`.
 
 use ottla_harness::TestCluster;
 

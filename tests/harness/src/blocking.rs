@@ -1,7 +1,6 @@
-//! The same cluster for code without an async runtime.
+//! A blocking test cluster for code without an async runtime.
 //!
-//! Owns: waiting on the caller's thread instead of in a future. Never: behaves otherwise than the async
-//! form.
+//! It behaves like the async cluster, but waits on the caller's thread.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,37 +8,37 @@ use std::time::Duration;
 
 use ottla_faults::{Fault, FaultHandle, Seen};
 use ottla_testkit::disk::Health;
-use ottla_testkit::fleet::State;
+use ottla_testkit::embedded_cluster::State;
 use ottla_testkit::settled::Settled;
 
 use crate::builder::Builder;
 use crate::client::TestRecord;
 use crate::error::HarnessError;
 
-/// One broker or several in this process; dropping it ends them at once. See [`crate::TestCluster`].
+/// One or more brokers in this process. Dropping the cluster kills them. See [`crate::TestCluster`].
 #[derive(Debug)]
 pub struct TestCluster(crate::TestCluster);
 
 impl TestCluster {
-    /// One broker in memory, on a free port of 127.0.0.1, ready to be used.
+    /// Starts one in-memory broker on a free port of 127.0.0.1 and waits until it is ready.
     ///
     /// # Errors
-    /// Whatever keeps the broker from starting.
+    /// The broker fails to start.
     pub fn start() -> Result<Self, HarnessError> {
         crate::TestCluster::builder().start_blocking()
     }
 
-    /// To say more; end with [`Builder::start_blocking`].
+    /// Returns a builder to configure the cluster. Finish with [`Builder::start_blocking`].
     #[must_use]
     pub fn builder() -> Builder {
         crate::TestCluster::builder()
     }
 
     pub(crate) fn launch(builder: Builder) -> Result<Self, HarnessError> {
-        wait(builder.start()).map(Self)
+        block_on(builder.start()).map(Self)
     }
 
-    /// What a client takes as its bootstrap servers: `127.0.0.1:PORT`, one for each broker.
+    /// The bootstrap servers for clients: `127.0.0.1:PORT` for each broker.
     #[must_use]
     pub fn bootstrap(&self) -> &str {
         self.0.bootstrap()
@@ -51,7 +50,7 @@ impl TestCluster {
         self.0.listener_of(node, listener)
     }
 
-    /// The settings a librdkafka or Java client needs, by their names there.
+    /// The config properties that a librdkafka or Java client needs.
     #[must_use]
     pub fn client_config(&self) -> BTreeMap<String, String> {
         self.0.client_config()
@@ -62,7 +61,7 @@ impl TestCluster {
         self.0.cluster_id()
     }
 
-    /// Where health and metrics are served, when `ottla.http.listener` was set.
+    /// The address of the health and metrics endpoints, if `ottla.http.listener` is set.
     #[must_use]
     pub fn http_address(&self) -> Option<&str> {
         self.0.http_address()
@@ -74,31 +73,31 @@ impl TestCluster {
         self.0.data_dir()
     }
 
-    /// Stops the brokers cleanly and starts them on the same data and ports.
+    /// Stops the brokers cleanly and restarts them on the same data and ports.
     ///
     /// # Errors
-    /// Whatever keeps a broker from starting.
+    /// A broker fails to start.
     pub fn restart(&mut self) -> Result<(), HarnessError> {
-        wait(self.0.restart())
+        block_on(self.0.restart())
     }
 
-    /// As [`Self::restart`], with something done to the data between stop and start. After a start
-    /// that failed it may be tried again.
+    /// Like [`Self::restart`], but calls `meanwhile` while the brokers are stopped, for example to change
+    /// their data. May be retried after a failed start.
     ///
     /// # Errors
-    /// Whatever keeps a broker from starting.
+    /// A broker fails to start.
     pub fn stop_for(&mut self, meanwhile: impl FnOnce()) -> Result<(), HarnessError> {
         self.0.stop_all();
         meanwhile();
-        wait(self.0.start_all())
+        block_on(self.0.start_all())
     }
 
-    /// Waits until the first broker ends by itself, because its disks failed, and gives its reason.
+    /// Waits until broker 1 halts because its disks failed, and returns the reason.
     ///
     /// # Errors
-    /// When it was ended in another way.
+    /// The broker stopped in another way.
     pub fn halted(&self) -> Result<String, HarnessError> {
-        wait(self.0.halted())
+        block_on(self.0.halted())
     }
 
     /// See [`crate::TestCluster::kill`].
@@ -109,12 +108,12 @@ impl TestCluster {
     /// See [`crate::TestCluster::start_node`].
     ///
     /// # Errors
-    /// Whatever keeps the broker from starting.
+    /// The broker fails to start.
     pub fn start_node(&mut self, node: i32) -> Result<(), HarnessError> {
-        wait(self.0.start_node(node))
+        block_on(self.0.start_node(node))
     }
 
-    /// Appends records (key and value) to one partition with acks=all; the first one's offset.
+    /// Produces key-value records to one partition with acks=all, and returns the first record's offset.
     ///
     /// # Errors
     /// The broker's error code.
@@ -124,7 +123,7 @@ impl TestCluster {
         partition: i32,
         records: &[(&[u8], &[u8])],
     ) -> Result<i64, HarnessError> {
-        wait(self.0.produce(topic, partition, records))
+        block_on(self.0.produce(topic, partition, records))
     }
 
     /// All committed records of a topic, partition by partition in the order of their offsets.
@@ -132,7 +131,7 @@ impl TestCluster {
     /// # Errors
     /// The broker's error code.
     pub fn records(&self, topic: &str) -> Result<Vec<TestRecord>, HarnessError> {
-        wait(self.0.records(topic))
+        block_on(self.0.records(topic))
     }
 
     /// See [`crate::TestCluster::stop_node`].
@@ -165,61 +164,61 @@ impl TestCluster {
     /// See [`crate::TestCluster::settled`].
     ///
     /// # Errors
-    /// What the group is like instead, after 30 s.
+    /// The group has not settled after 30 s. The error describes its state.
     pub fn settled(&self, expected: &Settled) -> Result<(), HarnessError> {
-        wait(self.0.settled(expected))
+        block_on(self.0.settled(expected))
     }
 
     /// See [`crate::TestCluster::settled_within`].
     ///
     /// # Errors
-    /// What the group is like instead, after `within`.
+    /// The group has not settled after `within`. The error describes its state.
     pub fn settled_within(
         &self,
         expected: &Settled,
         within: Duration,
     ) -> Result<Option<String>, HarnessError> {
-        wait(self.0.settled_within(expected, within))
+        block_on(self.0.settled_within(expected, within))
     }
 
     /// See [`crate::TestCluster::rebalance`].
     ///
     /// # Errors
-    /// It has no members.
+    /// The group has no members.
     pub fn rebalance(&self, group: &str) -> Result<(), HarnessError> {
-        wait(self.0.rebalance(group))
+        block_on(self.0.rebalance(group))
     }
 
     /// See [`crate::TestCluster::lead`].
     ///
     /// # Errors
-    /// There is no such partition or broker, or it does not take over.
+    /// The partition or broker does not exist, or the broker does not become leader.
     pub fn lead(&self, topic: &str, partition: i32, broker: i32) -> Result<(), HarnessError> {
-        wait(self.0.lead(topic, partition, broker))
+        block_on(self.0.lead(topic, partition, broker))
     }
 
     /// See [`crate::TestCluster::later`].
     ///
     /// # Errors
-    /// A broker ended by itself.
+    /// No running broker has the topic, or a broker has halted.
     pub fn later(&self, by: Duration, topic: &str) -> Result<(), HarnessError> {
-        wait(self.0.later(by, topic))
+        block_on(self.0.later(by, topic))
     }
 
     /// See [`crate::TestCluster::later_for_client`].
     ///
     /// # Errors
-    /// It has no session, or a longer one.
+    /// The client has no session, or one with a longer timeout.
     pub fn later_for_client(&self, by: Duration, id: &str) -> Result<(), HarnessError> {
-        wait(self.0.later_for_client(by, id))
+        block_on(self.0.later_for_client(by, id))
     }
 
     /// See [`crate::TestCluster::later_for_transaction`].
     ///
     /// # Errors
-    /// There is none, or it may take longer.
+    /// The transaction is not open, or would not time out by then.
     pub fn later_for_transaction(&self, by: Duration, id: &str) -> Result<(), HarnessError> {
-        wait(self.0.later_for_transaction(by, id))
+        block_on(self.0.later_for_transaction(by, id))
     }
 
     /// See [`crate::TestCluster::save`].
@@ -227,24 +226,25 @@ impl TestCluster {
     /// # Errors
     /// The brokers are not in memory.
     pub fn save(&mut self) -> Result<State, HarnessError> {
-        wait(self.0.save())
+        block_on(self.0.save())
     }
 
     /// See [`crate::TestCluster::load`].
     ///
     /// # Errors
-    /// Whatever keeps a broker from starting.
+    /// A broker fails to start.
     pub fn load(&mut self, state: &State) -> Result<(), HarnessError> {
-        wait(self.0.load(state))
+        block_on(self.0.load(state))
     }
 
-    /// Answers what was accepted and closes the logs, then ends; a drop does neither.
+    /// Stops the brokers cleanly: they respond to accepted requests and close their logs. A drop does
+    /// neither.
     pub fn stop(self) {
         self.0.stop();
     }
 }
 
-/// Runs one exchange on the caller's thread; the brokers have threads of their own.
-fn wait<T>(exchange: impl Future<Output = Result<T, HarnessError>>) -> Result<T, HarnessError> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(exchange)
+/// Runs a future on the caller's thread. The brokers have their own threads.
+fn block_on<T>(future: impl Future<Output = Result<T, HarnessError>>) -> Result<T, HarnessError> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(future)
 }

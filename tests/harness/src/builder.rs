@@ -1,7 +1,7 @@
-//! What a cluster is made of: topics, settings, where data lives, the seed.
+//! The builder of a test cluster: topics, settings, data location and random seed.
 //!
-//! Owns: the defaults that suit tests, on top of the broker's own. Never: changes a rule of the
-//! broker; every default here is a setting that anyone may set.
+//! It adds defaults that suit tests to the broker's own. Each is an ordinary setting; the builder changes no
+//! broker logic.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ use ottla_broker::{BrokerOptions, StartError, Storage};
 use ottla_config::loader::{self, Sources};
 use ottla_protocol::model::{MonoTime, Now, Timestamp};
 use ottla_storage::fs::FileSystem;
-use ottla_testkit::disk::Disk;
-use ottla_testkit::fleet;
+use ottla_testkit::disk::TestDisk;
+use ottla_testkit::embedded_cluster;
 use tempfile::TempDir;
 
 use crate::cluster::TestCluster;
@@ -24,28 +24,28 @@ use crate::error::HarnessError;
 /// Settings that differ from production, each because tests would wait or idle otherwise.
 const DEFAULTS: [(&str, &str); 6] = [
     ("listeners", "PLAINTEXT://127.0.0.1:0"),
-    // No HTTP port unless it is asked for.
+    // No HTTP listener unless the test configures one.
     ("ottla.http.listener", ""),
-    // Kafka waits three seconds for more members; every wrapper of every language sets this.
+    // Kafka waits three seconds for more members. Test wrappers in every language turn that off.
     ("group.initial.rebalance.delay.ms", "0"),
     ("group.min.session.timeout.ms", "100"),
     ("offsets.topic.num.partitions", "1"),
     ("offsets.topic.replication.factor", "1"),
 ];
 
-/// Brokers that form a cluster know each other's ports before they have them: somebody else may take one.
-const PORT_TRIES: u32 = 5;
+/// A cluster's ports are chosen before the brokers bind them, so another process may take one first.
+const BIND_ATTEMPTS: u32 = 5;
 
-/// Where the broker's files are.
+/// Where the brokers store their files.
 #[derive(Debug)]
-enum Place {
+enum DataLocation {
     Memory,
     Temporary,
     Directory(PathBuf),
     Custom(Arc<dyn FileSystem>, Vec<PathBuf>),
 }
 
-/// A topic to be made before the cluster is handed out.
+/// A topic to create while the cluster starts.
 #[derive(Debug, Clone)]
 pub struct TopicBuilder {
     pub(crate) name: String,
@@ -55,21 +55,21 @@ pub struct TopicBuilder {
 }
 
 impl TopicBuilder {
-    /// How many partitions; one where nobody says so.
+    /// Sets the number of partitions. The default is 1.
     #[must_use]
     pub fn partitions(mut self, partitions: i32) -> Self {
         self.partitions = partitions;
         self
     }
 
-    /// How many replicas; one where nobody says so.
+    /// Sets the replication factor. The default is 1.
     #[must_use]
     pub fn replicas(mut self, replicas: i16) -> Self {
         self.replicas = replicas;
         self
     }
 
-    /// A topic setting under Kafka's name.
+    /// Sets a topic config by its Kafka name.
     #[must_use]
     pub fn config(mut self, key: &str, value: &str) -> Self {
         self.configs.push((key.to_owned(), value.to_owned()));
@@ -83,51 +83,51 @@ impl TopicBuilder {
     }
 }
 
-/// Makes a [`TestCluster`]; in memory and without topics unless told otherwise.
+/// Builds a [`TestCluster`]. By default the cluster is in memory and has no topics.
 #[derive(Debug)]
 pub struct Builder {
     topics: Vec<TopicBuilder>,
     settings: Vec<String>,
-    /// By broker, after those of all.
-    own_settings: Vec<(u16, String)>,
-    place: Place,
+    /// Per-broker settings by node id, applied after the common ones.
+    node_settings: Vec<(u16, String)>,
+    location: DataLocation,
     seed: Option<u64>,
     brokers: u16,
-    /// A broker whose clock is ahead.
-    ahead: Option<(u16, Duration)>,
-    /// The machine's unless it is set.
+    /// The node id of a broker whose clock is ahead, and by how much.
+    clock_skew: Option<(u16, Duration)>,
+    /// `None` means the system clock.
     clock: Option<Clock>,
 }
 
 impl Builder {
     pub(crate) fn new() -> Self {
-        let place = Place::Memory;
+        let location = DataLocation::Memory;
         Self {
             topics: Vec::new(),
             settings: Vec::new(),
-            own_settings: Vec::new(),
-            place,
+            node_settings: Vec::new(),
+            location,
             seed: None,
             brokers: 1,
-            ahead: None,
+            clock_skew: None,
             clock: None,
         }
     }
 
-    /// How many brokers, which form one cluster: node ids 1 and up, each with data of its own.
+    /// Sets the number of brokers in the cluster. Node ids start at 1, and each broker has its own data.
     #[must_use]
     pub fn brokers(mut self, brokers: u16) -> Self {
         self.brokers = brokers.max(1);
         self
     }
 
-    /// A topic that exists, with leaders, when the cluster is ready.
+    /// Adds a topic. It exists and has leaders when the cluster is ready.
     #[must_use]
     pub fn topic(self, name: &str, partitions: i32) -> Self {
         self.topic_with(name, |topic| topic.partitions(partitions))
     }
 
-    /// A topic with settings of its own.
+    /// Adds a topic with custom settings.
     #[must_use]
     pub fn topic_with(
         mut self,
@@ -140,51 +140,51 @@ impl Builder {
         self
     }
 
-    /// A broker setting under Kafka's name, as on `ottla serve --set`. A later one wins.
+    /// Sets a broker config by its Kafka name, like `ottla serve --set`. The last value for a key wins.
     #[must_use]
     pub fn config(mut self, key: &str, value: &str) -> Self {
         self.settings.push(format!("{key}={value}"));
         self
     }
 
-    /// A setting of one broker, by its node id.
+    /// Sets a config on the broker with this node id.
     #[must_use]
     pub fn config_of(mut self, node: u16, key: &str, value: &str) -> Self {
-        self.own_settings.push((node, format!("{key}={value}")));
+        self.node_settings.push((node, format!("{key}={value}")));
         self
     }
 
     /// Keeps logs in memory; the default.
     #[must_use]
     pub fn memory(mut self) -> Self {
-        self.place = Place::Memory;
+        self.location = DataLocation::Memory;
         self
     }
 
-    /// Keeps logs in a temporary directory, which goes with the cluster. After a panic it stays, and
-    /// its path is printed.
+    /// Keeps logs in a temporary directory that is deleted with the cluster. After a panic the directory is
+    /// kept and its path is printed.
     #[must_use]
     pub fn disk(mut self) -> Self {
-        self.place = Place::Temporary;
+        self.location = DataLocation::Temporary;
         self
     }
 
-    /// Keeps logs in a directory of the caller's, which stays.
+    /// Keeps logs in the given directory, which is not deleted afterwards.
     #[must_use]
     pub fn data_dir(mut self, directory: &Path) -> Self {
-        self.place = Place::Directory(directory.to_owned());
+        self.location = DataLocation::Directory(directory.to_owned());
         self
     }
 
-    /// Keeps logs in these directories of a file system of the caller's, such as a simulated disk; of
-    /// several brokers each has a folder in every one.
+    /// Keeps logs in these directories of a custom file system, such as a simulated disk. With several
+    /// brokers, each gets a subdirectory in every one.
     #[must_use]
     pub fn file_system(mut self, fs: Arc<dyn FileSystem>, log_dirs: &[&str]) -> Self {
-        self.place = Place::Custom(fs, log_dirs.iter().map(PathBuf::from).collect());
+        self.location = DataLocation::Custom(fs, log_dirs.iter().map(PathBuf::from).collect());
         self
     }
 
-    /// Decides what the broker would draw at random: topic ids, member ids, the cluster id.
+    /// Seeds the brokers' random values: topic ids, member ids and the cluster id.
     #[must_use]
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = Some(seed);
@@ -194,11 +194,11 @@ impl Builder {
     /// Sets the wall clock of one broker ahead of the others'.
     #[must_use]
     pub fn clock_ahead(mut self, node: u16, by: Duration) -> Self {
-        self.ahead = Some((node, by));
+        self.clock_skew = Some((node, by));
         self
     }
 
-    /// Takes time from another clock than the machine's, such as one that the test moves.
+    /// Replaces the system clock, for example with one that the test advances.
     #[must_use]
     pub fn clock(mut self, clock: Clock) -> Self {
         self.clock = Some(clock);
@@ -208,9 +208,9 @@ impl Builder {
     /// Starts the cluster and waits until it is ready.
     ///
     /// # Errors
-    /// A refused setting or topic, or whatever keeps the broker from starting.
+    /// A setting or topic is rejected, or a broker fails to start.
     pub async fn start(self) -> Result<TestCluster, HarnessError> {
-        for _ in 1..PORT_TRIES {
+        for _ in 1..BIND_ATTEMPTS {
             match TestCluster::launch(self.plan()?).await {
                 Err(HarnessError::Start(StartError::Bind { .. })) if self.brokers > 1 => {}
                 done => return done,
@@ -227,12 +227,12 @@ impl Builder {
         crate::blocking::TestCluster::launch(self)
     }
 
-    fn plan(&self) -> Result<Plan, HarnessError> {
-        let (temporary, directories) = match &self.place {
-            Place::Memory => (None, vec![PathBuf::from("/ottla")]),
-            Place::Directory(path) => (None, vec![path.clone()]),
-            Place::Custom(_, directories) => (None, directories.clone()),
-            Place::Temporary => {
+    fn plan(&self) -> Result<LaunchPlan, HarnessError> {
+        let (temporary, directories) = match &self.location {
+            DataLocation::Memory => (None, vec![PathBuf::from("/ottla")]),
+            DataLocation::Directory(path) => (None, vec![path.clone()]),
+            DataLocation::Custom(_, directories) => (None, directories.clone()),
+            DataLocation::Temporary => {
                 let temporary = tempfile::Builder::new().prefix("ottla-test-").tempdir()?;
                 let path = temporary.path().to_owned();
                 (Some(temporary), vec![path])
@@ -242,11 +242,11 @@ impl Builder {
         let mut options = (1..=self.brokers)
             .map(|node| self.options(node, &directories, &controllers))
             .collect::<Result<Vec<_>, _>>()?;
-        let disks = match &self.place {
-            Place::Custom(..) => Vec::new(),
-            _ => options.iter_mut().map(fleet::prepare).collect(),
+        let disks = match &self.location {
+            DataLocation::Custom(..) => Vec::new(),
+            _ => options.iter_mut().map(embedded_cluster::attach_test_disk).collect(),
         };
-        Ok(Plan { options, disks, topics: self.topics.clone(), temporary })
+        Ok(LaunchPlan { options, disks, topics: self.topics.clone(), temporary })
     }
 
     fn options(
@@ -255,18 +255,20 @@ impl Builder {
         directories: &[PathBuf],
         controllers: &[SocketAddr],
     ) -> Result<BrokerOptions, HarnessError> {
-        let storage = match &self.place {
-            Place::Custom(fs, _) => Storage::Custom(Arc::clone(fs)),
-            Place::Memory => Storage::Memory,
-            Place::Directory(_) | Place::Temporary => Storage::Disk,
+        let storage = match &self.location {
+            DataLocation::Custom(fs, _) => Storage::Custom(Arc::clone(fs)),
+            DataLocation::Memory => Storage::Memory,
+            DataLocation::Directory(_) | DataLocation::Temporary => Storage::Disk,
         };
         let mut settings: Vec<String> =
             DEFAULTS.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let mut directories = directories.to_vec();
         if let Some(own) = controllers.get(usize::from(node) - 1) {
             directories.iter_mut().for_each(|path| path.push(node.to_string()));
-            let voters: Vec<String> =
-                (1..).zip(controllers).map(|(id, at): (u16, _)| format!("{id}@{at}")).collect();
+            let voters: Vec<String> = (1..)
+                .zip(controllers)
+                .map(|(id, address): (u16, _)| format!("{id}@{address}"))
+                .collect();
             settings.extend([
                 format!("node.id={node}"),
                 format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://{own}"),
@@ -280,7 +282,7 @@ impl Builder {
             directories.iter().map(|path| path.display().to_string()).collect();
         settings.push(format!("log.dirs={}", directories.join(",")));
         settings.extend(self.settings.clone());
-        let own = self.own_settings.iter().filter(|(of, _)| *of == node);
+        let own = self.node_settings.iter().filter(|(of, _)| *of == node);
         settings.extend(own.map(|(_, setting)| setting.clone()));
         let loaded = loader::load(&Sources { settings, ..Sources::default() })?;
         Ok(BrokerOptions {
@@ -288,9 +290,9 @@ impl Builder {
             storage,
             seed: self.seed.map(|seed| seed.wrapping_add(u64::from(node) << 32)),
             clock: self
-                .ahead
+                .clock_skew
                 .filter(|(of, _)| *of == node)
-                .map(|(_, by)| Ahead::clock(by))
+                .map(|(_, by)| SkewedClock::clock(by))
                 .or_else(|| self.clock.clone()),
             host: Host::System,
             log_filter: None,
@@ -298,18 +300,18 @@ impl Builder {
     }
 }
 
-/// The machine's clocks, the wall clock ahead.
+/// The system clock, with the wall time moved ahead by some milliseconds.
 #[derive(Debug)]
-struct Ahead(Clock, i64);
+struct SkewedClock(Clock, i64);
 
-impl Ahead {
+impl SkewedClock {
     fn clock(by: Duration) -> Clock {
         let millis = i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
         Arc::new(Self(SystemClock::shared(), millis))
     }
 }
 
-impl TimeSource for Ahead {
+impl TimeSource for SkewedClock {
     fn now(&self) -> Now {
         let now = self.0.now();
         Now { wall: Timestamp(now.wall.0.saturating_add(self.1)), ..now }
@@ -320,7 +322,7 @@ impl TimeSource for Ahead {
     }
 }
 
-/// Addresses that nobody uses now, for listeners that others must know beforehand.
+/// Finds currently free addresses for listeners that other brokers must know in advance.
 fn free_addresses(count: u16) -> std::io::Result<Vec<SocketAddr>> {
     let bound = (0..count)
         .map(|_| TcpListener::bind("127.0.0.1:0"))
@@ -328,13 +330,13 @@ fn free_addresses(count: u16) -> std::io::Result<Vec<SocketAddr>> {
     bound.iter().map(TcpListener::local_addr).collect()
 }
 
-/// Everything that a start needs, and a restart again.
+/// Everything needed to start and restart a cluster.
 #[derive(Debug)]
-pub(crate) struct Plan {
-    /// By broker.
+pub(crate) struct LaunchPlan {
+    /// One per broker.
     pub(crate) options: Vec<BrokerOptions>,
-    /// By broker, too; none where the file system is the caller's.
-    pub(crate) disks: Vec<Arc<Disk>>,
+    /// One per broker. Empty with a custom file system.
+    pub(crate) disks: Vec<Arc<TestDisk>>,
     pub(crate) topics: Vec<TopicBuilder>,
     pub(crate) temporary: Option<TempDir>,
 }

@@ -1,7 +1,8 @@
-//! The few requests that tests want without a client library: make topics, produce, read all.
+//! A minimal Kafka client, so that tests can create topics, produce and read records without a client
+//! library.
 //!
-//! Owns: one exchange on one connection at a time. Never: retries, batches, or a back door into the
-//! broker; what it sees is what any client sees.
+//! It sends one request per connection and does no batching. It retries only to find or reach a leader or the
+//! controller. It has no access to broker internals, so it sees what any client sees.
 
 use std::io::{Error, ErrorKind};
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use kafka_protocol::messages::{
     ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use ottla_faults::OWN_CLIENT;
+use ottla_faults::TESTKIT_CLIENT_ID;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{Batch, BatchBuilder, Compression, NewRecord};
@@ -44,20 +45,20 @@ pub(crate) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Sends one request on a connection of its own and reads the answer.
-pub(crate) async fn exchange<R: Request>(
+/// Sends one request on a new connection and reads the response.
+pub(crate) async fn send_request<R: Request>(
     bootstrap: &str,
     version: i16,
     request: &R,
 ) -> Result<R::Response, Error> {
-    let broken = |error| Error::new(ErrorKind::InvalidData, format!("{error}"));
+    let invalid_data = |error| Error::new(ErrorKind::InvalidData, format!("{error}"));
     let header = RequestHeader::default()
         .with_request_api_key(R::KEY)
         .with_request_api_version(version)
-        .with_client_id(Some(StrBytes::from_static_str(OWN_CLIENT)));
+        .with_client_id(Some(StrBytes::from_static_str(TESTKIT_CLIENT_ID)));
     let mut frame = BytesMut::new();
-    header.encode(&mut frame, R::header_version(version)).map_err(broken)?;
-    request.encode(&mut frame, version).map_err(broken)?;
+    header.encode(&mut frame, R::header_version(version)).map_err(invalid_data)?;
+    request.encode(&mut frame, version).map_err(invalid_data)?;
 
     let mut stream = TcpStream::connect(bootstrap).await?;
     let length = u32::try_from(frame.len()).map_err(|_| ErrorKind::InvalidInput)?;
@@ -67,11 +68,12 @@ pub(crate) async fn exchange<R: Request>(
     if length > RESPONSE_BYTES_MAX {
         return Err(Error::new(ErrorKind::InvalidData, format!("a response of {length} bytes")));
     }
-    let mut answer = vec![0; length];
-    stream.read_exact(&mut answer).await?;
-    let mut answer = Bytes::from(answer);
-    ResponseHeader::decode(&mut answer, R::Response::header_version(version)).map_err(broken)?;
-    R::Response::decode(&mut answer, version).map_err(broken)
+    let mut response = vec![0; length];
+    stream.read_exact(&mut response).await?;
+    let mut response = Bytes::from(response);
+    ResponseHeader::decode(&mut response, R::Response::header_version(version))
+        .map_err(invalid_data)?;
+    R::Response::decode(&mut response, version).map_err(invalid_data)
 }
 
 /// Appends records to one partition with acks=all and returns the first one's offset.
@@ -94,16 +96,16 @@ pub(crate) async fn produce(
                 .with_name(TopicName(text(topic)))
                 .with_partition_data(vec![data]),
         ]);
-    let response = exchange(bootstrap, 9, &request).await?;
-    let mut answers = response.responses.iter().flat_map(|r| &r.partition_responses);
-    let answer = answers.next().ok_or(ErrorKind::UnexpectedEof).map_err(Error::from)?;
-    refused("Produce", topic, answer.error_code)?;
-    Ok(answer.base_offset)
+    let response = send_request(bootstrap, 9, &request).await?;
+    let mut results = response.responses.iter().flat_map(|r| &r.partition_responses);
+    let result = results.next().ok_or(ErrorKind::UnexpectedEof).map_err(Error::from)?;
+    check_error("Produce", topic, result.error_code)?;
+    Ok(result.base_offset)
 }
 
-/// How long a partition without a leader, or a cluster without a controller, is waited for.
-const LEADERLESS_MAX: Duration = Duration::from_secs(30);
-const ASK_EVERY: Duration = Duration::from_millis(20);
+/// How long to wait for a partition leader or an active controller.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 async fn metadata(
     bootstrap: &str,
@@ -113,10 +115,10 @@ async fn metadata(
     let request = MetadataRequest::default()
         .with_topics(Some(topic.map(named).into_iter().collect()))
         .with_allow_auto_topic_creation(false);
-    exchange(bootstrap, 9, &request).await
+    send_request(bootstrap, 9, &request).await
 }
 
-/// A partition's leader and its address, once there is one.
+/// Waits until a partition has a leader, and returns its id and address.
 pub(crate) async fn leader(
     bootstrap: &str,
     topic: &str,
@@ -126,13 +128,15 @@ pub(crate) async fn leader(
     loop {
         let metadata = metadata(bootstrap, Some(topic)).await?;
         let found = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-        let led = found
-            .filter(|of| of.partition_index == partition && of.leader_id.0 >= 0)
-            .find_map(|of| metadata.brokers.iter().find(|broker| broker.node_id == of.leader_id));
-        if let Some(broker) = led {
+        let leader_broker = found
+            .filter(|entry| entry.partition_index == partition && entry.leader_id.0 >= 0)
+            .find_map(|entry| {
+                metadata.brokers.iter().find(|broker| broker.node_id == entry.leader_id)
+            });
+        if let Some(broker) = leader_broker {
             return Ok((broker.node_id.0, format!("{}:{}", &*broker.host, broker.port)));
         }
-        if began.elapsed() > LEADERLESS_MAX {
+        if began.elapsed() > LEADER_TIMEOUT {
             let (request, topic) = ("Metadata", topic.to_owned());
             return Err(HarnessError::Refused {
                 request,
@@ -141,11 +145,11 @@ pub(crate) async fn leader(
             });
         }
         // Paces a poll of the brokers.
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The active controller, once there is one.
+/// Waits until there is an active controller, and returns its id.
 pub(crate) async fn controller(bootstrap: &str) -> Result<i32, HarnessError> {
     let began = Instant::now();
     loop {
@@ -153,16 +157,16 @@ pub(crate) async fn controller(bootstrap: &str) -> Result<i32, HarnessError> {
         if id >= 0 {
             return Ok(id);
         }
-        if began.elapsed() > LEADERLESS_MAX {
+        if began.elapsed() > LEADER_TIMEOUT {
             let (request, topic) = ("Metadata", String::new());
             return Err(HarnessError::Refused { request, topic, code: ErrorCode::NotController });
         }
         // Paces a poll of the brokers.
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// As [`produce`], to whoever leads, as often as it takes.
+/// Like [`produce`], but finds the leader and retries on retriable errors until the timeout.
 pub(crate) async fn produce_to_leader(
     bootstrap: &str,
     (topic, partition): (&str, i32),
@@ -175,25 +179,25 @@ pub(crate) async fn produce_to_leader(
             Ok(offset) => return Ok(offset),
             Err(error) => error,
         };
-        let passing = match &error {
+        let is_retriable = match &error {
             HarnessError::Refused { code, .. } => code.retriable(),
             HarnessError::Connection(_) => true,
             _ => false,
         };
-        if !passing || began.elapsed() > LEADERLESS_MAX {
+        if !is_retriable || began.elapsed() > LEADER_TIMEOUT {
             return Err(error);
         }
         // Paces a poll of the brokers.
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Everything in a topic, partition by partition, up to what is committed when it is asked for.
+/// Reads all records of a topic, partition by partition, up to the high watermark.
 pub(crate) async fn records(bootstrap: &str, topic: &str) -> Result<Vec<TestRecord>, HarnessError> {
     let metadata = metadata(bootstrap, Some(topic)).await?;
     let mut all = Vec::new();
     for found in &metadata.topics {
-        refused("Metadata", topic, found.error_code)?;
+        check_error("Metadata", topic, found.error_code)?;
         let mut partitions: Vec<i32> = found.partitions.iter().map(|p| p.partition_index).collect();
         partitions.sort_unstable();
         for partition in partitions {
@@ -212,7 +216,7 @@ async fn read_partition(
 ) -> Result<(), HarnessError> {
     let mut offset = 0;
     loop {
-        let asked = FetchPartition::default()
+        let requested = FetchPartition::default()
             .with_partition(partition)
             .with_fetch_offset(offset)
             .with_partition_max_bytes(FETCH_BYTES_MAX);
@@ -222,51 +226,53 @@ async fn read_partition(
             .with_topics(vec![
                 FetchTopic::default()
                     .with_topic(TopicName(text(topic)))
-                    .with_partitions(vec![asked]),
+                    .with_partitions(vec![requested]),
             ]);
-        let response = exchange(bootstrap, 11, &request).await?;
-        let mut answers = response.responses.into_iter().flat_map(|r| r.partitions);
-        let answer = answers.next().ok_or(ErrorKind::UnexpectedEof).map_err(Error::from)?;
-        if ErrorCode::from_code(answer.error_code) == ErrorCode::OffsetOutOfRange && offset == 0 {
+        let response = send_request(bootstrap, 11, &request).await?;
+        let mut results = response.responses.into_iter().flat_map(|r| r.partitions);
+        let result = results.next().ok_or(ErrorKind::UnexpectedEof).map_err(Error::from)?;
+        if ErrorCode::from_code(result.error_code) == ErrorCode::OffsetOutOfRange && offset == 0 {
             offset = log_start(bootstrap, topic, partition).await?;
             if offset > 0 {
                 continue;
             }
         }
-        refused("Fetch", topic, answer.error_code)?;
+        check_error("Fetch", topic, result.error_code)?;
         let before = offset;
-        let bytes = answer.records.unwrap_or_default();
+        let bytes = result.records.unwrap_or_default();
         offset = read_batches(&bytes, partition, offset, all)?;
-        if offset >= answer.high_watermark || offset == before {
+        if offset >= result.high_watermark || offset == before {
             return Ok(());
         }
     }
 }
 
-/// The first offset that retention has left.
+/// The partition's log start offset.
 async fn log_start(bootstrap: &str, topic: &str, partition: i32) -> Result<i64, HarnessError> {
     const EARLIEST: i64 = -2;
-    let asked =
+    let requested =
         ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(EARLIEST);
-    let topics =
-        ListOffsetsTopic::default().with_name(TopicName(text(topic))).with_partitions(vec![asked]);
+    let topics = ListOffsetsTopic::default()
+        .with_name(TopicName(text(topic)))
+        .with_partitions(vec![requested]);
     let request =
         ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topics]);
-    let response = exchange(bootstrap, 5, &request).await?;
-    let mut answers = response.topics.into_iter().flat_map(|topic| topic.partitions);
-    let answer = answers.next().ok_or(ErrorKind::UnexpectedEof).map_err(Error::from)?;
-    refused("ListOffsets", topic, answer.error_code)?;
-    Ok(answer.offset)
+    let response = send_request(bootstrap, 5, &request).await?;
+    let mut results = response.topics.into_iter().flat_map(|topic| topic.partitions);
+    let result = results.next().ok_or(ErrorKind::UnexpectedEof).map_err(Error::from)?;
+    check_error("ListOffsets", topic, result.error_code)?;
+    Ok(result.offset)
 }
 
-/// Adds the records from `offset` on and returns the offset behind them.
+/// Appends the records from `offset` onwards to `all`, and returns the next offset to fetch.
 fn read_batches(
     mut bytes: &[u8],
     partition: i32,
     offset: i64,
     all: &mut Vec<TestRecord>,
 ) -> Result<i64, Error> {
-    let broken = |e: &dyn std::error::Error| Error::new(ErrorKind::InvalidData, e.to_string());
+    let invalid_data =
+        |e: &dyn std::error::Error| Error::new(ErrorKind::InvalidData, e.to_string());
     let mut next = offset;
     while let Ok(batch) = Batch::parse(bytes) {
         let header = batch.header();
@@ -275,9 +281,9 @@ fn read_batches(
         if header.attributes.is_control() {
             continue;
         }
-        let records = batch.records(RESPONSE_BYTES_MAX).map_err(|e| broken(&e))?;
+        let records = batch.records(RESPONSE_BYTES_MAX).map_err(|e| invalid_data(&e))?;
         for record in &records {
-            let record = record.map_err(|e| broken(&e))?;
+            let record = record.map_err(|e| invalid_data(&e))?;
             if record.offset.0 >= offset {
                 all.push(TestRecord {
                     partition,
@@ -292,7 +298,7 @@ fn read_batches(
     Ok(next)
 }
 
-fn refused(request: &'static str, topic: &str, code: i16) -> Result<(), HarnessError> {
+fn check_error(request: &'static str, topic: &str, code: i16) -> Result<(), HarnessError> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => Ok(()),
         code => Err(HarnessError::Refused { request, topic: topic.to_owned(), code }),

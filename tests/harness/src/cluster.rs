@@ -1,7 +1,7 @@
-//! A running cluster, for async tests.
+//! A running test cluster with an async API.
 //!
-//! Owns: the brokers, the temporary directory and what a client needs to know. Never: looks inside a
-//! broker; everything goes over the socket.
+//! Owns the brokers and the temporary directory, and provides the connection details for clients. It reads
+//! broker state only over sockets.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,36 +10,36 @@ use std::time::Duration;
 
 use ottla_faults::{Fault, FaultHandle, Faults, Seen};
 use ottla_testkit::controls::{self, ControlError};
-use ottla_testkit::disk::{Disk, Health};
-use ottla_testkit::fleet::{self, State};
+use ottla_testkit::disk::{Health, TestDisk};
+use ottla_testkit::embedded_cluster::{self, State};
 use ottla_testkit::members;
-use ottla_testkit::node::{self, End, Node};
+use ottla_testkit::node::{self, Node, StopMode};
 use ottla_testkit::settled::{self, Settled};
 
 use tempfile::TempDir;
 
-use crate::builder::{Builder, Plan};
+use crate::builder::{Builder, LaunchPlan};
 use crate::client::{self, TestRecord};
 use crate::error::HarnessError;
 use crate::topics;
 
-/// One broker or several in this process; dropping it ends them at once, and panics where a fault was never hit:
-/// its test has not tested it.
+/// One or more brokers in this process. Dropping the cluster kills them. The drop panics if a fault was never
+/// hit, because the test then did not exercise it.
 #[derive(Debug)]
 pub struct TestCluster {
-    // Dropped in this order: the brokers must be gone before their directories go.
+    // Fields drop in this order: the brokers must stop before their directories are deleted.
     nodes: Vec<Node>,
     bootstrap: String,
     faults: Arc<Faults>,
-    /// By broker; none where the file system is the caller's.
-    disks: Vec<Arc<Disk>>,
-    data: Data,
+    /// One per broker. Empty with a custom file system.
+    disks: Vec<Arc<TestDisk>>,
+    data: TempData,
 }
 
 impl Drop for TestCluster {
     fn drop(&mut self) {
         let never_hit = self.never_hit();
-        // A test that fails anyway says why itself.
+        // Do not hide the panic of a test that is already failing.
         assert!(
             never_hit.is_empty() || std::thread::panicking(),
             "never hit: {}",
@@ -48,12 +48,12 @@ impl Drop for TestCluster {
     }
 }
 
-/// Where the data is, if it is on a disk.
+/// The temporary data directory, if the cluster has one.
 #[derive(Debug)]
-struct Data(Option<TempDir>);
+struct TempData(Option<TempDir>);
 
-impl Drop for Data {
-    /// After a panic the data is evidence.
+impl Drop for TempData {
+    /// Keeps the data for debugging after a panic.
     fn drop(&mut self) {
         if let (Some(directory), true) = (self.0.take(), std::thread::panicking()) {
             let path = directory.keep();
@@ -71,23 +71,23 @@ fn report(line: &str) {
 }
 
 impl TestCluster {
-    /// One broker in memory, on a free port of 127.0.0.1, ready to be used.
+    /// Starts one in-memory broker on a free port of 127.0.0.1 and waits until it is ready.
     ///
     /// # Errors
-    /// Whatever keeps the broker from starting.
+    /// The broker fails to start.
     pub async fn start() -> Result<Self, HarnessError> {
         Self::builder().start().await
     }
 
-    /// To say more: brokers, topics, settings, disk, seed.
+    /// Returns a builder to configure brokers, topics, settings, storage and the seed.
     #[must_use]
     pub fn builder() -> Builder {
         Builder::new()
     }
 
-    pub(crate) async fn launch(plan: Plan) -> Result<Self, HarnessError> {
-        let Plan { options, disks, topics, temporary } = plan;
-        let data = Data(temporary);
+    pub(crate) async fn launch(plan: LaunchPlan) -> Result<Self, HarnessError> {
+        let LaunchPlan { options, disks, topics, temporary } = plan;
+        let data = TempData(temporary);
         let faults = Arc::new(Faults::default());
         let nodes = node::start_all(options, Some(&faults)).await?;
         let all: Vec<&str> = nodes.iter().map(|node| &*node.started.bootstrap).collect();
@@ -96,7 +96,7 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    /// What a client takes as its bootstrap servers: `127.0.0.1:PORT`, one for each broker.
+    /// The bootstrap servers for clients: `127.0.0.1:PORT` for each broker.
     #[must_use]
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
@@ -123,23 +123,23 @@ impl TestCluster {
         values.insert(key.to_owned(), value.to_owned());
     }
 
-    /// The ids of the brokers that run.
+    /// The ids of the running brokers.
     #[must_use]
     pub fn running(&self) -> Vec<i32> {
         (1..).zip(&self.nodes).filter(|(_, node)| node.is_running()).map(|(id, _)| id).collect()
     }
 
     fn node(&self, node: i32) -> &Node {
-        let at = usize::try_from(node - 1).unwrap_or(usize::MAX);
-        self.nodes.get(at).unwrap_or_else(|| panic!("there is no broker {node}"))
+        let index = usize::try_from(node - 1).unwrap_or(usize::MAX);
+        self.nodes.get(index).unwrap_or_else(|| panic!("there is no broker {node}"))
     }
 
     fn node_mut(&mut self, node: i32) -> &mut Node {
-        let at = usize::try_from(node - 1).unwrap_or(usize::MAX);
-        self.nodes.get_mut(at).unwrap_or_else(|| panic!("there is no broker {node}"))
+        let index = usize::try_from(node - 1).unwrap_or(usize::MAX);
+        self.nodes.get_mut(index).unwrap_or_else(|| panic!("there is no broker {node}"))
     }
 
-    /// The settings a librdkafka or Java client needs, by their names there.
+    /// The config properties that a librdkafka or Java client needs.
     #[must_use]
     pub fn client_config(&self) -> BTreeMap<String, String> {
         BTreeMap::from([("bootstrap.servers".to_owned(), self.bootstrap.clone())])
@@ -150,19 +150,19 @@ impl TestCluster {
         &self.node(1).started.cluster_id
     }
 
-    /// Where health and metrics of the first broker are served, when `ottla.http.listener` was set.
+    /// The address of broker 1's health and metrics endpoints, if `ottla.http.listener` is set.
     #[must_use]
     pub fn http_address(&self) -> Option<&str> {
         self.http_address_of(1)
     }
 
-    /// The same of any broker.
+    /// The address of the given broker's health and metrics endpoints.
     #[must_use]
     pub fn http_address_of(&self, node: i32) -> Option<&str> {
         self.node(node).started.http.as_deref()
     }
 
-    /// The temporary directory of a cluster on disk. Of several brokers each has a folder in it.
+    /// The temporary directory of a cluster on disk. With several brokers, each has a subdirectory in it.
     #[must_use]
     pub fn data_dir(&self) -> Option<&Path> {
         self.data.0.as_ref().map(TempDir::path)
@@ -181,11 +181,11 @@ impl TestCluster {
         self.node(node).options.config.static_values.get(key).cloned()
     }
 
-    /// Stops all brokers cleanly and starts them on the same data and ports; clients reconnect by
-    /// themselves. Memory logs stay, too.
+    /// Stops all brokers cleanly and restarts them on the same data and ports. Clients reconnect by
+    /// themselves. In-memory logs are kept too.
     ///
     /// # Errors
-    /// Whatever keeps a broker from starting.
+    /// A broker fails to start.
     pub async fn restart(&mut self) -> Result<(), HarnessError> {
         self.stop_all();
         self.start_all().await
@@ -194,57 +194,57 @@ impl TestCluster {
     /// Stops all brokers cleanly.
     pub fn stop_all(&mut self) {
         for node in &mut self.nodes {
-            node.end(End::Clean);
+            node.stop_blocking(StopMode::Clean);
         }
     }
 
-    /// Waits until the first broker ends by itself, because its disks failed, and gives its reason.
+    /// Waits until broker 1 halts because its disks failed, and returns the reason.
     ///
     /// # Errors
-    /// When it was ended in another way.
+    /// The broker stopped in another way.
     pub async fn halted(&self) -> Result<String, HarnessError> {
         self.node(1).halted().await.ok_or(HarnessError::Gone)
     }
 
-    /// Ends a broker at once, as kill -9 does: nothing is flushed, nobody is told.
+    /// Kills a broker like `kill -9`: it flushes nothing and notifies no peer or client.
     pub fn kill(&mut self, node: i32) {
-        self.node_mut(node).end(End::Abrupt);
+        self.node_mut(node).stop_blocking(StopMode::Abrupt);
     }
 
-    /// Ends a broker as SIGTERM does: it hands over and drains.
+    /// Stops a broker like SIGTERM: it transfers its leaderships and drains its requests.
     pub fn stop_node(&mut self, node: i32) {
-        self.node_mut(node).end(End::Clean);
+        self.node_mut(node).stop_blocking(StopMode::Clean);
     }
 
-    /// Starts a broker that was ended, on the same data and ports, and waits until it serves.
+    /// Restarts a stopped broker on the same data and ports, and waits until it serves.
     ///
     /// # Errors
-    /// Whatever keeps it from starting.
+    /// The broker fails to start.
     pub async fn start_node(&mut self, node: i32) -> Result<(), HarnessError> {
         Ok(self.node_mut(node).start().await?)
     }
 
-    /// Starts every broker that was ended, side by side.
+    /// Restarts all stopped brokers concurrently.
     ///
     /// # Errors
-    /// Whatever keeps one from starting.
+    /// A broker fails to start.
     pub async fn start_all(&mut self) -> Result<(), HarnessError> {
-        Ok(node::restart_ended(&mut self.nodes).await?)
+        Ok(node::restart_stopped(&mut self.nodes).await?)
     }
 
-    /// The node that leads a partition, as the running brokers say; waits until there is one.
+    /// Waits until a running broker reports a leader for the partition, and returns the leader's node id.
     ///
     /// # Errors
-    /// No broker answers.
+    /// No broker responds.
     pub async fn leader(&self, topic: &str, partition: i32) -> Result<i32, HarnessError> {
         let any = self.any_running();
         Ok(client::leader(any, topic, partition).await?.0)
     }
 
-    /// The node that is the active controller.
+    /// The node id of the active controller.
     ///
     /// # Errors
-    /// No broker answers.
+    /// No broker responds.
     pub async fn controller(&self) -> Result<i32, HarnessError> {
         client::controller(self.any_running()).await
     }
@@ -254,9 +254,9 @@ impl TestCluster {
         running.map_or("", |node| &node.started.bootstrap)
     }
 
-    /// Appends records (key and value) to one partition with acks=all; the first one's offset. Of several
-    /// brokers, the partition's leader is asked, and found anew where it has moved: the records may then
-    /// stand in the log twice. No fault concerns it, nor [`Self::records`].
+    /// Produces key-value records to one partition with acks=all, and returns the first record's offset. With
+    /// several brokers, the request goes to the leader and is retried if the leader changes, which may
+    /// duplicate the records. Faults apply neither to this method nor to [`Self::records`].
     ///
     /// # Errors
     /// The broker's error code.
@@ -280,25 +280,27 @@ impl TestCluster {
         client::records(self.any_running(), topic).await
     }
 
-    /// Has a broker stand still, as SIGSTOP does; [`Self::start_node`] lets it go on.
+    /// Suspends a broker like SIGSTOP. [`Self::start_node`] resumes it.
     pub fn freeze(&mut self, node: i32) {
         self.node_mut(node).freeze();
     }
 
-    /// Has requests go wrong, such as `on("Produce").error(ErrorCode::NotLeaderOrFollower).times(2)`.
+    /// Injects a fault into matching requests, such as
+    /// `on("Produce").error(ErrorCode::NotLeaderOrFollower).times(2)`.
     ///
     /// # Panics
     /// The fault could never be hit, or would do nothing.
     #[must_use]
     pub fn fault(&self, fault: Fault) -> FaultHandle {
-        let made = self.faults.add(fault);
-        made.unwrap_or_else(|unsound| panic!("{unsound}"))
+        let handle = self.faults.add(fault);
+        handle.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// The requests like this one since the first fault or look at them: `cluster.seen(&on("Produce"))`.
+    /// Returns the recorded requests that match a filter: `cluster.seen(&on("Produce"))`. Recording starts
+    /// with the first call of this method, `fault` or `settled`.
     ///
     /// # Panics
-    /// No request is like that.
+    /// No request could ever match the filter.
     #[must_use]
     pub fn seen(&self, which: &Fault) -> Vec<Seen> {
         let seen = self.faults.seen(&which.which);
@@ -308,31 +310,31 @@ impl TestCluster {
                  call `seen` once before the client starts",
             );
         }
-        seen.unwrap_or_else(|unsound| panic!("{unsound}"))
+        seen.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// The descriptions of faults that were made and never hit.
+    /// The descriptions of faults that were added but never hit.
     #[must_use]
     pub fn never_hit(&self) -> Vec<String> {
         self.faults.never_hit()
     }
 
-    /// Waits until a group's members have their partitions and fetch them, and for its lag if that is asked
-    /// for. If a member does not fetch within 3 s, it returns with a warning on stderr.
+    /// Waits until a group's members have their partitions and fetch them, and until any lag limit is met. If
+    /// a member does not fetch within 3 s, returns with a warning on stderr.
     ///
     /// # Errors
-    /// What the group is like instead, after 30 s.
+    /// The group has not settled after 30 s. The error describes its state.
     pub async fn settled(&self, expected: &Settled) -> Result<(), HarnessError> {
-        if let Some(warning) = self.settled_within(expected, controls::PATIENCE).await? {
+        if let Some(warning) = self.settled_within(expected, controls::CONTROL_TIMEOUT).await? {
             report(&warning);
         }
         Ok(())
     }
 
-    /// As [`Self::settled`] with another timeout. Returns the warning instead of printing it.
+    /// Like [`Self::settled`], with a custom timeout. Returns the warning instead of printing it.
     ///
     /// # Errors
-    /// What the group is like instead, after `within`.
+    /// The group has not settled after `within`. The error describes its state.
     pub async fn settled_within(
         &self,
         expected: &Settled,
@@ -341,31 +343,31 @@ impl TestCluster {
         Ok(settled::wait(self.any_running(), &self.faults, expected, within).await?.warning)
     }
 
-    /// Begins a rebalance of a group now. Of a streams group its members have to have joined after the first
-    /// fault or look at requests.
+    /// Triggers a rebalance of a group. The members of a streams group must have joined after request
+    /// recording started, with the first fault or query of recorded requests.
     ///
     /// # Errors
-    /// It has no members.
+    /// The group has no members.
     pub async fn rebalance(&self, group: &str) -> Result<(), HarnessError> {
         Ok(members::rebalance(self.any_running(), &self.faults, group).await?)
     }
 
-    /// Has a broker lead a partition.
+    /// Makes a broker the leader of a partition.
     ///
     /// # Errors
-    /// There is no such partition or broker, or it does not take over.
+    /// The partition or broker does not exist, or the broker does not become leader.
     pub async fn lead(&self, topic: &str, partition: i32, broker: i32) -> Result<(), HarnessError> {
-        Ok(controls::lead(self.any_running(), (topic, partition), broker).await?)
+        Ok(controls::move_leader(self.any_running(), (topic, partition), broker).await?)
     }
 
-    /// Does for one topic now what is due after so long: retention and compaction. No clock moves.
+    /// Runs retention and compaction for one topic as if the given time had passed. No clock changes.
     ///
     /// # Errors
-    /// No running broker has the topic, or one ended by itself.
+    /// No running broker has the topic, or a broker has halted.
     pub async fn later(&self, by: Duration, topic: &str) -> Result<(), HarnessError> {
         let mut is_found = false;
         for node in self.nodes.iter().filter(|node| node.is_running()) {
-            is_found |= node.later(topic, by).await?;
+            is_found |= node.fast_forward(topic, by).await?;
         }
         if !is_found {
             return Err(ControlError::Refused(format!("there is no topic {topic}")).into());
@@ -373,52 +375,54 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Ends the sessions of a client as if it had been silent for so long.
+    /// Expires a client's group sessions as if it had been silent for the given time.
     ///
     /// # Errors
-    /// It has none, or a longer one.
+    /// The client has no session, or one with a longer timeout.
     pub async fn later_for_client(&self, by: Duration, id: &str) -> Result<(), HarnessError> {
         Ok(members::expire_client(self.any_running(), &self.faults, id, by).await?)
     }
 
-    /// Aborts a transaction as if it had been open for so long, and fences its producer.
+    /// Aborts a transaction as if the given time had passed, and fences its producer.
     ///
     /// # Errors
-    /// There is none, or it may take longer.
+    /// The transaction is not open, or would not time out by then.
     pub async fn later_for_transaction(&self, by: Duration, id: &str) -> Result<(), HarnessError> {
         Ok(controls::expire_transaction(self.any_running(), id, by).await?)
     }
 
-    /// Remembers all that the brokers hold, as a power cut of all at once would leave it.
+    /// Takes a snapshot of all brokers' data, as a simultaneous power cut would leave it.
     ///
     /// # Errors
-    /// They are not in memory.
+    /// The brokers are not in memory.
     pub async fn save(&mut self) -> Result<State, HarnessError> {
-        Ok(fleet::save(&mut self.nodes, &self.disks).await?)
+        Ok(embedded_cluster::save(&mut self.nodes, &self.disks).await?)
     }
 
-    /// Goes back to what was saved: every broker starts on it, at its old address.
+    /// Restarts every broker from a snapshot, at its old address.
     ///
     /// # Errors
-    /// Whatever keeps one from starting.
+    /// A broker fails to start.
     pub async fn load(&mut self, state: &State) -> Result<(), HarnessError> {
-        Ok(fleet::load(&mut self.nodes, &self.disks, state).await?)
+        Ok(embedded_cluster::load(&mut self.nodes, &self.disks, state).await?)
     }
 
-    /// Makes a broker's disk full, slow, failing or well again.
+    /// Makes a broker's disk full, slow, failing or healthy again.
     ///
     /// # Panics
-    /// The cluster runs on a file system of the caller's.
+    /// The cluster runs on a custom file system.
     pub fn disk(&self, node: i32, health: Health) {
-        let at = usize::try_from(node - 1).unwrap_or(usize::MAX);
-        let disk = self.disks.get(at);
-        disk.unwrap_or_else(|| panic!("broker {node} has no disk of the harness")).set(health);
+        let index = usize::try_from(node - 1).unwrap_or(usize::MAX);
+        let disk = self.disks.get(index);
+        disk.unwrap_or_else(|| panic!("broker {node} has no disk of the harness"))
+            .set_health(health);
     }
 
-    /// Answers what was accepted and closes the logs, then ends; a drop does neither.
+    /// Stops the brokers cleanly: they respond to accepted requests and close their logs. A drop does
+    /// neither.
     pub fn stop(mut self) {
         for node in &mut self.nodes {
-            node.end(End::Clean);
+            node.stop_blocking(StopMode::Clean);
         }
     }
 }

@@ -1,6 +1,4 @@
-//! Why a test cluster did not start.
-//!
-//! Owns: the one error type. Never: hides the broker's own words.
+//! The harness's error type. It preserves the broker's own error messages.
 
 use ottla_broker::StartError;
 use ottla_config::loader::LoadError;
@@ -8,7 +6,7 @@ use ottla_protocol::ErrorCode;
 use ottla_testkit::NodeError;
 use ottla_testkit::controls::ControlError;
 
-/// Why a cluster could not be started, restarted or given its topics.
+/// Why an operation on a test cluster failed, such as a start, a restart or topic creation.
 #[derive(Debug, thiserror::Error)]
 pub enum HarnessError {
     /// A setting given to [`crate::Builder::config`] is unknown or out of bounds.
@@ -16,15 +14,15 @@ pub enum HarnessError {
     Config(#[from] LoadError),
     #[error("the broker did not start: {0}")]
     Start(#[from] StartError),
-    /// A topic given to the builder was refused.
+    /// A topic given to the builder was rejected.
     #[error("topic {name} was not created: {code} ({message})")]
     Topic { name: String, code: ErrorCode, message: String },
-    /// The broker answered a helper such as `produce` with an error.
+    /// The broker returned an error to a helper such as `produce`.
     #[error("{request} for topic {topic} was refused: {code}")]
     Refused { request: &'static str, topic: String, code: ErrorCode },
     #[error("the connection to the broker failed: {0}")]
     Connection(#[from] std::io::Error),
-    /// The broker's thread is gone, which is a bug of the broker: its panic message is on stderr.
+    /// The broker's thread exited, which is a broker bug. Its panic message is on stderr.
     #[error("the broker's thread ended unexpectedly")]
     Gone,
     /// A control had no effect.
@@ -37,7 +35,7 @@ impl From<NodeError> for HarnessError {
         match error {
             NodeError::Start(error) => Self::Start(error),
             NodeError::Thread(error) => Self::Connection(error),
-            NodeError::Gone => Self::Gone,
+            NodeError::ThreadExited => Self::Gone,
         }
     }
 }

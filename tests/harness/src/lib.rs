@@ -1,4 +1,4 @@
-//! A whole broker inside a test: started in a moment, on a port of its own, gone on drop.
+//! An embedded Kafka-compatible broker for tests. It starts quickly on a free port and stops when dropped.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), ottla_harness::HarnessError> {
@@ -7,13 +7,13 @@
 //! # Ok(()) }
 //! ```
 //!
-//! It is the very broker that `ottla serve` runs, with settings that suit tests (see [`Builder`]).
-//! Without an async runtime use [`blocking::TestCluster`].
+//! This is the same broker that `ottla serve` runs, with settings that suit tests (see [`Builder`]). Without
+//! an async runtime use [`blocking::TestCluster`].
 //!
-//! Owns: starting, restarting and ending embedded brokers, and making topics up front. Never: a
-//! global of any kind (no logger, no metrics recorder, no signal handler), so any number of clusters
-//! runs in one process. Invariants: ready means ready (topics have leaders, sockets accept); after a
-//! drop the port is closed, the threads have ended and temporary files are gone.
+//! The harness starts, restarts and stops brokers, and creates topics up front. It installs nothing global
+//! (no logger, metrics recorder or signal handler), so any number of clusters can run in one process.
+//! Invariants: once a cluster has started, its topics have leaders and its sockets accept connections. After
+//! a drop, the ports are closed, the threads have ended and temporary files are deleted.
 
 pub mod blocking;
 mod builder;
@@ -29,5 +29,5 @@ pub use error::HarnessError;
 pub use ottla_faults::{Fault, FaultHandle, Seen, on};
 pub use ottla_protocol::ErrorCode;
 pub use ottla_testkit::disk::Health;
-pub use ottla_testkit::fleet::State;
+pub use ottla_testkit::embedded_cluster::State;
 pub use ottla_testkit::settled::Settled;

@@ -1,19 +1,17 @@
-//! Topics that exist before the test begins.
-//!
-//! Owns: one CreateTopics exchange. Never: a back door into the broker.
+//! Creates the builder's topics before the test begins, with one ordinary CreateTopics request.
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use ottla_protocol::ErrorCode;
 
 use crate::builder::TopicBuilder;
-use crate::client::{exchange, text};
+use crate::client::{send_request, text};
 use crate::error::HarnessError;
 
 const VERSION: i16 = 7;
 const TIMEOUT_MS: i32 = 30_000;
 
-/// Makes the topics; when this returns each has leaders.
+/// Creates the topics. They have leaders when this returns.
 pub(crate) async fn create(bootstrap: &str, topics: &[TopicBuilder]) -> Result<(), HarnessError> {
     if topics.is_empty() {
         return Ok(());
@@ -21,7 +19,7 @@ pub(crate) async fn create(bootstrap: &str, topics: &[TopicBuilder]) -> Result<(
     let request = CreateTopicsRequest::default()
         .with_topics(topics.iter().map(creatable).collect())
         .with_timeout_ms(TIMEOUT_MS);
-    let response = exchange(bootstrap, VERSION, &request).await?;
+    let response = send_request(bootstrap, VERSION, &request).await?;
     for result in response.topics {
         let code = ErrorCode::from_code(result.error_code);
         if code != ErrorCode::None {

@@ -1,6 +1,7 @@
-//! What the harness promises: ready means ready, gone on drop, any number in one process.
+//! Tests the harness's guarantees: a started cluster is ready, a drop cleans up, and clusters can share a
+//! process.
 //!
-//! Owns: the promises. Never: the broker's own behaviour, which has tests of its own.
+//! Broker behaviour is tested elsewhere.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
@@ -9,7 +10,7 @@ use std::net::TcpStream;
 use ottla_harness::{HarnessError, TestCluster, blocking};
 
 #[tokio::test]
-async fn ready_means_that_topics_take_records() {
+async fn topics_accept_records_right_after_start() {
     let cluster = TestCluster::builder().topic("a", 3).topic("b", 1).start().await.unwrap();
     for partition in 0..3 {
         assert_eq!(cluster.produce("a", partition, &[(b"k", b"v")]).await.unwrap(), 0);
@@ -19,7 +20,7 @@ async fn ready_means_that_topics_take_records() {
 }
 
 #[test]
-fn the_blocking_form_does_the_same() {
+fn the_blocking_cluster_produces_and_reads() {
     let cluster = blocking::TestCluster::builder().topic("a", 1).start_blocking().unwrap();
     cluster.produce("a", 0, &[(b"k", b"v"), (b"k", b"w")]).unwrap();
     let values: Vec<_> = cluster.records("a").unwrap().into_iter().map(|r| r.value).collect();
@@ -27,7 +28,7 @@ fn the_blocking_form_does_the_same() {
 }
 
 #[tokio::test]
-async fn dropped_means_that_the_port_is_closed_and_the_files_are_gone() {
+async fn drop_closes_the_port_and_deletes_the_files() {
     let cluster = TestCluster::builder().disk().topic("a", 1).start().await.unwrap();
     let bootstrap = cluster.bootstrap().to_owned();
     let directory = cluster.data_dir().unwrap().to_owned();
@@ -51,7 +52,7 @@ async fn a_restart_keeps_port_and_records_in_memory_and_on_disk() {
 }
 
 #[tokio::test]
-async fn a_directory_of_the_callers_stays_and_can_be_opened_again() {
+async fn a_custom_data_dir_is_kept_and_can_be_reopened() {
     let directory = tempfile::tempdir().unwrap();
     let start = || TestCluster::builder().data_dir(directory.path()).start();
     let cluster =
@@ -65,7 +66,7 @@ async fn a_directory_of_the_callers_stays_and_can_be_opened_again() {
 }
 
 #[tokio::test]
-async fn two_clusters_know_nothing_of_each_other() {
+async fn two_clusters_are_isolated() {
     let one = TestCluster::builder().topic("a", 1).start().await.unwrap();
     let two = TestCluster::start().await.unwrap();
     assert_ne!(one.bootstrap(), two.bootstrap());
@@ -83,19 +84,19 @@ async fn the_same_seed_gives_the_same_ids() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_said_before_anything_starts() {
+async fn invalid_settings_and_topics_fail_the_start() {
     let unknown = TestCluster::builder().config("num.partition", "3").start().await.unwrap_err();
     assert!(unknown.to_string().contains("num.partitions"), "{unknown}");
     let topic = TestCluster::builder().topic("a/b", 1).start().await.unwrap_err();
     assert!(matches!(topic, HarnessError::Topic { .. }), "{topic}");
 }
 
-/// The others would wait for it for ever.
+/// The other brokers would wait for the failed one forever.
 #[tokio::test]
 async fn a_broker_that_cannot_start_ends_the_wait_for_all() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let builder = TestCluster::builder().brokers(3);
-    let refused = builder.config_of(3, "ottla.http.listener", &address).start().await;
-    assert!(refused.unwrap_err().to_string().contains(&address));
+    let result = builder.config_of(3, "ottla.http.listener", &address).start().await;
+    assert!(result.unwrap_err().to_string().contains(&address));
 }

@@ -1,7 +1,7 @@
-//! What a test may do to its brokers, each tried with a client that knows nothing of it.
+//! Tests each control with an ordinary client that is unaware of it.
 //!
-//! Owns: the cases that the helpers of all languages run, here by the functions themselves, and the controls
-//! that are for several brokers. Never: a sleep.
+//! Runs the cases shared by all languages' helpers through the Rust API, and tests the controls for several
+//! brokers. No test sleeps.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::ConsumerGroupHeartbeatRequest;
 use kafka_protocol::messages::consumer_group_heartbeat_request as heard;
-use ottla_client::member::{Member, MemberSettings, Standing};
+use ottla_client::member::{Member, MemberSettings, MemberStatus};
 use ottla_client::producer::{
     ProduceError, Producer, ProducerSettings, Target, TransactionSettings,
 };
@@ -53,7 +53,7 @@ async fn produce(cluster: &TestCluster, value: &str) -> Result<(), ErrorCode> {
     producer.push("orders", Target::Any, record).await.unwrap();
     match producer.finish().await.1 {
         Ok(()) => Ok(()),
-        Err(ProduceError::Refused { code, .. }) => Err(code),
+        Err(ProduceError::Rejected { code, .. }) => Err(code),
         Err(other) => panic!("{other}"),
     }
 }
@@ -63,9 +63,9 @@ fn now() -> i64 {
     i64::try_from(now.as_millis()).unwrap()
 }
 
-fn fault(of: &Value) -> Fault {
-    let mut fault = on(of["api"].as_str().unwrap());
-    for (key, value) in of.as_object().unwrap() {
+fn fault(spec: &Value) -> Fault {
+    let mut fault = on(spec["api"].as_str().unwrap());
+    for (key, value) in spec.as_object().unwrap() {
         fault = match key.as_str() {
             "api" => fault,
             "topic" => fault.topic(value.as_str().unwrap()),
@@ -81,7 +81,7 @@ fn fault(of: &Value) -> Fault {
 }
 
 #[tokio::test]
-async fn the_cases_of_all_languages() {
+async fn the_cases_shared_by_all_languages_pass() {
     for case in serde_json::from_str::<Vec<Value>>(CASES).unwrap() {
         let name = case["name"].as_str().unwrap();
         let mut cluster = TestCluster::builder().topic("orders", 1).start().await.unwrap();
@@ -112,7 +112,7 @@ async fn the_cases_of_all_languages() {
     }
 }
 
-/// It has not tested what it says.
+/// Such a test has not exercised the failure that it claims to test.
 #[tokio::test]
 #[should_panic(expected = "never hit: Produce, topic orders: silence")]
 async fn a_test_fails_whose_fault_was_never_hit() {
@@ -123,7 +123,7 @@ async fn a_test_fails_whose_fault_was_never_hit() {
     let _fault = cluster.fault(on("Produce").topic("orders").silence());
 }
 
-/// A certain moment: another client does something while a request is on its way.
+/// Holding a request lets another client act while that request is in flight.
 #[tokio::test]
 async fn a_request_is_held_until_it_is_released() {
     let cluster = TestCluster::builder().topic("orders", 1).start().await.unwrap();
@@ -154,37 +154,41 @@ async fn member(cluster: &TestCluster, id: &str, group: &str, session: u64) -> M
 }
 
 #[tokio::test]
-async fn a_group_settles_rebalances_and_loses_who_is_silent() {
+async fn a_group_settles_rebalances_and_expires_a_silent_member() {
     let cluster = TestCluster::builder().topic("orders", 2).start().await.unwrap();
-    // From here on sessions are known.
+    // Starts recording requests, which captures the session timeouts.
     assert!(cluster.seen(&on("JoinGroup")).is_empty());
     let mut member = member(&cluster, "a", "shop", 30).await;
     assert_eq!(member.join().await.unwrap().len(), 2);
     let group = || Settled { group: "shop".to_owned(), ..Settled::default() };
     settled::fetch(&cluster, "a", &[0, 1]).await;
     cluster.settled(&Settled { members: Some(1), ..group() }).await.unwrap();
-    assert_eq!(member.heartbeat().await.unwrap(), Standing::Stable);
+    assert_eq!(member.heartbeat().await.unwrap(), MemberStatus::Stable);
     cluster.rebalance("shop").await.unwrap();
-    assert_eq!(member.heartbeat().await.unwrap(), Standing::Rejoin);
+    assert_eq!(member.heartbeat().await.unwrap(), MemberStatus::Rejoin);
     member.join().await.unwrap();
     settled::fetch(&cluster, "a", &[0, 1]).await;
     cluster.settled(&Settled { members: Some(1), lag: Some(0), ..group() }).await.unwrap();
     let short = cluster.later_for_client(Duration::from_secs(29), "a").await.unwrap_err();
     assert!(short.to_string().contains("30s"), "{short}");
     cluster.later_for_client(Duration::from_secs(31), "a").await.unwrap();
-    assert_eq!(member.heartbeat().await.unwrap(), Standing::Rejoin);
+    assert_eq!(member.heartbeat().await.unwrap(), MemberStatus::Rejoin);
 }
 
-/// What a member of a newer protocol says and hears: its epoch, and its partitions of `orders`.
-type Place = (i32, Vec<i32>);
+/// The epoch of a consumer or streams group member, and its partitions of `orders`.
+type MemberState = (i32, Vec<i32>);
 
-/// A coordinator that has just begun.
+/// Whether the error comes from a coordinator that is still starting.
 fn is_loading(code: i16) -> bool {
     let code = ErrorCode::from_code(code);
     code == ErrorCode::NotCoordinator || code == ErrorCode::CoordinatorLoadInProgress
 }
 
-async fn beat_consumer(client: &Client, (epoch, owned): Place, topic: &Cell<Uuid>) -> Place {
+async fn consumer_heartbeat(
+    client: &Client,
+    (epoch, owned): MemberState,
+    topic: &Cell<Uuid>,
+) -> MemberState {
     let build = |_| {
         let own = heard::TopicPartitions::default().with_topic_id(topic.get());
         let own = if owned.is_empty() { vec![] } else { vec![own.with_partitions(owned.clone())] };
@@ -196,18 +200,18 @@ async fn beat_consumer(client: &Client, (epoch, owned): Place, topic: &Cell<Uuid
             .with_subscribed_topic_names(Some(vec![text("orders").into()]))
             .with_topic_partitions(Some(own))
     };
-    let answer = client.broker::<ConsumerGroupHeartbeatRequest>(1, build).await.unwrap();
-    if is_loading(answer.error_code) {
+    let response = client.send_to::<ConsumerGroupHeartbeatRequest>(1, build).await.unwrap();
+    if is_loading(response.error_code) {
         return (epoch, owned);
     }
-    assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
-    let Some(assignment) = answer.assignment else { return (answer.member_epoch, owned) };
-    let given = assignment.topic_partitions.into_iter().next();
-    let given = given.map(|of| (topic.set(of.topic_id), of.partitions).1);
-    (answer.member_epoch, given.unwrap_or_default())
+    assert_eq!(response.error_code, 0, "{:?}", response.error_message);
+    let Some(assignment) = response.assignment else { return (response.member_epoch, owned) };
+    let assigned = assignment.topic_partitions.into_iter().next();
+    let assigned = assigned.map(|of| (topic.set(of.topic_id), of.partitions).1);
+    (response.member_epoch, assigned.unwrap_or_default())
 }
 
-async fn beat_streams(client: &Client, (epoch, owned): Place) -> Place {
+async fn streams_heartbeat(client: &Client, (epoch, owned): MemberState) -> MemberState {
     let tasks = |partitions: &[i32]| {
         let of = StreamsTaskIds { subtopology_id: text("0"), partitions: partitions.to_vec() };
         if partitions.is_empty() { vec![] } else { vec![of] }
@@ -231,31 +235,35 @@ async fn beat_streams(client: &Client, (epoch, owned): Place) -> Place {
         client_tags: Some(vec![]),
         ..StreamsGroupHeartbeatRequest::default()
     };
-    let answer = client.broker::<StreamsGroupHeartbeatRequest>(1, build).await.unwrap();
-    if is_loading(answer.error_code) {
+    let response = client.send_to::<StreamsGroupHeartbeatRequest>(1, build).await.unwrap();
+    if is_loading(response.error_code) {
         return (epoch, owned);
     }
-    assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
-    let Some(given) = answer.active_tasks else { return (answer.member_epoch, owned) };
-    (answer.member_epoch, given.into_iter().flat_map(|of| of.partitions).collect())
+    assert_eq!(response.error_code, 0, "{:?}", response.error_message);
+    let Some(assigned) = response.active_tasks else { return (response.member_epoch, owned) };
+    (response.member_epoch, assigned.into_iter().flat_map(|of| of.partitions).collect())
 }
 
-/// Speaks for a member until it has so many partitions; it gives up what it is told to.
-async fn until_it_has(count: usize, place: &mut Place, beat: impl AsyncFn(Place) -> Place) {
-    let beats = async {
-        while place.1.len() != count {
-            *place = beat(place.clone()).await;
+/// Sends heartbeats until the member has `count` partitions. The member releases revoked partitions.
+async fn await_partitions(
+    count: usize,
+    state: &mut MemberState,
+    heartbeat: impl AsyncFn(MemberState) -> MemberState,
+) {
+    let heartbeats = async {
+        while state.1.len() != count {
+            *state = heartbeat(state.clone()).await;
         }
     };
-    let waited = tokio::time::timeout(Duration::from_secs(30), beats).await;
-    waited.unwrap_or_else(|_| panic!("it has {place:?}, and never {count} partitions"));
+    let waited = tokio::time::timeout(Duration::from_secs(30), heartbeats).await;
+    waited.unwrap_or_else(|_| panic!("it has {state:?}, and never {count} partitions"));
 }
 
-/// Whoever has a longer session in one group is not silent for long enough, and stays in all of them.
+/// If one of a client's sessions would not expire yet, the client stays in all its groups.
 #[tokio::test]
 async fn a_client_loses_all_of_its_sessions_or_none() {
     let cluster = TestCluster::builder().topic("orders", 2).start().await.unwrap();
-    // From here on sessions are known.
+    // Starts recording requests, which captures the session timeouts.
     assert!(cluster.seen(&on("JoinGroup")).is_empty());
     let mut members = Vec::new();
     for (group, session) in [("first", 20), ("then", 30)] {
@@ -263,35 +271,37 @@ async fn a_client_loses_all_of_its_sessions_or_none() {
         member.join().await.unwrap();
         members.push(member);
     }
-    // By its name between the two others, and with a session of 45 s, which the group has and not its members.
+    // This group sorts between the other two. Its 45 s session timeout comes from the group config, not from
+    // the member.
     let (one, topic) = (client(&cluster, "a").await, Cell::new(Uuid::nil()));
-    let mut place = (0, vec![]);
-    until_it_has(2, &mut place, &async |place| beat_consumer(&one, place, &topic).await).await;
+    let mut state = (0, vec![]);
+    await_partitions(2, &mut state, &async |state| consumer_heartbeat(&one, state, &topic).await)
+        .await;
     for seconds in [40, 25] {
         let short = cluster.later_for_client(Duration::from_secs(seconds), "a").await.unwrap_err();
         assert!(short.to_string().contains("lasts 45s"), "{short}");
         for member in &mut members {
-            assert_eq!(member.heartbeat().await.unwrap(), Standing::Stable);
+            assert_eq!(member.heartbeat().await.unwrap(), MemberStatus::Stable);
         }
     }
     cluster.later_for_client(Duration::from_secs(46), "a").await.unwrap();
     for member in &mut members {
-        assert_eq!(member.heartbeat().await.unwrap(), Standing::Rejoin);
+        assert_eq!(member.heartbeat().await.unwrap(), MemberStatus::Rejoin);
     }
 }
 
-async fn gives_up_a_partition_and_gets_it_back(
+async fn check_rebalance_and_expiry(
     cluster: &TestCluster,
-    beat: impl AsyncFn(Place) -> Place,
+    heartbeat: impl AsyncFn(MemberState) -> MemberState,
 ) {
-    // Coordinators wake up when somebody asks for one.
-    let asks = client(cluster, "asks").await;
-    assert!(ottla_client::groups::describe(&asks, "shop").await.is_err());
-    let mut place = (0, vec![]);
-    until_it_has(2, &mut place, &beat).await;
+    // The first coordinator lookup starts the coordinators.
+    let admin = client(cluster, "asks").await;
+    assert!(ottla_client::groups::describe(&admin, "shop").await.is_err());
+    let mut state = (0, vec![]);
+    await_partitions(2, &mut state, &heartbeat).await;
     cluster.rebalance("shop").await.unwrap();
-    until_it_has(1, &mut place, &beat).await;
-    until_it_has(2, &mut place, &beat).await;
+    await_partitions(1, &mut state, &heartbeat).await;
+    await_partitions(2, &mut state, &heartbeat).await;
     let short = cluster.later_for_client(Duration::from_secs(30), "a").await.unwrap_err();
     assert!(short.to_string().contains("lasts 45s"), "{short}");
     cluster.later_for_client(Duration::from_secs(46), "a").await.unwrap();
@@ -307,16 +317,16 @@ async fn groups_of_every_protocol_rebalance_on_demand() {
         .fold(builder, |builder, key| builder.config(key, "0"));
     let mut cluster = builder.start().await.unwrap();
     let empty = cluster.save().await.unwrap();
-    // From here on topologies are known.
+    // Starts recording requests, which captures the topologies.
     assert!(cluster.seen(&on("StreamsGroupHeartbeat")).is_empty());
     let topic = Cell::new(Uuid::nil());
     let one = client(&cluster, "a").await;
-    let consumer = async |place| beat_consumer(&one, place, &topic).await;
-    gives_up_a_partition_and_gets_it_back(&cluster, consumer).await;
+    let consumer = async |state| consumer_heartbeat(&one, state, &topic).await;
+    check_rebalance_and_expiry(&cluster, consumer).await;
     cluster.load(&empty).await.unwrap();
     let other = client(&cluster, "a").await;
-    let streams = async |place| beat_streams(&other, place).await;
-    gives_up_a_partition_and_gets_it_back(&cluster, streams).await;
+    let streams = async |state| streams_heartbeat(&other, state).await;
+    check_rebalance_and_expiry(&cluster, streams).await;
 }
 
 #[tokio::test]
@@ -334,7 +344,7 @@ async fn a_transaction_that_takes_too_long_is_fenced() {
     assert!(opened.len() <= 1);
     let mut open = false;
     while !open {
-        // The producer sends beside this test.
+        // The producer sends in the background, so the transaction may not be open yet.
         open = cluster.later_for_transaction(2 * timeout, "copier").await.is_ok();
     }
     let fenced = producer.commit().await.unwrap_err();
@@ -343,7 +353,7 @@ async fn a_transaction_that_takes_too_long_is_fenced() {
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_until_it_is_well() {
+async fn a_full_disk_rejects_writes_until_it_is_healthy() {
     let cluster = TestCluster::builder().topic("orders", 1).start().await.unwrap();
     cluster.disk(1, Health::Full);
     assert!(cluster.produce("orders", 0, &[(b"k", b"v")]).await.is_err());
@@ -353,7 +363,7 @@ async fn a_full_disk_refuses_until_it_is_well() {
 }
 
 #[tokio::test]
-async fn a_slow_disk_is_waited_for_and_a_failing_one_ends_its_broker() {
+async fn a_slow_disk_delays_writes_and_a_failing_one_halts_its_broker() {
     let mut cluster = TestCluster::builder().topic("orders", 1).start().await.unwrap();
     cluster.disk(1, Health::Slow);
     let began = Instant::now();
@@ -388,7 +398,7 @@ async fn later_a_compacted_topic_has_the_last_record_of_each_key() {
 }
 
 #[tokio::test]
-async fn leaders_move_and_a_frozen_broker_is_passed_over() {
+async fn leaders_move_on_demand_and_away_from_a_frozen_broker() {
     let three = |topic: ottla_harness::TopicBuilder| topic.replicas(3);
     let builder = TestCluster::builder().brokers(3).topic_with("orders", three);
     let mut cluster = builder.start().await.unwrap();

@@ -1,6 +1,6 @@
-//! Any number of clusters per process, without a trace.
+//! Checks that many clusters in one process leak no threads or file descriptors.
 //!
-//! Owns: the count of threads and open files, so it is a binary with one test. Never: anything else.
+//! The counts are per process, so this binary must contain only this test.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
@@ -13,20 +13,20 @@ use ottla_harness::{ErrorCode, TestCluster, on};
 use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::NewRecord;
 
-/// How long what was ended may take to be gone from /proc.
-const SETTLE: Duration = Duration::from_secs(10);
-const AT_ONCE: usize = 16;
+/// How long exited threads and closed files may take to disappear from /proc.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+const CONCURRENCY: usize = 16;
 
-/// Two hundred tests, or as many as `MANY_TESTS` says, sixteen at a time; then the process has as many threads
-/// and open files as after the first one (which may have started threads that stay, such as a runtime's).
+/// Runs 200 tests (or `MANY_TESTS`), 16 at a time. The process must then have as many threads and open files
+/// as after the first test, which may have started permanent threads such as a runtime's.
 #[test]
-fn hundreds_leave_nothing_behind() {
+fn hundreds_of_clusters_leak_no_threads_or_files() {
     let tests = std::env::var("MANY_TESTS").map_or(200, |tests| tests.parse().unwrap());
     one_test();
     let before = (count("task"), count("fd"));
     let begun = AtomicUsize::new(0);
     std::thread::scope(|all| {
-        for _ in 0..AT_ONCE {
+        for _ in 0..CONCURRENCY {
             all.spawn(|| {
                 while begun.fetch_add(1, Ordering::Relaxed) < tests {
                     one_test();
@@ -34,7 +34,7 @@ fn hundreds_leave_nothing_behind() {
             });
         }
     });
-    let deadline = Instant::now() + SETTLE;
+    let deadline = Instant::now() + CLEANUP_TIMEOUT;
     while (count("task"), count("fd")) > before && Instant::now() < deadline {
         std::thread::yield_now();
     }
@@ -43,7 +43,7 @@ fn hundreds_leave_nothing_behind() {
     assert!(after.1 <= before.1, "open files: {} before, {} after", before.1, after.1);
 }
 
-/// As each `#[tokio::test]` it has a runtime of its own.
+/// Uses its own runtime, as every `#[tokio::test]` does.
 #[tokio::main(flavor = "current_thread")]
 async fn one_test() {
     let cluster = TestCluster::builder().topic("orders", 1).start().await.unwrap();
@@ -57,6 +57,6 @@ async fn one_test() {
     assert_eq!((fault.hits(), cluster.records("orders").await.unwrap().len()), (1, 1));
 }
 
-fn count(what: &str) -> usize {
-    std::fs::read_dir(format!("/proc/self/{what}")).unwrap().count()
+fn count(directory: &str) -> usize {
+    std::fs::read_dir(format!("/proc/self/{directory}")).unwrap().count()
 }

@@ -1,7 +1,6 @@
-//! One broker with as many listeners as a test likes, on threads of its own.
+//! A single test broker with any number of named listeners, on a dedicated runtime.
 //!
-//! Owns: how its listeners are reached by their names. Never: what [`ottla_harness::TestCluster`] has for tests
-//! that need one listener without users.
+//! Tests that need only one listener and no users should use [`ottla_harness::TestCluster`].
 
 use ottla_broker::clock::Clock;
 use ottla_broker::host::Host;
@@ -9,27 +8,27 @@ use ottla_broker::{Broker, BrokerOptions, StartError, Storage};
 use ottla_config::loader::{self, Sources};
 use tokio::runtime::Runtime;
 
-/// Ends with its last reference, without a flush: there is nothing on a disk.
+/// An in-memory broker. It stops without flushing when it is dropped.
 #[derive(Debug)]
-pub struct Listening {
+pub struct TestBroker {
     broker: Broker,
     runtime: Option<Runtime>,
 }
 
-impl Listening {
-    /// Starts it with settings such as `listeners=PLAINTEXT://127.0.0.1:0`, and time from `clock` where there
-    /// is one.
+impl TestBroker {
+    /// Starts a broker with settings such as `listeners=PLAINTEXT://127.0.0.1:0`, and optionally a custom
+    /// clock.
     ///
     /// # Errors
-    /// What keeps the broker from starting.
+    /// The broker fails to start.
     ///
     /// # Panics
-    /// The settings are none.
+    /// The settings are invalid.
     pub fn start(settings: &[String], clock: Option<Clock>) -> Result<Self, StartError> {
-        let mut threads = tokio::runtime::Builder::new_multi_thread();
-        let runtime = threads.worker_threads(2).enable_all().build().expect("threads");
-        let own = ["ottla.http.listener=127.0.0.1:0", "offsets.topic.num.partitions=1"];
-        let settings = own.map(str::to_owned).iter().chain(settings).cloned().collect();
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let runtime = builder.worker_threads(2).enable_all().build().expect("threads");
+        let defaults = ["ottla.http.listener=127.0.0.1:0", "offsets.topic.num.partitions=1"];
+        let settings = defaults.map(str::to_owned).iter().chain(settings).cloned().collect();
         let loaded = loader::load(&Sources { settings, ..Sources::default() }).expect("settings");
         let options = BrokerOptions {
             config: loaded.layers(),
@@ -43,37 +42,37 @@ impl Listening {
         Ok(Self { broker, runtime: Some(runtime) })
     }
 
-    /// Where a listener is, as `host:port`.
+    /// A listener's `host:port`.
     ///
     /// # Panics
-    /// There is none of this name.
+    /// There is no listener with this name.
     #[must_use]
     pub fn address(&self, listener: &str) -> String {
         let found = self.broker.listeners().iter().find(|(name, _)| **name == *listener);
         found.expect("a listener of this name").1.to_string()
     }
 
-    /// Where metrics are.
+    /// The address of the HTTP listener, which serves the metrics.
     ///
     /// # Panics
-    /// They are not served.
+    /// The HTTP listener is disabled.
     #[must_use]
-    pub fn http(&self) -> String {
+    pub fn http_address(&self) -> String {
         self.broker.http_address().expect("it is served").to_string()
     }
 
-    /// Does something with the broker's runtime.
+    /// Runs a future on the broker's runtime.
     ///
     /// # Panics
-    /// It is gone.
-    pub fn wait<T>(&self, work: impl Future<Output = T>) -> T {
+    /// The runtime has been shut down.
+    pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         self.runtime.as_ref().expect("until it is dropped").block_on(work)
     }
 }
 
-impl Drop for Listening {
+impl Drop for TestBroker {
     fn drop(&mut self) {
-        // Threads that wait for a clock nobody moves any more are not waited for.
+        // Does not join the threads, which may be waiting for a manual clock that no longer advances.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }

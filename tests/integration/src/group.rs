@@ -1,11 +1,11 @@
-//! Members of a classic group, as a test moves them.
+//! Test-driven members of a classic consumer group.
 //!
-//! Owns: the requests of a member, and how two of them come to a stable generation. Never: what a group
-//! may answer.
+//! Provides a member's requests, and brings two members to a stable generation. It does not test the group
+//! rules.
 
 use serde_json::{Value, json};
 
-use crate::{Client, until};
+use crate::{Client, wait_until};
 
 pub const OFFSET_COMMIT: i16 = 8;
 pub const OFFSET_FETCH: i16 = 9;
@@ -17,7 +17,7 @@ pub const SYNC_GROUP: i16 = 14;
 pub const UNKNOWN_MEMBER_ID: i16 = 25;
 pub const REBALANCE_IN_PROGRESS: i16 = 27;
 
-/// A member of group `g` on a connection of its own; its methods panic where a test cannot go on.
+/// A member of group `g` with a separate connection. Its methods panic if the test cannot continue.
 #[derive(Debug)]
 pub struct Member(pub Client);
 
@@ -27,14 +27,14 @@ impl Member {
         Self(Client::open(address))
     }
 
-    /// Has the offsets topic made.
+    /// Sends FindCoordinator, which creates the offsets topic.
     pub fn find_coordinator(&mut self) {
-        let answer =
-            self.0.ask(FIND_COORDINATOR, 4, &json!({"KeyType": 0, "CoordinatorKeys": ["g"]}));
-        assert_eq!(answer["Coordinators"][0]["ErrorCode"], 0, "{answer}");
+        let response =
+            self.0.call(FIND_COORDINATOR, 4, &json!({"KeyType": 0, "CoordinatorKeys": ["g"]}));
+        assert_eq!(response["Coordinators"][0]["ErrorCode"], 0, "{response}");
     }
 
-    /// Joins as a member of v2, which is in the group at once.
+    /// Sends JoinGroup v2, which needs no extra round trip for the member id.
     pub fn join(&mut self, member: &str) -> i32 {
         self.0.send(JOIN_GROUP, 2, &join(member))
     }
@@ -46,17 +46,17 @@ impl Member {
             "MemberId": joined["MemberId"],
         });
         body["Assignments"] = assignments;
-        self.0.ask(SYNC_GROUP, 1, &body)
+        self.0.call(SYNC_GROUP, 1, &body)
     }
 
     pub fn heartbeat(&mut self, joined: &Value) -> Value {
         let (generation, member) = (&joined["GenerationId"], &joined["MemberId"]);
         let body = json!({"GroupId": "g", "GenerationId": generation, "MemberId": member});
-        self.0.ask(HEARTBEAT, 1, &body)["ErrorCode"].clone()
+        self.0.call(HEARTBEAT, 1, &body)["ErrorCode"].clone()
     }
 
     pub fn commit(&mut self, joined: &Value, offset: i64) -> Value {
-        let answer = self.0.ask(
+        let response = self.0.call(
             OFFSET_COMMIT,
             7,
             &json!({
@@ -72,7 +72,7 @@ impl Member {
                 }]}],
             }),
         );
-        answer["Topics"][0]["Partitions"][0]["ErrorCode"].clone()
+        response["Topics"][0]["Partitions"][0]["ErrorCode"].clone()
     }
 
     pub fn committed(&mut self) -> Value {
@@ -81,23 +81,23 @@ impl Member {
             "Topics": [{"Name": "t", "PartitionIndexes": [0]}],
             "RequireStable": true,
         });
-        let answer = self.0.ask(OFFSET_FETCH, 7, &body);
-        assert_eq!(answer["ErrorCode"], 0, "{answer}");
-        answer["Topics"][0]["Partitions"][0]["CommittedOffset"].clone()
+        let response = self.0.call(OFFSET_FETCH, 7, &body);
+        assert_eq!(response["ErrorCode"], 0, "{response}");
+        response["Topics"][0]["Partitions"][0]["CommittedOffset"].clone()
     }
 }
 
-/// The coordinator of group `g`, if there is one yet: its id and its address.
+/// The id and address of group `g`'s coordinator, if it has one yet.
 ///
 /// # Panics
-/// Without an answer.
+/// There is no response.
 #[must_use]
 pub fn coordinator_of(address: &str) -> Option<(i32, String)> {
     let body = json!({"KeyType": 0, "CoordinatorKeys": ["g"]});
-    let answer = Client::open(address).ask(FIND_COORDINATOR, 4, &body);
-    let of = answer["Coordinators"][0].clone();
-    let node = i32::try_from(of["NodeId"].as_i64()?).ok()?;
-    (of["ErrorCode"] == 0).then(|| (node, format!("127.0.0.1:{}", of["Port"])))
+    let response = Client::open(address).call(FIND_COORDINATOR, 4, &body);
+    let coordinator = response["Coordinators"][0].clone();
+    let node = i32::try_from(coordinator["NodeId"].as_i64()?).ok()?;
+    (coordinator["ErrorCode"] == 0).then(|| (node, format!("127.0.0.1:{}", coordinator["Port"])))
 }
 
 /// The body of a JoinGroup v2.
@@ -113,11 +113,10 @@ pub fn join(member: &str) -> Value {
     })
 }
 
-/// Two members of a stable generation at the group's coordinator: the leader first, each with its
-/// connection and its join.
+/// Brings two members to a stable generation. Returns each with its JoinGroup response, the leader first.
 ///
 /// # Panics
-/// They do not come to one.
+/// The group does not become stable.
 #[must_use]
 pub fn two_members(coordinator: &str) -> [(Member, Value); 2] {
     let (mut a, mut b) = (Member::open(coordinator), Member::open(coordinator));
@@ -126,8 +125,8 @@ pub fn two_members(coordinator: &str) -> [(Member, Value); 2] {
     assert_eq!(alone["GenerationId"], 1, "{alone}");
     assert_eq!(a.sync(&alone, json!([]))["ErrorCode"], 0);
     let second = b.join("");
-    // The leader learns of the rebalance from its heartbeat, as soon as b's join is there.
-    until("the rebalance", || (a.heartbeat(&alone) == REBALANCE_IN_PROGRESS).then_some(()));
+    // The leader learns of the rebalance from its heartbeat, as soon as b's JoinGroup has arrived.
+    wait_until("the rebalance", || (a.heartbeat(&alone) == REBALANCE_IN_PROGRESS).then_some(()));
     let first = a.join(alone["MemberId"].as_str().expect("a member has an id"));
     let leader = a.0.receive(JOIN_GROUP, 2, first);
     let follower = b.0.receive(JOIN_GROUP, 2, second);

@@ -1,23 +1,24 @@
-//! A client of the tests: one request at a time as JSON, over the wire of a running broker.
+//! Support code for the integration tests: a client that sends requests, written as JSON, to a running
+//! broker.
 //!
-//! Owns: the patience of a wait, and what an unexpected end looks like. Never: retries, or a back door
-//! into the broker.
+//! The client panics on a timeout or an unexpected disconnect. It never retries, and uses only the wire
+//! protocol.
 
 pub mod broker;
 pub mod group;
 pub mod http;
-pub mod logbook;
+pub mod log_capture;
 pub mod payload;
 pub mod typed;
 
 use std::time::{Duration, Instant};
 
-use ottla_differential::connection::{Connection, Reply, open_response};
+use ottla_differential::connection::{Connection, Received, decode_response};
 use ottla_harness::TestCluster;
 use serde_json::Value;
 
-/// Longer than any sound answer takes, however busy the machine is.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Longer than any correct response takes, even on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub struct Client {
@@ -29,28 +30,28 @@ impl Client {
     /// Connects to `host:port`.
     ///
     /// # Panics
-    /// When nobody listens there, as every method here does where a test cannot go on.
+    /// The connection fails. All methods here panic if the test cannot continue.
     #[must_use]
     pub fn open(address: &str) -> Self {
         let connection = Connection::open(address).expect("the broker accepts");
         Self { connection, address: address.to_owned() }
     }
 
-    /// Sends a request and gives its correlation id.
+    /// Sends a request and returns its correlation id.
     pub fn send(&mut self, key: i16, version: i16, body: &Value) -> i32 {
         self.connection.send(key, version, body).expect("a body of the schema")
     }
 
-    /// The next answer, or how it did not come.
-    pub fn reply(&mut self) -> Reply {
-        self.connection.receive(PATIENCE).expect("a frame of a sound length")
+    /// Returns the next response frame, or the reason why there is none.
+    pub fn receive_frame(&mut self) -> Received {
+        self.connection.receive(TIMEOUT).expect("a frame of a sound length")
     }
 
-    /// The answer to the request with this correlation id. Fetched [`payload`]s are checked.
+    /// Returns the response with this correlation id. Fetched [`payload`]s are checked.
     pub fn receive(&mut self, key: i16, version: i16, correlation: i32) -> Value {
-        match self.reply() {
-            Reply::Answer(frame) => {
-                let response = open_response(key, version, correlation, &frame);
+        match self.receive_frame() {
+            Received::Response(frame) => {
+                let response = decode_response(key, version, correlation, &frame);
                 let response = response.expect("an answer of the schema");
                 payload::check_response(&self.address, key, &response);
                 response
@@ -59,45 +60,45 @@ impl Client {
         }
     }
 
-    pub fn ask(&mut self, key: i16, version: i16, body: &Value) -> Value {
+    pub fn call(&mut self, key: i16, version: i16, body: &Value) -> Value {
         let correlation = self.send(key, version, body);
         self.receive(key, version, correlation)
     }
 }
 
-/// Longer than a cluster needs to come to rest, however busy the machine is.
-const REST: Duration = Duration::from_secs(60);
+/// Longer than a cluster needs to converge, even on a busy machine.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection and returns the response.
 ///
 /// # Panics
-/// Without an answer.
+/// There is no response.
 #[must_use]
-pub fn ask(address: &str, key: i16, version: i16, body: &Value) -> Value {
-    Client::open(address).ask(key, version, body)
+pub fn assert_served(address: &str, key: i16, version: i16, body: &Value) -> Value {
+    Client::open(address).call(key, version, body)
 }
 
-/// Asks until the answer is as wanted.
+/// Polls until the closure returns a value.
 ///
 /// # Panics
-/// It never is.
-pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
+/// On timeout.
+pub fn wait_until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let started = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
-        assert!(began.elapsed() < REST, "{what}: not within {REST:?}");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{what}: not within {WAIT_TIMEOUT:?}");
         // Paces a poll of the cluster.
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
-/// Starts a node, once a new controller believes that its former process is gone.
+/// Starts a node, and retries while a new controller still considers its previous process alive.
 ///
 /// # Panics
-/// It never does.
-pub async fn start(cluster: &mut TestCluster, node: i32) {
+/// All attempts fail.
+pub async fn start_with_retries(cluster: &mut TestCluster, node: i32) {
     for _ in 0..10 {
         if cluster.start_node(node).await.is_ok() {
             return;
@@ -106,8 +107,8 @@ pub async fn start(cluster: &mut TestCluster, node: i32) {
     panic!("node {node} does not start");
 }
 
-/// Shows what brokers log, where `OTTLA_LOG` is set.
-pub fn logged() {
+/// Prints the brokers' logs if `OTTLA_LOG` is set.
+pub fn init_logging() {
     let levels = std::env::var("OTTLA_LOG").unwrap_or_default();
     if !levels.is_empty() {
         let out = tracing_subscriber::fmt()

@@ -1,8 +1,9 @@
-//! Record values that say where they belong: `@topic/partition/sequence/`, padded with dots to a given size.
+//! Creates and checks self-describing record values: `@topic/partition/sequence/`, padded with dots to a
+//! given size.
 //!
-//! Owns: making them and checking them. [`crate::Client`] checks every one that Fetch or ShareFetch returns.
-//! Values have equal sizes, so that a broker which mixes up two partitions cannot be saved by their lengths.
-//! Never: judges a value of another form, except where a function says so.
+//! [`crate::Client`] checks every payload that Fetch or ShareFetch returns. Values have equal sizes, so that
+//! different lengths cannot mask a broker's mix-up of two partitions. Values of another format are ignored
+//! unless a function documents otherwise.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -25,7 +26,7 @@ static SEQUENCE: AtomicU64 = AtomicU64::new(0);
 
 /// A payload as it was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Read {
+pub struct FetchedPayload {
     pub offset: i64,
     pub sequence: u64,
 }
@@ -50,7 +51,7 @@ pub fn value(topic: &str, partition: i32, size: usize) -> String {
 /// A batch of the next `count` values for a partition.
 #[must_use]
 pub fn batch(topic: &str, partition: i32, count: usize) -> Batch {
-    Batch::of(count).with(|batch| {
+    Batch::new(count).with(|batch| {
         for record in &mut batch.records {
             record.value = Some(value(topic, partition, SMALL).into_bytes());
         }
@@ -60,7 +61,7 @@ pub fn batch(topic: &str, partition: i32, count: usize) -> Batch {
 /// Produces one batch of small values.
 ///
 /// # Panics
-/// The broker refuses it.
+/// The broker rejects it.
 pub async fn produce(cluster: &TestCluster, topic: &str, partition: i32, count: usize) {
     produce_sized(cluster, topic, partition, count, SMALL).await;
 }
@@ -68,7 +69,7 @@ pub async fn produce(cluster: &TestCluster, topic: &str, partition: i32, count: 
 /// Produces one batch of values of `size` bytes.
 ///
 /// # Panics
-/// The broker refuses it.
+/// The broker rejects it.
 pub async fn produce_sized(
     cluster: &TestCluster,
     topic: &str,
@@ -85,11 +86,11 @@ pub async fn produce_sized(
 ///
 /// # Panics
 /// One is not a payload of its partition.
-pub async fn read_all(cluster: &TestCluster, topic: &str) -> Vec<Read> {
+pub async fn read_all(cluster: &TestCluster, topic: &str) -> Vec<FetchedPayload> {
     let records = cluster.records(topic).await.expect("the topic can be read");
     let checked = records.iter().map(|record| {
         let sequence = check(topic, record.partition, record.value.as_deref().unwrap_or_default());
-        Read { offset: record.offset, sequence }
+        FetchedPayload { offset: record.offset, sequence }
     });
     checked.collect()
 }
@@ -124,8 +125,8 @@ fn payloads(batches: &[u8]) -> Vec<(i64, Vec<u8>)> {
 /// # Panics
 /// One belongs to another partition.
 #[must_use]
-pub fn in_batches(topic: &str, partition: i32, batches: &[u8]) -> Vec<Read> {
-    let read = |(offset, value): (i64, Vec<u8>)| Read {
+pub fn in_batches(topic: &str, partition: i32, batches: &[u8]) -> Vec<FetchedPayload> {
+    let read = |(offset, value): (i64, Vec<u8>)| FetchedPayload {
         offset,
         sequence: check(topic, partition, &value),
     };
@@ -149,7 +150,7 @@ fn list(array: &Value) -> impl Iterator<Item = &Value> {
 /// # Panics
 /// One belongs to another partition.
 #[must_use]
-pub fn fetched(topic: &str, partition: &Value) -> Vec<Read> {
+pub fn fetched(topic: &str, partition: &Value) -> Vec<FetchedPayload> {
     in_batches(topic, index_of(partition), &batches_of(partition))
 }
 
@@ -158,7 +159,7 @@ pub fn fetched(topic: &str, partition: &Value) -> Vec<Read> {
 /// # Panics
 /// One belongs to another partition.
 #[must_use]
-pub fn acquired(topic: &str, partition: &Value) -> Vec<Read> {
+pub fn acquired(topic: &str, partition: &Value) -> Vec<FetchedPayload> {
     let mut reads = fetched(topic, partition);
     reads.retain(|read| {
         list(&partition["AcquiredRecords"]).any(|range| {
@@ -169,11 +170,11 @@ pub fn acquired(topic: &str, partition: &Value) -> Vec<Read> {
     reads
 }
 
-/// For a partition with one producer: no record is repeated, or stands at another record's offset.
+/// For a partition with one producer: asserts that no record is duplicated or reordered.
 ///
 /// # Panics
-/// Offsets and sequences do not grow together.
-pub fn assert_in_order(reads: &[Read]) {
+/// Offsets and sequences do not increase together.
+pub fn assert_in_order(reads: &[FetchedPayload]) {
     for pair in reads.windows(2) {
         let grows = pair[0].offset < pair[1].offset && pair[0].sequence < pair[1].sequence;
         assert!(grows, "records out of order: {pair:?}");
@@ -189,7 +190,9 @@ pub(crate) fn check_response(address: &str, key: i16, response: &Value) {
         for partition in list(&topic["Partitions"]) {
             let found = payloads(&batches_of(partition));
             // Only payloads cause the extra request for a name.
-            let Some(name) = found.first().and_then(|_| name_of(address, topic)) else { continue };
+            let Some(name) = found.first().and_then(|_| topic_name(address, topic)) else {
+                continue;
+            };
             for (_, value) in found {
                 check(&name, index_of(partition), &value);
             }
@@ -198,10 +201,12 @@ pub(crate) fn check_response(address: &str, key: i16, response: &Value) {
 }
 
 /// The name of a topic in a response; `None` if it has only an id, and was deleted since.
-fn name_of(address: &str, topic: &Value) -> Option<String> {
+fn topic_name(address: &str, topic: &Value) -> Option<String> {
     if let Some(name) = topic["Topic"].as_str().filter(|name| !name.is_empty()) {
         return Some(name.to_owned());
     }
     let request = json!({"Topics": [{"TopicId": topic["TopicId"], "Name": null}]});
-    crate::ask(address, METADATA, 12, &request)["Topics"][0]["Name"].as_str().map(str::to_owned)
+    crate::assert_served(address, METADATA, 12, &request)["Topics"][0]["Name"]
+        .as_str()
+        .map(str::to_owned)
 }

@@ -1,19 +1,21 @@
-//! 88,000 malformed frames over sockets to a running broker.
+//! Sends 88,000 malformed frames over sockets to a running broker.
 //!
-//! Owns: every key and version of Kafka 4.4 with sound bodies that were cut, flipped, spliced, given
-//! absurd counts, or replaced by noise; behind each goes a sound ApiVersions request, so that either
-//! its answer or the end of the connection must follow. Never: what a decoder does with them by itself
-//! (`protocol/tests/malformed.rs`). Invariants: no task of the broker panics, no single allocation is
-//! absurd, memory stays within a bound, and the broker serves as before. All follows from `SEED`.
+//! For every API key and version of Kafka 4.4, valid bodies are truncated, bit-flipped, spliced, given
+//! extreme counts, or replaced by noise. A valid ApiVersions request follows each, so the broker must either
+//! respond to that or close the connection. All input derives from `SEED`. The decoder alone is tested in
+//! `protocol/tests/malformed.rs`.
+//!
+//! Invariants: no broker task panics, single allocations and total memory stay bounded, and the broker keeps
+//! serving.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
 use std::sync::Mutex;
 use std::time::Duration;
 
-use ottla_allocations::{Counting, Usage, watch};
+use ottla_allocations::{CountingAllocator, Usage, watch};
 use ottla_differential::codec;
-use ottla_differential::connection::{Connection, Reply, frame};
+use ottla_differential::connection::{Connection, Received, frame};
 use ottla_differential::sample::{Random, sample};
 use ottla_differential::schema::{Message, Schemas};
 use ottla_harness::blocking::TestCluster;
@@ -21,21 +23,21 @@ use ottla_harness::blocking::TestCluster;
 const SEED: u64 = 0x0ddba11;
 const FRAMES: usize = 88_000;
 const THREADS: usize = 4;
-/// What one request may make the broker allocate at once, although its frame has a few hundred bytes.
+/// The largest single allocation that a request may cause. The frames have a few hundred bytes.
 const SINGLE_BYTES_MAX: usize = 8 << 20;
-/// What all of them together may add: some of them are sound by chance and make topics and groups.
+/// The limit on total memory growth. Some requests are valid by chance, and create topics and groups.
 const LIVE_BYTES_MAX: usize = 512 << 20;
-/// A request may wait for up to as long as its own body says; those are left behind.
-const PATIENCE: Duration = Duration::from_millis(300);
+/// A request may wait as long as its body specifies. Such requests are abandoned after this time.
+const TIMEOUT: Duration = Duration::from_millis(300);
 const MARKER: i32 = 0x5eed;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// Counts and lengths as attackers like them, plain and as varints.
-const ABSURD: [&[u8]; 10] = [
+/// Hostile counts and lengths, as fixed-size integers and as varints.
+const EXTREME_LENGTHS: [&[u8]; 10] = [
     &[0x7f, 0xff, 0xff, 0xff],
     &[0xff, 0xff, 0xff, 0xff],
     &[0xff, 0xff, 0xff, 0xfe],
@@ -49,9 +51,9 @@ const ABSURD: [&[u8]; 10] = [
 ];
 
 fn malformed(message: &Message, version: i16, random: &mut Random) -> Vec<u8> {
-    let mut sound =
+    let mut valid =
         || codec::encode(message, version, &sample(message, version, random)).expect("a sample");
-    let (mut body, other) = (sound(), sound());
+    let (mut body, other) = (valid(), valid());
     match random.below(8) {
         0 => body.truncate(random.below(body.len())),
         1 | 2 => {
@@ -63,7 +65,7 @@ fn malformed(message: &Message, version: i16, random: &mut Random) -> Vec<u8> {
             }
         }
         3 | 4 => {
-            let absurd = ABSURD[random.below(ABSURD.len())];
+            let absurd = EXTREME_LENGTHS[random.below(EXTREME_LENGTHS.len())];
             let at = random.below(body.len());
             let end = (at + absurd.len()).min(body.len());
             body.splice(at..end, absurd.iter().copied());
@@ -81,32 +83,37 @@ fn malformed(message: &Message, version: i16, random: &mut Random) -> Vec<u8> {
 #[derive(Debug, Default, Clone, Copy)]
 struct Outcome {
     sent: usize,
-    answered: usize,
+    responded: usize,
     closed: usize,
     waiting: usize,
 }
 
-/// Sends one malformed request and a sound one behind it; says how that ended.
-fn provoke(line: &mut Option<Connection>, address: &str, bytes: &[u8], outcome: &mut Outcome) {
-    let api_versions = Schemas::get().named("ApiVersions");
+/// Sends a malformed request followed by a valid one, and counts the outcome.
+fn send_malformed(
+    reused: &mut Option<Connection>,
+    address: &str,
+    bytes: &[u8],
+    outcome: &mut Outcome,
+) {
+    let api_versions = Schemas::get().request_by_name("ApiVersions");
     let marker = frame(api_versions, 0, MARKER, &[]);
     let mut connection =
-        line.take().unwrap_or_else(|| Connection::open(address).expect("the broker accepts"));
+        reused.take().unwrap_or_else(|| Connection::open(address).expect("the broker accepts"));
     connection.send_raw(&[bytes, &marker].concat());
     outcome.sent += 1;
     loop {
-        match connection.receive(PATIENCE).expect("a frame, an end or silence") {
-            Reply::Answer(answer) if answer.starts_with(&MARKER.to_be_bytes()) => {
-                outcome.answered += 1;
-                *line = Some(connection);
+        match connection.receive(TIMEOUT).expect("a frame, an end or silence") {
+            Received::Response(response) if response.starts_with(&MARKER.to_be_bytes()) => {
+                outcome.responded += 1;
+                *reused = Some(connection);
                 return;
             }
-            Reply::Answer(_) => {}
-            Reply::Closed => {
+            Received::Response(_) => {}
+            Received::Closed => {
                 outcome.closed += 1;
                 return;
             }
-            Reply::Silent => {
+            Received::TimedOut => {
                 outcome.waiting += 1;
                 return;
             }
@@ -114,19 +121,19 @@ fn provoke(line: &mut Option<Connection>, address: &str, bytes: &[u8], outcome: 
     }
 }
 
-fn provoke_all(address: &str, thread: usize) -> Outcome {
+fn send_all(address: &str, thread: usize) -> Outcome {
     let versions: Vec<(&Message, i16)> = Schemas::get()
         .requests()
         .flat_map(|message| message.versions.iter().map(move |version| (message, version)))
         .collect();
     let rounds = FRAMES.div_ceil(versions.len() * THREADS);
     let mut random = Random::new(SEED + thread as u64);
-    let (mut outcome, mut line) = (Outcome::default(), None);
+    let (mut outcome, mut reused) = (Outcome::default(), None);
     for _ in 0..rounds {
         for (message, version) in &versions {
             let body = malformed(message, *version, &mut random);
             let bytes = frame(message, *version, 1, &body);
-            provoke(&mut line, address, &bytes, &mut outcome);
+            send_malformed(&mut reused, address, &bytes, &mut outcome);
         }
     }
     outcome
@@ -138,7 +145,7 @@ fn malformed_frames_do_no_harm() {
     let cluster = TestCluster::builder()
         .topic("topic-1", 1)
         .config("auto.create.topics.enable", "false")
-        // A flipped bit may leave a sound request to delete the topic that is used at the end.
+        // A flipped bit may leave a valid request that deletes the topic needed at the end.
         .config("delete.topic.enable", "false")
         .start_blocking()
         .unwrap();
@@ -146,7 +153,7 @@ fn malformed_frames_do_no_harm() {
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..THREADS)
                 .map(|thread| (thread, cluster.bootstrap()))
-                .map(|(thread, address)| scope.spawn(move || provoke_all(address, thread)))
+                .map(|(thread, address)| scope.spawn(move || send_all(address, thread)))
                 .collect();
             threads.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<Outcome>>()
         })
@@ -160,7 +167,7 @@ fn malformed_frames_do_no_harm() {
         "{} frames: {} answered, {} closed, {} left waiting; largest allocation {largest}, \
          memory grew by {grown} bytes",
         sum(|o| o.sent),
-        sum(|o| o.answered),
+        sum(|o| o.responded),
         sum(|o| o.closed),
         sum(|o| o.waiting)
     );

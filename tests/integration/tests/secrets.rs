@@ -1,16 +1,15 @@
-//! No secret of a set-up stands in anything that the broker says.
+//! Tests that no configured secret appears in the broker's logs (at any level), responses, metrics or errors.
 //!
-//! Owns: a broker with every kind of secret, all that is asked of it, and what came out: log lines of every
-//! level, answers, metrics, errors. Never: whether the secrets work as such (`security.rs`).
+//! The broker has every kind of secret. Whether the secrets work is tested in `security.rs`.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
 use std::num::NonZeroU32;
 
 use ottla_differential::codec::hex;
-use ottla_gate::{Knock, Stream};
-use ottla_integration::broker::Listening;
-use ottla_integration::{Client, http, logbook};
+use ottla_gate::{ClientSecurity, Stream};
+use ottla_integration::broker::TestBroker;
+use ottla_integration::{Client, http, log_capture};
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Login;
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
@@ -23,15 +22,15 @@ const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 const DESCRIBE_SCRAM: i16 = 50;
 const ALTER_SCRAM: i16 = 51;
 
-/// Of the key store's file; whatever else has this word is not looked at.
-const STORE: &str = "geheim";
+/// The key store file's password. The test does not search for this word.
+const STORE_PASSWORD: &str = "geheim";
 const PLAIN: &str = "plain-Zahnrad";
 const WRONG: &str = "wrong-Zahnrad";
 const JAAS: &str = "jaas-Zahnrad";
 const SCRAM: &str = "scram-Zahnrad";
 const CHANGED: &str = "changed-Zahnrad";
-/// In every password above but the store's.
-const MARK: &str = "Zahnrad";
+/// A substring of every password above except the key store's.
+const CANARY: &str = "Zahnrad";
 const SALT: &[u8] = b"a salt of 16 b..";
 
 fn settings(jaas: &str, store_password: &str) -> Vec<String> {
@@ -60,7 +59,7 @@ fn accounts() -> String {
 }
 
 fn log_in(
-    broker: &Listening,
+    broker: &TestBroker,
     mechanism: Mechanism,
     user: &str,
     password: &str,
@@ -71,32 +70,32 @@ fn log_in(
         secret: password.to_owned(),
         is_delegated: false,
     };
-    let knock = Knock { tls: None, login: Some(login) };
-    let entered = broker.wait(async {
+    let handshake = ClientSecurity { tls: None, login: Some(login) };
+    let connected = broker.block_on(async {
         let socket = TcpStream::connect(broker.address("SECURE")).await?;
-        knock.enter("localhost", Stream::Tcp(socket)).await
+        handshake.handshake("localhost", Stream::Tcp(socket)).await
     });
-    entered.map(drop).map_err(|error| error.to_string())
+    connected.map(drop).map_err(|error| error.to_string())
 }
 
-/// Everything that an administrator can have told.
-fn ask_everything(broker: &Listening, said: &mut Vec<String>) {
+/// Collects everything that an administrator can get the broker to return.
+fn collect_admin_output(broker: &TestBroker, outputs: &mut Vec<String>) {
     let mut client = Client::open(&broker.address("PLAINTEXT"));
-    let mut ask = |key: i16, version: i16, body| {
-        let answer = client.ask(key, version, &body);
-        said.push(answer.to_string());
-        answer
+    let mut call = |key: i16, version: i16, body| {
+        let response = client.call(key, version, &body);
+        outputs.push(response.to_string());
+        response
     };
     let hash = ScramHash::Sha256;
-    let salted = hash.salted(SCRAM, SALT, NonZeroU32::new(4096).unwrap());
+    let salted = hash.salted_password(SCRAM, SALT, NonZeroU32::new(4096).unwrap());
     let user = json!({"Name": "bob", "Mechanism": hash.id(), "Iterations": 4096, "Salt": hex(SALT),
         "SaltedPassword": hex(&salted)});
-    let made = ask(ALTER_SCRAM, 0, json!({"Upsertions": [user, user]}));
-    assert_ne!(made["Results"][0]["ErrorCode"], 0, "twice is refused: {made}");
-    let made = ask(ALTER_SCRAM, 0, json!({"Upsertions": [user]}));
-    assert_eq!(made["Results"][0]["ErrorCode"], 0, "{made}");
-    ask(DESCRIBE_SCRAM, 0, json!({"Users": null}));
-    // A good change of a secret, and one that cannot be served.
+    let result = call(ALTER_SCRAM, 0, json!({"Upsertions": [user, user]}));
+    assert_ne!(result["Results"][0]["ErrorCode"], 0, "twice is refused: {result}");
+    let result = call(ALTER_SCRAM, 0, json!({"Upsertions": [user]}));
+    assert_eq!(result["Results"][0]["ErrorCode"], 0, "{result}");
+    call(DESCRIBE_SCRAM, 0, json!({"Users": null}));
+    // Valid and invalid changes of secrets.
     for (key, value) in [
         (
             "listener.name.secure.plain.sasl.jaas.config",
@@ -104,57 +103,64 @@ fn ask_everything(broker: &Listening, said: &mut Vec<String>) {
         ),
         ("listener.name.secure.plain.sasl.jaas.config", format!("{CHANGED} required")),
         ("listener.name.tls.ssl.keystore.password", CHANGED.to_owned()),
-        ("listener.name.tls.ssl.keystore.type", CHANGED.replace(MARK, "")),
+        ("listener.name.tls.ssl.keystore.type", CHANGED.replace(CANARY, "")),
     ] {
         let configs = json!([{"Name": key, "ConfigOperation": 0, "Value": value}]);
         for dry in [true, false] {
             let resources = json!([{"ResourceType": 4, "ResourceName": "1", "Configs": configs}]);
-            ask(INCREMENTAL_ALTER_CONFIGS, 1, json!({"Resources": resources, "ValidateOnly": dry}));
+            call(
+                INCREMENTAL_ALTER_CONFIGS,
+                1,
+                json!({"Resources": resources, "ValidateOnly": dry}),
+            );
         }
     }
     let resources = json!([{"ResourceType": 4, "ResourceName": "1", "ConfigurationKeys": null}]);
-    let all = ask(
+    let all = call(
         DESCRIBE_CONFIGS,
         4,
         json!({"Resources": resources, "IncludeSynonyms": true, "IncludeDocumentation": true}),
     );
     assert_eq!(all["Results"][0]["ErrorCode"], 0, "{all}");
-    said.push(http::get(&broker.http(), "/metrics"));
-    said.push(http::get(&broker.http(), "/readyz?verbose"));
+    outputs.push(http::get(&broker.http_address(), "/metrics"));
+    outputs.push(http::get(&broker.http_address(), "/readyz?verbose"));
 }
 
 #[test]
-fn no_secret_is_ever_told() {
-    logbook::listen(LevelFilter::TRACE);
-    let mut said = Vec::new();
-    // Starts that fail say why, and not with what.
+fn no_secret_is_leaked() {
+    log_capture::init(LevelFilter::TRACE);
+    let mut outputs = Vec::new();
+    // A startup error must give the reason without the secret.
     for (jaas, password) in [
-        (format!("x.PlainLoginModule required user_ann=\"{WRONG}"), STORE),
-        (format!("x.PlainLoginModule required user_ann={WRONG} {WRONG};"), STORE),
-        (format!("x.ScramLoginModule required user_ann=\"{WRONG}\";"), STORE),
+        (format!("x.PlainLoginModule required user_ann=\"{WRONG}"), STORE_PASSWORD),
+        (format!("x.PlainLoginModule required user_ann={WRONG} {WRONG};"), STORE_PASSWORD),
+        (format!("x.ScramLoginModule required user_ann=\"{WRONG}\";"), STORE_PASSWORD),
         (accounts(), WRONG),
     ] {
-        let error = Listening::start(&settings(&jaas, password), None).unwrap_err();
-        said.push(format!("{error} {error:?}"));
+        let error = TestBroker::start(&settings(&jaas, password), None).unwrap_err();
+        outputs.push(format!("{error} {error:?}"));
     }
-    let broker = Listening::start(&settings(&accounts(), STORE), None).unwrap();
+    let broker = TestBroker::start(&settings(&accounts(), STORE_PASSWORD), None).unwrap();
     let scram = Mechanism::Scram(ScramHash::Sha256);
     log_in(&broker, Mechanism::Plain, "ann", PLAIN).unwrap();
     log_in(&broker, scram, "eve", JAAS).unwrap();
     for (mechanism, user) in [(Mechanism::Plain, "ann"), (Mechanism::Plain, WRONG), (scram, "eve")]
     {
-        said.push(log_in(&broker, mechanism, user, WRONG).unwrap_err());
+        outputs.push(log_in(&broker, mechanism, user, WRONG).unwrap_err());
     }
-    ask_everything(&broker, &mut said);
+    collect_admin_output(&broker, &mut outputs);
     log_in(&broker, scram, "bob", SCRAM).unwrap();
-    said.push(logbook::text());
+    outputs.push(log_capture::text());
 
     let credential = |password: &str| {
-        let salted = ScramHash::Sha256.salted(password, SALT, NonZeroU32::new(4096).unwrap());
-        let of = ScramCredential::of_salted(ScramHash::Sha256, &salted, SALT.to_vec(), 4096);
+        let salted =
+            ScramHash::Sha256.salted_password(password, SALT, NonZeroU32::new(4096).unwrap());
+        let of =
+            ScramCredential::from_salted_password(ScramHash::Sha256, &salted, SALT.to_vec(), 4096);
         vec![salted, of.stored_key, of.server_key]
     };
-    let mut secrets = vec![MARK.to_owned(), hex(MARK.as_bytes()), format!("{:?}", MARK.as_bytes())];
+    let mut secrets =
+        vec![CANARY.to_owned(), hex(CANARY.as_bytes()), format!("{:?}", CANARY.as_bytes())];
     for key in credential(SCRAM) {
         let as_json = serde_json::to_value(ScramCredential {
             salt: Vec::new(),
@@ -166,7 +172,7 @@ fn no_secret_is_ever_told() {
         let bytes = format!("{key:?}");
         secrets.extend([hex(&key), base64, bytes.trim_matches(['[', ']']).to_owned()]);
     }
-    for text in &said {
+    for text in &outputs {
         for secret in &secrets {
             if let Some(at) = text.find(secret.as_str()) {
                 let start = text[..at].rfind('\n').map_or(0, |newline| newline + 1);
@@ -175,5 +181,8 @@ fn no_secret_is_ever_told() {
             }
         }
     }
-    assert!(said.iter().any(|text| text.contains("ottla")), "there is something to look through");
+    assert!(
+        outputs.iter().any(|text| text.contains("ottla")),
+        "there is something to look through"
+    );
 }

@@ -1,7 +1,7 @@
-//! Connections before anybody knows who they are: what they may cost, and for how long.
+//! Tests the memory and time limits for unauthenticated connections.
 //!
-//! Owns: many of them at once, beside a client that must notice nothing. Never: what is said before a client is
-//! known (`ottla_gate` has tests for each message). Invariant: time is moved by the test, memory is counted.
+//! Many are opened at once, and a regular client must not be affected. The tests use a manual clock and a
+//! counting allocator. The handshake messages are tested in `ottla_gate`.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
@@ -11,25 +11,25 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_allocations::{Counting, watch};
-use ottla_integration::broker::Listening;
-use ottla_integration::{Client, http, until};
+use ottla_allocations::{CountingAllocator, watch};
+use ottla_integration::broker::TestBroker;
+use ottla_integration::{Client, http, wait_until};
 use ottla_platform::clock::{ManualClock, TimeSource as _};
 use serde_json::json;
 
 const API_VERSIONS: i16 = 18;
-const STRANGERS: usize = 1_000;
-/// What one of them may hold: a task, a session of TLS, and a buffer for what it sent.
+const CLIENTS: usize = 1_000;
+/// The memory limit per connection: a task, a TLS session and a receive buffer.
 const BYTES_EACH_MAX: usize = 64 << 10;
 /// `sasl.server.max.receive.size`
 const MESSAGE_BYTES_MAX: u32 = 524_288;
-/// How long a client has until it is known.
-const WITHIN: Duration = Duration::from_secs(30);
+/// How long a client may take to authenticate.
+const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-fn start(clock: &Arc<ManualClock>) -> Listening {
+fn start_with_retries(clock: &Arc<ManualClock>) -> TestBroker {
     let store =
         concat!(env!("CARGO_MANIFEST_DIR"), "/../../broker/security/src/stores/files/java.p12");
     assert!(Path::new(store).exists());
@@ -42,52 +42,51 @@ fn start(clock: &Arc<ManualClock>) -> Listening {
         "sasl.enabled.mechanisms=SCRAM-SHA-256",
     ];
     let clock: Arc<ManualClock> = Arc::clone(clock);
-    Listening::start(&settings.map(str::to_owned), Some(clock)).unwrap()
+    TestBroker::start(&settings.map(str::to_owned), Some(clock)).unwrap()
 }
 
-/// How a stranger begins, and leaves it at that.
+/// The bytes that an unauthenticated client sends before it stalls.
 #[derive(Clone, Copy, Debug)]
-enum Beginning {
+enum PartialHandshake {
     Nothing,
-    /// The first bytes of a ClientHello of TLS that announces 512.
-    HalfAHello,
-    /// A SaslHandshake without its end.
-    HalfAHandshake,
-    /// The largest message that may come, of which little does.
+    /// The first bytes of a TLS ClientHello that announces 512 bytes.
+    TlsHello,
+    /// A truncated SaslHandshake request.
+    SaslRequest,
+    /// The first part of a message of the maximum size.
     LargeMessage,
 }
 
-impl Beginning {
-    const ALL: [Self; 4] =
-        [Self::Nothing, Self::HalfAHello, Self::HalfAHandshake, Self::LargeMessage];
+impl PartialHandshake {
+    const ALL: [Self; 4] = [Self::Nothing, Self::TlsHello, Self::SaslRequest, Self::LargeMessage];
 
     fn listener(self) -> &'static str {
-        if matches!(self, Self::HalfAHello) { "SECRET" } else { "PASSWORD" }
+        if matches!(self, Self::TlsHello) { "SECRET" } else { "PASSWORD" }
     }
 
     fn bytes(self) -> Vec<u8> {
         match self {
             Self::Nothing => Vec::new(),
-            Self::HalfAHello => vec![0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3],
-            Self::HalfAHandshake => vec![0, 0, 0, 90, 0, 17, 0, 1, 0, 0],
+            Self::TlsHello => vec![0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3],
+            Self::SaslRequest => vec![0, 0, 0, 90, 0, 17, 0, 1, 0, 0],
             Self::LargeMessage => [&MESSAGE_BYTES_MAX.to_be_bytes()[..], &[0; 1_000]].concat(),
         }
     }
 
-    fn begin(self, broker: &Listening) -> TcpStream {
+    fn connect(self, broker: &TestBroker) -> TcpStream {
         let mut stream = TcpStream::connect(broker.address(self.listener())).unwrap();
         stream.write_all(&self.bytes()).unwrap();
         stream
     }
 }
 
-fn ask(client: &mut Client) {
-    let answer = client.ask(API_VERSIONS, 0, &json!({}));
-    assert_eq!(answer["ErrorCode"], 0);
+fn assert_served(client: &mut Client) {
+    let response = client.call(API_VERSIONS, 0, &json!({}));
+    assert_eq!(response["ErrorCode"], 0);
 }
 
-/// Whether the broker has ended the connection, within a moment; that it has not proves nothing by itself.
-fn is_over(stream: &mut TcpStream) -> bool {
+/// Whether the broker closes the connection within a short wait. A false result is no proof by itself.
+fn is_closed(stream: &mut TcpStream) -> bool {
     stream.set_read_timeout(Some(Duration::from_millis(10))).unwrap();
     match stream.read(&mut [0; 64]) {
         Ok(count) => count == 0,
@@ -95,90 +94,89 @@ fn is_over(stream: &mut TcpStream) -> bool {
     }
 }
 
-/// Moves time on until the broker has ended all of them. It began to count for each once it looked at it, which
-/// may have been at any time so far.
-fn end_in_time(clock: &ManualClock, strangers: Vec<TcpStream>) {
-    for mut stranger in strangers {
-        while !is_over(&mut stranger) {
+/// Advances the clock until the broker has closed all connections. Each timeout started when the broker first
+/// handled the connection, which may have been at any time so far.
+fn advance_until_closed(clock: &ManualClock, streams: Vec<TcpStream>) {
+    for mut stream in streams {
+        while !is_closed(&mut stream) {
             clock.advance(Duration::from_secs(1));
             let elapsed = clock.now().mono.since_start();
-            assert!(elapsed < WITHIN * 100, "it is still there after {elapsed:?}");
+            assert!(elapsed < AUTH_TIMEOUT * 100, "it is still there after {elapsed:?}");
         }
     }
 }
 
 #[test]
-fn a_thousand_strangers_are_bounded_and_in_nobodys_way() {
+fn unauthenticated_clients_use_bounded_memory_and_block_no_others() {
     let clock = Arc::new(ManualClock::default());
-    let broker = start(&clock);
+    let broker = start_with_retries(&clock);
     let mut control = Client::open(&broker.address("CONTROL"));
-    ask(&mut control);
-    let (mut strangers, usage) = watch(|| {
-        let beginnings = Beginning::ALL.into_iter().cycle().take(STRANGERS);
-        let strangers: Vec<TcpStream> = beginnings
-            .map(|beginning| {
-                let stranger = beginning.begin(&broker);
-                ask(&mut control);
-                stranger
+    assert_served(&mut control);
+    let (mut streams, usage) = watch(|| {
+        let handshakes = PartialHandshake::ALL.into_iter().cycle().take(CLIENTS);
+        let streams: Vec<TcpStream> = handshakes
+            .map(|handshake| {
+                let stream = handshake.connect(&broker);
+                assert_served(&mut control);
+                stream
             })
             .collect();
-        until("everybody is there", || {
-            let text = http::get(&broker.http(), "/metrics");
-            let open = http::value(
+        wait_until("everybody is there", || {
+            let text = http::get(&broker.http_address(), "/metrics");
+            let open = http::metric_value(
                 &text,
                 "kafka_server_socket_server_metrics_connection_count{listener=\"all\"}",
             );
-            (open? > STRANGERS as f64).then_some(())
+            (open? > CLIENTS as f64).then_some(())
         });
-        strangers
+        streams
     });
-    assert!(usage.grown < STRANGERS * BYTES_EACH_MAX, "memory grew by {} bytes", usage.grown);
+    assert!(usage.grown < CLIENTS * BYTES_EACH_MAX, "memory grew by {} bytes", usage.grown);
     assert!(usage.largest < 1 << 20, "an allocation of {} bytes", usage.largest);
-    clock.advance(WITHIN - Duration::from_millis(1));
-    ask(&mut control);
-    assert!(!strangers.iter_mut().take(8).any(is_over), "they still have time");
-    end_in_time(&clock, strangers);
-    ask(&mut control);
+    clock.advance(AUTH_TIMEOUT - Duration::from_millis(1));
+    assert_served(&mut control);
+    assert!(!streams.iter_mut().take(8).any(is_closed), "they still have time");
+    advance_until_closed(&clock, streams);
+    assert_served(&mut control);
 }
 
 #[test]
-fn who_is_slow_gets_no_more_time() {
+fn trickling_bytes_does_not_extend_the_authentication_timeout() {
     let clock = Arc::new(ManualClock::default());
-    let broker = start(&clock);
-    let mut slow = Beginning::HalfAHandshake.begin(&broker);
-    // Known to have arrived: the time of a connection begins when it is accepted.
+    let broker = start_with_retries(&clock);
+    let mut slow = PartialHandshake::SaslRequest.connect(&broker);
+    // Waits until the connection is accepted, because its timeout starts then.
     let mut control = Client::open(&broker.address("CONTROL"));
-    until("it is there", || {
-        let text = http::get(&broker.http(), "/metrics");
-        (http::value(
+    wait_until("it is there", || {
+        let text = http::get(&broker.http_address(), "/metrics");
+        (http::metric_value(
             &text,
             "kafka_server_socket_server_metrics_connection_count{listener=\"all\"}",
         )? >= 2.0)
             .then_some(())
     });
-    for _ in 1..WITHIN.as_secs() {
+    for _ in 1..AUTH_TIMEOUT.as_secs() {
         clock.advance(Duration::from_secs(1));
         slow.write_all(&[0]).unwrap();
-        ask(&mut control);
+        assert_served(&mut control);
     }
-    assert!(!is_over(&mut slow));
-    end_in_time(&clock, vec![slow]);
+    assert!(!is_closed(&mut slow));
+    advance_until_closed(&clock, vec![slow]);
 }
 
-/// At once but for `connection.failed.authentication.delay.ms`, after which nobody learns anything from how long
-/// it took.
+/// The only delay is `connection.failed.authentication.delay.ms`, which hides timing information.
 #[test]
 fn a_message_that_is_too_large_ends_the_connection() {
     let clock = Arc::new(ManualClock::default());
-    let broker = start(&clock);
+    let broker = start_with_retries(&clock);
     for size in [MESSAGE_BYTES_MAX + 1, i32::MAX as u32, u32::MAX] {
         let mut stream = TcpStream::connect(broker.address("PASSWORD")).unwrap();
         stream.write_all(&size.to_be_bytes()).unwrap();
         let began = clock.now().mono;
-        while !is_over(&mut stream) {
+        while !is_closed(&mut stream) {
             clock.advance(Duration::from_millis(10));
         }
         let took = clock.now().mono.since(began);
-        assert!(took < WITHIN / 2, "{size} bytes are waited for: {took:?}");
+        assert!(took < AUTH_TIMEOUT / 2, "{size} bytes are waited for: {took:?}");
     }
 }

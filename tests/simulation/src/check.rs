@@ -1,20 +1,22 @@
-//! The offline checker: is a history one that a correct log could have given?
+//! The offline history checker: decides whether a correct log could have produced a history.
 //!
-//! Owns: checks C1-C4, C13, C14, C17, C22, the groups' C9-C12, the transactions' C5, C6 and C11, the queues'
-//! C18-C21, tiered storage's C23 and C24, the payloads' C25, a restore's C26-C29 and availability's C30 and
-//! C31 of a history. Never: runs anything, or knows where a history came from.
-//! Each check is linear, or n log n, per partition.
+//! It checks logs and reads (C1-C4, C13, C14, C17, C22), groups (C9-C12), transactions (C5, C6, C11), share
+//! groups (C18-C21), tiered storage (C23, C24), payloads (C25), restores (C26-C29) and availability (C30,
+//! C31).
+//!
+//! It runs no brokers and does not depend on the history's source. Each check is linear or n log n per
+//! partition.
 
 mod groups;
 mod liveness;
 mod log;
 mod payloads;
-mod queues;
 mod reads;
 mod restore;
+mod share_groups;
 #[cfg(test)]
 mod tests;
-mod tiers;
+mod tiered_storage;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -25,21 +27,21 @@ use crate::history::Event;
 /// A topic's partition.
 pub(crate) type Tp = (String, i32);
 
-/// One thing that must not be.
+/// A failed check.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Violation {
     /// `C1` to `C31`.
     pub check: &'static str,
-    pub what: String,
+    pub message: String,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.check, self.what)
+        write!(f, "{}: {}", self.check, self.message)
     }
 }
 
-/// How much was looked at: a check that saw nothing proves nothing.
+/// How much was checked. A check without input proves nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counts {
     pub acknowledged: usize,
@@ -47,20 +49,20 @@ pub struct Counts {
     pub polled: usize,
     pub partitions_read: usize,
     pub commits: usize,
-    /// Given to members of share groups.
+    /// Records delivered to share group members.
     pub taken: usize,
-    /// Of the store, what no disk had any more when it was looked at.
+    /// How often a local log was seen to have deleted uploaded segments.
     pub evicted: usize,
 }
 
-/// What the checker found.
+/// The checker's result.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Verdict {
     pub violations: Vec<Violation>,
     pub counts: Counts,
 }
 
-/// Collects violations; the first of each kind and partition tell enough.
+/// Collects violations, keeping only the first few of each check.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     found: Vec<Violation>,
@@ -70,11 +72,11 @@ pub(crate) struct Findings {
 impl Findings {
     const PER_CHECK_MAX: usize = 8;
 
-    pub(crate) fn add(&mut self, check: &'static str, what: String) {
+    pub(crate) fn add(&mut self, check: &'static str, message: String) {
         let count = self.per_check.entry(check).or_default();
         *count += 1;
         if *count <= Self::PER_CHECK_MAX {
-            self.found.push(Violation { check, what });
+            self.found.push(Violation { check, message });
         }
     }
 }
@@ -88,8 +90,8 @@ pub fn check(events: &[Event]) -> Verdict {
     reads::check(events, &mut findings);
     groups::check(events, &mut findings, &mut counts);
     transactions::check(events, &mut findings, &mut counts);
-    queues::check(events, &mut findings, &mut counts);
-    tiers::check(events, &mut findings, &mut counts);
+    share_groups::check(events, &mut findings, &mut counts);
+    tiered_storage::check(events, &mut findings, &mut counts);
     payloads::check(events, &mut findings, &mut counts);
     restore::check(events, &mut findings, &mut counts);
     liveness::check(events, &mut findings);

@@ -1,8 +1,7 @@
-//! An operator who moves replicas about while everything else goes on.
+//! A simulated operator that reassigns partitions, elects leaders and changes metadata voters during a run.
 //!
-//! Owns: reassignments that take replicas away and let them in again, elections of other leaders, changes
-//! of who votes on the metadata, and the last reassignment, to all nodes. Never: judges; what is refused
-//! or unknown is asked again in time.
+//! At the end it assigns every partition to all nodes. It checks nothing, and eventually retries requests
+//! that were rejected or have an unknown outcome.
 
 pub(crate) mod voters;
 
@@ -21,20 +20,20 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_protocol::ErrorCode;
 
 use crate::client::Connection;
-use crate::faults::GONE_AT;
+use crate::faults::NODE_LOSS_AT;
 use crate::history::History;
 use crate::random::Random;
-use crate::workload::Desk;
+use crate::workload::Workload;
 
-const DEADLINE: Duration = Duration::from_secs(3);
-/// Between two looks at what became of a move.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// For the last move; then it is given again.
-const SETTLED_WITHIN: Duration = Duration::from_secs(10);
-/// For moves that nobody waits for any more. A broker tries for a minute to pass a request on to the
-/// controller, whether or not the client waits (as Kafka's does); without faults it succeeds once the links
-/// that broke are given up, after five seconds of silence, and made anew.
-const LATE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The interval between polls of a reassignment's progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The final reassignment is requested again after this time.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an abandoned reassignment may still take effect. Like Kafka, a broker tries for a minute to
+/// forward a request to the controller, even if the client has left. Without faults it succeeds once the
+/// broken links have timed out, after five seconds, and reconnected.
+const LATE_REQUEST_WINDOW: Duration = Duration::from_secs(8);
 const REASSIGN_VERSION: i16 = 0;
 const ELECT_VERSION: i16 = 2;
 
@@ -42,61 +41,62 @@ const ELECT_VERSION: i16 = 2;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Churn {
     Nothing,
-    /// Who holds and leads the partitions.
+    /// The partitions' replicas and leaders.
     Replicas,
-    /// Also who votes on the metadata.
+    /// The metadata voters too.
     ReplicasAndVoters,
 }
 
-/// Changes who holds the partitions, again and again.
+/// Repeatedly reassigns the partitions.
 #[derive(Debug)]
 pub struct ChurnTask {
-    pub desk: Desk,
+    pub workload: Workload,
     pub random: Random,
     pub churn: Churn,
-    /// A node that goes at [`GONE_AT`]: whatever is refused or accepted then, the others have to go on.
-    pub gone: Option<i32>,
+    /// A node that fails permanently at [`NODE_LOSS_AT`]. The others must stay available, whichever changes
+    /// are accepted.
+    pub lost_node: Option<i32>,
 }
 
-/// The voters on the metadata that are left alone, and that there are in the end.
+/// The minimum number of metadata voters during the run, and at its end.
 const VOTERS_MIN: usize = 2;
-const VOTERS_LAST: usize = 3;
+const VOTERS_FINAL: usize = 3;
 
 impl ChurnTask {
-    /// Works until the desk says to finish, and then until every node holds every partition.
+    /// Runs until the workload finishes, and then until every node has a replica of every partition.
     pub async fn run(mut self) {
-        let mut unanswered = false;
-        if self.gone.is_some() {
-            // What two nodes hold dies with one of them, and that is nobody's fault.
-            tokio::time::sleep(Duration::from_millis(GONE_AT)).await;
+        let mut outcome_unknown = false;
+        if self.lost_node.is_some() {
+            // Waits for the failure, because a group of two replicas cannot be expected to survive it.
+            tokio::time::sleep(Duration::from_millis(NODE_LOSS_AT)).await;
         }
-        while !self.desk.is_finishing() {
+        while !self.workload.is_finishing() {
             let pause = self.random.millis(50..900);
             tokio::time::sleep(pause).await;
-            let partition = self.partition();
+            let partition = self.random_partition();
             let done = match self.random.below(6) {
                 0 => self.elect(partition).await,
                 1 | 2 if self.churn == Churn::ReplicasAndVoters => self.change_voters().await,
                 _ => {
-                    let replicas = self.some_nodes();
+                    let replicas = self.random_replicas();
                     self.reassign(partition, replicas).await
                 }
             };
             if let Err(error) = done {
                 tracing::debug!(%error, "the operator tries something else");
-                unanswered = true;
+                outcome_unknown = true;
             }
         }
-        let late = tokio::time::Instant::now() + LATE;
+        let late = tokio::time::Instant::now() + LATE_REQUEST_WINDOW;
         self.settle_all().await;
-        if unanswered {
+        if outcome_unknown {
             tokio::time::sleep_until(late).await;
             self.settle_all().await;
         }
     }
 
     async fn settle_all(&mut self) {
-        for partition in 0..self.desk.partitions {
+        for partition in 0..self.workload.partitions {
             self.settle(partition).await;
         }
         if self.churn == Churn::ReplicasAndVoters {
@@ -104,7 +104,7 @@ impl ChurnTask {
         }
     }
 
-    /// Takes a vote away, or gives one.
+    /// Removes or adds a metadata voter.
     async fn change_voters(&mut self) -> io::Result<ErrorCode> {
         let mut connection = self.open().await?;
         let (voters, observers) = voters::describe(&mut connection).await?;
@@ -120,23 +120,27 @@ impl ChurnTask {
             true => voters::remove(&mut connection, voter).await?,
             false => voters::add(&mut connection, voter).await?,
         };
-        Ok(note(&self.desk.history, &what, code))
+        Ok(record_result(&self.workload.history, &what, code))
     }
 
-    /// Has at least three nodes vote on the metadata.
+    /// Adds metadata voters until there are at least three.
     async fn settle_voters(&mut self) {
         loop {
             let settled = async {
                 let mut connection = self.open().await?;
                 let (voters, mut observers) = voters::describe(&mut connection).await?;
-                observers.retain(|observer| Some(observer.node) != self.gone);
-                if voters.len() < VOTERS_LAST
+                observers.retain(|observer| Some(observer.node) != self.lost_node);
+                if voters.len() < VOTERS_FINAL
                     && let Some(voter) = self.random.pick(&observers).copied()
                 {
                     let code = voters::add(&mut connection, voter).await?;
-                    note(&self.desk.history, &format!("a vote of n{} at last", voter.node), code);
+                    record_result(
+                        &self.workload.history,
+                        &format!("a vote of n{} at last", voter.node),
+                        code,
+                    );
                 }
-                Ok::<_, io::Error>(voters.len() >= VOTERS_LAST)
+                Ok::<_, io::Error>(voters.len() >= VOTERS_FINAL)
             };
             if matches!(settled.await, Ok(true)) {
                 return;
@@ -145,47 +149,47 @@ impl ChurnTask {
         }
     }
 
-    /// Has every node that is there hold the partition, and know that all do. The last move is given again
-    /// where it does not last: one that was given up before may still come.
+    /// Assigns the partition to all live nodes and waits until all of them report that. Retries if an
+    /// earlier, abandoned reassignment arrives late and overrides this one.
     async fn settle(&mut self, partition: i32) {
-        let stay = |node: &i32| Some(*node) != self.gone;
-        let all: Vec<i32> = self.desk.nodes.iter().copied().filter(stay).collect();
+        let is_alive = |node: &i32| Some(*node) != self.lost_node;
+        let all: Vec<i32> = self.workload.nodes.iter().copied().filter(is_alive).collect();
         loop {
             match self.reassign(partition, all.clone()).await {
-                Ok(ErrorCode::None) if self.lasts(&all, partition).await => return,
+                Ok(ErrorCode::None) if self.converges(&all, partition).await => return,
                 Ok(code) => tracing::debug!(?code, partition, "the operator asks again"),
                 Err(error) => tracing::debug!(%error, partition, "the operator asks again"),
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Whether every node comes to know that all hold the partition, before another move has to be feared
-    /// that needs the one that is gone.
-    async fn lasts(&self, nodes: &[i32], partition: i32) -> bool {
+    /// Whether every node reports all replicas in sync before the timeout. After that, a late reassignment
+    /// that needs the lost node may be blocking progress.
+    async fn converges(&self, nodes: &[i32], partition: i32) -> bool {
         let known = async {
             for node in nodes {
                 loop {
-                    match self.holders(*node, partition).await {
+                    match self.replica_counts(*node, partition).await {
                         Some((_, in_sync)) if in_sync == nodes.len() => break,
                         Some((replicas, _)) if replicas < nodes.len() => return false,
-                        _ => tokio::time::sleep(LOOK_EVERY).await,
+                        _ => tokio::time::sleep(POLL_INTERVAL).await,
                     }
                 }
             }
             true
         };
-        tokio::time::timeout(SETTLED_WITHIN, known).await.unwrap_or(false)
+        tokio::time::timeout(SETTLE_TIMEOUT, known).await.unwrap_or(false)
     }
 
-    fn partition(&mut self) -> i32 {
-        let count = u64::try_from(self.desk.partitions).unwrap_or(1);
+    fn random_partition(&mut self) -> i32 {
+        let count = u64::try_from(self.workload.partitions).unwrap_or(1);
         i32::try_from(self.random.below(count)).unwrap_or(0)
     }
 
     /// Two or more nodes, in any order.
-    fn some_nodes(&mut self) -> Vec<i32> {
-        let mut left: Vec<i32> = self.desk.nodes.to_vec();
+    fn random_replicas(&mut self) -> Vec<i32> {
+        let mut left: Vec<i32> = self.workload.nodes.to_vec();
         let most = left.len() as u64;
         let count = 2 + self.random.below(most.saturating_sub(1));
         let mut chosen = Vec::new();
@@ -197,12 +201,12 @@ impl ChurnTask {
     }
 
     fn topic(&self) -> TopicName {
-        TopicName(StrBytes::from_string(self.desk.topic.to_string()))
+        TopicName(StrBytes::from_string(self.workload.topic.to_string()))
     }
 
     async fn open(&mut self) -> io::Result<Connection> {
-        let node = self.random.pick(&self.desk.nodes).copied();
-        Connection::open(&Desk::host(node.unwrap_or(1)), DEADLINE).await
+        let node = self.random.pick(&self.workload.nodes).copied();
+        Connection::open(&Workload::host(node.unwrap_or(1)), TIMEOUT).await
     }
 
     async fn reassign(&mut self, partition: i32, replicas: Vec<i32>) -> io::Result<ErrorCode> {
@@ -216,10 +220,14 @@ impl ChurnTask {
         let request = AlterPartitionReassignmentsRequest::default()
             .with_timeout_ms(2_000)
             .with_topics(vec![topic]);
-        let answer = connection.call(REASSIGN_VERSION, &request, DEADLINE).await?;
-        let each = answer.responses.iter().flat_map(|topic| &topic.partitions);
-        let code = each.map(|of| of.error_code).next().unwrap_or(answer.error_code);
-        Ok(note(&self.desk.history, &format!("partition {partition} to {named}"), code))
+        let response = connection.call(REASSIGN_VERSION, &request, TIMEOUT).await?;
+        let each = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let code = each.map(|of| of.error_code).next().unwrap_or(response.error_code);
+        Ok(record_result(
+            &self.workload.history,
+            &format!("partition {partition} to {named}"),
+            code,
+        ))
     }
 
     async fn elect(&mut self, partition: i32) -> io::Result<ErrorCode> {
@@ -231,31 +239,32 @@ impl ChurnTask {
             .with_election_type(PREFERRED)
             .with_topic_partitions(Some(vec![of]))
             .with_timeout_ms(2_000);
-        let answer = connection.call(ELECT_VERSION, &request, DEADLINE).await?;
-        let each = answer.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
-        let code = each.map(|of| of.error_code).next().unwrap_or(answer.error_code);
-        Ok(note(
-            &self.desk.history,
+        let response = connection.call(ELECT_VERSION, &request, TIMEOUT).await?;
+        let each =
+            response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
+        let code = each.map(|of| of.error_code).next().unwrap_or(response.error_code);
+        Ok(record_result(
+            &self.workload.history,
             &format!("partition {partition} to its preferred leader"),
             code,
         ))
     }
 
     /// How many replicas `node` knows of, and how many of them are in sync.
-    async fn holders(&self, node: i32, partition: i32) -> Option<(usize, usize)> {
-        let topic = Arc::clone(&self.desk.topic);
-        let asked = async {
-            let mut connection = Connection::open(&Desk::host(node), DEADLINE).await?;
+    async fn replica_counts(&self, node: i32, partition: i32) -> Option<(usize, usize)> {
+        let topic = Arc::clone(&self.workload.topic);
+        let request = async {
+            let mut connection = Connection::open(&Workload::host(node), TIMEOUT).await?;
             connection.metadata(&topic).await
         };
-        let metadata = asked.await.ok()?;
+        let metadata = request.await.ok()?;
         let mut found = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let found = found.find(|found| found.partition_index == partition)?;
         Some((found.replica_nodes.len(), found.isr_nodes.len()))
     }
 }
 
-fn note(history: &History, what: &str, code: i16) -> ErrorCode {
+fn record_result(history: &History, what: &str, code: i16) -> ErrorCode {
     let code = ErrorCode::from_code(code);
     history.note(format!("move {what}: {code:?}"));
     code

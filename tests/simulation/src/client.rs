@@ -1,7 +1,7 @@
-//! A small client of Kafka's protocol over the simulated network.
+//! A small Kafka client for the simulated network.
 //!
-//! Owns: connections, frames, the few requests that workloads send, values in records. Never: retries,
-//! or what a workload makes of an answer.
+//! It provides connections, the few requests that workloads need, and the encoding of values as records.
+//! Retries and the interpretation of responses are left to the workloads.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Error, ErrorKind};
@@ -31,19 +31,19 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use turmoil::net::TcpStream;
 
 use crate::history::key_of;
-use crate::network::Said;
+use crate::network::SentBytes;
 use crate::payload;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const PRODUCE_VERSION: i16 = 9;
 pub(crate) const FETCH_VERSION: i16 = 12;
-/// ListOffsets' questions for the log's start and end.
+/// The ListOffsets timestamps for the log's start and end.
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
-/// And those about two tiers: the first offset on the leader's disk, and the last one that the other has.
+/// The ListOffsets timestamps for the leader's first local offset, and for the last uploaded offset.
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
-/// Where brokers listen.
+/// The brokers' client port.
 pub const PORT: u16 = 9092;
 
 /// One connection; requests may be pipelined.
@@ -51,24 +51,24 @@ pub const PORT: u16 = 9092;
 pub struct Connection {
     stream: TcpStream,
     correlation: i32,
-    /// What was sent, where it is to come again.
-    said: Option<Said>,
-    /// `request.timeout.ms`, in place of the short timeout that each request has by itself.
+    /// The bytes sent so far, if they are to be replayed.
+    sent: Option<SentBytes>,
+    /// `request.timeout.ms`. Overrides the short default timeout of each request.
     pub(crate) request_timeout: Option<Duration>,
 }
 
-/// What a fetch of one partition came to.
+/// The result of fetching one partition.
 #[derive(Clone, Debug)]
 pub struct Fetched {
     pub error: ErrorCode,
     pub records: Vec<(i64, u64)>,
-    /// Behind the last record.
+    /// The offset after the last record.
     pub next: i64,
     pub high_watermark: i64,
     pub log_start: i64,
 }
 
-/// What a reader wants to see of transactions.
+/// A consumer's isolation level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i8)]
 pub enum Isolation {
@@ -83,7 +83,7 @@ pub struct Producer {
     pub epoch: ProducerEpoch,
 }
 
-/// Which partition, of which topic.
+/// A topic partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
     pub topic: &'a str,
@@ -94,43 +94,43 @@ pub(crate) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn broken(error: impl std::fmt::Display) -> Error {
+fn invalid_data(error: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::InvalidData, error.to_string())
 }
 
-/// Gives `work` this long: on this network a lost message is never sent again.
+/// Runs `work` with a timeout. The simulated network never retransmits a lost message.
 ///
 /// # Errors
-/// `TimedOut`, or those of the work.
-pub async fn within<T>(
-    deadline: Duration,
+/// `TimedOut`, or the error of `work`.
+pub async fn with_timeout<T>(
+    timeout: Duration,
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    tokio::time::timeout(deadline, work).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+    tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
 }
 
 impl Connection {
     /// # Errors
-    /// Those of the network, and a timeout.
-    pub async fn open(host: &str, deadline: Duration) -> io::Result<Self> {
-        let stream = within(deadline, TcpStream::connect((host, PORT))).await?;
-        Ok(Self { stream, correlation: 0, said: None, request_timeout: None })
+    /// A network error or a timeout.
+    pub async fn open(host: &str, timeout: Duration) -> io::Result<Self> {
+        let stream = with_timeout(timeout, TcpStream::connect((host, PORT))).await?;
+        Ok(Self { stream, correlation: 0, sent: None, request_timeout: None })
     }
 
-    /// All that is sent until `after` comes again then, to `host`, on a connection of its own.
-    pub fn repeat_after(&mut self, host: String, after: Duration) {
-        let said = Said::default();
-        self.said = Some(said.clone());
+    /// After the delay, replays all bytes sent until then to `host`, on a new connection.
+    pub fn replay_after(&mut self, host: String, after: Duration) {
+        let sent = SentBytes::default();
+        self.sent = Some(sent.clone());
         tokio::spawn(async move {
             tokio::time::sleep(after).await;
-            if let Err(error) = said.repeat(&format!("{host}:{PORT}")).await {
+            if let Err(error) = sent.replay(&format!("{host}:{PORT}")).await {
                 tracing::debug!(%error, host, "nothing is repeated");
             }
         });
     }
 
     /// # Errors
-    /// Those of the network.
+    /// A network error.
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<()> {
         let header = RequestHeader::default()
             .with_request_api_key(R::KEY)
@@ -140,42 +140,42 @@ impl Connection {
         self.correlation += 1;
         let mut frame = BytesMut::new();
         frame.extend_from_slice(&[0; 4]);
-        header.encode(&mut frame, R::header_version(version)).map_err(broken)?;
-        request.encode(&mut frame, version).map_err(broken)?;
-        let length = u32::try_from(frame.len() - 4).map_err(broken)?;
+        header.encode(&mut frame, R::header_version(version)).map_err(invalid_data)?;
+        request.encode(&mut frame, version).map_err(invalid_data)?;
+        let length = u32::try_from(frame.len() - 4).map_err(invalid_data)?;
         frame[..4].copy_from_slice(&length.to_be_bytes());
-        if let Some(said) = &self.said {
-            said.note(&frame);
+        if let Some(sent) = &self.sent {
+            sent.record(&frame);
         }
         self.stream.write_all(&frame).await
     }
 
-    /// The next response, of a request of this type.
+    /// Receives the next response, which must belong to a request of type `R`.
     ///
     /// # Errors
-    /// Those of the network, and bytes that are no such response.
+    /// A network error or an invalid response.
     pub async fn receive<R: Request>(&mut self, version: i16) -> io::Result<R::Response> {
         let length = self.stream.read_u32().await? as usize;
         if length > RESPONSE_BYTES_MAX {
-            return Err(broken(format!("a response of {length} bytes")));
+            return Err(invalid_data(format!("a response of {length} bytes")));
         }
-        let mut answer = vec![0; length];
-        self.stream.read_exact(&mut answer).await?;
-        let mut answer = Bytes::from(answer);
-        ResponseHeader::decode(&mut answer, R::Response::header_version(version))
-            .map_err(broken)?;
-        R::Response::decode(&mut answer, version).map_err(broken)
+        let mut result = vec![0; length];
+        self.stream.read_exact(&mut result).await?;
+        let mut result = Bytes::from(result);
+        ResponseHeader::decode(&mut result, R::Response::header_version(version))
+            .map_err(invalid_data)?;
+        R::Response::decode(&mut result, version).map_err(invalid_data)
     }
 
     /// # Errors
-    /// Those of the network, and a timeout.
+    /// A network error or a timeout.
     pub async fn call<R: Request>(
         &mut self,
         version: i16,
         request: &R,
-        deadline: Duration,
+        timeout: Duration,
     ) -> io::Result<R::Response> {
-        within(self.request_timeout.unwrap_or(deadline), async {
+        with_timeout(self.request_timeout.unwrap_or(timeout), async {
             self.send(version, request).await?;
             self.receive::<R>(version).await
         })
@@ -183,7 +183,7 @@ impl Connection {
     }
 
     /// # Errors
-    /// Those of the network; an error code is `Ok`.
+    /// A network error. An error code is returned as `Ok`.
     pub async fn create_topic(
         &mut self,
         name: &str,
@@ -201,22 +201,22 @@ impl Connection {
         let request =
             CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(10_000);
         let response = self.call(5, &request, Duration::from_secs(12)).await?;
-        let answer = response.topics.first().ok_or(ErrorKind::UnexpectedEof)?;
-        Ok(ErrorCode::from_code(answer.error_code))
+        let result = response.topics.first().ok_or(ErrorKind::UnexpectedEof)?;
+        Ok(ErrorCode::from_code(result.error_code))
     }
 
     /// # Errors
-    /// Those of the network.
+    /// A network error.
     pub async fn metadata(&mut self, topic: &str) -> io::Result<MetadataResponse> {
-        let asked = MetadataRequestTopic::default().with_name(Some(TopicName(text(topic))));
+        let requested = MetadataRequestTopic::default().with_name(Some(TopicName(text(topic))));
         let request = MetadataRequest::default()
-            .with_topics(Some(vec![asked]))
+            .with_topics(Some(vec![requested]))
             .with_allow_auto_topic_creation(false);
         self.call(9, &request, Duration::from_secs(2)).await
     }
 
     /// # Errors
-    /// Those of the network, and an error code.
+    /// A network error, or an error code in the response.
     pub async fn init_producer(&mut self) -> io::Result<Producer> {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
@@ -234,78 +234,83 @@ impl Connection {
     /// Sends a batch with acks=all.
     ///
     /// # Errors
-    /// Those of the network.
-    pub async fn send_batch(&mut self, to: Target<'_>, batch: Bytes) -> io::Result<()> {
+    /// A network error.
+    pub async fn send_batch(&mut self, target: Target<'_>, batch: Bytes) -> io::Result<()> {
         let data =
-            PartitionProduceData::default().with_index(to.partition).with_records(Some(batch));
+            PartitionProduceData::default().with_index(target.partition).with_records(Some(batch));
         let topic = TopicProduceData::default()
-            .with_name(TopicName(text(to.topic)))
+            .with_name(TopicName(text(target.topic)))
             .with_partition_data(vec![data]);
         let timeout = self.request_timeout.map_or(5_000, |timeout| timeout.as_millis());
         let request = ProduceRequest::default()
             .with_acks(-1)
-            .with_timeout_ms(i32::try_from(timeout).map_err(broken)?)
+            .with_timeout_ms(i32::try_from(timeout).map_err(invalid_data)?)
             .with_topic_data(vec![topic]);
         self.send(PRODUCE_VERSION, &request).await
     }
 
-    /// The answer to [`Self::send_batch`]: error and base offset.
+    /// Receives the response to [`Self::send_batch`]: error code and base offset.
     ///
     /// # Errors
-    /// Those of the network, and a timeout.
-    pub async fn receive_ack(&mut self, deadline: Duration) -> io::Result<(ErrorCode, i64)> {
+    /// A network error or a timeout.
+    pub async fn receive_ack(&mut self, timeout: Duration) -> io::Result<(ErrorCode, i64)> {
         let response: ProduceResponse =
-            within(deadline, self.receive::<ProduceRequest>(PRODUCE_VERSION)).await?;
-        let mut answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let answer = answers.next().ok_or(ErrorKind::UnexpectedEof)?;
-        Ok((ErrorCode::from_code(answer.error_code), answer.base_offset))
+            with_timeout(timeout, self.receive::<ProduceRequest>(PRODUCE_VERSION)).await?;
+        let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+        let result = results.next().ok_or(ErrorKind::UnexpectedEof)?;
+        Ok((ErrorCode::from_code(result.error_code), result.base_offset))
     }
 
-    /// All that is committed, transactions or not.
+    /// Fetches with `read_uncommitted`.
     ///
     /// # Errors
-    /// Those of the network, and records that are damaged.
-    pub async fn fetch(&mut self, of: Target<'_>, from: i64, bytes: i32) -> io::Result<Fetched> {
-        self.fetch_as(Isolation::ReadUncommitted, of, from, bytes).await
-    }
-
-    /// # Errors
-    /// Those of the network, and records that are damaged.
-    pub async fn fetch_as(
+    /// A network error or corrupt records.
+    pub async fn fetch(
         &mut self,
-        isolation: Isolation,
-        of: Target<'_>,
+        target: Target<'_>,
         from: i64,
         bytes: i32,
     ) -> io::Result<Fetched> {
-        let answer = self.fetch_batches(isolation, of, from, bytes).await?;
-        let error = ErrorCode::from_code(answer.error_code);
-        let records = answer.records.unwrap_or_default();
-        let aborted = answer.aborted_transactions.unwrap_or_default();
+        self.fetch_as(Isolation::ReadUncommitted, target, from, bytes).await
+    }
+
+    /// # Errors
+    /// A network error or corrupt records.
+    pub async fn fetch_as(
+        &mut self,
+        isolation: Isolation,
+        target: Target<'_>,
+        from: i64,
+        bytes: i32,
+    ) -> io::Result<Fetched> {
+        let result = self.fetch_batches(isolation, target, from, bytes).await?;
+        let error = ErrorCode::from_code(result.error_code);
+        let records = result.records.unwrap_or_default();
+        let aborted = result.aborted_transactions.unwrap_or_default();
         let mut aborted: Vec<(i64, i64)> =
             aborted.iter().map(|one| (one.first_offset, one.producer_id.0)).collect();
-        // Brokers name them in the order of their ends.
+        // Brokers list aborted transactions in the order in which they ended.
         aborted.sort_unstable();
-        let (records, next) = records_of(of, &records, from, aborted.into())?;
-        let (high_watermark, log_start) = (answer.high_watermark, answer.log_start_offset);
+        let (records, next) = decode_records(target, &records, from, aborted.into())?;
+        let (high_watermark, log_start) = (result.high_watermark, result.log_start_offset);
         Ok(Fetched { error, records, next, high_watermark, log_start })
     }
 
-    /// The same as it comes.
+    /// Fetches one partition without decoding its batches.
     pub(crate) async fn fetch_batches(
         &mut self,
         isolation: Isolation,
-        of: Target<'_>,
+        target: Target<'_>,
         from: i64,
         bytes: i32,
     ) -> io::Result<PartitionData> {
-        let asked = FetchPartition::default()
-            .with_partition(of.partition)
+        let requested = FetchPartition::default()
+            .with_partition(target.partition)
             .with_fetch_offset(from)
             .with_partition_max_bytes(bytes);
         let topic = FetchTopic::default()
-            .with_topic(TopicName(text(of.topic)))
-            .with_partitions(vec![asked]);
+            .with_topic(TopicName(text(target.topic)))
+            .with_partitions(vec![requested]);
         let request = FetchRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_max_wait_ms(200)
@@ -315,106 +320,110 @@ impl Connection {
             .with_topics(vec![topic]);
         let response: FetchResponse =
             self.call(FETCH_VERSION, &request, Duration::from_secs(3)).await?;
-        let mut answers = response.responses.into_iter().flat_map(|topic| topic.partitions);
-        answers.next().ok_or_else(|| ErrorKind::UnexpectedEof.into())
+        let mut results = response.responses.into_iter().flat_map(|topic| topic.partitions);
+        results.next().ok_or_else(|| ErrorKind::UnexpectedEof.into())
     }
 
-    /// Where the log begins.
+    /// The log start offset.
     ///
     /// # Errors
-    /// Those of the network, and an error code.
-    pub async fn earliest(&mut self, of: Target<'_>) -> io::Result<i64> {
-        self.offset_at(of, EARLIEST).await
+    /// A network error, or an error code in the response.
+    pub async fn earliest(&mut self, target: Target<'_>) -> io::Result<i64> {
+        self.offset_at(target, EARLIEST).await
     }
 
-    /// Where the log ends: its high watermark, which no leader says to be lower than another did.
-    ///
-    /// # Errors
-    /// As [`Self::earliest`].
-    pub async fn latest(&mut self, of: Target<'_>) -> io::Result<i64> {
-        self.offset_at(of, LATEST).await
-    }
-
-    /// How far a reader of this isolation could read now.
+    /// The high watermark. A leader never reports a lower one than an earlier leader did.
     ///
     /// # Errors
     /// As [`Self::earliest`].
-    pub async fn latest_as(&mut self, isolation: Isolation, of: Target<'_>) -> io::Result<i64> {
-        self.offset_as(isolation, of, LATEST).await
+    pub async fn latest(&mut self, target: Target<'_>) -> io::Result<i64> {
+        self.offset_at(target, LATEST).await
+    }
+
+    /// The end offset for this isolation level.
+    ///
+    /// # Errors
+    /// As [`Self::earliest`].
+    pub async fn latest_as(&mut self, isolation: Isolation, target: Target<'_>) -> io::Result<i64> {
+        self.offset_as(isolation, target, LATEST).await
     }
 
     /// The epoch in which this node leads the partition.
     ///
     /// # Errors
     /// As [`Self::earliest`].
-    pub async fn epoch(&mut self, of: Target<'_>) -> io::Result<i32> {
-        Ok(self.place_as(Isolation::ReadUncommitted, of, LATEST).await?.leader_epoch)
+    pub async fn leader_epoch(&mut self, target: Target<'_>) -> io::Result<i32> {
+        Ok(self.list_offsets(Isolation::ReadUncommitted, target, LATEST).await?.leader_epoch)
     }
 
-    /// Where the leader's own disk begins, and then up to where the second tier has everything.
+    /// The leader's local log start offset and the end of the uploaded offsets, queried in this order.
     ///
     /// # Errors
     /// As [`Self::earliest`].
-    pub async fn tiers(&mut self, of: Target<'_>) -> io::Result<(i64, i64)> {
-        let begins = self.offset_at(of, EARLIEST_LOCAL).await?;
-        Ok((begins, self.offset_at(of, LATEST_TIERED).await? + 1))
+    pub async fn tier_offsets(&mut self, target: Target<'_>) -> io::Result<(i64, i64)> {
+        let local_start = self.offset_at(target, EARLIEST_LOCAL).await?;
+        Ok((local_start, self.offset_at(target, LATEST_TIERED).await? + 1))
     }
 
-    async fn offset_at(&mut self, of: Target<'_>, timestamp: i64) -> io::Result<i64> {
-        self.offset_as(Isolation::ReadUncommitted, of, timestamp).await
+    async fn offset_at(&mut self, target: Target<'_>, timestamp: i64) -> io::Result<i64> {
+        self.offset_as(Isolation::ReadUncommitted, target, timestamp).await
     }
 
     async fn offset_as(
         &mut self,
         isolation: Isolation,
-        of: Target<'_>,
+        target: Target<'_>,
         timestamp: i64,
     ) -> io::Result<i64> {
-        Ok(self.place_as(isolation, of, timestamp).await?.offset)
+        Ok(self.list_offsets(isolation, target, timestamp).await?.offset)
     }
 
-    async fn place_as(
+    async fn list_offsets(
         &mut self,
         isolation: Isolation,
-        of: Target<'_>,
+        target: Target<'_>,
         timestamp: i64,
     ) -> io::Result<ListOffsetsPartitionResponse> {
         let partition = ListOffsetsPartition::default()
-            .with_partition_index(of.partition)
+            .with_partition_index(target.partition)
             .with_timestamp(timestamp);
         let topic = ListOffsetsTopic::default()
-            .with_name(TopicName(text(of.topic)))
+            .with_name(TopicName(text(target.topic)))
             .with_partitions(vec![partition]);
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_isolation_level(isolation as i8)
             .with_topics(vec![topic]);
-        // The first version that knows both tiers.
+        // Version 9 is the first that supports both tiered storage timestamps.
         let version = if timestamp < EARLIEST { 9 } else { 5 };
         let response = self.call(version, &request, Duration::from_secs(3)).await?;
-        let mut answers = response.topics.into_iter().flat_map(|topic| topic.partitions);
-        let answer = answers.next().ok_or(ErrorKind::UnexpectedEof)?;
-        match ErrorCode::from_code(answer.error_code) {
-            ErrorCode::None => Ok(answer),
+        let mut results = response.topics.into_iter().flat_map(|topic| topic.partitions);
+        let result = results.next().ok_or(ErrorKind::UnexpectedEof)?;
+        match ErrorCode::from_code(result.error_code) {
+            ErrorCode::None => Ok(result),
             code => Err(Error::other(format!("ListOffsets: {code:?}"))),
         }
     }
 
     /// # Errors
-    /// Those of the network; an error code is `Ok`.
-    pub async fn delete_records(&mut self, of: Target<'_>, before: i64) -> io::Result<ErrorCode> {
+    /// A network error. An error code is returned as `Ok`.
+    pub async fn delete_records(
+        &mut self,
+        target: Target<'_>,
+        before: i64,
+    ) -> io::Result<ErrorCode> {
         let partition = DeleteRecordsPartition::default()
-            .with_partition_index(of.partition)
+            .with_partition_index(target.partition)
             .with_offset(before);
         let topic = DeleteRecordsTopic::default()
-            .with_name(TopicName(text(of.topic)))
+            .with_name(TopicName(text(target.topic)))
             .with_partitions(vec![partition]);
         let request =
             DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(2_000);
         let response = self.call(2, &request, Duration::from_secs(3)).await?;
-        let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
-        let answer = answers.next().ok_or(ErrorKind::UnexpectedEof)?;
-        Ok(ErrorCode::from_code(answer.error_code))
+        let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let result = results.next().ok_or(ErrorKind::UnexpectedEof)?;
+        Ok(ErrorCode::from_code(result.error_code))
     }
 }
 
@@ -422,64 +431,64 @@ impl Connection {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Keys {
     Without,
-    /// Each has that of its value: [`key_of`].
+    /// Each key is derived from the value by [`key_of`].
     With,
 }
 
-/// A batch of these values, which an idempotent producer sends from `sequence` on.
+/// Encodes these values as a batch of an idempotent producer, starting at `sequence`.
 ///
 /// # Errors
-/// Values that do not make a batch.
-pub fn batch_of(
-    to: Target<'_>,
+/// The batch cannot be built.
+pub fn encode_batch(
+    target: Target<'_>,
     values: &[u64],
     keys: Keys,
     producer: Producer,
     sequence: i32,
 ) -> io::Result<Bytes> {
-    filled(builder(producer, sequence), to, values, keys)
+    build_batch(builder(producer, sequence), target, values, keys)
 }
 
-/// As [`batch_of`], as a part of the producer's transaction.
+/// As [`encode_batch`], with the transactional flag.
 ///
 /// # Errors
-/// Values that do not make a batch.
-pub fn transactional_batch_of(
-    to: Target<'_>,
+/// The batch cannot be built.
+pub fn encode_transactional_batch(
+    target: Target<'_>,
     values: &[u64],
     producer: Producer,
     sequence: i32,
 ) -> io::Result<Bytes> {
-    filled(builder(producer, sequence).with_transactional(), to, values, Keys::Without)
+    build_batch(builder(producer, sequence).with_transactional(), target, values, Keys::Without)
 }
 
 fn builder(producer: Producer, sequence: i32) -> BatchBuilder {
     BatchBuilder::new(Compression::default()).with_producer(producer.id, producer.epoch, sequence)
 }
 
-fn filled(
+fn build_batch(
     mut batch: BatchBuilder,
-    to: Target<'_>,
+    target: Target<'_>,
     values: &[u64],
     keys: Keys,
 ) -> io::Result<Bytes> {
     for value in values {
-        let (bytes, key) = (payload::encode(to, *value), key_of(*value).to_be_bytes());
-        // Not of the host's clock: a batch that is sent again must be the same.
+        let (bytes, key) = (payload::encode(target, *value), key_of(*value).to_be_bytes());
+        // A fixed timestamp, because a retried batch must be identical.
         let record = NewRecord::at(Timestamp(1_700_000_000_000));
         let key = (keys == Keys::With).then_some(&key[..]);
-        batch.push(NewRecord { key, value: Some(&bytes), ..record }).map_err(broken)?;
+        batch.push(NewRecord { key, value: Some(&bytes), ..record }).map_err(invalid_data)?;
     }
-    batch.build().map_err(broken)
+    batch.build().map_err(invalid_data)
 }
 
-/// The most that a record takes in a log: the header of a batch of its own, its own fields, and its payload.
+/// A record's maximum size in a log: a whole batch header, the record's fields and its payload.
 pub(crate) const RECORD_BYTES_MAX: u64 = 61 + 16 + payload::BYTES as u64;
 
-/// Records from `from` on, and the offset behind the last. What comes before damage is taken, as clients do,
-/// and what belongs to one of the aborted transactions (first offset and producer) is left out.
-pub(crate) fn records_of(
-    of: Target<'_>,
+/// Returns the records from offset `from` on, and the next offset. Like real clients, it keeps the batches
+/// before a corrupt one, and skips the `aborted` transactions (first offset and producer id).
+pub(crate) fn decode_records(
+    target: Target<'_>,
     mut bytes: &[u8],
     from: i64,
     mut aborted: VecDeque<(i64, i64)>,
@@ -489,9 +498,9 @@ pub(crate) fn records_of(
     let mut next = from;
     while let Ok(batch) = Batch::parse(bytes) {
         let header = batch.header();
-        // As every client does: a broker may hand out what rotted, nobody may take it.
+        // A broker may return a corrupt batch, so every client has to check the CRC.
         match batch.check_crc() {
-            Err(error) if next == from => return Err(broken(error)),
+            Err(error) if next == from => return Err(invalid_data(error)),
             Err(_) => break,
             Ok(()) => {}
         }
@@ -501,18 +510,18 @@ pub(crate) fn records_of(
             aborting.extend(aborted.pop_front().map(|(_, producer)| producer));
         }
         if header.attributes.is_control() {
-            // A marker ends its producer's transaction, whichever it is.
+            // A commit or abort marker ends its producer's transaction.
             aborting.remove(&header.producer_id.0);
             continue;
         }
         if header.attributes.is_transactional() && aborting.contains(&header.producer_id.0) {
             continue;
         }
-        let read = batch.records(RESPONSE_BYTES_MAX).map_err(broken)?;
+        let read = batch.records(RESPONSE_BYTES_MAX).map_err(invalid_data)?;
         for record in &read {
-            let record = record.map_err(broken)?;
+            let record = record.map_err(invalid_data)?;
             if record.offset.0 >= from {
-                let value = payload::decode(of, record.value.unwrap_or_default());
+                let value = payload::decode(target, record.value.unwrap_or_default());
                 records.push((record.offset.0, value));
             }
         }

@@ -1,7 +1,7 @@
-//! A host's disk: the storage crate's simulated file system, flushed in simulated time.
+//! A host's simulated disk: the storage crate's simulated file system, flushed in simulated time.
 //!
-//! Owns: when syncs run and how long they take, power cuts in the middle of a call. Never: what a crash
-//! keeps (see `ottla_storage::fs::sim`).
+//! This module decides when syncs run and how long they take, and cuts the power in the middle of a call.
+//! `ottla_storage::fs::sim` decides which data survives a crash.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,23 +18,23 @@ use parking_lot::Mutex;
 
 use crate::random::Random;
 
-/// How a disk behaves for now.
+/// A disk's current sync latency.
 #[derive(Clone, Copy, Debug)]
-pub struct Manner {
-    /// A flush takes at least and at most this long.
+pub struct SyncLatency {
+    /// The minimum and maximum duration of a flush.
     pub sync_millis_min: u64,
     pub sync_millis_max: u64,
 }
 
-impl Default for Manner {
+impl Default for SyncLatency {
     fn default() -> Self {
         Self { sync_millis_min: 0, sync_millis_max: 4 }
     }
 }
 
-/// What a power cut leaves of blocks that were not synced.
+/// Which unsynced blocks survive a power cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Survival {
+pub enum UnsyncedBlocks {
     /// Any of them, torn or whole: later ones may survive where earlier ones do not.
     AnySubset,
     AllOrNothing,
@@ -44,14 +44,14 @@ pub enum Survival {
 struct Shared {
     sim: SimFileSystem,
     random: Mutex<Random>,
-    manner: Mutex<Manner>,
-    shipped: AtomicU64,
-    noticing_since: Mutex<Duration>,
+    latency: Mutex<SyncLatency>,
+    snapshots_installed: AtomicU64,
+    watching_since: Mutex<Duration>,
     hangs: AtomicBool,
     out_of_files: AtomicBool,
 }
 
-/// One host's disk; clones are the same.
+/// One host's disk. Clones share the state.
 #[derive(Clone, Debug)]
 pub struct HostDisk {
     shared: Arc<Shared>,
@@ -59,62 +59,70 @@ pub struct HostDisk {
 
 impl HostDisk {
     #[must_use]
-    pub fn new(random: &mut Random, survival: Survival) -> Self {
+    pub fn new(random: &mut Random, unsynced: UnsyncedBlocks) -> Self {
         let lost_blocks = if random.one_in(2) { LostBlocks::Zeros } else { LostBlocks::Garbage };
-        let keeps = match survival {
+        let keeps = match unsynced {
             // Some disks lose nearly everything, others nearly nothing.
-            Survival::AnySubset => [50_000, 500_000, 950_000],
-            Survival::AllOrNothing => [0, 0, 1_000_000],
+            UnsyncedBlocks::AnySubset => [50_000, 500_000, 950_000],
+            UnsyncedBlocks::AllOrNothing => [0, 0, 1_000_000],
         };
         let keep = keeps[random.below(3) as usize];
         let options = SimOptions {
             block_bytes: if random.one_in(2) { 512 } else { 4096 },
             keep_block_per_million: keep,
-            torn_block_per_million: if survival == Survival::AnySubset { 200_000 } else { 0 },
+            torn_block_per_million: if unsynced == UnsyncedBlocks::AnySubset { 200_000 } else { 0 },
             keep_name_per_million: [50_000, 500_000, 950_000][random.below(3) as usize],
             lost_blocks,
             trace_lines: 0,
             ..SimOptions::default()
         };
         let sim = SimFileSystem::new(random.next(), options);
-        let (random, manner) = (Mutex::new(random.split()), Mutex::default());
-        let (shipped, noticing_since) = (AtomicU64::new(0), Mutex::default());
+        let (random, latency) = (Mutex::new(random.split()), Mutex::default());
+        let (snapshots_installed, watching_since) = (AtomicU64::new(0), Mutex::default());
         let (hangs, out_of_files) = Default::default();
-        let shared = Shared { sim, random, manner, shipped, noticing_since, hangs, out_of_files };
+        let shared = Shared {
+            sim,
+            random,
+            latency,
+            snapshots_installed,
+            watching_since,
+            hangs,
+            out_of_files,
+        };
         Self { shared: Arc::new(shared) }
     }
 
-    /// Looks out for the next write to a file whose path has this in it, which [`Self::has_noticed`] tells.
-    pub fn notice_write(&self, part: &str) {
+    /// Watches for the next write to a file whose path contains `part`. [`Self::saw_write`] reports it.
+    pub fn watch_for_write(&self, part: &str) {
         self.shared.sim.clear_faults();
-        *self.shared.noticing_since.lock() = self.shared.sim.elapsed();
-        // The one fault that changes nothing but the disk's own clock.
+        *self.shared.watching_since.lock() = self.shared.sim.elapsed();
+        // This fault only advances the disk's internal clock, which makes the write detectable.
         let fault = Fault::Slow(Duration::from_millis(1));
         self.shared.sim.fault_next(OpMatcher::op(Op::Write).on(part), fault);
     }
 
     #[must_use]
-    pub fn has_noticed(&self) -> bool {
-        self.shared.sim.elapsed() > *self.shared.noticing_since.lock()
+    pub fn saw_write(&self) -> bool {
+        self.shared.sim.elapsed() > *self.shared.watching_since.lock()
     }
 
-    /// How many logs took the place of another that they came to replace.
+    /// How many logs were replaced by a transferred snapshot.
     #[must_use]
-    pub fn shipped(&self) -> u64 {
-        self.shared.shipped.load(Ordering::Relaxed)
+    pub fn snapshots_installed(&self) -> u64 {
+        self.shared.snapshots_installed.load(Ordering::Relaxed)
     }
 
-    /// The disk that loses, tears and fails.
+    /// The underlying file system, for injecting faults.
     #[must_use]
     pub fn sim(&self) -> &SimFileSystem {
         &self.shared.sim
     }
 
-    pub fn set_manner(&self, manner: Manner) {
-        *self.shared.manner.lock() = manner;
+    pub fn set_latency(&self, latency: SyncLatency) {
+        *self.shared.latency.lock() = latency;
     }
 
-    /// The power goes during one of the next calls; [`Self::has_power`] tells when it is gone.
+    /// Cuts the power during one of the next calls. [`Self::has_power`] reports when that has happened.
     pub fn cut_power_soon(&self, within_calls: u64) {
         let call = self.shared.sim.calls() + self.shared.random.lock().below(within_calls);
         self.shared.sim.power_off_at(call);
@@ -125,7 +133,8 @@ impl HostDisk {
         self.shared.sim.exists(Path::new("/")).is_ok()
     }
 
-    /// No flush completes. Direct calls do: they would block the simulation's only thread.
+    /// Stops flushes from completing. Direct sync calls still complete, because they would block the
+    /// simulation's only thread.
     pub(crate) fn hang(&self) {
         self.shared.hangs.store(true, Ordering::Relaxed);
     }
@@ -152,13 +161,13 @@ impl HostDisk {
         Ok(())
     }
 
-    /// Makes it an empty disk.
+    /// Deletes all data.
     pub(crate) fn erase(&self) -> io::Result<()> {
         self.remove_dir_all(Path::new("/data"))?;
         self.sync_disk(Path::new("/"))
     }
 
-    /// No more faults but what a crash does.
+    /// Removes all injected faults. A crash still loses unsynced data.
     pub fn heal(&self) {
         self.shared.hangs.store(false, Ordering::Relaxed);
         self.shared.out_of_files.store(false, Ordering::Relaxed);
@@ -166,22 +175,22 @@ impl HostDisk {
         self.shared.sim.clear_faults();
         self.shared.sim.set_rates(FaultRates::default());
         self.shared.sim.set_capacity(u64::MAX);
-        self.set_manner(Manner::default());
+        self.set_latency(SyncLatency::default());
     }
 
-    fn next_sync(&self) -> Duration {
-        let manner = *self.shared.manner.lock();
-        let span = manner.sync_millis_max.saturating_sub(manner.sync_millis_min);
+    fn next_sync_latency(&self) -> Duration {
+        let latency = *self.shared.latency.lock();
+        let span = latency.sync_millis_max.saturating_sub(latency.sync_millis_min);
         let more = self.shared.random.lock().below(span * 1000);
-        Duration::from_micros(300 + manner.sync_millis_min * 1000 + more)
+        Duration::from_micros(300 + latency.sync_millis_min * 1000 + more)
     }
 }
 
-/// Flushes what waits, each time after as long as a sync takes on this disk. Ends with the host.
-async fn flush(disk: HostDisk, coordinator: FlushCoordinator) {
+/// Runs pending flushes, each after this disk's sync latency. The task ends with its host.
+async fn run_flusher(disk: HostDisk, coordinator: FlushCoordinator) {
     loop {
         if coordinator.waiting() > 0 && !disk.shared.hangs.load(Ordering::Relaxed) {
-            tokio::time::sleep(disk.next_sync()).await;
+            tokio::time::sleep(disk.next_sync_latency()).await;
             coordinator.flush_pending();
         } else {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -202,7 +211,7 @@ impl FileSystem for HostDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.shared.sim.rename(from, to)?;
         if from.to_str().is_some_and(|name| name.ends_with("-future")) {
-            self.shared.shipped.fetch_add(1, Ordering::Relaxed);
+            self.shared.snapshots_installed.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -241,10 +250,10 @@ impl FileSystem for HostDisk {
         self.shared.sim.space(path)
     }
 
-    fn flusher(&self, path: &Path) -> Option<FlushCoordinator> {
+    fn flush_coordinator(&self, path: &Path) -> Option<FlushCoordinator> {
         let (fs, disk): (Arc<dyn FileSystem>, PathBuf) = (Arc::new(self.clone()), path.to_owned());
         let coordinator = FlushCoordinator::manual(fs, disk, SyncPolicy::default());
-        tokio::spawn(flush(self.clone(), coordinator.clone()));
+        tokio::spawn(run_flusher(self.clone(), coordinator.clone()));
         Some(coordinator)
     }
 

@@ -1,7 +1,7 @@
-//! Faults of the connections that one broker opens to another: a blocked port, a slow link.
+//! A simulated firewall that blocks or throttles the connections that one broker opens to another.
 //!
-//! Owns: the rules, and a proxy that applies them. Turmoil's partitions cannot tell who opened a connection,
-//! and refuse new ones at once, where a firewall leaves them waiting. Never: affects a client.
+//! A proxy applies the rules. Turmoil's partitions cannot tell which side opened a connection, and refuse new
+//! ones at once, whereas a firewall leaves them waiting. Clients are not affected.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use turmoil::net::TcpStream;
 
-use crate::workload::Desk;
+use crate::workload::Workload;
 
 /// Writes succeed until this much is waiting, as with a socket.
 const SOCKET_BUFFER_BYTES: usize = 256 << 10;
@@ -22,7 +22,7 @@ const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// What happens to packets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rule {
-    /// They are retransmitted once the rule is gone.
+    /// Packets are dropped, and retransmitted once the rule is removed.
     Drop,
     Throttle {
         bytes_per_milli: u64,
@@ -35,7 +35,7 @@ pub struct Firewall(Arc<Mutex<BTreeMap<String, Rule>>>);
 
 impl Firewall {
     pub fn set(&self, target: i32, rule: Rule) {
-        self.0.lock().insert(Desk::host(target), rule);
+        self.0.lock().insert(Workload::host(target), rule);
     }
 
     pub fn clear(&self) {
@@ -59,7 +59,7 @@ impl Firewall {
         Ok(broker)
     }
 
-    /// Copies one direction until it ends. The end is a packet too, and has to pass.
+    /// Forwards one direction until it is closed. The close is subject to the rules too.
     async fn forward(
         &self,
         host: &str,

@@ -1,7 +1,6 @@
-//! Members of a classic consumer group that commit offsets.
+//! The classic consumer group workload: members join, send heartbeats and commit increasing offsets.
 //!
-//! Owns: joining, heartbeats, commits that only grow, commits of a generation that is over. Never:
-//! reads records, or judges.
+//! They also attempt commits with a stale generation. They read no records and check nothing.
 
 use std::io::{self, Error, ErrorKind};
 use std::sync::Arc;
@@ -24,39 +23,39 @@ use ottla_protocol::ErrorCode;
 use crate::client::Connection;
 use crate::history::{Kind, Op};
 use crate::random::Random;
-use crate::workload::Desk;
+use crate::workload::Workload;
 
-const DEADLINE: Duration = Duration::from_secs(3);
-/// A join waits for the others.
-const JOIN_DEADLINE: Duration = Duration::from_secs(6);
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// A join waits for the other members.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(6);
 const SESSION_MILLIS: i32 = 2_000;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn refused(what: &str, code: i16) -> Error {
-    Error::other(format!("{what}: {:?}", ErrorCode::from_code(code)))
+fn response_error(api: &str, code: i16) -> Error {
+    Error::other(format!("{api}: {:?}", ErrorCode::from_code(code)))
 }
 
 /// One member.
 #[derive(Debug)]
 pub struct MemberTask {
-    pub desk: Desk,
+    pub workload: Workload,
     pub group: Arc<str>,
     pub name: String,
     pub random: Random,
 }
 
-/// What a member was given.
+/// A member's assignment in one generation.
 #[derive(Clone, Debug)]
-struct Held {
+struct Assignment {
     member: StrBytes,
     generation: i32,
     partitions: Vec<i32>,
 }
 
-/// A partition that this member owns, and where it stands.
+/// An assigned partition and the member's position in it.
 #[derive(Clone, Copy, Debug)]
 struct Position {
     partition: i32,
@@ -64,12 +63,12 @@ struct Position {
 }
 
 impl MemberTask {
-    /// Takes part until the desk says to finish.
+    /// Runs until the workload finishes.
     pub async fn run(mut self) {
         let mut member = StrBytes::default();
-        let mut before: Option<Held> = None;
-        while !self.desk.is_finishing() {
-            if let Err(error) = self.take_part(&mut member, &mut before).await {
+        let mut previous: Option<Assignment> = None;
+        while !self.workload.is_finishing() {
+            if let Err(error) = self.run_generation(&mut member, &mut previous).await {
                 tracing::debug!(name = self.name, %error, "member begins again");
                 let pause = self.random.millis(10..150);
                 tokio::time::sleep(pause).await;
@@ -77,14 +76,14 @@ impl MemberTask {
         }
     }
 
-    async fn take_part(
+    async fn run_generation(
         &mut self,
         member: &mut StrBytes,
-        before: &mut Option<Held>,
+        previous: &mut Option<Assignment>,
     ) -> io::Result<()> {
         let mut connection = self.coordinator().await?;
-        let held = match self.join(&mut connection, member).await {
-            Ok(held) => held,
+        let assignment = match self.join(&mut connection, member).await {
+            Ok(assignment) => assignment,
             Err(error) => {
                 if error.to_string().contains("UnknownMemberId") {
                     *member = StrBytes::default();
@@ -92,38 +91,42 @@ impl MemberTask {
                 return Err(error);
             }
         };
-        if let Some(old) = before.replace(held.clone())
-            && old.generation < held.generation
+        if let Some(old) = previous.replace(assignment.clone())
+            && old.generation < assignment.generation
             && self.random.one_in(3)
         {
-            self.commit_late(&mut connection, &old).await?;
+            self.commit_stale(&mut connection, &old).await?;
         }
-        let worked = self.work(&mut connection, &held).await;
-        let (group, generation) = (self.group.to_string(), held.generation);
-        let op = Op::Revoked { group, member: held.member.to_string(), generation };
-        self.desk.history.record(&self.name, Kind::Ok, op);
-        worked
+        let result = self.heartbeat_and_commit(&mut connection, &assignment).await;
+        let (group, generation) = (self.group.to_string(), assignment.generation);
+        let op = Op::Revoked { group, member: assignment.member.to_string(), generation };
+        self.workload.history.record(&self.name, Kind::Ok, op);
+        result
     }
 
     async fn coordinator(&mut self) -> io::Result<Connection> {
-        let asked = *self.random.pick(&self.desk.nodes).ok_or(ErrorKind::NotFound)?;
-        let mut connection = Connection::open(&Desk::host(asked), DEADLINE).await?;
+        let bootstrap = *self.random.pick(&self.workload.nodes).ok_or(ErrorKind::NotFound)?;
+        let mut connection = Connection::open(&Workload::host(bootstrap), TIMEOUT).await?;
         let request = FindCoordinatorRequest::default().with_key(text(&self.group));
-        let found = connection.call(2, &request, DEADLINE).await?;
+        let found = connection.call(2, &request, TIMEOUT).await?;
         if found.error_code != 0 {
-            return Err(refused("FindCoordinator", found.error_code));
+            return Err(response_error("FindCoordinator", found.error_code));
         }
-        Connection::open(&Desk::host(found.node_id.0), DEADLINE).await
+        Connection::open(&Workload::host(found.node_id.0), TIMEOUT).await
     }
 
-    async fn join(&self, connection: &mut Connection, member: &mut StrBytes) -> io::Result<Held> {
-        let mut joined = self.ask_to_join(connection, member).await?;
+    async fn join(
+        &self,
+        connection: &mut Connection,
+        member: &mut StrBytes,
+    ) -> io::Result<Assignment> {
+        let mut joined = self.send_join(connection, member).await?;
         if ErrorCode::from_code(joined.error_code) == ErrorCode::MemberIdRequired {
             *member = joined.member_id;
-            joined = self.ask_to_join(connection, member).await?;
+            joined = self.send_join(connection, member).await?;
         }
         if joined.error_code != 0 {
-            return Err(refused("JoinGroup", joined.error_code));
+            return Err(response_error("JoinGroup", joined.error_code));
         }
         *member = joined.member_id.clone();
         let assignments =
@@ -133,9 +136,9 @@ impl MemberTask {
             .with_generation_id(joined.generation_id)
             .with_member_id(member.clone())
             .with_assignments(assignments);
-        let synced = connection.call(3, &request, JOIN_DEADLINE).await?;
+        let synced = connection.call(3, &request, JOIN_TIMEOUT).await?;
         if synced.error_code != 0 {
-            return Err(refused("SyncGroup", synced.error_code));
+            return Err(response_error("SyncGroup", synced.error_code));
         }
         let partitions: Vec<i32> = synced.assignment.iter().map(|byte| i32::from(*byte)).collect();
         let generation = joined.generation_id;
@@ -143,13 +146,13 @@ impl MemberTask {
             group: self.group.to_string(),
             member: member.to_string(),
             generation,
-            partitions: partitions.iter().map(|p| (self.desk.topic.to_string(), *p)).collect(),
+            partitions: partitions.iter().map(|p| (self.workload.topic.to_string(), *p)).collect(),
         };
-        self.desk.history.record(&self.name, Kind::Ok, op);
-        Ok(Held { member: member.clone(), generation, partitions })
+        self.workload.history.record(&self.name, Kind::Ok, op);
+        Ok(Assignment { member: member.clone(), generation, partitions })
     }
 
-    async fn ask_to_join(
+    async fn send_join(
         &self,
         connection: &mut Connection,
         member: &StrBytes,
@@ -164,15 +167,15 @@ impl MemberTask {
             .with_member_id(member.clone())
             .with_protocol_type(StrBytes::from_static_str("consumer"))
             .with_protocols(vec![protocol]);
-        connection.call(5, &request, JOIN_DEADLINE).await
+        connection.call(5, &request, JOIN_TIMEOUT).await
     }
 
-    /// A byte for each partition, round robin over the members.
+    /// Assigns the partitions round-robin, encoded as one byte each.
     fn assign(&self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
         let mut parts = vec![Vec::new(); joined.members.len()];
-        for partition in 0..self.desk.partitions {
-            let turn = usize::try_from(partition).unwrap_or(0) % parts.len().max(1);
-            if let Some(part) = parts.get_mut(turn) {
+        for partition in 0..self.workload.partitions {
+            let index = usize::try_from(partition).unwrap_or(0) % parts.len().max(1);
+            if let Some(part) = parts.get_mut(index) {
                 part.push(u8::try_from(partition).unwrap_or(u8::MAX));
             }
         }
@@ -186,26 +189,30 @@ impl MemberTask {
         joined.members.iter().zip(parts).map(with).collect()
     }
 
-    /// Heartbeats and commits until the group moves on.
-    async fn work(&mut self, connection: &mut Connection, held: &Held) -> io::Result<()> {
+    /// Sends heartbeats and commits until the group rebalances.
+    async fn heartbeat_and_commit(
+        &mut self,
+        connection: &mut Connection,
+        assignment: &Assignment,
+    ) -> io::Result<()> {
         let mut positions = Vec::new();
-        for partition in &held.partitions {
+        for partition in &assignment.partitions {
             let next = self.committed(connection, *partition).await?.max(0);
             positions.push(Position { partition: *partition, next });
         }
-        while !self.desk.is_finishing() {
+        while !self.workload.is_finishing() {
             let request = HeartbeatRequest::default()
                 .with_group_id(GroupId(text(&self.group)))
-                .with_generation_id(held.generation)
-                .with_member_id(held.member.clone());
-            let beat = connection.call(2, &request, DEADLINE).await?;
-            if beat.error_code != 0 {
-                return Err(refused("Heartbeat", beat.error_code));
+                .with_generation_id(assignment.generation)
+                .with_member_id(assignment.member.clone());
+            let heartbeat = connection.call(2, &request, TIMEOUT).await?;
+            if heartbeat.error_code != 0 {
+                return Err(response_error("Heartbeat", heartbeat.error_code));
             }
             for position in &mut positions {
                 if self.random.one_in(2) {
                     position.next += 1 + i64::try_from(self.random.below(5)).unwrap_or(0);
-                    self.commit(connection, held, *position).await?;
+                    self.commit(connection, assignment, *position).await?;
                 }
             }
             let pause = self.random.millis(20..200);
@@ -214,74 +221,74 @@ impl MemberTask {
         Ok(())
     }
 
-    /// A commit of a generation that is over: must be refused.
-    async fn commit_late(&self, connection: &mut Connection, old: &Held) -> io::Result<()> {
+    /// Commits with a stale generation, which the coordinator must reject.
+    async fn commit_stale(&self, connection: &mut Connection, old: &Assignment) -> io::Result<()> {
         let Some(partition) = old.partitions.first() else { return Ok(()) };
         let position = Position { partition: *partition, next: 1 };
-        let _refused = self.commit(connection, old, position).await;
+        let _rejected = self.commit(connection, old, position).await;
         Ok(())
     }
 
     async fn committed(&self, connection: &mut Connection, partition: i32) -> io::Result<i64> {
-        let (group, topic) = (self.group.to_string(), self.desk.topic.to_string());
+        let (group, topic) = (self.group.to_string(), self.workload.topic.to_string());
         let op = |offset| Op::FetchCommitted {
             group: group.clone(),
             topic: topic.clone(),
             partition,
             offset,
         };
-        self.desk.history.record(&self.name, Kind::Invoke, op(-1));
-        let asked = OffsetFetchRequestTopic::default()
-            .with_name(TopicName(text(&self.desk.topic)))
+        self.workload.history.record(&self.name, Kind::Invoke, op(-1));
+        let requested = OffsetFetchRequestTopic::default()
+            .with_name(TopicName(text(&self.workload.topic)))
             .with_partition_indexes(vec![partition]);
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(text(&self.group)))
-            .with_topics(Some(vec![asked]));
-        let answer = connection.call(5, &request, DEADLINE).await?;
-        let found = answer.topics.iter().flat_map(|topic| &topic.partitions).next();
+            .with_topics(Some(vec![requested]));
+        let response = connection.call(5, &request, TIMEOUT).await?;
+        let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
         let found = found.ok_or(ErrorKind::UnexpectedEof)?;
-        let code = if answer.error_code == 0 { found.error_code } else { answer.error_code };
+        let code = if response.error_code == 0 { found.error_code } else { response.error_code };
         if code != 0 {
-            return Err(refused("OffsetFetch", code));
+            return Err(response_error("OffsetFetch", code));
         }
-        self.desk.history.record(&self.name, Kind::Ok, op(found.committed_offset));
+        self.workload.history.record(&self.name, Kind::Ok, op(found.committed_offset));
         Ok(found.committed_offset)
     }
 
     async fn commit(
         &self,
         connection: &mut Connection,
-        held: &Held,
+        assignment: &Assignment,
         position: Position,
     ) -> io::Result<()> {
         let op = Op::Commit {
             group: self.group.to_string(),
-            member: held.member.to_string(),
-            generation: held.generation,
-            topic: self.desk.topic.to_string(),
+            member: assignment.member.to_string(),
+            generation: assignment.generation,
+            topic: self.workload.topic.to_string(),
             partition: position.partition,
             offset: position.next,
         };
-        self.desk.history.record(&self.name, Kind::Invoke, op.clone());
+        self.workload.history.record(&self.name, Kind::Invoke, op.clone());
         let partition = OffsetCommitRequestPartition::default()
             .with_partition_index(position.partition)
             .with_committed_offset(position.next);
         let topic = OffsetCommitRequestTopic::default()
-            .with_name(TopicName(text(&self.desk.topic)))
+            .with_name(TopicName(text(&self.workload.topic)))
             .with_partitions(vec![partition]);
         let request = OffsetCommitRequest::default()
             .with_group_id(GroupId(text(&self.group)))
-            .with_generation_id_or_member_epoch(held.generation)
-            .with_member_id(held.member.clone())
+            .with_generation_id_or_member_epoch(assignment.generation)
+            .with_member_id(assignment.member.clone())
             .with_topics(vec![topic]);
-        let answer = connection.call(7, &request, DEADLINE).await?;
-        let found = answer.topics.iter().flat_map(|topic| &topic.partitions).next();
+        let response = connection.call(7, &request, TIMEOUT).await?;
+        let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
         let code = found.ok_or(ErrorKind::UnexpectedEof)?.error_code;
         if code != 0 {
-            self.desk.history.record(&self.name, Kind::Info, op);
-            return Err(refused("OffsetCommit", code));
+            self.workload.history.record(&self.name, Kind::Info, op);
+            return Err(response_error("OffsetCommit", code));
         }
-        self.desk.history.record(&self.name, Kind::Ok, op);
+        self.workload.history.record(&self.name, Kind::Ok, op);
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
-//! What clients did and saw: the only thing the checker is given.
+//! The history of client operations and their results, which is the checker's only input.
 //!
-//! Owns: the events, their form as JSON lines (which real-process tests write too), the recorder with
-//! its hash. Never: judges. A timeout is `info`, never `fail`: `fail` is said only where the answer
-//! proves that the effect cannot exist.
+//! This module defines the events, their JSON lines format (which tests with real processes also write), and
+//! the recorder with its hash. A timeout is `info`, never `fail`: `fail` means that the response proves that
+//! the operation had no effect.
 
 use std::io::{self, BufRead, Write};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// How an operation stands.
+/// An operation's status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -37,21 +37,21 @@ pub struct Event {
 pub struct Produce {
     pub topic: String,
     pub partition: i32,
-    /// Who sent it: offsets of one session's values must increase with `seq` in each partition.
+    /// The producer session. The offsets of one session's values must increase with `seq` in each partition.
     pub session: String,
     pub seq: u64,
     pub values: Vec<u64>,
-    /// Of the first value, when acknowledged.
+    /// The base offset, if acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<i64>,
 }
 
-/// What one fetch showed.
+/// The result of one fetch.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Poll {
     pub topic: String,
     pub partition: i32,
-    /// Who answered.
+    /// The broker that responded.
     pub node: i32,
     pub from: i64,
     pub records: Vec<(i64, u64)>,
@@ -59,49 +59,49 @@ pub struct Poll {
     pub log_start: i64,
 }
 
-/// A transaction that reads records of one partition and writes as many elsewhere: all of it or nothing.
+/// A transaction that reads records of one partition and atomically writes as many to another topic.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Copied {
+pub struct CopyTransaction {
     /// The transactional id.
     pub session: String,
     pub topic: String,
     pub partition: i32,
-    /// The offsets that were read: from the first up to the next one.
+    /// The input offsets are `first..next`.
     pub first: i64,
     pub next: i64,
-    /// Partition and value of what was written.
+    /// The partition and value of each output record.
     pub wrote: Vec<(i32, u64)>,
 }
 
-/// What a member of a share group says of records that it has.
+/// The type of a share group acknowledgement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Word {
+pub enum AckType {
     Accept,
-    /// Somebody else may try.
+    /// The record may be redelivered.
     Release,
-    /// Nobody is to try again.
+    /// The record must not be redelivered.
     Reject,
-    /// It takes longer.
+    /// Extends the acquisition lock.
     Renew,
 }
 
-/// Records that a member of a share group gets, locked for it.
+/// Records that a share group member has acquired.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Taken {
+pub struct Acquired {
     pub topic: String,
     pub partition: i32,
-    /// First and last of each range, and how often it was given out, with this time.
+    /// The first offset, last offset and delivery count of each range, including this delivery.
     pub ranges: Vec<(i64, i64, i16)>,
     pub records: Vec<(i64, u64)>,
 }
 
-/// Records that a member of a share group speaks of.
+/// A share group member's acknowledgement of offset ranges.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Said {
+pub struct Acknowledgement {
     pub topic: String,
     pub partition: i32,
-    pub word: Word,
+    pub word: AckType,
     pub ranges: Vec<(i64, i64)>,
 }
 
@@ -113,18 +113,18 @@ pub enum Cluster {
     New,
 }
 
-/// A transaction, or one batch outside of any, before or after a restore.
+/// A transaction or a non-transactional batch, before or after a restore.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Written {
     pub cluster: Cluster,
     pub producer: i64,
-    /// As [`Event::t`].
+    /// The start time, in the unit of [`Event::t`].
     pub began: u64,
     /// Partition, the offset if one was acknowledged, and value.
     pub records: Vec<(i32, Option<i64>, u64)>,
 }
 
-/// What a client wants of a partition.
+/// The kind of access that a client attempts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Access {
@@ -132,13 +132,13 @@ pub enum Access {
     Read,
 }
 
-/// An operation. Unless something else is said, `ok` events carry what was seen.
+/// An operation. Unless stated otherwise, `ok` events carry the result.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub enum Op {
     Produce(Produce),
     Poll(Poll),
-    /// A fetch at an offset that was answered with OFFSET_OUT_OF_RANGE.
+    /// A fetch that failed with OFFSET_OUT_OF_RANGE.
     OutOfRange {
         topic: String,
         partition: i32,
@@ -152,7 +152,7 @@ pub enum Op {
         partition: i32,
         before: i64,
     },
-    /// What a replica holds below its commit point: (start, end, digest) of ranges of the log.
+    /// A replica's log and commit point, with the base offset and digest of each batch.
     Replica {
         topic: String,
         partition: i32,
@@ -161,14 +161,14 @@ pub enum Op {
         committed: i64,
         batches: Vec<(i64, u64)>,
     },
-    /// Ownership of a partition in a group begins.
+    /// A group member received its assignment.
     Assigned {
         group: String,
         member: String,
         generation: i32,
         partitions: Vec<(String, i32)>,
     },
-    /// The member gave everything up, or knows that it was fenced.
+    /// The member revoked all its partitions, or knows that it was fenced.
     Revoked {
         group: String,
         member: String,
@@ -188,33 +188,36 @@ pub enum Op {
         partition: i32,
         offset: i64,
     },
-    /// How a share group gives a topic's records out: for how long, and how often.
+    /// A share group's lock duration and delivery limit for a topic.
     Queue {
         topic: String,
         lock_millis: u64,
         deliveries_max: i16,
     },
-    /// With `invoke` a member asks for records.
-    Take(Taken),
-    /// `fail`: the records are not the member's, it is told.
-    Say(Said),
-    /// The member drops its connection, and with it all that it has; with `invoke` it says that it will.
+    /// A share fetch: `invoke` is the request, and `ok` has the acquired records.
+    Take(Acquired),
+    /// A share acknowledgement. `fail` means that the broker responded that the member does not hold the
+    /// records.
+    Say(Acknowledgement),
+    /// The member closes its connection, which releases its records. With `invoke` it starts to close its
+    /// session.
     Left,
-    /// In which epoch a node leads a partition, as a client on its connection is told.
+    /// The leader epoch that a node reported on the client's connection.
     Leads {
         topic: String,
         partition: i32,
         node: i32,
         epoch: i32,
     },
-    /// What is in the dead letter topic in the end: a record that nobody accepted.
+    /// An entry of the dead letter topic at the end of the run, for a record that no member accepted.
     Letter {
         topic: String,
         partition: i32,
         offset: i64,
         deliveries: i16,
     },
-    /// Where a topic with a second tier begins on a disk, and what the object store has then, in order.
+    /// A tiered partition's first offset on a disk, and the sorted offset ranges in the object store at that
+    /// time.
     Disk {
         topic: String,
         partition: i32,
@@ -222,13 +225,12 @@ pub enum Op {
         begins: i64,
         stored: Vec<(i64, i64)>,
     },
-    /// Retention lets go of what a topic has beyond so many bytes, and of nothing else.
+    /// A topic's `retention.bytes`. Retention must delete only the excess.
     Keeps {
         topic: String,
         bytes: u64,
     },
-    /// What a leader says of its two tiers: where its disk begins, asked first, and up to where the store has
-    /// everything.
+    /// A leader's local log start offset, queried first, and the end of its uploaded offsets.
     Tiers {
         topic: String,
         partition: i32,
@@ -236,50 +238,51 @@ pub enum Op {
         begins: i64,
         copied: i64,
     },
-    /// `invoke` says that its commit is about to be asked for, `fail` that it never was and never will be.
-    Copy(Copied),
-    /// What a reader saw that wants only committed transactions.
+    /// `invoke` precedes the commit request. `fail` means that no commit was or will be requested.
+    Copy(CopyTransaction),
+    /// A fetch with `read_committed`.
     PollCommitted(Poll),
-    /// All that such a reader sees in the end.
+    /// The whole partition with `read_committed`, at the end of the run.
     FinalCommitted(Poll),
-    /// Up to where a partition was copied in the end, by the committed offset.
+    /// The final committed offset of an input partition.
     CopiedUpTo {
         topic: String,
         partition: i32,
         offset: i64,
     },
-    /// Rot that the scenario put where no good copy is left: the loss of these offsets is allowed, but
-    /// never that they turn into others.
+    /// The scenario corrupts this partition's only replica. Its records may be lost, but their offsets must
+    /// never be reused.
     Rotten {
         topic: String,
         partition: i32,
     },
-    /// A node starts again, one of so many. What retention had deleted may be back, and on the only node
-    /// what was asked to be deleted, too: log starts are written down now and then, as Kafka does.
+    /// A node restarts, in a cluster of `of` nodes. Records deleted by retention may reappear, and on a
+    /// single node also those deleted by request, because log start offsets are only checkpointed
+    /// periodically, as in Kafka.
     Started {
         node: i32,
         of: usize,
     },
-    /// In the end only the last value of each key has to be there (see [`key_of`]).
+    /// The topic is compacted: only the last value of each key must remain (see [`key_of`]).
     Compacted {
         topic: String,
     },
-    /// What a Fetch of several topics got of one partition. It is no `Poll`: those of a partition are taken
-    /// to follow each other, and this one may have been on its way meanwhile.
+    /// One partition of a multi-topic Fetch. This is not a `Poll`, because a partition's polls are assumed to
+    /// be sequential, and this fetch may overlap them.
     MultiFetch {
         topic: String,
         partition: i32,
         records: Vec<(i64, u64)>,
     },
-    /// What a share consumer of several topics got of one partition.
+    /// One partition of a multi-topic ShareFetch.
     ShareRead {
         topic: String,
         partition: i32,
         records: Vec<(i64, u64)>,
     },
-    /// `ok` is committed; `fail` was never asked to be.
+    /// `ok` means committed. `fail` means that no commit was requested.
     Write(Written),
-    /// The old cluster is lost; it was to upload each record within this time.
+    /// The old cluster is lost. It had to upload each record within this time.
     Lost {
         bound_millis: u64,
     },
@@ -314,11 +317,11 @@ pub enum Op {
         isr: Vec<i32>,
         log_ends: Vec<(i32, i64)>,
     },
-    /// An answer that a correct broker never gives there.
+    /// A response that a correct broker never gives in that situation.
     Unexpected {
         what: String,
     },
-    /// A note for whoever reads the history: faults, crashes.
+    /// A note for human readers, such as a fault or a crash.
     Note {
         text: String,
     },
@@ -331,7 +334,7 @@ pub const fn key_of(value: u64) -> u64 {
     value % KEYS
 }
 
-/// A history as it grows; clones are the same.
+/// Records a history. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     inner: Arc<Mutex<Recorded>>,
@@ -341,34 +344,34 @@ pub struct History {
 struct Recorded {
     events: Vec<Event>,
     hash: u64,
-    told: bool,
+    prints: bool,
 }
 
 impl Default for Recorded {
     fn default() -> Self {
-        Self { events: Vec::new(), hash: 0xcbf2_9ce4_8422_2325, told: false }
+        Self { events: Vec::new(), hash: 0xcbf2_9ce4_8422_2325, prints: false }
     }
 }
 
 impl History {
     /// Also prints every event as it happens.
     #[must_use]
-    pub fn telling() -> Self {
+    pub fn printing() -> Self {
         let history = Self::default();
-        history.inner.lock().told = true;
+        history.inner.lock().prints = true;
         history
     }
 
     pub fn record(&self, proc: &str, kind: Kind, op: Op) {
         let t = now();
         let event = Event { t, proc: proc.to_owned(), kind, op };
-        let line = line_of(&event);
+        let line = to_json(&event);
         let mut inner = self.inner.lock();
-        inner.hash = fold(inner.hash, line.as_bytes());
-        if inner.told {
+        inner.hash = fnv1a(inner.hash, line.as_bytes());
+        if inner.prints {
             let mut out = io::stderr().lock();
-            // A closed pipe ends the telling, not the run.
-            inner.told = writeln!(out, "{line}").is_ok();
+            // A closed pipe stops the printing, but not the run.
+            inner.prints = writeln!(out, "{line}").is_ok();
         }
         inner.events.push(event);
     }
@@ -378,7 +381,7 @@ impl History {
     }
 
     /// The loss of this partition's records is allowed.
-    pub fn rotten(&self, topic: &str, partition: i32) {
+    pub fn mark_corrupt(&self, topic: &str, partition: i32) {
         let op = Op::Rotten { topic: topic.to_owned(), partition };
         self.record("nemesis", Kind::Info, op);
     }
@@ -387,7 +390,7 @@ impl History {
         self.record("nemesis", Kind::Info, Op::Started { node, of });
     }
 
-    /// Over every event and its time.
+    /// A hash of all events and their times.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.inner.lock().hash
@@ -408,22 +411,22 @@ impl History {
         self.len() == 0
     }
 
-    /// As JSON lines.
+    /// Writes the history as JSON lines.
     ///
     /// # Errors
-    /// The writer's.
+    /// The writer fails.
     pub fn write(&self, mut to: impl Write) -> io::Result<()> {
         for event in &self.inner.lock().events {
-            writeln!(to, "{}", line_of(event))?;
+            writeln!(to, "{}", to_json(event))?;
         }
         Ok(())
     }
 }
 
-/// Reads JSON lines; empty ones are skipped.
+/// Reads JSON lines, skipping empty ones.
 ///
 /// # Errors
-/// A line that is no event, with its number.
+/// A line is not an event. The error has the line number.
 pub fn read(from: impl BufRead) -> io::Result<Vec<Event>> {
     let mut events = Vec::new();
     for (number, line) in (1..).zip(from.lines()) {
@@ -439,18 +442,18 @@ pub fn read(from: impl BufRead) -> io::Result<Vec<Event>> {
     Ok(events)
 }
 
-fn line_of(event: &Event) -> String {
+fn to_json(event: &Event) -> String {
     serde_json::to_string(event).unwrap_or_else(|error| error.to_string())
 }
 
 /// FNV-1a.
 #[must_use]
-pub fn fold(hash: u64, bytes: &[u8]) -> u64 {
+pub fn fnv1a(hash: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 /// Simulated time since the start.
 pub(crate) fn now() -> u64 {
-    let elapsed = turmoil::sim_elapsed().unwrap_or_else(crate::world::elapsed);
+    let elapsed = turmoil::sim_elapsed().unwrap_or_else(crate::clock::elapsed);
     u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
 }

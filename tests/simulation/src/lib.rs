@@ -1,34 +1,34 @@
-//! The simulation: brokers in simulated time, with simulated networks and disks, from one seed.
+//! Deterministic simulation: brokers run with simulated time, networks and disks, all driven by one seed.
 //!
 //! ```text
-//!   scenario ── builds hosts (world, disk, network), clients (client, workload), faults
-//!        │                                                  │ what they did and saw
+//!   scenario ── builds hosts (clock, disk, network), clients (client, workload), faults
+//!        │                                                  │ operations and results
 //!        └── steps simulated time, crashes, partitions      v
 //!                                                        history ──> check
 //! ```
 //!
-//! Owns: the world that the product's own code runs in, and the judgement of what clients saw. Never:
-//! a second implementation of anything that is judged; threads; more than one seed in a process
-//! (tokio and others keep counters that outlive a run).
+//! The crate provides the environment for the real broker code, and checks the history that clients record.
+//! It does not reimplement anything under test, and a run uses no threads. A process runs only one seed,
+//! because tokio and other crates keep counters that outlive a run.
 
 pub mod check;
 pub mod churn;
 pub mod client;
-pub mod copying;
+pub mod clock;
 pub mod disk;
+pub mod exactly_once;
 pub mod faults;
 pub mod firewall;
 pub mod groups;
 pub mod history;
 pub mod multi_topic;
 pub mod network;
-pub mod objects;
+pub mod object_store;
 pub mod payload;
 mod probe;
-pub mod queues;
 pub mod random;
-pub mod restoring;
+pub mod restore_clients;
 pub mod scenario;
+pub mod share_groups;
 pub mod transactions;
 pub mod workload;
-pub mod world;

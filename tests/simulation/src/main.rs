@@ -1,7 +1,7 @@
-//! `ottla-simulation`: runs a seed, many seeds each in a process of its own, or checks a history.
+//! `ottla-simulation`: runs one seed, runs many seeds in separate processes, or checks a history file.
 //!
-//! Owns: the command line, the seeds of clock and randomness of the process. Never: more than one run
-//! in a process.
+//! This file parses the command line and makes the process's clock and randomness deterministic. A process
+//! never runs more than one seed.
 
 #![allow(
     clippy::print_stdout,
@@ -17,21 +17,21 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ottla_coordinator::transaction::Defect as EndDefect;
+use ottla_coordinator::transaction::PlantedBug as EndDefect;
 use ottla_replication::raft::defects::Defect;
-use ottla_share::Defect as QueueDefect;
+use ottla_share::PlantedBug as QueueDefect;
 use ottla_simulation::check;
 use ottla_simulation::churn::Churn;
-use ottla_simulation::disk::Survival;
-use ottla_simulation::faults::Rhythm;
+use ottla_simulation::clock;
+use ottla_simulation::disk::UnsyncedBlocks;
+use ottla_simulation::faults::FaultPattern;
 use ottla_simulation::history::{self, History};
-use ottla_simulation::scenario::Plan;
-use ottla_simulation::scenario::brokers::{self, Layout};
-use ottla_simulation::scenario::lasting::Fault;
+use ottla_simulation::scenario::RunOptions;
+use ottla_simulation::scenario::brokers::{self, ScenarioConfig};
+use ottla_simulation::scenario::lasting_faults::Fault;
 use ottla_simulation::scenario::restore::Loss;
-use ottla_simulation::workload::Repeats;
-use ottla_simulation::world;
-use ottla_storage::known_bugs::KnownBug;
+use ottla_simulation::workload::Replays;
+use ottla_storage::known_bugs::PlantedStorageBug;
 use rand::SeedableRng as _;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -53,13 +53,13 @@ options: --millis N    how long faults go on, in simulated milliseconds
          --history F   writes the history as JSON lines
          --tell        prints events as they happen; with OTTLA_SIM_LOG=debug the product's log, too";
 
-/// The processor time that a seed may take; it needs a few seconds. By the clock it may take much longer: CI
-/// gives seeds what other tests leave.
-const SPIN_LIMIT: Duration = Duration::from_secs(120);
-/// For a seed that waits for itself, and takes no processor time.
+/// The CPU time limit for a seed, which needs a few seconds. Its wall time may be much longer, because CI
+/// runs seeds at low priority.
+const CPU_LIMIT: Duration = Duration::from_secs(120);
+/// The wall time limit, for a seed that deadlocks and uses no CPU time.
 const HANG_LIMIT: Duration = Duration::from_secs(1_800);
 
-/// The words after the positional ones.
+/// The parsed command line.
 #[derive(Clone, Debug, Default)]
 struct Options {
     positional: Vec<String>,
@@ -67,29 +67,29 @@ struct Options {
     bug: Option<String>,
     history: Option<String>,
     jobs: usize,
-    tell: bool,
+    print_events: bool,
 }
 
-fn options() -> Option<Options> {
+fn parse_options() -> Option<Options> {
     let mut options = Options { jobs: 2, ..Options::default() };
-    let mut words = std::env::args().skip(1);
-    while let Some(word) = words.next() {
-        match word.as_str() {
-            "--millis" => options.millis = Some(words.next()?.parse().ok()?),
-            "--bug" => options.bug = Some(words.next()?),
-            "--history" => options.history = Some(words.next()?),
-            "--jobs" => options.jobs = words.next()?.parse().ok()?,
-            "--tell" => options.tell = true,
-            _ => options.positional.push(word),
+    let mut args = std::env::args().skip(1);
+    while let Some(arg) = args.next() {
+        match arg.as_str() {
+            "--millis" => options.millis = Some(args.next()?.parse().ok()?),
+            "--bug" => options.bug = Some(args.next()?),
+            "--history" => options.history = Some(args.next()?),
+            "--jobs" => options.jobs = args.next()?.parse().ok()?,
+            "--tell" => options.print_events = true,
+            _ => options.positional.push(arg),
         }
     }
     Some(options)
 }
 
 fn main() -> ExitCode {
-    let Some(options) = options() else { return usage() };
-    let words: Vec<&str> = options.positional.iter().map(String::as_str).collect();
-    match words.as_slice() {
+    let Some(options) = parse_options() else { return usage() };
+    let args: Vec<&str> = options.positional.iter().map(String::as_str).collect();
+    match args.as_slice() {
         ["run", scenario, seed] => match seed.parse() {
             Ok(seed) => run(scenario, seed, &options),
             Err(_) => usage(),
@@ -108,42 +108,59 @@ fn usage() -> ExitCode {
     ExitCode::from(2)
 }
 
-/// What a scenario has.
-fn layout(scenario: &str) -> Option<Layout> {
-    let of = Layout::of;
-    let copying = |brokers| Layout { groups: false, transactions: true, ..of(brokers) };
-    let working = |brokers| Layout { groups: false, queue: true, ..of(brokers) };
-    let tiered = |brokers| Layout { groups: false, tiered: true, ..of(brokers) };
-    let lasting = |fault| Layout { lasting: Some(fault), ..of(3) };
-    let layout = match scenario {
-        "single" => of(1),
-        "holes" => Layout { survival: Survival::AnySubset, ..of(1) },
-        "rot" => Layout { groups: false, rot: true, ..of(1) },
-        "cluster" => of(3),
-        "torn" => Layout { survival: Survival::AnySubset, ..of(3) },
-        "decay" => Layout { rot: true, ..of(3) },
-        "restarts" => Layout { rhythm: Rhythm::Restarts, ..of(3) },
-        "churn" => Layout { churn: Churn::Replicas, survival: Survival::AnySubset, ..of(3) },
-        "elections" => Layout { rhythm: Rhythm::Elections, ..of(3) },
-        "members" => Layout { churn: Churn::ReplicasAndVoters, ..of(4) },
-        "gone" => Layout { churn: Churn::ReplicasAndVoters, one_goes: true, ..of(4) },
-        "repeats" => Layout { repeats: Repeats::Sometimes, ..of(3) },
-        "absences" => Layout { rhythm: Rhythm::Absences, shrinks: true, ..of(3) },
-        "spares" => Layout { groups: false, spares: true, rhythm: Rhythm::Isolation, ..of(3) },
-        "copies" => copying(1),
-        "handovers" => Layout { repeats: Repeats::Sometimes, ..copying(3) },
-        "ends" => Layout { rhythm: Rhythm::Ends, ..copying(3) },
-        "markers" => Layout { rhythm: Rhythm::Markers, ..copying(3) },
-        "queue" => working(1),
-        "queues" => working(3),
+/// The configuration of the scenario with this name.
+fn scenario_config(scenario: &str) -> Option<ScenarioConfig> {
+    let base = ScenarioConfig::new;
+    let transactional =
+        |brokers| ScenarioConfig { groups: false, transactions: true, ..base(brokers) };
+    let share_group =
+        |brokers| ScenarioConfig { groups: false, share_group: true, ..base(brokers) };
+    let tiered = |brokers| ScenarioConfig { groups: false, tiered_storage: true, ..base(brokers) };
+    let lasting = |fault| ScenarioConfig { lasting: Some(fault), ..base(3) };
+    let config = match scenario {
+        "single" => base(1),
+        "holes" => ScenarioConfig { unsynced: UnsyncedBlocks::AnySubset, ..base(1) },
+        "rot" => ScenarioConfig { groups: false, bit_rot: true, ..base(1) },
+        "cluster" => base(3),
+        "torn" => ScenarioConfig { unsynced: UnsyncedBlocks::AnySubset, ..base(3) },
+        "decay" => ScenarioConfig { bit_rot: true, ..base(3) },
+        "restarts" => ScenarioConfig { pattern: FaultPattern::Restarts, ..base(3) },
+        "churn" => ScenarioConfig {
+            churn: Churn::Replicas,
+            unsynced: UnsyncedBlocks::AnySubset,
+            ..base(3)
+        },
+        "elections" => ScenarioConfig { pattern: FaultPattern::Elections, ..base(3) },
+        "members" => ScenarioConfig { churn: Churn::ReplicasAndVoters, ..base(4) },
+        "gone" => ScenarioConfig { churn: Churn::ReplicasAndVoters, loses_node: true, ..base(4) },
+        "repeats" => ScenarioConfig { replays: Replays::Sometimes, ..base(3) },
+        "absences" => ScenarioConfig {
+            pattern: FaultPattern::LongOutages,
+            deletes_old_records: true,
+            ..base(3)
+        },
+        "spares" => ScenarioConfig {
+            groups: false,
+            spares: true,
+            pattern: FaultPattern::Isolation,
+            ..base(3)
+        },
+        "copies" => transactional(1),
+        "handovers" => ScenarioConfig { replays: Replays::Sometimes, ..transactional(3) },
+        "ends" => ScenarioConfig { pattern: FaultPattern::TransactionEnds, ..transactional(3) },
+        "markers" => ScenarioConfig { pattern: FaultPattern::Markers, ..transactional(3) },
+        "queue" => share_group(1),
+        "queues" => share_group(3),
         "tier" => tiered(1),
-        "tiers" => Layout { churn: Churn::Replicas, ..tiered(3) },
-        "losses" => Layout { churn: Churn::ReplicasAndVoters, one_goes: true, ..tiered(4) },
-        "archives" => Layout { transactions: true, ..tiered(3) },
-        "topics" => Layout { shares_topics: true, ..tiered(1) },
-        "restore" => Layout { loss: Some(Loss::Power), ..tiered(1) },
-        "restores" => Layout { loss: Some(Loss::Power), ..tiered(3) },
-        "cut-off" => Layout { loss: Some(Loss::CutOff), ..tiered(1) },
+        "tiers" => ScenarioConfig { churn: Churn::Replicas, ..tiered(3) },
+        "losses" => {
+            ScenarioConfig { churn: Churn::ReplicasAndVoters, loses_node: true, ..tiered(4) }
+        }
+        "archives" => ScenarioConfig { transactions: true, ..tiered(3) },
+        "topics" => ScenarioConfig { multi_topic_share: true, ..tiered(1) },
+        "restore" => ScenarioConfig { loss: Some(Loss::Power), ..tiered(1) },
+        "restores" => ScenarioConfig { loss: Some(Loss::Power), ..tiered(3) },
+        "cut-off" => ScenarioConfig { loss: Some(Loss::CutOff), ..tiered(1) },
         "isolated" => lasting(Fault::Isolated),
         "link" => lasting(Fault::Link),
         "one-way" => lasting(Fault::OneWay),
@@ -157,29 +174,29 @@ fn layout(scenario: &str) -> Option<Layout> {
         "out-of-files" => lasting(Fault::OutOfFiles),
         _ => return None,
     };
-    Some(layout)
+    Some(config)
 }
 
 fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
-    let Some(layout) = layout(scenario) else { return usage() };
+    let Some(config) = scenario_config(scenario) else { return usage() };
     if let Ok(level) = std::env::var("OTTLA_SIM_LOG") {
         let level = level.parse().unwrap_or(tracing::Level::INFO);
         let ansi = io::stderr().is_terminal();
         let log = tracing_subscriber::fmt().with_max_level(level).with_writer(io::stderr);
-        log.with_ansi(ansi).with_timer(Simulated).init();
+        log.with_ansi(ansi).with_timer(SimulatedTimer).init();
     }
     if let Some(bug) = &options.bug
-        && !put_back(bug)
+        && !plant_bug(bug)
     {
         eprintln!("no such bug: {bug}");
         return ExitCode::from(2);
     }
-    world::keep_panics();
+    clock::capture_panics();
     mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
     let clocks = mad_turmoil::time::SimClocksGuard::init();
-    let history = if options.tell { History::telling() } else { History::default() };
-    let plan = Plan { seed, millis: options.millis.unwrap_or(12_000), history };
-    let outcome = brokers::run(&plan, layout);
+    let history = if options.print_events { History::printing() } else { History::default() };
+    let plan = RunOptions { seed, millis: options.millis.unwrap_or(12_000), history };
+    let outcome = brokers::run(&plan, config);
     drop(clocks);
     if let Some(path) = &options.history
         && let Err(error) = File::create(path).and_then(|file| plan.history.write(file))
@@ -193,18 +210,19 @@ fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
     if outcome.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Tells the milliseconds of the run before each line of the product's log.
-struct Simulated;
+/// Prefixes each broker log line with the simulated time in milliseconds.
+struct SimulatedTimer;
 
-impl FormatTime for Simulated {
+impl FormatTime for SimulatedTimer {
     fn format_time(&self, line: &mut Writer<'_>) -> std::fmt::Result {
-        write!(line, "{:>6}", world::elapsed().as_millis())
+        write!(line, "{:>6}", clock::elapsed().as_millis())
     }
 }
 
-/// Puts a bug back where the product has a switch for it: in one replica's log, in a group, or both.
-fn put_back(name: &str) -> bool {
-    let in_a_group = match name {
+/// Activates the planted bug with this name in every component that has it. Returns false for an unknown
+/// name.
+fn plant_bug(name: &str) -> bool {
+    let raft_bug = match name {
         "ack-before-fsync" => Some(Defect::AckBeforeSync),
         "vote-not-synced" => Some(Defect::VoteNotSynced),
         "vote-overtakes" => Some(Defect::VoteOvertakes),
@@ -216,35 +234,35 @@ fn put_back(name: &str) -> bool {
         "truncate-on-bad-checksum" => Some(Defect::CutDamage),
         _ => None,
     };
-    Defect::activate(in_a_group);
-    let in_a_transaction = match name {
+    Defect::activate(raft_bug);
+    let transaction_bug = match name {
         "no-new-epoch" => Some(EndDefect::NoNewEpoch),
         "forget-prepared" => Some(EndDefect::ForgetPrepared),
         _ => None,
     };
-    EndDefect::activate(in_a_transaction);
-    let in_a_queue = match name {
+    EndDefect::activate(transaction_bug);
+    let share_bug = match name {
         "lock-twice" => Some(QueueDefect::LockTwice),
         "forget-accepted" => Some(QueueDefect::ForgetAccepted),
         "no-letter" => Some(QueueDefect::NoLetter),
         _ => None,
     };
-    QueueDefect::activate(in_a_queue);
-    let in_the_log = KnownBug::by_name(name);
-    in_the_log.into_iter().for_each(KnownBug::put_back);
-    let is_known = in_a_group.is_some() || in_a_transaction.is_some() || in_a_queue.is_some();
-    is_known || in_the_log.is_some()
+    QueueDefect::activate(share_bug);
+    let storage_bug = PlantedStorageBug::by_name(name);
+    storage_bug.into_iter().for_each(PlantedStorageBug::plant);
+    let is_known = raft_bug.is_some() || transaction_bug.is_some() || share_bug.is_some();
+    is_known || storage_bug.is_some()
 }
 
-/// What is summed up over seeds.
-const COUNTED: [&str; 6] =
+/// The counters that are summed over all seeds.
+const COUNTERS: [&str; 6] =
     ["faults=", "crashes=", "shipped=", "acknowledged=", "taken=", "evicted="];
 
-/// Each seed in a process of its own; tells failures with the command that replays them.
+/// Runs each seed in a separate process, and prints each failure with the command that replays it.
 fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCode {
     let Ok(program) = std::env::current_exe() else { return ExitCode::from(2) };
     let next = AtomicU64::new(first);
-    let sums = Mutex::new((0_u64, 0_u64, [0_u64; COUNTED.len()]));
+    let sums = Mutex::new((0_u64, 0_u64, [0_u64; COUNTERS.len()]));
     std::thread::scope(|scope| {
         for _ in 0..options.jobs {
             scope.spawn(|| {
@@ -253,28 +271,28 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
                     if seed >= first + seeds {
                         return;
                     }
-                    let mut command = with_spin_limit(&program);
+                    let mut command = with_cpu_limit(&program);
                     command.args(["run", scenario, &seed.to_string()]).stderr(Stdio::null());
-                    let mut words = format!("run {scenario} {seed}");
+                    let mut args = format!("run {scenario} {seed}");
                     if let Some(millis) = options.millis {
                         command.args(["--millis", &millis.to_string()]);
-                        words.push_str(&format!(" --millis {millis}"));
+                        args.push_str(&format!(" --millis {millis}"));
                     }
                     if let Some(bug) = &options.bug {
                         command.args(["--bug", bug]);
-                        words.push_str(&format!(" --bug {bug}"));
+                        args.push_str(&format!(" --bug {bug}"));
                     }
-                    let Ok(output) = limited(&mut command) else { return };
+                    let Ok(output) = run_with_timeout(&mut command) else { return };
                     let text = String::from_utf8_lossy(&output.stdout);
                     let Ok(mut sums) = sums.lock() else { return };
                     sums.0 += 1;
-                    for (sum, name) in sums.2.iter_mut().zip(COUNTED) {
-                        *sum += number(&text, name);
+                    for (sum, name) in sums.2.iter_mut().zip(COUNTERS) {
+                        *sum += parse_counter(&text, name);
                     }
                     if !output.status.success() {
                         sums.1 += 1;
                         println!(
-                            "FAILED {}\n{text}replay: {} {words}",
+                            "FAILED {}\n{text}replay: {} {args}",
                             output.status,
                             program.display()
                         );
@@ -295,16 +313,16 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
     if failed == 0 && runs == seeds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The program, to be ended by the system where it spins without simulated time passing.
-fn with_spin_limit(program: &Path) -> Command {
+/// Wraps the program so that the OS kills it if it spins without advancing simulated time.
+fn with_cpu_limit(program: &Path) -> Command {
     let mut command = Command::new("sh");
-    let script = format!("ulimit -t {} && exec \"$0\" \"$@\"", SPIN_LIMIT.as_secs());
+    let script = format!("ulimit -t {} && exec \"$0\" \"$@\"", CPU_LIMIT.as_secs());
     command.arg("-c").arg(script).arg(program);
     command
 }
 
-/// Runs a seed; one that hangs is ended and fails.
-fn limited(command: &mut Command) -> io::Result<Output> {
+/// Runs a seed. If it hangs, it is killed and fails.
+fn run_with_timeout(command: &mut Command) -> io::Result<Output> {
     let mut child = command.stdout(Stdio::piped()).spawn()?;
     let began = Instant::now();
     while child.try_wait()?.is_none() {
@@ -317,10 +335,10 @@ fn limited(command: &mut Command) -> io::Result<Output> {
     child.wait_with_output()
 }
 
-/// The number behind a name in an outcome's line.
-fn number(text: &str, name: &str) -> u64 {
-    let word = text.split_whitespace().find_map(|word| word.strip_prefix(name));
-    word.and_then(|word| word.parse().ok()).unwrap_or_default()
+/// The value of a named counter in a run's summary line.
+fn parse_counter(text: &str, name: &str) -> u64 {
+    let arg = text.split_whitespace().find_map(|arg| arg.strip_prefix(name));
+    arg.and_then(|arg| arg.parse().ok()).unwrap_or_default()
 }
 
 fn check(path: &str) -> ExitCode {

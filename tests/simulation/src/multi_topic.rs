@@ -1,6 +1,6 @@
-//! Readers that ask for all partitions of several topics in one request, with Fetch and with ShareFetch.
+//! Readers that fetch all partitions of several topics in one Fetch or ShareFetch request.
 //!
-//! Owns: those requests. Never: judges, or acknowledges a record.
+//! They check nothing and acknowledge no records.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Error, ErrorKind};
@@ -20,16 +20,16 @@ use kafka_protocol::messages::{
 use ottla_protocol::messages::ShareFetchRequest;
 use ottla_protocol::model::Uuid;
 
-use crate::client::{Connection, FETCH_VERSION, Target, records_of, text};
+use crate::client::{Connection, FETCH_VERSION, Target, decode_records, text};
 use crate::history::{Kind, Op};
-use crate::queues::{GROUP_RESOURCE, SHARE_VERSION, checked};
 use crate::random::Random;
-use crate::transactions::KeyKind;
-use crate::workload::Desk;
+use crate::share_groups::{GROUP_RESOURCE, SHARE_VERSION, check_code};
+use crate::transactions::CoordinatorType;
+use crate::workload::Workload;
 
-const DEADLINE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 const GROUP: &str = "all-topics";
-/// A few records: partitions often answer with as many bytes as their neighbours.
+/// Only a few records, so that neighbouring partitions often return the same number of bytes.
 const PARTITION_BYTES: i32 = 800;
 
 /// Which request a reader uses.
@@ -42,7 +42,7 @@ pub enum Api {
 /// Reads all topics of a run at once.
 #[derive(Debug)]
 pub struct MultiTopicReader {
-    pub desks: Vec<Desk>,
+    pub workloads: Vec<Workload>,
     pub name: String,
     pub api: Api,
     pub random: Random,
@@ -51,10 +51,10 @@ pub struct MultiTopicReader {
 impl MultiTopicReader {
     /// Reads until the faults are over.
     pub async fn run(mut self) {
-        let Some(desk) = self.desks.first().cloned() else { return };
+        let Some(workload) = self.workloads.first().cloned() else { return };
         let mut ranges = BTreeMap::new();
-        while !desk.is_finishing() {
-            let node = self.random.pick(&desk.nodes).copied().unwrap_or(1);
+        while !workload.is_finishing() {
+            let node = self.random.pick(&workload.nodes).copied().unwrap_or(1);
             let read = match self.api {
                 Api::Fetch => self.fetch(node, &mut ranges).await,
                 Api::ShareFetch => self.share_fetch(node).await,
@@ -73,18 +73,18 @@ impl MultiTopicReader {
         node: i32,
         ranges: &mut BTreeMap<(String, i32), (i64, i64)>,
     ) -> io::Result<()> {
-        let (mut topics, mut asked) = (Vec::new(), BTreeMap::new());
-        for desk in &self.desks {
-            let mut topic = FetchTopic::default().with_topic(TopicName(text(&desk.topic)));
-            for partition in 0..desk.partitions {
-                let key = (desk.topic.to_string(), partition);
+        let (mut topics, mut fetch_offsets) = (Vec::new(), BTreeMap::new());
+        for workload in &self.workloads {
+            let mut topic = FetchTopic::default().with_topic(TopicName(text(&workload.topic)));
+            for partition in 0..workload.partitions {
+                let key = (workload.topic.to_string(), partition);
                 let (start, end) = ranges.get(&key).copied().unwrap_or_default();
                 let from = start.saturating_add_unsigned(self.random.below(end.abs_diff(start)));
-                asked.insert(key, from);
-                let wanted = FetchPartition::default().with_partition(partition);
-                topic
-                    .partitions
-                    .push(wanted.with_fetch_offset(from).with_partition_max_bytes(PARTITION_BYTES));
+                fetch_offsets.insert(key, from);
+                let requested = FetchPartition::default().with_partition(partition);
+                topic.partitions.push(
+                    requested.with_fetch_offset(from).with_partition_max_bytes(PARTITION_BYTES),
+                );
             }
             topics.push(topic);
         }
@@ -93,13 +93,13 @@ impl MultiTopicReader {
             .with_max_wait_ms(200)
             .with_min_bytes(1)
             .with_topics(topics);
-        let mut connection = Connection::open(&Desk::host(node), DEADLINE).await?;
-        for of_topic in connection.call(FETCH_VERSION, &request, DEADLINE).await?.responses {
-            for answer in of_topic.partitions {
-                let key = (of_topic.topic.0.to_string(), answer.partition_index);
-                let from = *asked.get(&key).ok_or(ErrorKind::InvalidData)?;
-                let (log_start, high_watermark) = (answer.log_start_offset, answer.high_watermark);
-                if answer.error_code != 0 {
+        let mut connection = Connection::open(&Workload::host(node), TIMEOUT).await?;
+        for topic_response in connection.call(FETCH_VERSION, &request, TIMEOUT).await?.responses {
+            for result in topic_response.partitions {
+                let key = (topic_response.topic.0.to_string(), result.partition_index);
+                let from = *fetch_offsets.get(&key).ok_or(ErrorKind::InvalidData)?;
+                let (log_start, high_watermark) = (result.log_start_offset, result.high_watermark);
+                if result.error_code != 0 {
                     // Retention may have passed the range.
                     ranges.entry(key).and_modify(|range| range.0 = range.1);
                     continue;
@@ -107,21 +107,21 @@ impl MultiTopicReader {
                 ranges.insert(key.clone(), (log_start, high_watermark));
                 let (topic, partition) = key;
                 let (of, bytes) =
-                    (Target { topic: &topic, partition }, answer.records.unwrap_or_default());
-                let (records, _) = records_of(of, &bytes, from, VecDeque::new())?;
+                    (Target { topic: &topic, partition }, result.records.unwrap_or_default());
+                let (records, _) = decode_records(of, &bytes, from, VecDeque::new())?;
                 let op = Op::MultiFetch { topic, partition, records };
-                self.desks[0].history.record(&self.name, Kind::Ok, op);
+                self.workloads[0].history.record(&self.name, Kind::Ok, op);
             }
         }
         Ok(())
     }
 
-    /// A share session of a few requests. Its records are released with it, and come again.
+    /// Runs a share session of a few requests. Its records are released when it ends, and redelivered.
     async fn share_fetch(&mut self, node: i32) -> io::Result<()> {
-        let mut connection = Connection::open(&Desk::host(node), DEADLINE).await?;
+        let mut connection = Connection::open(&Workload::host(node), TIMEOUT).await?;
         let mut topics = self.join(&mut connection).await?;
         let all = MetadataRequest::default().with_topics(None);
-        let all = connection.call(12, &all, DEADLINE).await?.topics.into_iter();
+        let all = connection.call(12, &all, TIMEOUT).await?.topics.into_iter();
         let names: BTreeMap<Uuid, String> =
             all.filter_map(|topic| Some((topic.topic_id, topic.name?.0.to_string()))).collect();
         for epoch in 0..8 {
@@ -136,18 +136,18 @@ impl MultiTopicReader {
                 .with_max_records(records)
                 .with_batch_size(records)
                 .with_topics(std::mem::take(&mut topics));
-            let request = ShareFetchRequest { fields, acquire_mode: 0, renews: false };
-            let response = connection.call(SHARE_VERSION, &request, DEADLINE).await?.0;
-            checked("ShareFetch", response.error_code)?;
-            for of_topic in response.responses {
-                let topic = names.get(&of_topic.topic_id).ok_or(ErrorKind::NotFound)?;
-                for answer in of_topic.partitions {
+            let request = ShareFetchRequest { fields, acquire_mode: 0, is_renew_ack: false };
+            let response = connection.call(SHARE_VERSION, &request, TIMEOUT).await?.0;
+            check_code("ShareFetch", response.error_code)?;
+            for topic_response in response.responses {
+                let topic = names.get(&topic_response.topic_id).ok_or(ErrorKind::NotFound)?;
+                for result in topic_response.partitions {
                     let (partition, bytes) =
-                        (answer.partition_index, answer.records.unwrap_or_default());
+                        (result.partition_index, result.records.unwrap_or_default());
                     let (records, _) =
-                        records_of(Target { topic, partition }, &bytes, 0, VecDeque::new())?;
+                        decode_records(Target { topic, partition }, &bytes, 0, VecDeque::new())?;
                     let op = Op::ShareRead { topic: topic.clone(), partition, records };
-                    self.desks[0].history.record(&self.name, Kind::Ok, op);
+                    self.workloads[0].history.record(&self.name, Kind::Ok, op);
                 }
             }
         }
@@ -164,17 +164,17 @@ impl MultiTopicReader {
             .with_resource_name(text(GROUP))
             .with_configs(vec![earliest]);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![group]);
-        connection.call(1, &request, DEADLINE).await?;
-        let found = connection.find_coordinator(GROUP, KeyKind::Group).await;
-        let node = found.map_err(|refused| Error::other(refused.to_string()))?;
-        let names = self.desks.iter().map(|desk| TopicName(text(&desk.topic)));
+        connection.call(1, &request, TIMEOUT).await?;
+        let found = connection.find_coordinator(GROUP, CoordinatorType::Group).await;
+        let node = found.map_err(|error| Error::other(error.to_string()))?;
+        let names = self.workloads.iter().map(|workload| TopicName(text(&workload.topic)));
         let request = ShareGroupHeartbeatRequest::default()
             .with_group_id(GroupId(text(GROUP)))
             .with_member_id(text(&self.name))
             .with_subscribed_topic_names(Some(names.collect()));
-        let mut coordinator = Connection::open(&Desk::host(node), DEADLINE).await?;
-        let response = coordinator.call(1, &request, DEADLINE).await?;
-        checked("ShareGroupHeartbeat", response.error_code)?;
+        let mut coordinator = Connection::open(&Workload::host(node), TIMEOUT).await?;
+        let response = coordinator.call(1, &request, TIMEOUT).await?;
+        check_code("ShareGroupHeartbeat", response.error_code)?;
         let assigned = response.assignment.into_iter().flat_map(|of| of.topic_partitions);
         let topics = assigned.map(|of| {
             let partitions = of.partitions.iter();

@@ -1,7 +1,6 @@
-//! The simulated network, in the place of the operating system's sockets.
+//! The simulated network: implements the broker's network traits with turmoil's TCP.
 //!
-//! Owns: turmoil's TCP behind the broker's seam, connections whose bytes come a second time. Never: other
-//! faults (see `faults`).
+//! It can replay a connection's bytes to duplicate requests. Other faults are in `faults`.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -12,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use ottla_broker::ByteStream;
-use ottla_broker::host::{Accepted, Pending, SimulatedListener, SimulatedNetwork};
+use ottla_broker::host::{Accepted, NetworkFuture, SimulatedListener, SimulatedNetwork};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
@@ -20,72 +19,72 @@ use turmoil::net::{TcpListener, TcpStream};
 use crate::firewall::Firewall;
 use crate::random::Random;
 
-/// The network of the host that runs.
+/// The network of the current host.
 #[derive(Debug, Default)]
-pub struct Turmoil {
-    /// Decides which connections that this host makes are said again.
-    repeats: Option<Mutex<Random>>,
+pub struct TurmoilNetwork {
+    /// Chooses which outgoing connections are replayed.
+    replays: Option<Mutex<Random>>,
     firewall: Option<Firewall>,
 }
 
-impl Turmoil {
-    /// One that repeats, now and then, all that was said on a connection up to then, on a new one: every
-    /// request comes twice, the second time late.
+impl TurmoilNetwork {
+    /// A network that sometimes replays all bytes sent so far on a new connection, so that each request
+    /// arrives again later.
     #[must_use]
-    pub const fn repeating(random: Random) -> Self {
-        Self { repeats: Some(Mutex::new(random)), firewall: None }
+    pub const fn with_replays(random: Random) -> Self {
+        Self { replays: Some(Mutex::new(random)), firewall: None }
     }
 
-    /// One whose outgoing connections pass a firewall.
+    /// A network whose outgoing connections pass a firewall.
     #[must_use]
-    pub const fn behind(firewall: Firewall) -> Self {
-        Self { repeats: None, firewall: Some(firewall) }
+    pub const fn with_firewall(firewall: Firewall) -> Self {
+        Self { replays: None, firewall: Some(firewall) }
     }
 
-    /// When the bytes of a new connection come again; most never do.
-    fn repeats_after(&self) -> Option<Duration> {
-        let mut random = self.repeats.as_ref()?.lock();
+    /// The delay after which a new connection is replayed. Most are not.
+    fn replay_delay(&self) -> Option<Duration> {
+        let mut random = self.replays.as_ref()?.lock();
         random.one_in(3).then(|| random.millis(50..2_000))
     }
 }
 
-/// What was said on a connection, from its beginning.
+/// The bytes sent on a connection since it was opened.
 #[derive(Clone, Debug, Default)]
-pub struct Said(Arc<Mutex<Vec<u8>>>);
+pub struct SentBytes(Arc<Mutex<Vec<u8>>>);
 
-impl Said {
+impl SentBytes {
     const BYTES_MAX: usize = 256 << 10;
 
-    pub fn note(&self, bytes: &[u8]) {
-        let mut said = self.0.lock();
-        let room = Self::BYTES_MAX.saturating_sub(said.len());
-        said.extend_from_slice(&bytes[..bytes.len().min(room)]);
+    pub fn record(&self, bytes: &[u8]) {
+        let mut sent = self.0.lock();
+        let capacity = Self::BYTES_MAX.saturating_sub(sent.len());
+        sent.extend_from_slice(&bytes[..bytes.len().min(capacity)]);
     }
 
-    /// Says it again, on a connection of its own whose answers nobody hears.
+    /// Resends the bytes on a new connection and discards the responses.
     ///
     /// # Errors
-    /// Those of the network.
-    pub async fn repeat(&self, to: &str) -> io::Result<()> {
-        /// Until everything that was said is carried out.
+    /// A network error.
+    pub async fn replay(&self, to: &str) -> io::Result<()> {
+        /// Long enough for the receiver to process all requests.
         const LINGER: Duration = Duration::from_millis(400);
         let bytes = self.0.lock().clone();
         let mut stream = TcpStream::connect(to).await?;
         stream.write_all(&bytes).await?;
-        let mut answers = Vec::new();
-        tokio::time::timeout(LINGER, stream.read_to_end(&mut answers)).await??;
+        let mut responses = Vec::new();
+        tokio::time::timeout(LINGER, stream.read_to_end(&mut responses)).await??;
         Ok(())
     }
 }
 
-/// A connection that is listened to.
+/// A connection that records the bytes that it sends.
 #[derive(Debug)]
-struct Recorded {
+struct RecordingStream {
     stream: TcpStream,
-    said: Said,
+    sent: SentBytes,
 }
 
-impl AsyncRead for Recorded {
+impl AsyncRead for RecordingStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -95,24 +94,24 @@ impl AsyncRead for Recorded {
     }
 }
 
-impl AsyncWrite for Recorded {
+impl AsyncWrite for RecordingStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
-        self.said.note(&bytes[..written]);
+        self.sent.record(&bytes[..written]);
         Poll::Ready(Ok(written))
     }
 
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let first = pieces.iter().find(|piece| !piece.is_empty());
-        self.poll_write(cx, first.map_or(&[], |piece| piece))
+        let first = slices.iter().find(|slice| !slice.is_empty());
+        self.poll_write(cx, first.map_or(&[], |slice| slice))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -135,8 +134,8 @@ impl fmt::Debug for Listener {
     }
 }
 
-impl SimulatedNetwork for Turmoil {
-    fn bind(&self, address: SocketAddr) -> Pending<'_, Box<dyn SimulatedListener>> {
+impl SimulatedNetwork for TurmoilNetwork {
+    fn bind(&self, address: SocketAddr) -> NetworkFuture<'_, Box<dyn SimulatedListener>> {
         Box::pin(async move {
             let socket = TcpListener::bind(address).await?;
             let address = socket.local_addr()?;
@@ -144,24 +143,24 @@ impl SimulatedNetwork for Turmoil {
         })
     }
 
-    fn dial<'a>(&'a self, to: &'a str) -> Pending<'a, Box<dyn ByteStream>> {
+    fn dial<'a>(&'a self, to: &'a str) -> NetworkFuture<'a, Box<dyn ByteStream>> {
         Box::pin(async move {
             if let Some(firewall) = &self.firewall {
                 return Ok(Box::new(firewall.connect(to).await?) as Box<dyn ByteStream>);
             }
             let stream = TcpStream::connect(to).await?;
-            let Some(after) = self.repeats_after() else {
+            let Some(after) = self.replay_delay() else {
                 return Ok(Box::new(stream) as Box<dyn ByteStream>);
             };
-            let (said, to) = (Said::default(), to.to_owned());
-            let again = said.clone();
+            let (sent, to) = (SentBytes::default(), to.to_owned());
+            let recorded = sent.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(after).await;
-                if let Err(error) = again.repeat(&to).await {
+                if let Err(error) = recorded.replay(&to).await {
                     tracing::debug!(%error, to, "nothing is repeated");
                 }
             });
-            Ok(Box::new(Recorded { stream, said }) as Box<dyn ByteStream>)
+            Ok(Box::new(RecordingStream { stream, sent }) as Box<dyn ByteStream>)
         })
     }
 }
@@ -171,7 +170,7 @@ impl SimulatedListener for Listener {
         self.address
     }
 
-    fn accept(&self) -> Pending<'_, Accepted> {
+    fn accept(&self) -> NetworkFuture<'_, Accepted> {
         Box::pin(async move {
             let (stream, peer) = self.socket.accept().await?;
             let local = stream.local_addr()?;

@@ -1,28 +1,28 @@
-//! The bytes of a record: they name its topic, its partition and its sequence number.
+//! Encodes and decodes record payloads that name their topic, partition and sequence number.
 //!
-//! Owns: making and checking them. All have one size, so that no mix-up of topics or partitions is given
-//! away, and hidden, by a length that does not fit. Never: judges a history (`check::payloads` does).
+//! All payloads have the same size, so that a length mismatch cannot mask a mix-up of topics or partitions.
+//! `check::payloads` checks the history.
 
 use crate::client::Target;
 
 /// The size of every payload.
 pub(crate) const BYTES: usize = 158;
 
-/// Stands in a history for a payload that was never sent to the partition it was read from.
+/// The history's value for a payload that was never sent to the partition that it was read from.
 pub const FOREIGN: u64 = u64::MAX;
 
 /// The payload of the record with this sequence number, which is unique in a run.
-pub(crate) fn encode(of: Target<'_>, value: u64) -> Vec<u8> {
+pub(crate) fn encode(target: Target<'_>, value: u64) -> Vec<u8> {
     let mut bytes = value.to_be_bytes().to_vec();
-    bytes.extend_from_slice(format!("{}-{};", of.topic, of.partition).as_bytes());
+    bytes.extend_from_slice(format!("{}-{};", target.topic, target.partition).as_bytes());
     bytes.resize(BYTES, u8::try_from(value % 251).unwrap_or_default());
     bytes
 }
 
 /// The sequence number in a payload that was read from this partition, or [`FOREIGN`].
-pub(crate) fn decode(of: Target<'_>, bytes: &[u8]) -> u64 {
+pub(crate) fn decode(target: Target<'_>, bytes: &[u8]) -> u64 {
     let value = bytes.first_chunk().map(|first| u64::from_be_bytes(*first));
-    value.filter(|value| encode(of, *value) == bytes).unwrap_or(FOREIGN)
+    value.filter(|value| encode(target, *value) == bytes).unwrap_or(FOREIGN)
 }
 
 #[cfg(test)]

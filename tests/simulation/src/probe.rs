@@ -1,7 +1,8 @@
-//! Clients that measure availability, and are no smarter than Kafka's clients with default settings.
+//! Clients that measure availability. They find leaders and time out like Kafka's clients with default
+//! settings.
 //!
-//! Owns: how they find a leader and how long they wait. Those of `workload` time out early and ask a random
-//! broker, which hides a broker that misleads its clients. Never: judges (`check::liveness` does).
+//! The clients in `workload` time out early and query a random broker, which hides a broker that misleads its
+//! clients. `check::liveness` checks the results.
 
 use std::io::{self, Error, ErrorKind};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use ottla_protocol::model::{ProducerEpoch, ProducerId};
 
 use crate::client::{self, Connection, Keys, Producer, Target};
 use crate::history::{Access, Kind, Op, Produce};
-use crate::workload::{Desk, poll_of};
+use crate::workload::{Workload, to_poll};
 
 /// `retry.backoff.ms`.
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -23,25 +24,25 @@ const NOT_IDEMPOTENT: Producer = Producer { id: ProducerId(-1), epoch: ProducerE
 /// A client of one partition.
 #[derive(Debug)]
 pub(crate) struct Probe {
-    desk: Desk,
+    workload: Workload,
     name: String,
     partition: i32,
     request_timeout: Duration,
-    /// The broker that it spoke to last. It gets its metadata there for as long as that broker responds.
+    /// The broker that the client used last. It gets its metadata there for as long as that broker responds.
     broker: i32,
     leader: Option<Connection>,
 }
 
 impl Probe {
     pub(crate) fn new(
-        desk: &Desk,
+        workload: &Workload,
         role: &str,
         (bootstrap, partition): (i32, i32),
         request_timeout: Duration,
     ) -> Self {
         let name = format!("{role}-via-n{bootstrap}");
         Self {
-            desk: desk.clone(),
+            workload: workload.clone(),
             name,
             partition,
             request_timeout,
@@ -50,7 +51,7 @@ impl Probe {
         }
     }
 
-    /// Retries until a batch of so many records is acknowledged; returns its offset.
+    /// Retries until a batch of `records` records is acknowledged, and returns its offset.
     pub(crate) async fn write(&mut self, records: u64) -> i64 {
         self.record(Kind::Invoke, Access::Write);
         loop {
@@ -82,29 +83,29 @@ impl Probe {
     /// Each attempt has new values and its own session, because one that failed may still be committed.
     async fn produce(&mut self, records: u64) -> io::Result<i64> {
         let mut leader = self.take_leader().await?;
-        let to = Target { topic: &self.desk.topic, partition: self.partition };
-        let values = self.desk.values(records);
-        let batch = client::batch_of(to, &values, Keys::Without, NOT_IDEMPOTENT, -1)?;
-        let (topic, session) = (to.topic.to_owned(), values[0].to_string());
+        let target = Target { topic: &self.workload.topic, partition: self.partition };
+        let values = self.workload.next_values(records);
+        let batch = client::encode_batch(target, &values, Keys::Without, NOT_IDEMPOTENT, -1)?;
+        let (topic, session) = (target.topic.to_owned(), values[0].to_string());
         let sent =
-            Produce { topic, partition: to.partition, session, seq: 0, values, offset: None };
-        self.desk.history.record(&self.name, Kind::Invoke, Op::Produce(sent.clone()));
-        leader.send_batch(to, batch).await?;
+            Produce { topic, partition: target.partition, session, seq: 0, values, offset: None };
+        self.workload.history.record(&self.name, Kind::Invoke, Op::Produce(sent.clone()));
+        leader.send_batch(target, batch).await?;
         let (code, offset) = leader.receive_ack(self.request_timeout).await?;
         succeeded(code)?;
         let acknowledged = Produce { offset: Some(offset), ..sent };
-        self.desk.history.record(&self.name, Kind::Ok, Op::Produce(acknowledged));
+        self.workload.history.record(&self.name, Kind::Ok, Op::Produce(acknowledged));
         self.leader = Some(leader);
         Ok(offset)
     }
 
     async fn fetch(&mut self, from: i64) -> io::Result<i64> {
         let mut leader = self.take_leader().await?;
-        let of = Target { topic: &self.desk.topic, partition: self.partition };
-        let fetched = leader.fetch(of, from, FETCH_BYTES).await?;
+        let target = Target { topic: &self.workload.topic, partition: self.partition };
+        let fetched = leader.fetch(target, from, FETCH_BYTES).await?;
         succeeded(fetched.error)?;
-        let poll = poll_of(&self.desk, self.partition, self.broker, (from, &fetched));
-        self.desk.history.record(&self.name, Kind::Ok, Op::Poll(poll));
+        let poll = to_poll(&self.workload, self.partition, self.broker, (from, &fetched));
+        self.workload.history.record(&self.name, Kind::Ok, Op::Poll(poll));
         self.leader = Some(leader);
         Ok(fetched.next)
     }
@@ -114,7 +115,7 @@ impl Probe {
         if let Some(leader) = self.leader.take() {
             return Ok(leader);
         }
-        let metadata = self.connect().await?.metadata(&self.desk.topic).await?;
+        let metadata = self.connect().await?.metadata(&self.workload.topic).await?;
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let leader = partitions
             .find(|partition| partition.partition_index == self.partition)
@@ -125,25 +126,26 @@ impl Probe {
     }
 
     async fn connect(&self) -> io::Result<Connection> {
-        let mut connection = Connection::open(&Desk::host(self.broker), CONNECT_TIMEOUT).await?;
+        let mut connection =
+            Connection::open(&Workload::host(self.broker), CONNECT_TIMEOUT).await?;
         connection.request_timeout = Some(self.request_timeout);
         Ok(connection)
     }
 
-    /// Errors in a response have the kind `Other`. Only those of the network make it try another broker.
+    /// Errors in a response have the kind `Other`. Only network errors make the client try another broker.
     async fn back_off(&mut self, error: &Error) {
         let (name, partition, broker) = (&self.name, self.partition, self.broker);
         tracing::info!(name, partition, broker, %error, "the client retries");
         if error.kind() != ErrorKind::Other {
-            let next = self.desk.nodes.iter().find(|node| **node > broker);
-            self.broker = *next.unwrap_or(&self.desk.nodes[0]);
+            let next = self.workload.nodes.iter().find(|node| **node > broker);
+            self.broker = *next.unwrap_or(&self.workload.nodes[0]);
         }
         tokio::time::sleep(BACKOFF).await;
     }
 
     fn record(&self, kind: Kind, access: Access) {
-        let (topic, partition) = (self.desk.topic.to_string(), self.partition);
-        self.desk.history.record(&self.name, kind, Op::Progress { topic, partition, access });
+        let (topic, partition) = (self.workload.topic.to_string(), self.partition);
+        self.workload.history.record(&self.name, kind, Op::Progress { topic, partition, access });
     }
 }
 

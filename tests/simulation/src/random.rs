@@ -1,7 +1,7 @@
-//! Random decisions of a run, all from its seed.
+//! The seeded random number generator for all decisions of a run.
 //!
-//! Owns: a generator that can be split, so that one part's decisions do not move another's. Never: the
-//! operating system's randomness (the binary gives that a seed, too).
+//! It can be split, so that one component's draws do not affect another's. It does not use the operating
+//! system's randomness, which the binary seeds separately.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -16,7 +16,7 @@ impl Random {
         Self(seed ^ 0x5851_f42d_4c95_7f2d)
     }
 
-    /// A generator of its own for one part.
+    /// An independent generator for one component.
     #[must_use]
     pub fn split(&mut self) -> Self {
         Self(self.next())
@@ -30,7 +30,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// Below `bound`; 0 for a bound of 0.
+    /// A number in `0..bound`, or 0 if `bound` is 0.
     pub const fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next() % bound }
     }
@@ -39,7 +39,7 @@ impl Random {
         range.start + self.below(range.end - range.start)
     }
 
-    /// True once in `n`.
+    /// True with probability 1/`n`.
     pub const fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }

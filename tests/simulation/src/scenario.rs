@@ -1,69 +1,69 @@
-//! The scenarios: what runs on which host, for how long, with which faults.
+//! The scenarios, which define a run's hosts, duration and faults.
 //!
-//! Owns: the outcome of a run and how its parts are put together. Never: a rule of the product.
+//! This file has a run's options and builds its outcome. It contains no broker logic.
 
 pub mod brokers;
-pub mod lasting;
+pub mod lasting_faults;
 mod replicas;
 pub mod restore;
-mod tiers;
+mod tiered_storage;
 
 use std::fmt;
 
 use crate::check::{self, Counts, Violation};
-use crate::history::{History, fold};
+use crate::history::{History, fnv1a};
 
-/// What a run is started with.
+/// The options of a run.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct RunOptions {
     pub seed: u64,
     /// How long faults go on, in simulated milliseconds.
     pub millis: u64,
     pub history: History,
 }
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub seed: u64,
-    /// Over all events with their times, and all calls of all disks.
+    /// A hash of all events with their times, and of all disk operations.
     pub trace: u64,
     pub events: usize,
     pub crashes: u64,
     pub faults: u64,
-    /// Logs that came from a peer as they were, instead of entry by entry.
-    pub shipped: u64,
+    /// The number of logs that were replicated by snapshot transfer instead of entry by entry.
+    pub snapshots: u64,
     pub counts: Counts,
     pub violations: Vec<Violation>,
 }
 
-/// Numbers of a finished run that the checker does not know.
+/// The results of a run that are not in its history.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct RunStats {
     pub crashes: u64,
     pub faults: u64,
-    pub shipped: u64,
-    pub disks: Vec<u64>,
-    /// What went wrong beside the history: no progress, a panic.
-    pub extra: Vec<Violation>,
+    pub snapshots: u64,
+    pub disk_hashes: Vec<u64>,
+    /// Violations found outside the history, such as a lack of progress or a panic.
+    pub violations: Vec<Violation>,
 }
 
 impl Outcome {
-    pub(crate) fn of(plan: &Plan, tally: Tally) -> Self {
-        let verdict = plan.history.with_events(check::check);
+    pub(crate) fn new(options: &RunOptions, stats: RunStats) -> Self {
+        let verdict = options.history.with_events(check::check);
         let mut violations = verdict.violations;
-        violations.extend(tally.extra);
-        let disks = tally
-            .disks
+        violations.extend(stats.violations);
+        let disks = stats
+            .disk_hashes
             .iter()
-            .fold(plan.history.hash(), |hash, disk| fold(hash, &disk.to_be_bytes()));
+            .fold(options.history.hash(), |hash, disk| fnv1a(hash, &disk.to_be_bytes()));
         Self {
-            seed: plan.seed,
+            seed: options.seed,
             trace: disks,
-            events: plan.history.len(),
-            crashes: tally.crashes,
-            faults: tally.faults,
-            shipped: tally.shipped,
+            events: options.history.len(),
+            crashes: stats.crashes,
+            faults: stats.faults,
+            snapshots: stats.snapshots,
             counts: verdict.counts,
             violations,
         }
@@ -82,7 +82,7 @@ impl fmt::Display for Outcome {
             self.events,
             self.faults,
             self.crashes,
-            self.shipped,
+            self.snapshots,
             counts.acknowledged,
             counts.polled,
             counts.partitions_read,

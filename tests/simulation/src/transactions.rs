@@ -1,7 +1,6 @@
-//! What a transactional producer says, in the protocol's first version and in its second (KIP-890).
+//! The requests of a transactional producer, in transaction protocol v1 and v2 (KIP-890).
 //!
-//! Owns: the requests of a transaction and the errors that they come back with. Never: retries, or the
-//! order in which a workload sends them.
+//! Retries and the order of the requests are left to the workloads.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -24,79 +23,79 @@ use ottla_protocol::model::{ProducerEpoch, ProducerId};
 
 use crate::client::{Connection, Producer, Target};
 
-/// How long one exchange may take.
-const DEADLINE: Duration = Duration::from_secs(3);
+/// The timeout of one request.
+const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How a producer and the brokers speak of transactions.
+/// The transaction protocol version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
-    /// Partitions and groups are announced; one epoch for many transactions.
-    First,
-    /// Partitions join by being written to; every end brings a new epoch.
-    Second,
+    /// Partitions and groups are added explicitly. One epoch spans many transactions.
+    V1,
+    /// Produce adds partitions implicitly. Every commit or abort bumps the epoch.
+    V2,
 }
 
 impl Protocol {
-    const fn produce(self) -> i16 {
+    const fn produce_version(self) -> i16 {
         match self {
-            Self::First => 9,
-            Self::Second => 12,
+            Self::V1 => 9,
+            Self::V2 => 12,
         }
     }
 
-    const fn end(self) -> i16 {
+    const fn end_txn_version(self) -> i16 {
         match self {
-            Self::First => 3,
-            Self::Second => 5,
+            Self::V1 => 3,
+            Self::V2 => 5,
         }
     }
 
-    const fn commit_offsets(self) -> i16 {
+    const fn offset_commit_version(self) -> i16 {
         match self {
-            Self::First => 3,
-            Self::Second => 5,
+            Self::V1 => 3,
+            Self::V2 => 5,
         }
     }
 }
 
-/// Why a request of a transaction did not do what it was to do.
+/// Why a transactional request failed.
 #[derive(Debug)]
-pub enum Refused {
-    /// The network's: nobody knows whether it was done.
-    Unknown(io::Error),
-    Answered(ErrorCode),
+pub enum RequestError {
+    /// A network error, so the outcome is unknown.
+    Network(io::Error),
+    Code(ErrorCode),
 }
 
-impl Refused {
+impl RequestError {
     /// Whether the same request may be sent again.
     #[must_use]
-    pub const fn is_passing(&self) -> bool {
+    pub const fn is_retriable(&self) -> bool {
         match self {
-            Self::Unknown(_) => true,
-            Self::Answered(code) => code.retriable(),
+            Self::Network(_) => true,
+            Self::Code(code) => code.retriable(),
         }
     }
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unknown(error) => write!(f, "{error}"),
-            Self::Answered(code) => write!(f, "{code:?}"),
+            Self::Network(error) => write!(f, "{error}"),
+            Self::Code(code) => write!(f, "{code:?}"),
         }
     }
 }
 
-impl From<io::Error> for Refused {
+impl From<io::Error> for RequestError {
     fn from(error: io::Error) -> Self {
-        Self::Unknown(error)
+        Self::Network(error)
     }
 }
 
-fn checked(code: i16) -> Result<(), Refused> {
+fn check_code(code: i16) -> Result<(), RequestError> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => Ok(()),
-        code => Err(Refused::Answered(code)),
+        code => Err(RequestError::Code(code)),
     }
 }
 
@@ -104,136 +103,148 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// What FindCoordinator is asked for.
+/// The key type of FindCoordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i8)]
-pub enum KeyKind {
+pub enum CoordinatorType {
     Group = 0,
     Transaction = 1,
 }
 
-/// A transactional id with the producer it stands for now.
+/// A transactional id with its current producer id and epoch.
 #[derive(Clone, Copy, Debug)]
-pub struct Identity<'a> {
+pub struct TransactionalProducer<'a> {
     pub id: &'a str,
     pub producer: Producer,
     pub protocol: Protocol,
 }
 
-impl Identity<'_> {
+impl TransactionalProducer<'_> {
     fn id(self) -> TransactionalId {
         TransactionalId(text(self.id))
     }
 
-    const fn wire(self) -> WireProducerId {
+    const fn wire_producer_id(self) -> WireProducerId {
         WireProducerId(self.producer.id.0)
     }
 }
 
 impl Connection {
-    /// The node that coordinates a group or a transactional id.
+    /// Returns the node that coordinates a group or a transactional id.
     ///
     /// # Errors
-    /// What was answered, or the network's.
-    pub async fn find_coordinator(&mut self, key: &str, kind: KeyKind) -> Result<i32, Refused> {
+    /// A network error, or an error code in the response.
+    pub async fn find_coordinator(
+        &mut self,
+        key: &str,
+        kind: CoordinatorType,
+    ) -> Result<i32, RequestError> {
         let request =
             FindCoordinatorRequest::default().with_key(text(key)).with_key_type(kind as i8);
-        let found = self.call(2, &request, DEADLINE).await?;
-        checked(found.error_code)?;
+        let found = self.call(2, &request, TIMEOUT).await?;
+        check_code(found.error_code)?;
         Ok(found.node_id.0)
     }
 
-    /// Takes over a transactional id: whoever had it is fenced, and its open transaction is aborted.
+    /// Initializes a transactional id, which fences its previous producer and aborts any open transaction.
     ///
     /// # Errors
-    /// What was answered, or the network's.
+    /// A network error, or an error code in the response.
     pub async fn init_transactions(
         &mut self,
         id: &str,
         timeout: Duration,
-    ) -> Result<Producer, Refused> {
+    ) -> Result<Producer, RequestError> {
         let timeout = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(TransactionalId(text(id))))
             .with_transaction_timeout_ms(timeout)
             .with_producer_id(WireProducerId(-1))
             .with_producer_epoch(-1);
-        let response = self.call(4, &request, DEADLINE).await?;
-        checked(response.error_code)?;
+        let response = self.call(4, &request, TIMEOUT).await?;
+        check_code(response.error_code)?;
         Ok(Producer {
             id: ProducerId(response.producer_id.0),
             epoch: ProducerEpoch(response.producer_epoch),
         })
     }
 
-    /// Announces a partition that the transaction is going to write to.
+    /// Adds a partition to the transaction.
     ///
     /// # Errors
-    /// What was answered, or the network's.
-    pub async fn add_partition(&mut self, of: Identity<'_>, to: Target<'_>) -> Result<(), Refused> {
-        let topic = AddPartitionsToTxnTopic::default()
-            .with_name(TopicName(text(to.topic)))
-            .with_partitions(vec![to.partition]);
-        let request = AddPartitionsToTxnRequest::default()
-            .with_v3_and_below_transactional_id(of.id())
-            .with_v3_and_below_producer_id(of.wire())
-            .with_v3_and_below_producer_epoch(of.producer.epoch.0)
-            .with_v3_and_below_topics(vec![topic]);
-        let response = self.call(3, &request, DEADLINE).await?;
-        let topics = response.results_by_topic_v3_and_below.iter();
-        let answer = topics.flat_map(|topic| &topic.results_by_partition).next();
-        checked(answer.ok_or(io::Error::from(ErrorKind::UnexpectedEof))?.partition_error_code)
-    }
-
-    /// Announces that the transaction is going to commit offsets of a group.
-    ///
-    /// # Errors
-    /// What was answered, or the network's.
-    pub async fn add_offsets(&mut self, of: Identity<'_>, group: &str) -> Result<(), Refused> {
-        let request = AddOffsetsToTxnRequest::default()
-            .with_transactional_id(of.id())
-            .with_producer_id(of.wire())
-            .with_producer_epoch(of.producer.epoch.0)
-            .with_group_id(GroupId(text(group)));
-        checked(self.call(3, &request, DEADLINE).await?.error_code)
-    }
-
-    /// Writes a batch as part of the transaction, with acks=all; returns its offset.
-    ///
-    /// # Errors
-    /// What was answered, or the network's.
-    pub async fn write(
+    /// A network error, or an error code in the response.
+    pub async fn add_partition(
         &mut self,
-        of: Identity<'_>,
-        to: Target<'_>,
+        identity: TransactionalProducer<'_>,
+        target: Target<'_>,
+    ) -> Result<(), RequestError> {
+        let topic = AddPartitionsToTxnTopic::default()
+            .with_name(TopicName(text(target.topic)))
+            .with_partitions(vec![target.partition]);
+        let request = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(identity.id())
+            .with_v3_and_below_producer_id(identity.wire_producer_id())
+            .with_v3_and_below_producer_epoch(identity.producer.epoch.0)
+            .with_v3_and_below_topics(vec![topic]);
+        let response = self.call(3, &request, TIMEOUT).await?;
+        let topics = response.results_by_topic_v3_and_below.iter();
+        let result = topics.flat_map(|topic| &topic.results_by_partition).next();
+        check_code(result.ok_or(io::Error::from(ErrorKind::UnexpectedEof))?.partition_error_code)
+    }
+
+    /// Adds a group's offsets to the transaction.
+    ///
+    /// # Errors
+    /// A network error, or an error code in the response.
+    pub async fn add_offsets(
+        &mut self,
+        identity: TransactionalProducer<'_>,
+        group: &str,
+    ) -> Result<(), RequestError> {
+        let request = AddOffsetsToTxnRequest::default()
+            .with_transactional_id(identity.id())
+            .with_producer_id(identity.wire_producer_id())
+            .with_producer_epoch(identity.producer.epoch.0)
+            .with_group_id(GroupId(text(group)));
+        check_code(self.call(3, &request, TIMEOUT).await?.error_code)
+    }
+
+    /// Produces a batch in the transaction, with acks=all, and returns its offset.
+    ///
+    /// # Errors
+    /// A network error, or an error code in the response.
+    pub async fn produce_in_transaction(
+        &mut self,
+        identity: TransactionalProducer<'_>,
+        target: Target<'_>,
         batch: Bytes,
-    ) -> Result<i64, Refused> {
+    ) -> Result<i64, RequestError> {
         let data =
-            PartitionProduceData::default().with_index(to.partition).with_records(Some(batch));
+            PartitionProduceData::default().with_index(target.partition).with_records(Some(batch));
         let topic = TopicProduceData::default()
-            .with_name(TopicName(text(to.topic)))
+            .with_name(TopicName(text(target.topic)))
             .with_partition_data(vec![data]);
         let request = ProduceRequest::default()
-            .with_transactional_id(Some(of.id()))
+            .with_transactional_id(Some(identity.id()))
             .with_acks(-1)
             .with_timeout_ms(2_500)
             .with_topic_data(vec![topic]);
-        let response = self.call(of.protocol.produce(), &request, DEADLINE).await?;
-        let mut answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let answer = answers.next().ok_or(io::Error::from(ErrorKind::UnexpectedEof))?;
-        checked(answer.error_code).map(|()| answer.base_offset)
+        let response = self.call(identity.protocol.produce_version(), &request, TIMEOUT).await?;
+        let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+        let result = results.next().ok_or(io::Error::from(ErrorKind::UnexpectedEof))?;
+        check_code(result.error_code).map(|()| result.base_offset)
     }
 
-    /// Commits an offset of a group as part of the transaction.
+    /// Commits a group's offset in the transaction.
     ///
     /// # Errors
-    /// What was answered, or the network's.
+    /// A network error, or an error code in the response.
     pub async fn commit_in_transaction(
         &mut self,
-        of: Identity<'_>,
+        identity: TransactionalProducer<'_>,
         group: &str,
         (partition, offset): (Target<'_>, i64),
-    ) -> Result<(), Refused> {
+    ) -> Result<(), RequestError> {
         let committed = TxnOffsetCommitRequestPartition::default()
             .with_partition_index(partition.partition)
             .with_committed_offset(offset)
@@ -242,32 +253,37 @@ impl Connection {
             .with_name(TopicName(text(partition.topic)))
             .with_partitions(vec![committed]);
         let request = TxnOffsetCommitRequest::default()
-            .with_transactional_id(of.id())
+            .with_transactional_id(identity.id())
             .with_group_id(GroupId(text(group)))
-            .with_producer_id(of.wire())
-            .with_producer_epoch(of.producer.epoch.0)
+            .with_producer_id(identity.wire_producer_id())
+            .with_producer_epoch(identity.producer.epoch.0)
             .with_generation_id(-1)
             .with_topics(vec![topic]);
-        let response = self.call(of.protocol.commit_offsets(), &request, DEADLINE).await?;
-        let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
-        checked(answers.next().ok_or(io::Error::from(ErrorKind::UnexpectedEof))?.error_code)
+        let response =
+            self.call(identity.protocol.offset_commit_version(), &request, TIMEOUT).await?;
+        let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+        check_code(results.next().ok_or(io::Error::from(ErrorKind::UnexpectedEof))?.error_code)
     }
 
-    /// Ends the transaction. Gives the producer of the next one.
+    /// Ends the transaction, and returns the producer id and epoch for the next one.
     ///
     /// # Errors
-    /// What was answered, or the network's.
-    pub async fn end(&mut self, of: Identity<'_>, end: End) -> Result<Producer, Refused> {
+    /// A network error, or an error code in the response.
+    pub async fn end_transaction(
+        &mut self,
+        identity: TransactionalProducer<'_>,
+        end: TransactionResult,
+    ) -> Result<Producer, RequestError> {
         let request = EndTxnRequest::default()
-            .with_transactional_id(of.id())
-            .with_producer_id(of.wire())
-            .with_producer_epoch(of.producer.epoch.0)
-            .with_committed(end == End::Commit);
-        let response = self.call(of.protocol.end(), &request, DEADLINE).await?;
-        checked(response.error_code)?;
-        Ok(match of.protocol {
-            Protocol::First => of.producer,
-            Protocol::Second => Producer {
+            .with_transactional_id(identity.id())
+            .with_producer_id(identity.wire_producer_id())
+            .with_producer_epoch(identity.producer.epoch.0)
+            .with_committed(end == TransactionResult::Commit);
+        let response = self.call(identity.protocol.end_txn_version(), &request, TIMEOUT).await?;
+        check_code(response.error_code)?;
+        Ok(match identity.protocol {
+            Protocol::V1 => identity.producer,
+            Protocol::V2 => Producer {
                 id: ProducerId(response.producer_id.0),
                 epoch: ProducerEpoch(response.producer_epoch),
             },
@@ -277,7 +293,7 @@ impl Connection {
 
 /// How a transaction ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum End {
+pub enum TransactionResult {
     Commit,
     Abort,
 }

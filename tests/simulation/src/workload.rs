@@ -1,7 +1,7 @@
-//! Clients that keep a log busy and write down what they saw.
+//! The basic workload: idempotent producers, readers, record deletions and the final reads.
 //!
-//! Owns: idempotent producers that send again until they know, readers, deletions, the last reads.
-//! Never: judges, or knows of faults.
+//! Producers retry until each batch is acknowledged. The clients record their operations in the history. They
+//! check nothing and know nothing of the faults.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,53 +11,54 @@ use std::time::Duration;
 
 use ottla_protocol::ErrorCode;
 
-use crate::client::{self, Connection, Fetched, Keys, Producer, Target, within};
+use crate::client::{self, Connection, Fetched, Keys, Producer, Target, with_timeout};
 use crate::history::{History, Kind, Op, Poll, Produce};
 use crate::random::Random;
 
-/// How long one exchange may take before its connection is given up.
-const DEADLINE: Duration = Duration::from_secs(3);
-/// Batches of a producer that may be under way at once, as in Kafka.
+/// The timeout of one request, after which its connection is closed.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum number of in-flight batches per producer, as in Kafka.
 const IN_FLIGHT_MAX: usize = 5;
-/// Numbers a fetch may not ask beyond: responses stay small.
+/// The maximum size of a fetch, which keeps responses small.
 const FETCH_BYTES: i32 = 64 << 10;
 
-/// What becomes of old records of a topic.
+/// A topic's cleanup policy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Keeps {
-    All,
-    /// Segments go when there are more bytes than the topic is to have.
-    Newest,
-    /// The last value of each key.
-    Latest,
+pub enum Retention {
+    Unlimited,
+    /// Segments are deleted when the log exceeds `retention.bytes`.
+    BySize,
+    /// Only the last value of each key is kept.
+    Compact,
 }
 
-/// Whether some of what clients send comes a second time.
+/// Whether some requests are delivered a second time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Repeats {
+pub enum Replays {
     Never,
     Sometimes,
 }
 
-/// What all clients of a topic share; [`Self::beside`] makes that of another topic of the same run.
+/// The state that all clients of a topic share. [`Self::for_topic`] derives one for another topic of the run.
 #[derive(Clone, Debug)]
-pub struct Desk {
+pub struct Workload {
     pub history: History,
     pub nodes: Arc<Vec<i32>>,
     pub topic: Arc<str>,
     pub partitions: i32,
-    pub keeps: Keeps,
-    pub repeats: Repeats,
-    /// The topic has a second tier, and its old records are read as often as new ones.
+    pub retention: Retention,
+    pub replays: Replays,
+    /// The topic uses tiered storage, and its old records are read as often as new ones.
     pub tiered: bool,
-    /// Set once faults are over: finish what was begun, and one batch more.
+    /// Set once the faults are over. Clients then finish their pending work, and producers send one more
+    /// batch.
     finishing: Arc<AtomicBool>,
     next_value: Arc<AtomicU64>,
     /// Producers that are not done yet.
-    producing: Arc<AtomicU64>,
+    active_producers: Arc<AtomicU64>,
 }
 
-impl Desk {
+impl Workload {
     #[must_use]
     pub fn new(history: History, nodes: Vec<i32>, topic: &str, partitions: i32) -> Self {
         Self {
@@ -65,20 +66,20 @@ impl Desk {
             nodes: Arc::new(nodes),
             topic: Arc::from(topic),
             partitions,
-            keeps: Keeps::All,
-            repeats: Repeats::Never,
+            retention: Retention::Unlimited,
+            replays: Replays::Never,
             tiered: false,
             finishing: Arc::default(),
             next_value: Arc::new(AtomicU64::new(1)),
-            producing: Arc::default(),
+            active_producers: Arc::default(),
         }
     }
 
-    /// Of another topic.
+    /// The workload for another topic of the same run.
     #[must_use]
-    pub fn beside(&self, topic: &str, partitions: i32, keeps: Keeps) -> Self {
-        let (topic, producing) = (Arc::from(topic), Arc::default());
-        Self { topic, partitions, keeps, producing, ..self.clone() }
+    pub fn for_topic(&self, topic: &str, partitions: i32, retention: Retention) -> Self {
+        let (topic, active_producers) = (Arc::from(topic), Arc::default());
+        Self { topic, partitions, retention, active_producers, ..self.clone() }
     }
 
     pub fn finish(&self) {
@@ -90,21 +91,21 @@ impl Desk {
         self.finishing.load(Ordering::Relaxed)
     }
 
-    pub fn producer_begins(&self) {
-        self.producing.fetch_add(1, Ordering::Relaxed);
+    pub fn producer_started(&self) {
+        self.active_producers.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub fn producer_ends(&self) {
-        self.producing.fetch_sub(1, Ordering::Relaxed);
+    pub fn producer_finished(&self) {
+        self.active_producers.fetch_sub(1, Ordering::Relaxed);
     }
 
     #[must_use]
-    pub fn is_produced(&self) -> bool {
-        self.producing.load(Ordering::Relaxed) == 0
+    pub fn producers_done(&self) -> bool {
+        self.active_producers.load(Ordering::Relaxed) == 0
     }
 
-    /// Numbers that no other record of the run has.
-    pub(crate) fn values(&self, count: u64) -> Vec<u64> {
+    /// Allocates record values that are unique in the run.
+    pub(crate) fn next_values(&self, count: u64) -> Vec<u64> {
         let first = self.next_value.fetch_add(count, Ordering::Relaxed);
         (first..first + count).collect()
     }
@@ -115,13 +116,13 @@ impl Desk {
         format!("n{node}")
     }
 
-    /// Asks any node who leads; with one node there is no question.
+    /// Gets the partition's leader from a random node. A single-node cluster needs no request.
     pub async fn leader(&self, partition: i32, random: &mut Random) -> Option<i32> {
         if let [only] = self.nodes.as_slice() {
             return Some(*only);
         }
-        let asked = *random.pick(&self.nodes)?;
-        let mut connection = Connection::open(&Self::host(asked), DEADLINE).await.ok()?;
+        let bootstrap = *random.pick(&self.nodes)?;
+        let mut connection = Connection::open(&Self::host(bootstrap), TIMEOUT).await.ok()?;
         let metadata = connection.metadata(&self.topic).await.ok()?;
         let topic = metadata.topics.first()?;
         let found = topic.partitions.iter().find(|found| found.partition_index == partition)?;
@@ -139,7 +140,7 @@ struct Unacked {
 /// One idempotent producer that writes to one partition.
 #[derive(Debug)]
 pub struct ProducerTask {
-    pub desk: Desk,
+    pub workload: Workload,
     pub name: String,
     pub partition: i32,
     pub random: Random,
@@ -148,38 +149,39 @@ pub struct ProducerTask {
 }
 
 impl ProducerTask {
-    /// Produces until the desk says to finish, then until all is acknowledged, with one batch that was
-    /// begun after the faults.
+    /// Produces until the workload finishes and all batches are acknowledged, including one started after the
+    /// faults.
     pub async fn run(mut self) {
         let mut unacked = VecDeque::new();
         let mut sequence = 0;
         let mut producer = None;
         let mut last_sent = false;
         while !(last_sent && unacked.is_empty()) {
-            let worked = self.converse(&mut producer, &mut unacked, &mut sequence, &mut last_sent);
-            if let Err(error) = worked.await {
+            let attempt =
+                self.run_connection(&mut producer, &mut unacked, &mut sequence, &mut last_sent);
+            if let Err(error) = attempt.await {
                 tracing::debug!(name = self.name, %error, "producer begins again");
                 let pause = self.random.millis(10..200);
                 tokio::time::sleep(pause).await;
             }
         }
-        self.desk.producer_ends();
+        self.workload.producer_finished();
     }
 
-    /// Works on one connection until it breaks or there is nothing left.
-    async fn converse(
+    /// Produces on one connection until it fails or the producer is done.
+    async fn run_connection(
         &mut self,
         producer: &mut Option<Producer>,
         unacked: &mut VecDeque<Unacked>,
         sequence: &mut i32,
         last_sent: &mut bool,
     ) -> io::Result<()> {
-        let leader = self.desk.leader(self.partition, &mut self.random).await;
+        let leader = self.workload.leader(self.partition, &mut self.random).await;
         let leader = leader.ok_or(io::ErrorKind::HostUnreachable)?;
-        let mut connection = Connection::open(&Desk::host(leader), DEADLINE).await?;
-        if self.desk.repeats == Repeats::Sometimes && self.random.one_in(2) {
+        let mut connection = Connection::open(&Workload::host(leader), TIMEOUT).await?;
+        if self.workload.replays == Replays::Sometimes && self.random.one_in(2) {
             let after = self.random.millis(20..2_000);
-            connection.repeat_after(Desk::host(leader), after);
+            connection.replay_after(Workload::host(leader), after);
         }
         let identity = match *producer {
             Some(identity) => identity,
@@ -191,7 +193,7 @@ impl ProducerTask {
                 self.send(&mut connection, identity, batch).await?;
                 sent += 1;
             }
-            let finishing = self.desk.is_finishing();
+            let finishing = self.workload.is_finishing();
             let window = 1 + usize::try_from(self.random.below(IN_FLIGHT_MAX as u64)).unwrap_or(0);
             if unacked.len() < window && !*last_sent {
                 *last_sent = finishing;
@@ -204,9 +206,9 @@ impl ProducerTask {
                 tokio::time::sleep(Duration::from_millis(pause)).await;
                 continue;
             }
-            let (code, offset) = connection.receive_ack(DEADLINE).await?;
+            let (code, offset) = connection.receive_ack(TIMEOUT).await?;
             sent -= 1;
-            if !self.acknowledged(unacked, code, offset) {
+            if !self.handle_ack(unacked, code, offset) {
                 return Err(io::Error::other(format!("{code:?}")));
             }
             if *last_sent && unacked.is_empty() {
@@ -216,7 +218,7 @@ impl ProducerTask {
     }
 
     fn next_batch(&mut self, sequence: &mut i32) -> Unacked {
-        let values = self.desk.values(self.random.between(1..4));
+        let values = self.workload.next_values(self.random.between(1..4));
         let batch = Unacked { sequence: *sequence, values };
         *sequence += i32::try_from(batch.values.len()).unwrap_or(0);
         self.record(Kind::Invoke, &batch, None);
@@ -229,14 +231,15 @@ impl ProducerTask {
         producer: Producer,
         batch: &Unacked,
     ) -> io::Result<()> {
-        let keys = if self.desk.keeps == Keeps::Latest { Keys::With } else { Keys::Without };
-        let to = Target { topic: &self.desk.topic, partition: self.partition };
-        let bytes = client::batch_of(to, &batch.values, keys, producer, batch.sequence)?;
-        within(DEADLINE, connection.send_batch(to, bytes)).await
+        let keys =
+            if self.workload.retention == Retention::Compact { Keys::With } else { Keys::Without };
+        let to = Target { topic: &self.workload.topic, partition: self.partition };
+        let bytes = client::encode_batch(to, &batch.values, keys, producer, batch.sequence)?;
+        with_timeout(TIMEOUT, connection.send_batch(to, bytes)).await
     }
 
-    /// Takes the answer to the oldest batch. False when it has to be sent again.
-    fn acknowledged(&self, unacked: &mut VecDeque<Unacked>, code: ErrorCode, offset: i64) -> bool {
+    /// Handles the response for the oldest batch. Returns false if the batch must be retried.
+    fn handle_ack(&self, unacked: &mut VecDeque<Unacked>, code: ErrorCode, offset: i64) -> bool {
         match code {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
                 let Some(batch) = unacked.pop_front() else { return false };
@@ -246,14 +249,14 @@ impl ProducerTask {
             }
             code if code.retriable() || code == ErrorCode::KafkaStorageError => false,
             code => {
-                // The oldest batch follows on one that was acknowledged: nothing can be out of order.
+                // The oldest batch follows an acknowledged one, so its sequence cannot be out of order.
                 let (name, partition) = (&self.name, self.partition);
                 let sequence = unacked.front().map_or(-1, |batch| batch.sequence);
                 let what = format!(
                     "{name} to partition {partition} at sequence {sequence}: {code:?}, though all before \
                      was acknowledged"
                 );
-                self.desk.history.record(name, Kind::Fail, Op::Unexpected { what });
+                self.workload.history.record(name, Kind::Fail, Op::Unexpected { what });
                 false
             }
         }
@@ -261,36 +264,36 @@ impl ProducerTask {
 
     fn record(&self, kind: Kind, batch: &Unacked, offset: Option<i64>) {
         let produce = Produce {
-            topic: self.desk.topic.to_string(),
+            topic: self.workload.topic.to_string(),
             partition: self.partition,
             session: self.name.clone(),
             seq: u64::try_from(batch.sequence).unwrap_or_default(),
             values: batch.values.clone(),
             offset,
         };
-        self.desk.history.record(&self.name, kind, Op::Produce(produce));
+        self.workload.history.record(&self.name, kind, Op::Produce(produce));
     }
 }
 
-/// Reads one partition again and again, from here and there.
+/// Reads one partition repeatedly, with random seeks.
 #[derive(Debug)]
 pub struct ReaderTask {
-    pub desk: Desk,
+    pub workload: Workload,
     pub name: String,
     pub partition: i32,
     pub random: Random,
-    /// Also asks nodes that do not lead.
-    pub anywhere: bool,
-    /// Asks now and then to delete the oldest records.
+    /// Also fetches from nodes other than the leader.
+    pub reads_followers: bool,
+    /// Occasionally deletes the oldest records.
     pub deletes: bool,
 }
 
 impl ReaderTask {
-    /// Reads until the desk says to finish.
+    /// Reads until the workload finishes.
     pub async fn run(mut self) {
         let mut from = 0;
-        while !self.desk.is_finishing() {
-            if let Err(error) = self.converse(&mut from).await {
+        while !self.workload.is_finishing() {
+            if let Err(error) = self.run_connection(&mut from).await {
                 tracing::debug!(name = self.name, %error, "reader begins again");
                 let pause = self.random.millis(10..200);
                 tokio::time::sleep(pause).await;
@@ -298,22 +301,22 @@ impl ReaderTask {
         }
     }
 
-    async fn converse(&mut self, from: &mut i64) -> io::Result<()> {
-        let mut node = self.desk.leader(self.partition, &mut self.random).await;
-        if self.anywhere && self.random.one_in(3) {
-            node = self.random.pick(&self.desk.nodes).copied();
+    async fn run_connection(&mut self, from: &mut i64) -> io::Result<()> {
+        let mut node = self.workload.leader(self.partition, &mut self.random).await;
+        if self.reads_followers && self.random.one_in(3) {
+            node = self.random.pick(&self.workload.nodes).copied();
         }
         let node = node.ok_or(io::ErrorKind::HostUnreachable)?;
-        let mut connection = Connection::open(&Desk::host(node), DEADLINE).await?;
-        let topic = Arc::clone(&self.desk.topic);
+        let mut connection = Connection::open(&Workload::host(node), TIMEOUT).await?;
+        let topic = Arc::clone(&self.workload.topic);
         let target = Target { topic: &topic, partition: self.partition };
-        while !self.desk.is_finishing() {
+        while !self.workload.is_finishing() {
             let bytes = i32::try_from(self.random.between(200..8_000)).unwrap_or(200);
             let fetched = connection.fetch(target, *from, bytes).await?;
             match fetched.error {
-                ErrorCode::None => self.note_poll(node, *from, &fetched),
+                ErrorCode::None => self.record_poll(node, *from, &fetched),
                 ErrorCode::OffsetOutOfRange => {
-                    self.note_out_of_range(node, *from);
+                    self.record_out_of_range(node, *from);
                     *from = connection.earliest(target).await?;
                     tokio::time::sleep(Duration::from_millis(20)).await;
                     continue;
@@ -325,8 +328,8 @@ impl ReaderTask {
                 let span = u64::try_from(fetched.high_watermark - fetched.log_start).unwrap_or(0);
                 let back = i64::try_from(self.random.below(span.min(60))).unwrap_or(0);
                 *from = (fetched.high_watermark - back).max(fetched.log_start);
-                if self.desk.tiered {
-                    self.look_back(&mut connection, (node, target), from).await?;
+                if self.workload.tiered {
+                    self.check_tiers_and_rewind(&mut connection, (node, target), from).await?;
                 }
             }
             if self.deletes && self.random.one_in(40) {
@@ -338,8 +341,8 @@ impl ReaderTask {
         Ok(())
     }
 
-    /// Asks the leader for its tiers, and goes on at any record.
-    async fn look_back(
+    /// Records the leader's tiered storage offsets, and may seek to any earlier offset.
+    async fn check_tiers_and_rewind(
         &mut self,
         connection: &mut Connection,
         (node, target): (i32, Target<'_>),
@@ -348,28 +351,28 @@ impl ReaderTask {
         if self.random.one_in(2) {
             *from = i64::try_from(self.random.below(from.unsigned_abs())).unwrap_or(0);
         }
-        match connection.tiers(target).await {
+        match connection.tier_offsets(target).await {
             Ok((begins, copied)) => {
                 let (topic, partition) = (target.topic.to_owned(), target.partition);
                 let op = Op::Tiers { topic, partition, node, begins, copied };
-                self.desk.history.record(&self.name, Kind::Ok, op);
+                self.workload.history.record(&self.name, Kind::Ok, op);
                 Ok(())
             }
-            // An error code: only leaders know.
+            // An error code: only the leader serves these offsets.
             Err(error) if error.kind() == io::ErrorKind::Other => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    fn note_poll(&self, node: i32, from: i64, fetched: &Fetched) {
-        let poll = poll_of(&self.desk, self.partition, node, (from, fetched));
-        self.desk.history.record(&self.name, Kind::Ok, Op::Poll(poll));
+    fn record_poll(&self, node: i32, from: i64, fetched: &Fetched) {
+        let poll = to_poll(&self.workload, self.partition, node, (from, fetched));
+        self.workload.history.record(&self.name, Kind::Ok, Op::Poll(poll));
     }
 
-    fn note_out_of_range(&self, node: i32, from: i64) {
-        let topic = self.desk.topic.to_string();
+    fn record_out_of_range(&self, node: i32, from: i64) {
+        let topic = self.workload.topic.to_string();
         let op = Op::OutOfRange { topic, partition: self.partition, node, from };
-        self.desk.history.record(&self.name, Kind::Fail, op);
+        self.workload.history.record(&self.name, Kind::Fail, op);
     }
 
     async fn delete(
@@ -380,20 +383,25 @@ impl ReaderTask {
     ) -> io::Result<()> {
         let span = u64::try_from(fetched.high_watermark - fetched.log_start).unwrap_or(0);
         let before = fetched.log_start + i64::try_from(self.random.below(span)).unwrap_or(0);
-        let topic = self.desk.topic.to_string();
+        let topic = self.workload.topic.to_string();
         let op = Op::DeleteRecords { topic, partition: self.partition, before };
-        self.desk.history.record(&self.name, Kind::Invoke, op.clone());
+        self.workload.history.record(&self.name, Kind::Invoke, op.clone());
         let code = connection.delete_records(target, before).await?;
         let kind = if code == ErrorCode::None { Kind::Ok } else { Kind::Info };
-        self.desk.history.record(&self.name, kind, op);
+        self.workload.history.record(&self.name, kind, op);
         Ok(())
     }
 }
 
-pub(crate) fn poll_of(desk: &Desk, partition: i32, node: i32, read: (i64, &Fetched)) -> Poll {
+pub(crate) fn to_poll(
+    workload: &Workload,
+    partition: i32,
+    node: i32,
+    read: (i64, &Fetched),
+) -> Poll {
     let (from, fetched) = read;
     Poll {
-        topic: desk.topic.to_string(),
+        topic: workload.topic.to_string(),
         partition,
         node,
         from,
@@ -403,23 +411,27 @@ pub(crate) fn poll_of(desk: &Desk, partition: i32, node: i32, read: (i64, &Fetch
     }
 }
 
-/// Reads a whole partition, once everything is healed and written; tries until it can.
-pub async fn final_read(desk: &Desk, partition: i32, mut random: Random) {
-    while !desk.is_produced() {
+/// Reads a whole partition after all faults are healed and the producers are done. Retries until it succeeds.
+pub async fn final_read(workload: &Workload, partition: i32, mut random: Random) {
+    while !workload.producers_done() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    while let Err(error) = try_final_read(desk, partition, &mut random).await {
+    while let Err(error) = try_final_read(workload, partition, &mut random).await {
         tracing::debug!(partition, %error, "the last read begins again");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-async fn try_final_read(desk: &Desk, partition: i32, random: &mut Random) -> io::Result<()> {
-    /// Between two looks at one who says that the log ends further on than it gives out.
+async fn try_final_read(
+    workload: &Workload,
+    partition: i32,
+    random: &mut Random,
+) -> io::Result<()> {
+    /// The backoff when a fetch below the reported end offset returns nothing.
     const PAUSE: Duration = Duration::from_millis(50);
-    let node = desk.leader(partition, random).await.ok_or(io::ErrorKind::HostUnreachable)?;
-    let mut connection = Connection::open(&Desk::host(node), DEADLINE).await?;
-    let target = Target { topic: &desk.topic, partition };
+    let node = workload.leader(partition, random).await.ok_or(io::ErrorKind::HostUnreachable)?;
+    let mut connection = Connection::open(&Workload::host(node), TIMEOUT).await?;
+    let target = Target { topic: &workload.topic, partition };
     let log_start = connection.earliest(target).await?;
     let end = connection.latest(target).await?;
     let mut whole: Option<Fetched> = None;
@@ -444,8 +456,8 @@ async fn try_final_read(desk: &Desk, partition: i32, random: &mut Random) -> io:
     if let Some(mut whole) = whole {
         whole.records.retain(|(offset, _)| *offset < whole.high_watermark);
         let start = whole.records.first().map_or(whole.log_start, |(offset, _)| *offset);
-        let poll = poll_of(desk, partition, node, (start, &whole));
-        desk.history.record("reader", Kind::Ok, Op::FinalRead(poll));
+        let poll = to_poll(workload, partition, node, (start, &whole));
+        workload.history.record("reader", Kind::Ok, Op::FinalRead(poll));
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! What CI runs of the simulation: the same seed twice, hundreds of seeds, and known bugs put back.
+//! The simulation tests that CI runs: determinism of a seed, hundreds of seeds, and planted bugs that must be
+//! found.
 //!
 //! A failing seed is printed with the command that replays it.
 
@@ -8,9 +9,9 @@ use std::process::{Command, Output};
 /// How long faults go on in one seed here, in simulated milliseconds.
 const MILLIS: &str = "5000";
 
-fn simulation(words: &[&str]) -> Output {
+fn simulation(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla-simulation"));
-    command.args(words).args(["--millis", MILLIS]);
+    command.args(args).args(["--millis", MILLIS]);
     command.output().expect("the simulation starts")
 }
 
@@ -18,8 +19,8 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Every seed of a range passes; gives what was told of them.
-fn passes(scenario: &str, first: u64, seeds: u64) -> String {
+/// Asserts that every seed of a range passes, and returns the printed summary.
+fn assert_seeds_pass(scenario: &str, first: u64, seeds: u64) -> String {
     let output = simulation(&["soak", scenario, &first.to_string(), &seeds.to_string()]);
     assert!(output.status.success(), "{}", text(&output));
     text(&output)
@@ -29,12 +30,12 @@ fn passes(scenario: &str, first: u64, seeds: u64) -> String {
 mod short {
     #[test]
     fn one_broker() {
-        super::passes("single", 1, 4);
+        super::assert_seeds_pass("single", 1, 4);
     }
 
     #[test]
     fn three_brokers() {
-        super::passes("cluster", 1, 3);
+        super::assert_seeds_pass("cluster", 1, 3);
     }
 }
 
@@ -51,176 +52,178 @@ fn one_seed_gives_one_trace() {
 }
 
 #[test]
-fn one_broker_keeps_its_promises() {
-    passes("single", 5, 16);
+fn one_broker_passes_all_checks() {
+    assert_seeds_pass("single", 5, 16);
 }
 
 #[test]
-fn no_order_of_lost_blocks_matters() {
-    passes("holes", 1, 12);
+fn one_broker_survives_the_loss_of_any_unsynced_blocks() {
+    assert_seeds_pass("holes", 1, 12);
 }
 
 #[test]
-fn three_brokers_forget_nothing_over_quick_restarts() {
-    passes("restarts", 1001, 20);
+fn three_brokers_lose_nothing_over_quick_restarts() {
+    assert_seeds_pass("restarts", 1001, 20);
 }
 
 #[test]
-fn three_brokers_forget_nothing() {
-    passes("cluster", 4, 17);
+fn three_brokers_lose_nothing() {
+    assert_seeds_pass("cluster", 4, 17);
 }
 
 #[test]
-fn three_brokers_forget_nothing_on_disks_that_lose_blocks_out_of_order() {
-    passes("torn", 1, 12);
+fn three_brokers_lose_nothing_with_torn_writes() {
+    assert_seeds_pass("torn", 1, 12);
 }
 
 #[test]
-fn three_brokers_forget_nothing_where_one_is_spared() {
-    passes("spares", 1, 10);
+fn three_brokers_lose_nothing_with_a_spare_follower() {
+    assert_seeds_pass("spares", 1, 10);
 }
 
 #[test]
-fn replicas_come_and_go() {
-    passes("churn", 1, 12);
+fn reassignments_lose_nothing() {
+    assert_seeds_pass("churn", 1, 12);
 }
 
 #[test]
-fn replicas_and_the_voters_on_the_metadata_come_and_go() {
-    passes("members", 1, 12);
+fn reassignments_and_voter_changes_lose_nothing() {
+    assert_seeds_pass("members", 1, 12);
 }
 
 #[test]
-fn a_work_queue_gives_every_record_until_it_is_done_with_and_not_again() {
-    passes("queue", 1, 12);
-    passes("queues", 1, 12);
+fn a_share_group_delivers_each_record_until_it_is_finished() {
+    assert_seeds_pass("queue", 1, 12);
+    assert_seeds_pass("queues", 1, 12);
 }
 
-/// With disks that are lost, and a store that fails in every way that stores have.
+/// Includes lost disks and every kind of object store fault.
 #[test]
-fn two_tiers_are_one_log() {
-    let told = ["tier", "tiers", "losses", "archives"].map(|scenario| passes(scenario, 1, 8));
-    for told in &told[..3] {
-        assert!(!told.contains(" 0 evictions"), "nothing left a disk: {told}");
+fn tiered_storage_loses_nothing() {
+    let summary =
+        ["tier", "tiers", "losses", "archives"].map(|scenario| assert_seeds_pass(scenario, 1, 8));
+    for summary in &summary[..3] {
+        assert!(!summary.contains(" 0 evictions"), "nothing left a disk: {summary}");
     }
 }
 
 /// Fetch and ShareFetch, from the disk and from the object store.
 #[test]
 fn topics_that_are_read_at_once_are_not_mixed_up() {
-    let told = passes("topics", 1, 3);
-    assert!(!told.contains(" 0 given to workers"), "no share consumer got a record: {told}");
+    let summary = assert_seeds_pass("topics", 1, 3);
+    assert!(!summary.contains(" 0 given to workers"), "no share consumer got a record: {summary}");
 }
 
 /// With transactions running at the loss, and with the old cluster coming back.
 #[test]
 fn a_restore_yields_a_prefix_of_what_was_committed() {
-    passes("restore", 1, 2);
-    passes("restores", 1, 1);
-    passes("cut-off", 1, 1);
+    assert_seeds_pass("restore", 1, 2);
+    assert_seeds_pass("restores", 1, 1);
+    assert_seeds_pass("cut-off", 1, 1);
 }
 
-/// A change of replicas or voters that needs the one who went would end service for good.
+/// A change of replicas or voters that depends on the lost node would cause a permanent outage.
 #[test]
-fn three_go_on_where_the_fourth_never_comes_back() {
-    passes("gone", 1, 12);
-}
-
-#[test]
-fn rot_of_one_copy_is_got_back_from_the_others() {
-    passes("decay", 1, 12);
+fn three_brokers_continue_after_the_fourth_is_lost() {
+    assert_seeds_pass("gone", 1, 12);
 }
 
 #[test]
-fn no_offset_behind_rot_becomes_another_records() {
-    passes("rot", 1, 12);
+fn a_corrupt_replica_is_repaired_from_the_others() {
+    assert_seeds_pass("decay", 1, 12);
 }
 
 #[test]
-fn what_comes_twice_is_done_once() {
-    passes("repeats", 1, 12);
-}
-
-/// Each record of a log is copied once by transactions, with its offset, whoever dies meanwhile.
-#[test]
-fn transactions_are_whole_on_one_broker() {
-    passes("copies", 1, 12);
-}
-
-/// The same where coordinators and leaders move, and requests come again in the next transaction.
-#[test]
-fn transactions_are_whole_on_three() {
-    passes("handovers", 1, 8);
-}
-
-/// The same where whoever writes to a log of copies loses its power at once.
-#[test]
-fn transactions_are_whole_where_their_ends_were_just_written() {
-    passes("ends", 1, 8);
-    passes("markers", 1, 3);
+fn no_offset_is_reused_after_corruption() {
+    assert_seeds_pass("rot", 1, 12);
 }
 
 #[test]
-fn voters_forget_nothing_in_elections() {
-    passes("elections", 1, 12);
+fn replayed_requests_take_effect_once() {
+    assert_seeds_pass("repeats", 1, 12);
+}
+
+/// Transactions copy each record exactly once and commit its offset, despite crashes.
+#[test]
+fn transactions_are_atomic_on_one_broker() {
+    assert_seeds_pass("copies", 1, 12);
+}
+
+/// Coordinators and leaders move, and requests are replayed during the next transaction.
+#[test]
+fn transactions_are_atomic_on_three_brokers() {
+    assert_seeds_pass("handovers", 1, 8);
+}
+
+/// A broker loses power right after it writes to the output topic.
+#[test]
+fn transactions_are_atomic_with_faults_at_their_markers() {
+    assert_seeds_pass("ends", 1, 8);
+    assert_seeds_pass("markers", 1, 3);
 }
 
 #[test]
-fn replicas_that_were_away_for_long_get_the_log_that_the_others_have() {
-    let told = passes("absences", 21, 20);
-    let shipped = told.split(" logs shipped").next().and_then(|before| before.rsplit(' ').next());
-    let shipped: u32 = shipped.and_then(|count| count.parse().ok()).unwrap_or(0);
-    assert!(shipped >= 10, "{told}");
+fn votes_survive_power_cuts() {
+    assert_seeds_pass("elections", 1, 12);
+}
+
+#[test]
+fn replicas_catch_up_by_snapshot_after_long_outages() {
+    let summary = assert_seeds_pass("absences", 21, 20);
+    let snapshots =
+        summary.split(" logs shipped").next().and_then(|before| before.rsplit(' ').next());
+    let snapshots: u32 = snapshots.and_then(|count| count.parse().ok()).unwrap_or(0);
+    assert!(snapshots >= 10, "{summary}");
 }
 
 /// Three seeds of a lasting fault give the controller each role in it.
 #[test]
 fn partitions_are_served_during_any_cut_among_brokers() {
-    passes("isolated", 1, 3);
-    passes("link", 1, 3);
-    passes("one-way", 1, 3);
-    passes("no-outbound", 1, 3);
-    passes("blocked-port", 1, 3);
+    assert_seeds_pass("isolated", 1, 3);
+    assert_seeds_pass("link", 1, 3);
+    assert_seeds_pass("one-way", 1, 3);
+    assert_seeds_pass("no-outbound", 1, 3);
+    assert_seeds_pass("blocked-port", 1, 3);
 }
 
 #[test]
 fn partitions_are_served_while_a_disk_hangs() {
-    passes("hanging-syncs", 1, 3);
+    assert_seeds_pass("hanging-syncs", 1, 3);
 }
 
 #[test]
 fn partitions_are_served_while_a_broker_is_paused() {
-    passes("paused", 1, 3);
+    assert_seeds_pass("paused", 1, 3);
 }
 
 #[test]
 fn a_returning_replica_enters_the_isr_only_with_what_was_committed() {
-    passes("returning", 1, 3);
+    assert_seeds_pass("returning", 1, 3);
 }
 
 #[test]
 fn replaced_disks_get_their_replicas_and_votes_back() {
-    passes("replaced-disks", 1, 3);
+    assert_seeds_pass("replaced-disks", 1, 3);
 }
 
 #[test]
 fn a_broker_with_a_full_disk_stays_up_and_restarts() {
-    passes("full-disk", 1, 3);
+    assert_seeds_pass("full-disk", 1, 3);
 }
 
 #[test]
 fn a_broker_outlasts_a_shortage_of_file_descriptors() {
-    passes("out-of-files", 1, 3);
+    assert_seeds_pass("out-of-files", 1, 3);
 }
 
-/// A bug that is put back is found by one of the first 200 seeds: by what clients or replicas hold, not
-/// by slowness.
-fn is_found(scenario: &str, bug: &str) {
-    is_found_by(scenario, bug, &["  C", "  panic"]);
+/// Asserts that one of the first 200 seeds finds a planted bug, by a failed check or a panic and not by a
+/// timeout.
+fn assert_found(scenario: &str, bug: &str) {
+    assert_found_by(scenario, bug, &["  C", "  panic"]);
 }
 
-/// The seeds that last found those bugs which few seeds find. A search begins there and goes round, so one
-/// that is out of date costs time and nothing else.
+/// The seeds that last found the bugs that few seeds find. The search starts there and wraps around, so a
+/// stale entry only costs time.
 const LAST_FOUND_BY: [(&str, u64); 4] = [
     ("early-marker", 4),
     ("held-is-answered", 6),
@@ -228,13 +231,13 @@ const LAST_FOUND_BY: [(&str, u64); 4] = [
     ("truncate-on-bad-checksum", 16),
 ];
 
-fn is_found_by(scenario: &str, bug: &str, signs: &[&str]) {
+fn assert_found_by(scenario: &str, bug: &str, prefixes: &[&str]) {
     let first = LAST_FOUND_BY.iter().find(|(name, _)| *name == bug).map_or(1, |(_, seed)| *seed);
     for seed in (first..=200).chain(1..first) {
         let output = simulation(&["run", scenario, &seed.to_string(), "--bug", bug]);
         assert_ne!(output.status.code(), Some(2), "{bug} is not known");
         let text = text(&output);
-        if text.lines().any(|line| signs.iter().any(|sign| line.starts_with(sign))) {
+        if text.lines().any(|line| prefixes.iter().any(|prefix| line.starts_with(prefix))) {
             println!("seed {seed} of {scenario} finds {bug}");
             if !(first..first + 3).contains(&seed) {
                 // The test runner does not capture this, so a run that passes shows it too.
@@ -252,89 +255,89 @@ fn is_found_by(scenario: &str, bug: &str, signs: &[&str]) {
 
 #[test]
 fn an_acknowledgement_before_the_sync_is_found() {
-    is_found("single", "ack-before-fsync");
-    is_found("cluster", "ack-before-fsync");
+    assert_found("single", "ack-before-fsync");
+    assert_found("cluster", "ack-before-fsync");
 }
 
 #[test]
 fn batches_that_are_appended_again_are_found() {
-    is_found("single", "no-dedup");
-    is_found("cluster", "no-dedup");
+    assert_found("single", "no-dedup");
+    assert_found("cluster", "no-dedup");
 }
 
 #[test]
-fn an_aborted_transaction_that_readers_are_not_told_of_is_found() {
-    is_found("copies", "short-aborted-list");
+fn an_unreported_aborted_transaction_is_found() {
+    assert_found("copies", "short-aborted-list");
 }
 
-/// It takes a leader that can answer the coordinator and cannot reach its followers.
+/// This needs a leader that can respond to the coordinator but cannot reach its followers.
 #[test]
 fn a_marker_that_is_acknowledged_before_it_is_durable_is_found() {
-    is_found_by("markers", "early-marker", &["  C"]);
+    assert_found_by("markers", "early-marker", &["  C"]);
 }
 
-/// Whoever goes on after an end is taken for somebody whose transaction is over.
+/// Without the epoch bump, a producer's next transaction is mistaken for the one that has ended.
 #[test]
-fn an_end_without_a_new_epoch_is_found() {
-    is_found_by("copies", "no-new-epoch", &["  liveness", "  C"]);
+fn a_missing_epoch_bump_is_found() {
+    assert_found_by("copies", "no-new-epoch", &["  liveness", "  C"]);
 }
 
-/// Nothing that is wrong is shown: the transaction never ends, and nobody gets on.
+/// No wrong data is visible: the transaction never ends, and the clients make no progress.
 #[test]
 fn a_decision_that_a_coordinator_forgets_is_found() {
-    is_found_by("copies", "forget-prepared", &["  liveness"]);
+    assert_found_by("copies", "forget-prepared", &["  liveness"]);
 }
 
 #[test]
-fn damage_that_is_cut_off_is_found() {
-    is_found("rot", "truncate-on-bad-checksum");
+fn truncation_at_a_bad_checksum_is_found() {
+    assert_found("rot", "truncate-on-bad-checksum");
 }
 
-/// A voter helps to elect two leaders of one term, and entries of one are then taken for those of the other:
-/// replicas differ. It takes an election like those of `elections`.
+/// A voter helps to elect two leaders in one term. Their entries are then confused, and the replicas diverge.
+/// This needs the `elections` scenario.
 #[test]
 fn a_vote_that_is_given_before_it_is_synced_is_found() {
-    is_found("elections", "vote-not-synced");
+    assert_found("elections", "vote-not-synced");
 }
 
 #[test]
-fn a_leader_that_goes_on_in_its_term_after_a_restart_is_found() {
-    is_found("restarts", "leader-restore");
+fn a_leader_that_resumes_its_term_after_a_restart_is_found() {
+    assert_found("restarts", "leader-restore");
 }
 
-/// So followers are spared in these runs, and a leader dies while one is.
+/// This also proves that these runs have spare followers, and that a leader dies while it has one.
 #[test]
 fn a_record_that_counts_while_it_waits_for_a_spare_follower_is_found() {
-    is_found_by("spares", "held-is-answered", &["  C"]);
+    assert_found_by("spares", "held-is-answered", &["  C"]);
 }
 
 #[test]
-fn a_record_that_two_members_have_is_found() {
-    is_found("queue", "lock-twice");
+fn a_record_locked_by_two_members_is_found() {
+    assert_found("queue", "lock-twice");
 }
 
 #[test]
-fn an_accepted_record_that_comes_again_is_found() {
-    is_found("queues", "forget-accepted");
+fn redelivery_of_an_accepted_record_is_found() {
+    assert_found("queues", "forget-accepted");
 }
 
 #[test]
-fn a_record_that_is_given_up_without_a_letter_is_found() {
-    is_found("queue", "no-letter");
+fn a_missing_dead_letter_is_found() {
+    assert_found("queue", "no-letter");
 }
 
 #[test]
-fn a_disk_that_lets_go_of_what_the_store_lacks_is_found() {
-    is_found("tiers", "early-eviction");
+fn local_deletion_before_the_upload_is_found() {
+    assert_found("tiers", "early-eviction");
 }
 
 #[test]
 fn a_restore_that_delivers_aborted_records_or_reuses_offsets_is_found() {
-    is_found_by("restore", "restore-leaves-open", &["  C26"]);
-    is_found_by("restore", "restore-reuses-offsets", &["  C29"]);
+    assert_found_by("restore", "restore-leaves-open", &["  C26"]);
+    assert_found_by("restore", "restore-reuses-offsets", &["  C29"]);
 }
 
 #[test]
-fn a_cut_link_that_nobody_relays_is_found() {
-    is_found_by("link", "no-relay", &["  C30"]);
+fn a_missing_relay_around_a_cut_link_is_found() {
+    assert_found_by("link", "no-relay", &["  C30"]);
 }

@@ -1,65 +1,64 @@
-//! What each Rust file takes from others of its crate.
+//! Finds the imports between the Rust files of each crate. The layering rules are elsewhere.
 //!
-//! Owns: the modules of a crate by their paths, `use` trees, and the way of a name through re-exports to the
-//! file that has it. Never: a rule. What a glob brings in, and modules that stand within a file, are not
-//! followed; tests take what they like.
+//! It parses `use` trees and paths, and follows re-exports to the defining file. Names from globs and inline
+//! modules are not resolved, and test code is ignored.
 
 use std::collections::{BTreeMap, HashMap};
 
 use crate::source::Source;
 
-/// Re-exports of re-exports that are followed.
-const DETOURS_MAX: usize = 8;
+/// The longest chain of re-exports that is followed.
+const REEXPORT_DEPTH_MAX: usize = 8;
 
-/// A path, word by word.
-type Words = Vec<String>;
+/// The segments of a path.
+type Segments = Vec<String>;
 
-/// A file takes something that another one has.
+/// One file's use of an item that another file defines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Import {
     pub(crate) from: String,
-    /// From one.
+    /// One-based.
     pub(crate) line: usize,
     pub(crate) to: String,
     pub(crate) name: String,
 }
 
-/// One file as others see it.
+/// The paths and aliases in one file.
 #[derive(Debug, Default)]
 struct File {
     path: String,
-    /// Every path that stands in it, with its line from one.
-    named: Vec<(usize, Words)>,
-    /// What its `use` statements call so.
-    aliases: HashMap<String, Words>,
+    /// Every path in the file, with its one-based line.
+    paths: Vec<(usize, Segments)>,
+    /// The names that its `use` statements introduce, with their paths.
+    aliases: HashMap<String, Segments>,
 }
 
-/// The files of a crate by their modules; the root has no name.
+/// A crate's files by module path. The root's path is empty.
 #[derive(Debug, Default)]
-struct Modules(BTreeMap<Words, File>);
+struct Modules(BTreeMap<Segments, File>);
 
-/// Everything that product code takes from another file of its crate, each thing once. The root of a crate
-/// only joins the others: what it takes and has does not count.
+/// All distinct imports that non-test code makes from other files of its crate. The crate root only connects
+/// the modules, so imports from and to it are ignored.
 pub(crate) fn all(sources: &[Source]) -> Vec<Import> {
     let mut crates: BTreeMap<&str, Modules> = BTreeMap::new();
     for source in sources.iter().filter(|source| source.product_lines() > 0) {
-        if let Some((home, file)) = source.path.split_once("/src/") {
-            let modules = crates.entry(home).or_default();
-            modules.0.entry(module_of(file)).or_insert_with(|| File::read(source));
+        if let Some((crate_dir, file)) = source.path.split_once("/src/") {
+            let modules = crates.entry(crate_dir).or_default();
+            modules.0.entry(module_of(file)).or_insert_with(|| File::parse(source));
         }
     }
     crates.values().flat_map(Modules::imports).collect()
 }
 
-fn module_of(file: &str) -> Words {
+fn module_of(file: &str) -> Segments {
     match file.strip_suffix(".rs") {
-        Some("lib" | "main") | None => Words::new(),
+        Some("lib" | "main") | None => Segments::new(),
         Some(module) => module.split('/').map(str::to_owned).collect(),
     }
 }
 
 impl File {
-    fn read(source: &Source) -> Self {
+    fn parse(source: &Source) -> Self {
         let product = |(line, code)| if source.is_test(line) { "" } else { code };
         let lines: Vec<&str> =
             source.code.iter().map(String::as_str).enumerate().map(product).collect();
@@ -68,7 +67,7 @@ impl File {
         let (mut at, mut line) = (0, 1);
         while let Some(byte) = code.as_bytes().get(at) {
             let length = match byte {
-                b'_' | b'a'..=b'z' | b'A'..=b'Z' => file.take(&code[at..], line),
+                b'_' | b'a'..=b'z' | b'A'..=b'Z' => file.parse_path(&code[at..], line),
                 _ => 1,
             };
             line += code.as_bytes()[at..at + length].iter().filter(|byte| **byte == b'\n').count();
@@ -77,21 +76,21 @@ impl File {
         file
     }
 
-    /// Takes the statement or the path at the start of `code`, and gives its length.
-    fn take(&mut self, code: &str, line: usize) -> usize {
+    /// Parses the `use` statement or path at the start of `code`, and returns its length.
+    fn parse_path(&mut self, code: &str, line: usize) -> usize {
         if let Some(tree) = code.strip_prefix("use").filter(|rest| rest.starts_with([' ', '\n']))
             && let Some((tree, _)) = tree.split_once(';')
         {
             let mut found = Vec::new();
-            expand(&[], tree, &mut found);
+            expand_use_tree(&[], tree, &mut found);
             for (path, alias) in found {
-                self.named.push((line, path.clone()));
+                self.paths.push((line, path.clone()));
                 self.aliases.insert(alias, path);
             }
             return "use".len() + tree.len();
         }
         let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        let (mut path, mut length) = (Words::new(), 0);
+        let (mut path, mut length) = (Segments::new(), 0);
         loop {
             let rest = &code[length..];
             let word = rest.find(|c| !is_word(c)).unwrap_or(rest.len());
@@ -103,14 +102,14 @@ impl File {
             }
         }
         if path.len() > 1 {
-            self.named.push((line, path));
+            self.paths.push((line, path));
         }
         length
     }
 }
 
-/// The paths of a `use` tree, each with what it is called from then on.
-fn expand(above: &[&str], tree: &str, found: &mut Vec<(Words, String)>) {
+/// Collects the paths of a `use` tree, each with its local name.
+fn expand_use_tree(prefix: &[&str], tree: &str, found: &mut Vec<(Segments, String)>) {
     let tree = tree.trim();
     if let Some(branches) = tree.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) {
         let (mut depth, mut start) = (0_i32, 0);
@@ -119,20 +118,20 @@ fn expand(above: &[&str], tree: &str, found: &mut Vec<(Words, String)>) {
                 '{' => depth += 1,
                 '}' => depth -= 1,
                 ',' if depth == 0 => {
-                    expand(above, &branches[start..at], found);
+                    expand_use_tree(prefix, &branches[start..at], found);
                     start = at + 1;
                 }
                 _ => {}
             }
         }
-        return expand(above, &branches[start..], found);
+        return expand_use_tree(prefix, &branches[start..], found);
     }
     if let Some((head, rest)) = tree.split_once("::") {
-        return expand(&[above, &[head.trim()]].concat(), rest, found);
+        return expand_use_tree(&[prefix, &[head.trim()]].concat(), rest, found);
     }
     let (name, alias) = tree.split_once(" as ").unwrap_or((tree, tree));
-    let own = if matches!(name, "self" | "") { &[][..] } else { &[name] };
-    let path: Words = above.iter().chain(own).map(|word| (*word).to_owned()).collect();
+    let leaf = if matches!(name, "self" | "") { &[][..] } else { &[name] };
+    let path: Segments = prefix.iter().chain(leaf).map(|word| (*word).to_owned()).collect();
     let alias = if alias == "self" { path.last().cloned() } else { Some(alias.trim().to_owned()) };
     if let Some(alias) = alias.filter(|_| !name.is_empty()) {
         found.push((path, alias));
@@ -143,8 +142,8 @@ impl Modules {
     fn imports(&self) -> Vec<Import> {
         let mut imports = BTreeMap::new();
         for (module, file) in self.0.iter().filter(|(module, _)| !module.is_empty()) {
-            for (line, path) in &file.named {
-                let Some((to, name)) = self.taken(module, path) else { continue };
+            for (line, path) in &file.paths {
+                let Some((to, name)) = self.resolve_item(module, path) else { continue };
                 let Some(other) = self.0.get(&to).filter(|_| !to.is_empty() && to != *module)
                 else {
                     continue;
@@ -161,27 +160,27 @@ impl Modules {
         imports.into_values().collect()
     }
 
-    /// The module that has what `path` stands for in `at`, and its name there. A module that is only named is
-    /// not taken.
-    fn taken(&self, at: &[String], path: &[String]) -> Option<(Words, String)> {
+    /// Resolves `path` in module `at` to the defining module and the item's name. Merely naming a module is
+    /// not an import.
+    fn resolve_item(&self, at: &[String], path: &[String]) -> Option<(Segments, String)> {
         match path.split_last() {
-            Some((star, module)) if star == "*" => match self.find(at, module, 0)? {
+            Some((star, module)) if star == "*" => match self.resolve(at, module, 0)? {
                 (module, None) => Some((module, star.clone())),
                 (_, Some(_)) => None,
             },
-            _ => self.find(at, path, 0).and_then(|(module, name)| Some((module, name?))),
+            _ => self.resolve(at, path, 0).and_then(|(module, name)| Some((module, name?))),
         }
     }
 
-    /// The module that `path` leads to, and the name of the thing in it, if it is no module itself.
-    fn find(
+    /// Resolves `path` to a module, and to an item's name unless the path names the module itself.
+    fn resolve(
         &self,
         at: &[String],
         path: &[String],
-        detours: usize,
-    ) -> Option<(Words, Option<String>)> {
-        let (head, rest) = path.split_first().filter(|_| detours < DETOURS_MAX)?;
-        let whole = match head.as_str() {
+        hops: usize,
+    ) -> Option<(Segments, Option<String>)> {
+        let (head, rest) = path.split_first().filter(|_| hops < REEXPORT_DEPTH_MAX)?;
+        let absolute = match head.as_str() {
             "crate" => rest.to_vec(),
             "self" => [at, rest].concat(),
             "super" => {
@@ -190,15 +189,16 @@ impl Modules {
             }
             _ if self.0.contains_key(&[at, &path[..1]].concat()) => [at, path].concat(),
             alias => {
-                let meant = self.0.get(at)?.aliases.get(alias)?;
-                return self.find(at, &[meant.as_slice(), rest].concat(), detours + 1);
+                let target = self.0.get(at)?.aliases.get(alias)?;
+                return self.resolve(at, &[target.as_slice(), rest].concat(), hops + 1);
             }
         };
-        let depth = (0..=whole.len()).rev().find(|depth| self.0.contains_key(&whole[..*depth]))?;
-        let (module, rest) = whole.split_at(depth);
-        let Some((name, rest)) = rest.split_first() else { return Some((whole, None)) };
+        let depth =
+            (0..=absolute.len()).rev().find(|depth| self.0.contains_key(&absolute[..*depth]))?;
+        let (module, rest) = absolute.split_at(depth);
+        let Some((name, rest)) = rest.split_first() else { return Some((absolute, None)) };
         match self.0.get(module)?.aliases.get(name) {
-            Some(meant) => self.find(module, &[meant.as_slice(), rest].concat(), detours + 1),
+            Some(target) => self.resolve(module, &[target.as_slice(), rest].concat(), hops + 1),
             None => Some((module.to_vec(), Some(name.clone()))),
         }
     }
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn circles_of_re_exports_and_unfinished_text_end() {
+    fn cyclic_re_exports_and_truncated_source_terminate() {
         let files = [
             ("x.rs", "pub use crate::y::A;\npub use serde;\nfn f() { serde::x() }\n"),
             ("y.rs", "pub use crate::x::A;\nuse crate::x::*;\nuse crate::{x::{B, C"),

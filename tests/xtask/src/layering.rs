@@ -1,7 +1,8 @@
-//! The layers: which crate may use which, and what the pure ones must not have below them.
+//! `cargo xtask layering`: checks the dependencies between crates against ARCHITECTURE.md, and that the pure
+//! crates stay pure.
 //!
-//! Owns: the allowed arrows of ARCHITECTURE.md between crates; [`files`] has those between the files of one.
-//! Never: changes a file. Invariant: a crate that is not in the table may use nothing of this workspace.
+//! [`files`] checks the dependencies within a crate. No file is changed.
+//! Invariant: a crate that is not in the table may depend on no crate of this workspace.
 
 mod files;
 
@@ -44,8 +45,8 @@ const OFFLINE: &str = "ottla-offline";
 const CLIENT: &str = "ottla-client";
 const WORDS: &str = "ottla-words";
 
-/// Who may use whom in what is shipped. Crates under `tests/` may use any.
-const ARROWS: &[(&str, &[&str])] = &[
+/// The allowed dependencies of each shipped crate. Crates under `tests/` may use any.
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (PROTOCOL, &[]),
     (CONFIG, &[EXPRESSIONS]),
     (STORAGE, &[PROTOCOL, CONFIG]),
@@ -143,13 +144,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Crates without runtime, sockets, clock or chance.
+/// Crates that must not use a runtime, sockets, a clock or randomness.
 const PURE: &[&str] =
     &[PROTOCOL, CONFIG, STORAGE, REMOTE, EXPRESSIONS, SECURITY, CONTROLLER, COORDINATOR, SHARE];
 
-/// What brings a runtime, sockets, a clock or chance along. Not `rand_core`, which ciphers and hashes have
-/// below them: it says what a source of chance looks like and is none. Those behind it, `getrandom` and
-/// `rand`, are here.
+/// Packages that provide a runtime, sockets, a clock or randomness. `rand_core`, which ciphers and hashes
+/// depend on, is allowed because it only defines traits. The implementations, `getrandom` and `rand`, are
+/// listed.
 const IMPURE: &[&str] = &[
     "async-executor",
     "async-io",
@@ -176,7 +177,7 @@ const IMPURE: &[&str] = &[
     "tokio-util",
 ];
 
-/// What comes in through others, cannot be left out, and is harmless: crate, package, reason.
+/// Unavoidable and harmless transitive dependencies: crate, package, reason.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
     (SECURITY, "getrandom", "ring makes keys with it, and nothing here makes any"),
     (REMOTE, "getrandom", "as for the security crate"),
@@ -185,7 +186,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     (SHARE, "getrandom", "below the security crate"),
 ];
 
-/// Every arrow that points up.
+/// Returns all layering violations.
 pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
     let mut problems = check_crates(&Metadata::load(root)?);
     problems.extend(files::check(&imports::all(&tidy::sources(root)?)));
@@ -195,7 +196,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
 fn check_crates(metadata: &Metadata) -> Vec<String> {
     let mut problems = Vec::new();
     for member in metadata.members().filter(|member| !is_for_tests(member)) {
-        problems.extend(check_arrows(metadata, member));
+        problems.extend(check_dependencies(metadata, member));
     }
     for name in PURE {
         let Some(package) = metadata.package(name) else {
@@ -211,8 +212,8 @@ fn is_for_tests(package: &Package) -> bool {
     package.manifest_path.replace('\\', "/").contains("/tests/")
 }
 
-fn check_arrows(metadata: &Metadata, member: &Package) -> Vec<String> {
-    let allowed = ARROWS.iter().find(|(name, _)| *name == member.name);
+fn check_dependencies(metadata: &Metadata, member: &Package) -> Vec<String> {
+    let allowed = ALLOWED_DEPENDENCIES.iter().find(|(name, _)| *name == member.name);
     let allowed = allowed.map(|(_, below)| *below).unwrap_or_default();
     let is_member =
         |name: &str| metadata.members().any(|m| m.name == name && m.name != member.name);
@@ -230,7 +231,7 @@ fn check_arrows(metadata: &Metadata, member: &Package) -> Vec<String> {
 }
 
 fn check_purity(metadata: &Metadata, package: &Package) -> Vec<String> {
-    let closure = metadata.normal_closure(package);
+    let closure = metadata.transitive_dependencies(package);
     let excepted = |name: &str| EXCEPTIONS.iter().any(|(c, n, _)| *c == package.name && *n == name);
     IMPURE
         .iter()
@@ -252,25 +253,25 @@ mod tests {
 
     use super::*;
 
-    fn package(name: &str, folder: &str, uses: &[&str]) -> Value {
+    fn package(name: &str, dir: &str, uses: &[&str]) -> Value {
         let dependencies: Vec<Value> =
             uses.iter().map(|name| json!({"name": name, "kind": null})).collect();
         json!({
             "id": name, "name": name, "version": "1.0.0", "license": "MIT", "source": null,
-            "manifest_path": format!("/r/{folder}/Cargo.toml"), "dependencies": dependencies,
+            "manifest_path": format!("/r/{dir}/Cargo.toml"), "dependencies": dependencies,
         })
     }
 
     fn metadata(edges: &[(&str, &[&str])]) -> Metadata {
-        let floors = [METADATA, CLUSTER, COORDINATORS, BROKER, "harness"];
-        let members: Vec<&str> = PURE.iter().copied().chain(floors).collect();
+        let layers = [METADATA, CLUSTER, COORDINATORS, BROKER, "harness"];
+        let members: Vec<&str> = PURE.iter().copied().chain(layers).collect();
         let all: Vec<&str> = members.iter().copied().chain(["kp", "tokio"]).collect();
         let uses = |name: &str| {
             edges.iter().find(|(from, _)| *from == name).map(|(_, to)| *to).unwrap_or_default()
         };
-        let folder = |name: &str| if name == "harness" { "tests/harness" } else { "x" }.to_owned();
+        let dir = |name: &str| if name == "harness" { "tests/harness" } else { "x" }.to_owned();
         let packages: Vec<Value> =
-            all.iter().map(|name| package(name, &folder(name), uses(name))).collect();
+            all.iter().map(|name| package(name, &dir(name), uses(name))).collect();
         let nodes: Vec<Value> = all
             .iter()
             .map(|name| {
@@ -288,23 +289,23 @@ mod tests {
     }
 
     #[test]
-    fn arrows_that_point_down_are_fine() {
+    fn downward_dependencies_pass() {
         let edges: &[(&str, &[&str])] =
             &[(STORAGE, &[PROTOCOL, CONFIG]), ("harness", &[STORAGE, "tokio"])];
         assert_eq!(check_crates(&metadata(edges)), Vec::<String>::new());
     }
 
     #[test]
-    fn an_arrow_that_points_up_is_found() {
+    fn an_upward_dependency_is_found() {
         let found = check_crates(&metadata(&[(PROTOCOL, &[STORAGE])]));
         assert_eq!(found.len(), 1);
         assert!(found[0].starts_with("ottla-protocol must not use ottla-storage"));
     }
 
     #[test]
-    fn a_floor_of_the_broker_that_uses_a_higher_one_is_found() {
-        let floors = [METADATA, CLUSTER, COORDINATORS, BROKER];
-        for pair in floors.windows(2) {
+    fn a_broker_layer_that_uses_a_higher_one_is_found() {
+        let layers = [METADATA, CLUSTER, COORDINATORS, BROKER];
+        for pair in layers.windows(2) {
             let (lower, upper) = (pair[0], pair[1]);
             assert_eq!(check_crates(&metadata(&[(upper, &[lower])])), Vec::<String>::new());
             let found = check_crates(&metadata(&[(lower, &[upper])]));
@@ -314,14 +315,14 @@ mod tests {
     }
 
     #[test]
-    fn a_runtime_is_found_through_others() {
+    fn a_transitive_runtime_dependency_is_found() {
         let found = check_crates(&metadata(&[(PROTOCOL, &["kp"]), ("kp", &["tokio"])]));
         assert_eq!(found.len(), 1);
         assert!(found[0].ends_with("has tokio by ottla-protocol -> kp -> tokio"), "{found:?}");
     }
 
     #[test]
-    fn a_crate_that_left_the_workspace_is_missed() {
+    fn a_crate_missing_from_the_workspace_is_reported() {
         let mut metadata = metadata(&[]);
         metadata.packages.retain(|package| package.name != CONFIG);
         assert!(check_crates(&metadata)[0].contains("ottla-config is not in the workspace"));

@@ -1,7 +1,7 @@
-//! Licences, duplicate versions and origins of dependencies, by the lists of `deny.toml`.
+//! Checks the licences, duplicate versions and sources of dependencies against `deny.toml`.
 //!
-//! Owns: the part of cargo-deny's rules that needs no download, so that every run checks it.
-//! Never: checks advisories; `cargo deny check` does, with the same file.
+//! It implements the cargo-deny rules that need no download, so that every run checks them. `cargo deny
+//! check` checks advisories, with the same file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -67,15 +67,15 @@ impl Rules {
 }
 
 pub(crate) fn check(metadata: &Metadata, rules: &Rules) -> Vec<String> {
-    let foreign: Vec<&Package> = metadata.packages.iter().filter(|p| p.source.is_some()).collect();
+    let external: Vec<&Package> = metadata.packages.iter().filter(|p| p.source.is_some()).collect();
     let mut problems = Vec::new();
-    for package in &foreign {
+    for package in &external {
         problems.extend(check_licence(package, rules));
         problems.extend(check_source(package, rules));
         problems.extend(check_banned(package, rules));
     }
-    problems.extend(check_duplicates(&foreign, rules));
-    problems.extend(check_skips(&foreign, rules));
+    problems.extend(check_duplicates(&external, rules));
+    problems.extend(check_skips(&external, rules));
     problems
 }
 
@@ -84,7 +84,7 @@ fn check_licence(package: &Package, rules: &Rules) -> Option<String> {
         return Some(format!("{} {} names no licence", package.name, package.version));
     };
     let allowed = |id: &str| rules.licenses.allow.iter().any(|allowed| allowed == id);
-    (!Expression::new(licence).holds(&allowed)).then(|| {
+    (!Expression::new(licence).is_satisfied(&allowed)).then(|| {
         format!(
             "{} {} has the licence {licence}, which deny.toml does not allow",
             package.name, package.version
@@ -109,7 +109,7 @@ fn check_banned(package: &Package, rules: &Rules) -> Option<String> {
 fn check_duplicates(packages: &[&Package], rules: &Rules) -> Vec<String> {
     let mut versions: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for package in packages {
-        let skipped = rules.bans.skip.iter().any(|skip| names(&skip.package, package));
+        let skipped = rules.bans.skip.iter().any(|skip| skip_matches(&skip.package, package));
         if !skipped {
             versions.entry(&package.name).or_default().insert(&package.version);
         }
@@ -128,21 +128,21 @@ fn check_duplicates(packages: &[&Package], rules: &Rules) -> Vec<String> {
         .collect()
 }
 
-/// An exception that nothing needs any more is a lie.
+/// Reports exceptions that have no reason or are no longer needed.
 fn check_skips(packages: &[&Package], rules: &Rules) -> Vec<String> {
     let mut problems = Vec::new();
     for skip in &rules.bans.skip {
         if skip.reason.is_empty() {
             problems.push(format!("deny.toml skips {} without a reason", skip.package));
         }
-        if !packages.iter().any(|package| names(&skip.package, package)) {
+        if !packages.iter().any(|package| skip_matches(&skip.package, package)) {
             problems.push(format!("deny.toml skips {}, which is gone: remove it", skip.package));
         }
     }
     problems
 }
 
-fn names(skip: &str, package: &Package) -> bool {
+fn skip_matches(skip: &str, package: &Package) -> bool {
     skip.split_once('@').is_some_and(|(name, version)| {
         let longer = package.version.strip_prefix(version);
         name == package.name && longer.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
@@ -160,42 +160,42 @@ impl Expression {
         Self { tokens: spaced.split_whitespace().map(str::to_owned).collect() }
     }
 
-    /// Whether choosing well leaves only allowed licences. What is no expression does not hold.
-    fn holds(&self, allowed: &impl Fn(&str) -> bool) -> bool {
+    /// Whether the allowed licences satisfy the expression. A malformed expression is not satisfied.
+    fn is_satisfied(&self, allowed: &impl Fn(&str) -> bool) -> bool {
         let mut at = 0;
-        self.any(&mut at, allowed) && at == self.tokens.len()
+        self.eval_or(&mut at, allowed) && at == self.tokens.len()
     }
 
     fn token(&self, at: usize) -> &str {
         self.tokens.get(at).map(String::as_str).unwrap_or_default()
     }
 
-    fn any(&self, at: &mut usize, allowed: &impl Fn(&str) -> bool) -> bool {
-        let mut holds = self.all(at, allowed);
+    fn eval_or(&self, at: &mut usize, allowed: &impl Fn(&str) -> bool) -> bool {
+        let mut satisfied = self.eval_and(at, allowed);
         while self.token(*at) == "OR" {
             *at += 1;
-            let next = self.all(at, allowed);
-            holds = holds || next;
+            let next = self.eval_and(at, allowed);
+            satisfied = satisfied || next;
         }
-        holds
+        satisfied
     }
 
-    fn all(&self, at: &mut usize, allowed: &impl Fn(&str) -> bool) -> bool {
-        let mut holds = self.one(at, allowed);
+    fn eval_and(&self, at: &mut usize, allowed: &impl Fn(&str) -> bool) -> bool {
+        let mut satisfied = self.eval_term(at, allowed);
         while self.token(*at) == "AND" {
             *at += 1;
-            let next = self.one(at, allowed);
-            holds = holds && next;
+            let next = self.eval_term(at, allowed);
+            satisfied = satisfied && next;
         }
-        holds
+        satisfied
     }
 
-    fn one(&self, at: &mut usize, allowed: &impl Fn(&str) -> bool) -> bool {
+    fn eval_term(&self, at: &mut usize, allowed: &impl Fn(&str) -> bool) -> bool {
         if self.token(*at) == "(" {
             *at += 1;
-            let holds = self.any(at, allowed);
+            let satisfied = self.eval_or(at, allowed);
             *at += 1;
-            return holds;
+            return satisfied;
         }
         let mut id = self.token(*at).to_owned();
         *at += 1;
@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn expressions_are_understood() {
         let allowed = |id: &str| ["MIT", "Zlib", "Apache-2.0 WITH LLVM-exception"].contains(&id);
-        for (text, holds) in [
+        for (text, satisfied) in [
             ("MIT", true),
             ("GPL-3.0", false),
             ("GPL-3.0 OR MIT", true),
@@ -259,7 +259,7 @@ mod tests {
             ("", false),
             ("(MIT", false),
         ] {
-            assert_eq!(Expression::new(text).holds(&allowed), holds, "{text}");
+            assert_eq!(Expression::new(text).is_satisfied(&allowed), satisfied, "{text}");
         }
     }
 
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_finds_its_breach() {
+    fn each_rule_finds_its_violation() {
         for (package, part) in [
             (("a", "1.0.0", Some("GPL-3.0"), R), "has the licence GPL-3.0"),
             (("a", "1.0.0", None, R), "names no licence"),

@@ -1,19 +1,19 @@
-//! The repository's own tasks: `cargo xtask TASK`.
+//! `cargo xtask TASK`: the repository's development tasks.
 //!
-//! Owns: finding the task by name. Never: does a task's work; each has a module.
-//! Invariant: a task that fails says why on stderr and exits with 1.
+//! This file only dispatches to each task's module. A task that fails prints the reason on stderr and exits
+//! with 1.
 
 use std::process::{Command, ExitCode};
 
 use anyhow::{Result, bail};
 
+mod config_reference;
 mod imports;
 mod layering;
 mod licences;
 mod metadata;
 mod pages;
 mod readme;
-mod reference;
 mod shapes;
 mod source;
 mod steps;
@@ -41,7 +41,7 @@ fn main() -> ExitCode {
     match run(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            steps::say(&format!("xtask: {error:#}"));
+            steps::print_line(&format!("xtask: {error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -70,8 +70,8 @@ fn run(args: &[String]) -> Result<()> {
         "shapes" => return shapes::run(args),
         "tables" if !check_only => return tables::write(&root),
         "tables" => steps.check(task, || tables::check(&root)),
-        "config-reference" if !check_only => return reference::write(&root),
-        "config-reference" => steps.check(task, || reference::check(&root)),
+        "config-reference" if !check_only => return config_reference::write(&root),
+        "config-reference" => steps.check(task, || config_reference::check(&root)),
         _ => bail!("there is no task {task}\n{USAGE}"),
     }
     steps.finish()

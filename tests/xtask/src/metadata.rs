@@ -1,6 +1,4 @@
-//! What `cargo metadata` says of packages and their dependencies.
-//!
-//! Owns: the few fields that the checks need. Never: judges them.
+//! Runs `cargo metadata` and parses the few package and dependency fields that the checks need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -32,7 +30,7 @@ pub(crate) struct Package {
 #[derive(Debug, Deserialize)]
 pub(crate) struct Dependency {
     pub(crate) name: String,
-    /// `None` is a normal one, otherwise `dev` or `build`.
+    /// `None` for a normal dependency, otherwise `dev` or `build`.
     pub(crate) kind: Option<String>,
 }
 
@@ -59,15 +57,22 @@ struct EdgeKind {
 }
 
 impl Metadata {
-    /// Asks cargo, for the platform of the compiler.
+    /// Runs `cargo metadata` for the host platform.
     pub(crate) fn load(root: &Path) -> Result<Self> {
         let output = Command::new(env!("CARGO"))
-            .args(["metadata", "--format-version", "1", "--locked", "--filter-platform", &host()?])
+            .args([
+                "metadata",
+                "--format-version",
+                "1",
+                "--locked",
+                "--filter-platform",
+                &host_triple()?,
+            ])
             .current_dir(root)
             .output()
             .context("cargo metadata does not start")?;
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "cargo metadata failed: {complaint}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "cargo metadata failed: {stderr}");
         Self::parse(&output.stdout)
     }
 
@@ -83,14 +88,17 @@ impl Metadata {
         self.packages.iter().filter(|package| self.workspace_members.contains(&package.id))
     }
 
-    /// Every package that is built into this one, with the path by which it comes in.
-    pub(crate) fn normal_closure(&self, package: &Package) -> BTreeMap<String, Vec<String>> {
+    /// All transitive normal dependencies of a package, each with a path that leads to it.
+    pub(crate) fn transitive_dependencies(
+        &self,
+        package: &Package,
+    ) -> BTreeMap<String, Vec<String>> {
         let names: BTreeMap<&str, &str> =
             self.packages.iter().map(|p| (p.id.as_str(), p.name.as_str())).collect();
         let mut closure = BTreeMap::new();
         let mut seen = BTreeSet::from([package.id.as_str()]);
-        let mut open = vec![(package.id.as_str(), vec![package.name.clone()])];
-        while let Some((id, path)) = open.pop() {
+        let mut stack = vec![(package.id.as_str(), vec![package.name.clone()])];
+        while let Some((id, path)) = stack.pop() {
             let node = self.resolve.nodes.iter().find(|node| node.id == id);
             let edges = node.map(|node| node.deps.as_slice()).unwrap_or_default();
             for edge in edges.iter().filter(|e| e.dep_kinds.iter().any(|k| k.kind.is_none())) {
@@ -99,7 +107,7 @@ impl Metadata {
                     let mut path = path.clone();
                     path.push((*name).to_owned());
                     closure.insert((*name).to_owned(), path.clone());
-                    open.push((edge.pkg.as_str(), path));
+                    stack.push((edge.pkg.as_str(), path));
                 }
             }
         }
@@ -108,7 +116,7 @@ impl Metadata {
 }
 
 /// The platform that the compiler runs on.
-fn host() -> Result<String> {
+fn host_triple() -> Result<String> {
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned());
     let output = Command::new(rustc).arg("-vV").output().context("rustc does not start")?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -1,12 +1,11 @@
-//! The pages that users read: README.md and those below docs/.
-//!
-//! Owns: which files these are, in the order in which a reader meets them. Never: looks at what they say.
+//! Lists the user documentation pages, README.md and those in docs/, in reading order. It does not parse
+//! them.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
-/// A page, named as in messages.
+/// A page, with the name that messages use for it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Page {
     pub(crate) name: String,

@@ -1,13 +1,13 @@
-//! `cargo xtask readme`: runs what README.md and docs/ show and compares what they show of the answers.
+//! `cargo xtask readme`: runs the commands in README.md and docs/, and compares their output with the
+//! documented one.
 //!
-//! Owns: the commands of their `console` blocks, in order, against the broker of this tree; each page is a
-//! reader's fresh start, in a folder of its own.
-//! Never: runs what builds or tests the tree (`cargo build`, `cargo xtask`, `git`, `cd`): that happened; nor
-//! what wants an engine for containers: `tests/image` carries out the image's steps.
-//! Invariant: every process that was started has ended when the task returns.
+//! The commands of the `console` blocks run in order against this checkout's broker. Each page starts in a
+//! new directory. Commands that build or test the checkout (`cargo build`, `cargo xtask`, `git`, `cd`) are
+//! skipped, because that has been done. Container commands are left to `tests/image`.
+//! Invariant: every process that was started has exited when the task returns.
 //!
-//! In a block, `$ ` begins a command and `> ` continues it; the lines below are its output, where `…`
-//! stands for any text and a line `…` for any lines. `ottla dev` and `ottla serve` stay until the end.
+//! In a block, `$ ` starts a command and `> ` continues it. The lines below are its output, where `…` matches
+//! any text and a line `…` matches any lines. `ottla dev` and `ottla serve` run until the end of the page.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -17,21 +17,21 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::pages::pages;
-use crate::steps::say;
+use crate::steps::print_line;
 
-/// How long a server may take to say what the README shows, and to stop.
-const SERVER_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a server may take to print the documented output, and to stop.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One command and the output that a page shows for it.
 #[derive(Debug, PartialEq, Eq)]
-struct Shown {
-    /// Line of the page, from one.
+struct Example {
+    /// The one-based line in the page.
     line: usize,
     command: String,
     output: Vec<String>,
 }
 
-/// What is to be done with a command.
+/// How a command is executed.
 #[derive(Debug, PartialEq, Eq)]
 enum Plan {
     Run(String),
@@ -41,20 +41,20 @@ enum Plan {
 
 /// Runs all pages with this binary as `ottla`.
 pub(crate) fn check(root: &Path, ottla: &Path) -> Result<Vec<String>> {
-    let folder = root.join("target/readme");
-    if folder.exists() {
-        std::fs::remove_dir_all(&folder)?;
+    let dir = root.join("target/readme");
+    if dir.exists() {
+        std::fs::remove_dir_all(&dir)?;
     }
     let mut problems = Vec::new();
     for page in pages(root)? {
-        let folder = folder.join(page.name.replace(['/', '.'], "-"));
-        std::fs::create_dir_all(&folder)?;
-        let tools = ottla.parent().map(PathBuf::from);
-        let mut run = Run { folder, tools, servers: Vec::new(), started: 0 };
-        for shown in parse(&page.read()?) {
-            if let Err(error) = run.step(&shown) {
-                let place = format!("{}:{}", page.name, shown.line);
-                problems.push(format!("{place}: {}: {error:#}", shown.command));
+        let dir = dir.join(page.name.replace(['/', '.'], "-"));
+        std::fs::create_dir_all(&dir)?;
+        let bin_dir = ottla.parent().map(PathBuf::from);
+        let mut run = Run { dir, bin_dir, servers: Vec::new(), started: 0 };
+        for example in parse(&page.read()?) {
+            if let Err(error) = run.step(&example) {
+                let place = format!("{}:{}", page.name, example.line);
+                problems.push(format!("{place}: {}: {error:#}", example.command));
             }
         }
         problems.extend(run.stop());
@@ -62,8 +62,8 @@ pub(crate) fn check(root: &Path, ottla: &Path) -> Result<Vec<String>> {
     Ok(problems)
 }
 
-fn parse(text: &str) -> Vec<Shown> {
-    let mut commands: Vec<Shown> = Vec::new();
+fn parse(text: &str) -> Vec<Example> {
+    let mut commands: Vec<Example> = Vec::new();
     let mut inside = false;
     for (index, line) in text.lines().enumerate() {
         if let Some(info) = line.trim_start().strip_prefix("```") {
@@ -75,7 +75,7 @@ fn parse(text: &str) -> Vec<Shown> {
         }
         if let Some(command) = line.strip_prefix("$ ") {
             let command = command.to_owned();
-            commands.push(Shown { line: index + 1, command, output: Vec::new() });
+            commands.push(Example { line: index + 1, command, output: Vec::new() });
         } else if let Some(last) = commands.last_mut() {
             match line.strip_prefix("> ").filter(|_| last.output.is_empty()) {
                 Some(rest) => last.command = format!("{}\n{rest}", last.command),
@@ -83,9 +83,9 @@ fn parse(text: &str) -> Vec<Shown> {
             }
         }
     }
-    for shown in &mut commands {
-        while shown.output.last().is_some_and(String::is_empty) {
-            shown.output.pop();
+    for example in &mut commands {
+        while example.output.last().is_some_and(String::is_empty) {
+            example.output.pop();
         }
     }
     commands
@@ -109,26 +109,26 @@ fn plan(command: &str) -> Plan {
     }
 }
 
-/// A server says to a terminal what the README shows, and JSON to everything else.
-fn as_on_a_terminal(command: &str) -> String {
+/// Forces the text output that the README shows. Without a terminal, a server prints JSON.
+fn with_text_output(command: &str) -> String {
     if command.contains("--print") { command.to_owned() } else { format!("{command} --print text") }
 }
 
-/// Whether the lines are what is shown.
-fn is_shown(shown: &[String], lines: &[&str]) -> bool {
-    match shown.split_first() {
+/// Whether the lines match the documented output.
+fn output_matches(expected: &[String], lines: &[&str]) -> bool {
+    match expected.split_first() {
         None => lines.is_empty(),
         Some((first, rest)) if first.trim() == "…" => {
-            (0..=lines.len()).any(|skipped| is_shown(rest, &lines[skipped..]))
+            (0..=lines.len()).any(|skipped| output_matches(rest, &lines[skipped..]))
         }
-        Some((first, rest)) => lines
-            .split_first()
-            .is_some_and(|(line, after)| fits(first, line.trim_end()) && is_shown(rest, after)),
+        Some((first, rest)) => lines.split_first().is_some_and(|(line, after)| {
+            line_matches(first, line.trim_end()) && output_matches(rest, after)
+        }),
     }
 }
 
-/// Whether the parts between `…` stand in the line, in order, from its beginning to its end.
-fn fits(pattern: &str, line: &str) -> bool {
+/// Whether the whole line matches a pattern in which `…` is a wildcard.
+fn line_matches(pattern: &str, line: &str) -> bool {
     let mut parts = pattern.split('…');
     let Some(mut rest) = parts.next().and_then(|first| line.strip_prefix(first)) else {
         return false;
@@ -145,9 +145,9 @@ fn fits(pattern: &str, line: &str) -> bool {
 }
 
 struct Run {
-    folder: PathBuf,
-    /// Where `ottla` is.
-    tools: Option<PathBuf>,
+    dir: PathBuf,
+    /// The directory of the `ottla` binary.
+    bin_dir: Option<PathBuf>,
     servers: Vec<Server>,
     /// How many servers were started so far, for the names of their files.
     started: usize,
@@ -159,18 +159,18 @@ struct Server {
 }
 
 impl Run {
-    fn step(&mut self, shown: &Shown) -> Result<()> {
-        match plan(&shown.command) {
-            Plan::Skip => say(&format!("--- not run again: {}", shown.command)),
-            Plan::Serve(command) => self.serve(&command, &shown.output)?,
+    fn step(&mut self, example: &Example) -> Result<()> {
+        match plan(&example.command) {
+            Plan::Skip => print_line(&format!("--- not run again: {}", example.command)),
+            Plan::Serve(command) => self.serve(&command, &example.output)?,
             Plan::Run(command) => {
-                say(&format!("--- $ {command}"));
+                print_line(&format!("--- $ {command}"));
                 let output = self.shell(&command)?.stdin(Stdio::null()).output()?;
                 let text = String::from_utf8_lossy(&output.stdout).into_owned();
-                let complaint = String::from_utf8_lossy(&output.stderr);
-                ensure!(output.status.success(), "{}\n{text}{complaint}", output.status);
+                let stderr = String::from_utf8_lossy(&output.stderr);
+                ensure!(output.status.success(), "{}\n{text}{stderr}", output.status);
                 let lines: Vec<&str> = text.lines().collect();
-                if !shown.output.is_empty() && !is_shown(&shown.output, &lines) {
+                if !example.output.is_empty() && !output_matches(&example.output, &lines) {
                     bail!("prints something else:\n{text}");
                 }
             }
@@ -179,27 +179,27 @@ impl Run {
     }
 
     fn serve(&mut self, command: &str, output: &[String]) -> Result<()> {
-        say(&format!("--- $ {command} &"));
-        // The same command again is the same server: it has its port for itself.
+        print_line(&format!("--- $ {command} &"));
+        // A repeated command restarts that server, because it needs the same port.
         if let Some(at) = self.servers.iter().position(|server| server.command == command) {
             stop(self.servers.remove(at))?;
         }
         self.started += 1;
-        let path = self.folder.join(format!("server-{}.txt", self.started));
+        let path = self.dir.join(format!("server-{}.txt", self.started));
         let file = File::create(&path)?;
         let child = self
-            .shell(&format!("exec {}", as_on_a_terminal(command)))?
+            .shell(&format!("exec {}", with_text_output(command)))?
             .stdin(Stdio::null())
             .stdout(file.try_clone()?)
             .stderr(file)
             .spawn()?;
         self.servers.push(Server { command: command.to_owned(), child });
-        let deadline = Instant::now() + SERVER_PATIENCE;
+        let deadline = Instant::now() + SERVER_TIMEOUT;
         loop {
             let text = std::fs::read_to_string(&path)?;
             let lines: Vec<&str> = text.lines().collect();
-            let as_shown = output.is_empty() || is_shown(output, &lines);
-            if !lines.is_empty() && as_shown {
+            let matches = output.is_empty() || output_matches(output, &lines);
+            if !lines.is_empty() && matches {
                 return Ok(());
             }
             ensure!(Instant::now() < deadline, "does not print what is shown, but:\n{text}");
@@ -210,14 +210,14 @@ impl Run {
 
     fn shell(&self, command: &str) -> Result<Command> {
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let folders = self.tools.iter().cloned().chain(std::env::split_paths(&path));
+        let dirs = self.bin_dir.iter().cloned().chain(std::env::split_paths(&path));
         let mut shell = Command::new("bash");
-        shell.args(["-euo", "pipefail", "-c", command]).current_dir(&self.folder);
-        shell.env("PATH", std::env::join_paths(folders)?);
+        shell.args(["-euo", "pipefail", "-c", command]).current_dir(&self.dir);
+        shell.env("PATH", std::env::join_paths(dirs)?);
         Ok(shell)
     }
 
-    /// Ends every server as a user would, with SIGTERM; each must drain and answer 0.
+    /// Stops every server with SIGTERM. Each must drain and exit with 0.
     fn stop(&mut self) -> Vec<String> {
         let stopped = self.servers.drain(..).map(stop);
         stopped.filter_map(|ended| ended.err().map(|error| format!("{error:#}"))).collect()
@@ -227,7 +227,7 @@ impl Run {
 fn stop(mut server: Server) -> Result<()> {
     let pid = server.child.id().to_string();
     Command::new("kill").args(["-TERM", &pid]).status().context("kill")?;
-    let deadline = Instant::now() + SERVER_PATIENCE;
+    let deadline = Instant::now() + SERVER_TIMEOUT;
     loop {
         if let Some(status) = server.child.try_wait()? {
             ensure!(status.success(), "{} ended with {status} on SIGTERM", server.command);
@@ -256,8 +256,8 @@ mod tests {
         let text = "a\n```sh\n$ no\n```\n```console\n$ one \\\n> two\nout\n\n$ three\n```\n$ no\n";
         let found = parse(text);
         let expected = [
-            Shown { line: 6, command: "one \\\ntwo".to_owned(), output: lines("out") },
-            Shown { line: 10, command: "three".to_owned(), output: Vec::new() },
+            Example { line: 6, command: "one \\\ntwo".to_owned(), output: lines("out") },
+            Example { line: 10, command: "three".to_owned(), output: Vec::new() },
         ];
         assert_eq!(found, expected);
     }
@@ -279,8 +279,9 @@ mod tests {
 
     #[test]
     fn dots_stand_for_any_text_and_any_lines() {
-        let check =
-            |shown: &str, text: &str| is_shown(&lines(shown), &text.lines().collect::<Vec<_>>());
+        let check = |shown: &str, text: &str| {
+            output_matches(&lines(shown), &text.lines().collect::<Vec<_>>())
+        };
         assert!(check("a\nb", "a\nb"));
         assert!(!check("a", "a\nb"));
         assert!(!check("a\nb", "a"));
@@ -293,18 +294,18 @@ mod tests {
     }
 
     #[test]
-    fn a_readme_that_lies_is_found() {
-        let folder = std::env::temp_dir().join(format!("xtask-readme-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+    fn wrong_output_in_a_readme_is_found() {
+        let dir = std::env::temp_dir().join(format!("xtask-readme-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
         let run = |readme: &str| {
-            std::fs::write(folder.join("README.md"), readme).unwrap();
-            check(&folder, Path::new("/bin/true")).unwrap()
+            std::fs::write(dir.join("README.md"), readme).unwrap();
+            check(&dir, Path::new("/bin/true")).unwrap()
         };
         assert_eq!(run("```console\n$ echo a\na\n```\n"), Vec::<String>::new());
         assert!(run("```console\n$ echo a\nb\n```\n")[0].contains("prints something else:\na"));
         assert!(
             run("```console\n$ false\n```\n")[0].starts_with("README.md:2: false: exit status")
         );
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
     }
 }

@@ -1,11 +1,11 @@
-//! Writes `protocol/src/guard/shapes.rs`: the shape of every request, for the guard to walk.
+//! Generates `protocol/src/guard/shapes.rs`, the table of request layouts that the guard uses.
 //!
-//! Owns: reading Kafka's message definitions (JSON, kept outside this repository) and printing
-//! the table. Never: decides how a shape is checked. Invariant: the file's header carries a hash
-//! of the rest, so an edit by hand is found without the definitions.
+//! The input is Kafka's JSON message definitions, which are kept outside this repository. The guard decides
+//! how a layout is checked. The file's header has a hash of the rest, so a manual edit is detected without
+//! the definitions.
 //!
-//! `cargo xtask shapes --definitions DIR [--check]`: writes the table, or compares it. `--check`
-//! without definitions compares the hash alone.
+//! `cargo xtask shapes --definitions DIR [--check]` writes the table or compares it. Without definitions,
+//! `--check` verifies only the hash.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,8 +16,8 @@ use serde::Deserialize;
 
 const TARGET: &str = "protocol/src/guard/shapes.rs";
 
-/// Stands for a version range without an end.
-const OPEN: i16 = i16::MAX;
+/// The end of an open version range.
+const UNBOUNDED: i16 = i16::MAX;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -99,7 +99,7 @@ pub(crate) fn verify_hash(text: &str) -> Result<()> {
     Ok(())
 }
 
-/// FNV-1a: no secret is guarded here, a slip is.
+/// FNV-1a, which is enough to detect accidental edits.
 fn hash(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -108,8 +108,8 @@ fn hash(text: &str) -> u64 {
 
 fn generate(definitions: &Path) -> Result<String> {
     let mut requests = BTreeMap::new();
-    let folder = definitions.join("wire");
-    let entries = std::fs::read_dir(&folder).with_context(|| format!("{}", folder.display()))?;
+    let dir = definitions.join("wire");
+    let entries = std::fs::read_dir(&dir).with_context(|| format!("{}", dir.display()))?;
     for entry in entries {
         let path = entry?.path();
         if !path.to_string_lossy().ends_with("Request.json") {
@@ -122,7 +122,7 @@ fn generate(definitions: &Path) -> Result<String> {
             requests.insert(key, definition);
         }
     }
-    ensure!(!requests.is_empty(), "{} has no requests", folder.display());
+    ensure!(!requests.is_empty(), "{} has no requests", dir.display());
     let mut printer = Printer::default();
     for (key, definition) in &requests {
         printer.request(*key, definition)?;
@@ -142,7 +142,7 @@ fn range(text: &str) -> Result<Option<(i16, i16)>> {
         return Ok(None);
     }
     Ok(Some(match (text.strip_suffix('+'), text.split_once('-')) {
-        (Some(from), _) => (from.parse()?, OPEN),
+        (Some(from), _) => (from.parse()?, UNBOUNDED),
         (None, Some((from, to))) => (from.parse()?, to.parse()?),
         (None, None) => (text.parse()?, text.parse()?),
     }))
@@ -154,14 +154,14 @@ struct Printer {
     requests: String,
 }
 
-/// The fields a struct's name stands for.
+/// The fields of each struct, by name.
 type Structs<'a> = BTreeMap<&'a str, &'a [Field]>;
 
 impl Printer {
     fn request(&mut self, key: i16, definition: &Definition) -> Result<()> {
         let name = definition.name.trim_end_matches("Request");
         let (from, to) = range(&definition.valid_versions)?.context("valid versions")?;
-        let flexible = range(&definition.flexible_versions)?.map_or(OPEN, |(from, _)| from);
+        let flexible = range(&definition.flexible_versions)?.map_or(UNBOUNDED, |(from, _)| from);
         let structs: Structs<'_> =
             definition.common_structs.iter().map(|s| (s.name.as_str(), &s.fields[..])).collect();
         let mut done = BTreeMap::new();
@@ -175,7 +175,7 @@ impl Printer {
         Ok(())
     }
 
-    /// Prints a struct after those it holds; gives what it takes in memory.
+    /// Prints a struct after its nested structs, and returns its size in memory.
     fn structure(
         &mut self,
         constant_name: &str,
@@ -283,10 +283,10 @@ fn item(field: &Field, kind: &str) -> Result<String> {
 }
 
 fn version(version: i16) -> String {
-    if version == OPEN { "M".to_owned() } else { version.to_string() }
+    if version == UNBOUNDED { "M".to_owned() } else { version.to_string() }
 }
 
-/// `FETCH`, `FETCH_FETCH_TOPIC`.
+/// The name of a generated constant, such as `FETCH` or `FETCH_FETCH_TOPIC`.
 fn constant(message: &str, structure: &str) -> String {
     let mut out = String::new();
     for name in [message, structure].into_iter().filter(|name| !name.is_empty()) {
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(range("none").unwrap(), None);
         assert_eq!(range("3").unwrap(), Some((3, 3)));
         assert_eq!(range("3-7").unwrap(), Some((3, 7)));
-        assert_eq!(range("3+").unwrap(), Some((3, OPEN)));
+        assert_eq!(range("3+").unwrap(), Some((3, UNBOUNDED)));
     }
 
     #[test]

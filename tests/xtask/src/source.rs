@@ -1,8 +1,8 @@
-//! A Rust file as the checks see it: code without strings and comments, and which lines are tests.
+//! Scans a Rust file for the checks: separates code from comments and literals, and finds test code and
+//! functions.
 //!
-//! Owns: masking (comments, strings, characters and raw strings become blanks, places stay), the
-//! spans of test modules and of functions. Never: knows a rule.
-//! Invariant: `code` has exactly as many lines as `text`, and no text makes the scanner panic.
+//! Masked text is replaced by blanks, so positions are preserved. The rules are in other modules.
+//! Invariants: `code` has exactly as many lines as `text`, and no input makes the scanner panic.
 
 use std::ops::Range;
 
@@ -16,11 +16,11 @@ pub(crate) struct Source {
     pub(crate) code: Vec<String>,
     /// The same lines with everything but the text of comments blanked out.
     pub(crate) comments: Vec<String>,
-    /// Lines that only exist in tests, from zero.
+    /// Whether each line is test-only.
     test_lines: Vec<bool>,
 }
 
-/// A function and where its lines are, from zero.
+/// A function's name and zero-based line range.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Function {
     pub(crate) name: String,
@@ -29,7 +29,7 @@ pub(crate) struct Function {
 
 impl Source {
     pub(crate) fn parse(path: &str, text: &str) -> Self {
-        let masked = Masked::of(text);
+        let masked = Masked::new(text);
         let lines = |text: &str| text.split('\n').map(str::to_owned).collect::<Vec<_>>();
         let (text, code, comments) = (lines(text), lines(&masked.code), lines(&masked.comments));
         let test_lines =
@@ -39,28 +39,28 @@ impl Source {
 
     /// Paths, without `.rs`, of the modules that this file declares for tests only.
     pub(crate) fn test_modules(&self) -> Vec<String> {
-        let folder = match self.path.rsplit_once('/') {
-            Some((folder, "lib.rs" | "main.rs")) => folder,
+        let dir = match self.path.rsplit_once('/') {
+            Some((dir, "lib.rs" | "main.rs")) => dir,
             _ => self.path.strip_suffix(".rs").unwrap_or(&self.path),
         };
         let declared = self.code.iter().enumerate().filter(|(line, _)| self.is_test(*line));
         declared
             .filter_map(|(_, code)| code.trim().strip_suffix(';')?.rsplit_once("mod "))
-            .map(|(_, name)| format!("{folder}/{name}"))
+            .map(|(_, name)| format!("{dir}/{name}"))
             .collect()
     }
 
-    /// Takes the file for one that only exists in tests.
+    /// Marks the whole file as test-only.
     pub(crate) fn mark_as_test(&mut self) {
         self.test_lines.fill(true);
     }
 
-    /// Whether the line (from zero) only exists in tests.
+    /// Whether the zero-based line is test-only.
     pub(crate) fn is_test(&self, line: usize) -> bool {
         self.test_lines.get(line).copied().unwrap_or(false)
     }
 
-    /// Lines of the product: all but tests and the empty end.
+    /// The number of non-test lines, excluding an empty last line.
     pub(crate) fn product_lines(&self) -> usize {
         let last = self.text.last().is_some_and(String::is_empty);
         let lines = self.text.len() - usize::from(last);
@@ -97,13 +97,13 @@ fn is_test_path(path: &str) -> bool {
 
 /// The offset after the closing brace of the first body; `None` when a `;` comes first.
 fn body_end(code: &str) -> Option<usize> {
-    let mut round = 0_i32;
+    let mut depth = 0_i32;
     for (offset, c) in code.char_indices() {
         match c {
-            '(' | '[' => round += 1,
-            ')' | ']' => round -= 1,
-            ';' if round == 0 => return None,
-            '{' if round == 0 => return block_end(&code[offset..]).map(|end| offset + end),
+            '(' | '[' => depth += 1,
+            ')' | ']' => depth -= 1,
+            ';' if depth == 0 => return None,
+            '{' if depth == 0 => return block_end(&code[offset..]).map(|end| offset + end),
             _ => {}
         }
     }
@@ -124,7 +124,7 @@ fn block_end(code: &str) -> Option<usize> {
     None
 }
 
-/// Marks what follows `#[cfg(test)]` (or `#[cfg(any(test, …))]` before a module) up to its end.
+/// Marks each item that has a `#[cfg(test)]` attribute, up to its end.
 fn test_lines(code: &[String]) -> Vec<bool> {
     let mut marked = vec![false; code.len()];
     for start in 0..code.len() {
@@ -141,14 +141,14 @@ fn test_lines(code: &[String]) -> Vec<bool> {
     marked
 }
 
-/// Text taken apart into code and comments.
+/// Source text split into code and comments.
 struct Masked {
     code: String,
     comments: String,
 }
 
 impl Masked {
-    fn of(text: &str) -> Self {
+    fn new(text: &str) -> Self {
         let chars: Vec<char> = text.chars().collect();
         let mut masked = Self { code: String::with_capacity(text.len()), comments: String::new() };
         let mut at = 0;
@@ -158,7 +158,7 @@ impl Masked {
         masked
     }
 
-    /// Takes one token and returns where the next one begins.
+    /// Consumes one token and returns the start of the next.
     fn token(&mut self, chars: &[char], at: usize) -> usize {
         let rest = &chars[at..];
         match rest {
@@ -212,7 +212,7 @@ impl Masked {
     }
 }
 
-/// Whether a letter stands before: then `r`, `b` or `c` ends a word and begins no literal.
+/// Whether an identifier character precedes `at`. If so, `r`, `b` or `c` is not a literal's prefix.
 fn after_word(chars: &[char], at: usize) -> bool {
     at > 0 && (chars[at - 1].is_alphanumeric() || chars[at - 1] == '_')
 }
@@ -237,7 +237,7 @@ fn block_comment_length(chars: &[char]) -> usize {
     chars.len()
 }
 
-/// The length of a string with its quotes; it may lack its end.
+/// The length of a string literal including its quotes. It may be unterminated.
 fn string_length(chars: &[char]) -> usize {
     let mut at = 1;
     while at < chars.len() {
@@ -250,7 +250,7 @@ fn string_length(chars: &[char]) -> usize {
     chars.len()
 }
 
-/// The length of `r"…"`, `r#"…"#`, `br…`, `cr…`; `None` when it is none.
+/// The length of `r"…"`, `r#"…"#`, `br…` or `cr…`. `None` if this is not a raw string.
 fn raw_length(chars: &[char]) -> Option<usize> {
     let prefix = match chars {
         ['r', ..] => 1,
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn test_modules_are_no_product() {
+    fn test_modules_are_not_production_code() {
         let text =
             "a;\n#[cfg(test)]\nmod tests {\n    fn f() {}\n}\nb;\n#[cfg(test)]\nmod tests;\n";
         let source = Source::parse("a/src/x.rs", text);

@@ -1,7 +1,6 @@
-//! Running the steps of a task and telling how they went.
+//! Runs the steps of a task and their commands, and reports each step's result and duration on stderr.
 //!
-//! Owns: one line per step on stderr, problems under it, and starting commands; at the end what each took.
-//! Never: stops at the first failure of a check: all of them are told at once.
+//! A failed step does not stop the others, so one run reports all problems.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -11,24 +10,24 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
-/// Of what was wrong with a step, the end is told once more after the last one.
+/// How much of the end of a step's error is repeated after the last step.
 const REASON_CHARS: usize = 2_000;
 
 /// Steps that were run so far.
 #[derive(Debug, Default)]
 pub(crate) struct Steps {
-    /// Each with what was wrong.
+    /// The name and error of each failed step.
     failed: Vec<(String, String)>,
-    /// Each with its seconds, in the order in which they ended.
-    took: Vec<(String, f64)>,
+    /// The name and seconds of each step, in order of completion.
+    durations: Vec<(String, f64)>,
 }
 
 impl Steps {
-    /// Runs a check that answers a list of problems.
+    /// Runs a check that returns a list of problems.
     pub(crate) fn check(&mut self, name: &str, check: impl FnOnce() -> Result<Vec<String>>) {
         let start = Instant::now();
         let problems = check().unwrap_or_else(|error| vec![format!("{error:#}")]);
-        self.tell(name, start, &problems);
+        self.report(name, start, &problems);
     }
 
     /// Runs a step that succeeds or fails as a whole.
@@ -36,24 +35,24 @@ impl Steps {
         self.check(name, || step().map(|()| Vec::new()));
     }
 
-    fn tell(&mut self, name: &str, start: Instant, problems: &[String]) {
+    fn report(&mut self, name: &str, start: Instant, problems: &[String]) {
         for problem in problems {
-            say(&format!("  {problem}"));
+            print_line(&format!("  {problem}"));
         }
         let verdict = if problems.is_empty() { "ok" } else { "FAILED" };
         let seconds = start.elapsed().as_secs_f64();
-        self.took.push((name.to_owned(), seconds));
-        // A run that is ended for its length has no summary.
-        let so_far: f64 = self.took.iter().map(|(_, seconds)| seconds).sum();
-        say(&format!("--- {name}: {verdict} ({seconds:.1} s; {so_far:.0} s so far)"));
+        self.durations.push((name.to_owned(), seconds));
+        // Prints a running total, because a run that is killed by a timeout has no summary.
+        let so_far: f64 = self.durations.iter().map(|(_, seconds)| seconds).sum();
+        print_line(&format!("--- {name}: {verdict} ({seconds:.1} s; {so_far:.0} s so far)"));
         if !problems.is_empty() {
             self.failed.push((name.to_owned(), problems.join("; ")));
         }
     }
 
-    /// What each step took: logs of CI are cut, and their end is kept.
+    /// The duration of each step. It is printed last, because CI keeps only the end of a log.
     pub(crate) fn summary(&self) -> String {
-        let each = self.took.iter().map(|(name, seconds)| format!("{name} {seconds:.0} s"));
+        let each = self.durations.iter().map(|(name, seconds)| format!("{name} {seconds:.0} s"));
         each.collect::<Vec<_>>().join(", ")
     }
 
@@ -64,113 +63,118 @@ impl Steps {
             return Ok(());
         }
         let names: Vec<&str> = self.failed.iter().map(|(name, _)| name.as_str()).collect();
-        for (name, why) in &self.failed {
-            let from = why.char_indices().rev().nth(REASON_CHARS).map_or(0, |(at, _)| at);
-            say(&format!("--- {name}: {}", &why[from..]));
+        for (name, reason) in &self.failed {
+            let from = reason.char_indices().rev().nth(REASON_CHARS).map_or(0, |(at, _)| at);
+            print_line(&format!("--- {name}: {}", &reason[from..]));
         }
         bail!("failed: {}", names.join(", "))
     }
 }
 
-/// Who gets a core first that the steps leave idle.
+/// The scheduling priority of a background command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Turn {
-    First,
-    Last,
+pub(crate) enum Priority {
+    Low,
+    Lowest,
 }
 
-/// A command that goes on while others run, at a lower priority; its output is shown when it failed,
-/// and otherwise only how many tests it ran.
+/// A command that runs in the background at a lower priority. Its output is shown if it fails, and otherwise
+/// only its test counts.
 #[derive(Debug)]
-pub(crate) struct Beside {
+pub(crate) struct BackgroundCommand {
     child: Child,
-    shown: String,
+    command_line: String,
     output: PathBuf,
 }
 
-impl Beside {
-    /// Starts it; `output` is the file that gets what it says.
+impl BackgroundCommand {
+    /// Starts the command, with its output redirected to the file `output`.
     ///
     /// # Errors
-    /// It does not start.
-    pub(crate) fn start(command: &Command, turn: Turn, output: PathBuf) -> Result<Self> {
-        if let Some(folder) = output.parent() {
-            std::fs::create_dir_all(folder)?;
+    /// The command cannot be started.
+    pub(crate) fn start(command: &Command, priority: Priority, output: PathBuf) -> Result<Self> {
+        if let Some(dir) = output.parent() {
+            std::fs::create_dir_all(dir)?;
         }
         let file = File::create(&output)?;
         let mut low = Command::new("nice");
-        let niceness = match turn {
-            Turn::First => "-n14",
-            Turn::Last => "-n19",
+        let niceness = match priority {
+            Priority::Low => "-n14",
+            Priority::Lowest => "-n19",
         };
         low.arg(niceness).arg(command.get_program()).args(command.get_args());
-        if let Some(folder) = command.get_current_dir() {
-            low.current_dir(folder);
+        if let Some(dir) = command.get_current_dir() {
+            low.current_dir(dir);
         }
-        let shown = shown(command);
-        say(&format!("--- beside: {shown}"));
+        let description = command_line(command);
+        print_line(&format!("--- beside: {description}"));
         remove_package_variables(&mut low);
         let child = low.stdout(file.try_clone()?).stderr(file).spawn();
-        Ok(Self { child: child.with_context(|| format!("{shown} does not start"))?, shown, output })
+        Ok(Self {
+            child: child.with_context(|| format!("{description} does not start"))?,
+            command_line: description,
+            output,
+        })
     }
 
-    /// Waits for its end.
+    /// Waits for the command to exit.
     ///
     /// # Errors
-    /// It ended with another status than 0; with the last lines that it wrote.
+    /// The exit status is not 0. The error includes the last lines of output.
     pub(crate) fn join(mut self) -> Result<()> {
         let status = self.child.wait()?;
         let text = std::fs::read_to_string(&self.output).unwrap_or_default();
         if status.success() {
-            text.lines().filter(|line| line.starts_with("test result:")).for_each(say);
+            text.lines().filter(|line| line.starts_with("test result:")).for_each(print_line);
             return Ok(());
         }
         let lines: Vec<&str> = text.lines().collect();
         let last = lines[lines.len().saturating_sub(60)..].join("\n");
         let all = self.output.display();
-        bail!("{} ended with {status}; all that it said is in {all}\n{last}", self.shown)
+        bail!("{} ended with {status}; all that it said is in {all}\n{last}", self.command_line)
     }
 }
 
-/// One line for whoever started the task.
+/// Prints a line on stderr.
 #[allow(clippy::print_stderr, reason = "a task talks to the person who started it")]
-pub(crate) fn say(line: &str) {
+pub(crate) fn print_line(line: &str) {
     eprintln!("{line}");
 }
 
-/// Cargo, as it runs this task, at the root.
+/// A command for the cargo that runs this task, in the repository root.
 pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO"));
     command.args(arguments).current_dir(root);
     command
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 ///
 /// # Errors
-/// It does not start, or ends with another status than 0.
+/// The command cannot be started, or its exit status is not 0.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     remove_package_variables(command);
-    let status = command.status().with_context(|| format!("{} does not start", shown(command)))?;
+    let status =
+        command.status().with_context(|| format!("{} does not start", command_line(command)))?;
     if !status.success() {
-        bail!("{} ended with {status}", shown(command));
+        bail!("{} ended with {status}", command_line(command));
     }
     Ok(())
 }
 
-/// Runs a command to its end, showing its output and keeping a copy in `log`.
+/// Runs a command to completion, showing its output and keeping a copy in `log`.
 ///
 /// # Errors
-/// As [`run`], with the lines that tell of failures: CI keeps only the end of its own log.
+/// As [`run`]. The error repeats the lines that report failures, because CI keeps only the end of its log.
 #[allow(clippy::print_stdout, reason = "it passes on the command's output")]
 pub(crate) fn run_recorded(mut command: Command, log: &Path) -> Result<()> {
-    let shown = shown(&command);
-    say(&format!("--- {shown}"));
+    let description = command_line(&command);
+    print_line(&format!("--- {description}"));
     std::fs::create_dir_all(log.parent().unwrap_or(log))?;
     let file = File::create(log)?;
     remove_package_variables(&mut command);
     let child = command.stdout(file.try_clone()?).stderr(file).spawn();
-    let mut child = child.with_context(|| format!("{shown} does not start"))?;
+    let mut child = child.with_context(|| format!("{description} does not start"))?;
     // The file is followed, because a pipe would stay open in a process that a failed test leaves behind.
     let mut output = File::open(log)?;
     let status = loop {
@@ -186,7 +190,7 @@ pub(crate) fn run_recorded(mut command: Command, log: &Path) -> Result<()> {
     };
     if !status.success() {
         let failures = failures(&String::from_utf8_lossy(&std::fs::read(log)?));
-        bail!("{shown} ended with {status}; its output is in {}\n{failures}", log.display());
+        bail!("{description} ended with {status}; its output is in {}\n{failures}", log.display());
     }
     Ok(())
 }
@@ -200,8 +204,8 @@ fn failures(output: &str) -> String {
     (0..lines.len()).filter(is_kept).map(|at| format!("{:.300}\n", lines[at])).collect()
 }
 
-/// Cargo tells this task which package it is. Crates whose build asks for that (ring) would be built anew by
-/// a cargo under it, and everything above them.
+/// Removes the package variables that cargo sets for this task. Otherwise a nested cargo would rebuild the
+/// crates whose build scripts read them (ring), and all their dependents.
 fn remove_package_variables(command: &mut Command) {
     let ours = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     let names = std::env::vars_os().map(|(name, _)| name);
@@ -210,7 +214,7 @@ fn remove_package_variables(command: &mut Command) {
     }
 }
 
-fn shown(command: &Command) -> String {
+fn command_line(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     let words: Vec<_> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     let name = words.first().map(|path| path.rsplit('/').next().unwrap_or(path).to_owned());
@@ -239,16 +243,20 @@ mod tests {
     }
 
     #[test]
-    fn what_runs_beside_others_tells_why_it_failed() {
-        let folder = std::env::temp_dir().join(format!("ottla-xtask-{}", std::process::id()));
+    fn a_background_command_reports_why_it_failed() {
+        let dir = std::env::temp_dir().join(format!("ottla-xtask-{}", std::process::id()));
         let mut command = Command::new("sh");
         command.args(["-c", "echo a reason; exit 3"]);
-        let beside = Beside::start(&command, Turn::Last, folder.join("output")).unwrap();
-        let sentence = beside.join().unwrap_err().to_string();
-        assert!(sentence.ends_with("a reason"), "{sentence}");
+        let background =
+            BackgroundCommand::start(&command, Priority::Lowest, dir.join("output")).unwrap();
+        let message = background.join().unwrap_err().to_string();
+        assert!(message.ends_with("a reason"), "{message}");
         command = Command::new("true");
-        Beside::start(&command, Turn::Last, folder.join("output")).unwrap().join().unwrap();
-        std::fs::remove_dir_all(folder).unwrap();
+        BackgroundCommand::start(&command, Priority::Lowest, dir.join("output"))
+            .unwrap()
+            .join()
+            .unwrap();
+        std::fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
@@ -266,6 +274,6 @@ mod tests {
         let mut steps = Steps::default();
         steps.run("none", || run(&mut Command::new("/nonexistent/program")));
         assert!(steps.finish().is_err());
-        assert_eq!(shown(Command::new("/usr/bin/cargo").arg("fmt")), "cargo fmt");
+        assert_eq!(command_line(Command::new("/usr/bin/cargo").arg("fmt")), "cargo fmt");
     }
 }

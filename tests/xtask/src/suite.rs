@@ -1,7 +1,8 @@
-//! `cargo xtask test`: selects steps from the catalog and runs them.
+//! `cargo xtask test`: selects steps from the catalog and runs them in order, with the builds that they
+//! share.
 //!
-//! Owns: the command line, the order, and the builds that steps share. Never: installs anything outside the
-//! checkout and the user's caches; a missing tool is reported before the first step.
+//! It installs nothing outside the checkout and the user's caches. A missing tool is reported before the
+//! first step.
 
 mod catalog;
 mod tools;
@@ -12,7 +13,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 
 use self::catalog::{Action, Broker, STEPS, Step, Suite};
-use crate::steps::{self, Beside, Steps, Turn, cargo, say};
+use crate::steps::{self, BackgroundCommand, Priority, Steps, cargo, print_line};
 
 /// The steps of `cargo xtask verify`.
 pub(crate) const STATIC_CHECKS: [&str; 8] =
@@ -23,31 +24,40 @@ const RELEASE_BUILD: &[&str] = &["build", "--locked", "--release"];
 /// Otherwise cargo would build most of them again.
 const DEBUG_BUILD: &[&str] =
     &["build", "--quiet", "--locked", "--workspace", "--bin", "ottla", "--examples"];
-/// Free ports only, so that nothing else on the machine is in the way.
-const START: &str = "dev --data {dir} --port {port} --set ottla.http.listener=127.0.0.1:0";
-/// With one of these options a script is told which broker to use.
-const OTHER_BROKER: [&str; 5] = ["--kafka", "--bootstrap", "--start-cmd", "--self", "--b"];
+/// Uses only free ports, to avoid conflicts with other processes.
+const START_ARGS: &str = "dev --data {dir} --port {port} --set ottla.http.listener=127.0.0.1:0";
+/// The script options that select a broker.
+const BROKER_OPTIONS: [&str; 5] = ["--kafka", "--bootstrap", "--start-cmd", "--self", "--b"];
 
 /// Runs the steps that `words` select; `extra` is passed on to their programs.
 pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
     if words == ["--list"] || words == ["--help"] {
-        say(&list());
+        print_line(&list());
         return Ok(());
     }
     let selected = select(words)?;
     tools::check(selected.iter().flat_map(|step| step.tools))?;
-    // Tests wait a lot, so work that depends on no clock runs beside them at a lower priority.
-    let logs = target_folder(root)?.join("steps");
+    // Tests wait a lot, so work that is not timing-sensitive runs in the background at a lower priority.
+    let logs = target_dir(root)?.join("steps");
     let (background, foreground): (Vec<&Step>, Vec<&Step>) = selected
         .iter()
         .partition(|step| selected.len() > 1 && matches!(step.action, Action::Simulation { .. }));
     let mut release = (selected.len() > 1 && selected.iter().any(|step| step.needs_release()))
-        .then(|| Beside::start(&cargo(root, RELEASE_BUILD), Turn::First, logs.join("release")))
+        .then(|| {
+            BackgroundCommand::start(
+                &cargo(root, RELEASE_BUILD),
+                Priority::Low,
+                logs.join("release"),
+            )
+        })
         .transpose()?;
     let mut running = Vec::new();
     for step in background {
         let command = command(root, &step.action, extra)?;
-        running.push((step.name, Beside::start(&command, Turn::Last, logs.join(step.name))?));
+        running.push((
+            step.name,
+            BackgroundCommand::start(&command, Priority::Lowest, logs.join(step.name))?,
+        ));
     }
     let mut outcome = Steps::default();
     for step in foreground {
@@ -65,7 +75,7 @@ pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
     for (name, process) in running {
         outcome.run(name, || process.join());
     }
-    say(&format!("--- {}", outcome.summary()));
+    print_line(&format!("--- {}", outcome.summary()));
     outcome.finish()
 }
 
@@ -87,15 +97,15 @@ fn select(words: &[&str]) -> Result<Vec<&'static Step>> {
 }
 
 fn list() -> String {
-    let of = |suite| -> String {
+    let describe = |suite| -> String {
         let steps = STEPS.iter().filter(|step| step.suite == suite);
         steps.map(|step| format!("\n  {:18}{}", step.name, step.about)).collect()
     };
     format!(
         "cargo xtask test [--all | --slow | STEP…] [-- ARGUMENTS FOR THE STEP]\n\nBy default:{}\n\n\
          Added by --all, or alone with --slow:{}",
-        of(Suite::Quick),
-        of(Suite::Slow)
+        describe(Suite::Quick),
+        describe(Suite::Slow)
     )
 }
 
@@ -106,7 +116,8 @@ fn command(root: &Path, action: &Action, extra: &[String]) -> Result<Command> {
         Action::Cargo(arguments) => cargo(root, arguments),
         Action::Rust { long } => {
             let mut command = cargo(root, &catalog::rust(*long, !extra.is_empty()));
-            // Most integration tests wait for brokers. In CI the builds beside them fill the cores.
+            // Most integration tests wait for brokers. In CI the background builds already use the idle
+            // cores.
             if ["CI", "RUST_TEST_THREADS"].iter().all(|name| std::env::var_os(name).is_none()) {
                 let threads = std::thread::available_parallelism()?.get() + 3;
                 command.env("RUST_TEST_THREADS", threads.to_string());
@@ -118,12 +129,14 @@ fn command(root: &Path, action: &Action, extra: &[String]) -> Result<Command> {
             let mut command = Command::new("python3");
             // Unbuffered, because its output goes to a file.
             command.arg("-u").args(words.split(' ')).current_dir(root);
-            let is_told = extra.iter().any(|word| OTHER_BROKER.contains(&word.as_str()));
+            let has_broker = extra.iter().any(|word| BROKER_OPTIONS.contains(&word.as_str()));
             match broker {
                 Broker::Debug => command.arg(debug_broker(root)?),
                 Broker::Release => command.arg(build(root, RELEASE_BUILD, "release")?),
-                Broker::StartCommand if !is_told => command
-                    .args(["--start-cmd", &format!("{} {START}", debug_broker(root)?.display())]),
+                Broker::StartCommand if !has_broker => command.args([
+                    "--start-cmd",
+                    &format!("{} {START_ARGS}", debug_broker(root)?.display()),
+                ]),
                 Broker::StartCommand | Broker::None => &mut command,
             };
             command
@@ -139,13 +152,13 @@ fn debug_broker(root: &Path) -> Result<PathBuf> {
 
 fn build(root: &Path, arguments: &[&str], profile: &str) -> Result<PathBuf> {
     steps::run(&mut cargo(root, arguments))?;
-    Ok(target_folder(root)?.join(profile).join("ottla"))
+    Ok(target_dir(root)?.join(profile).join("ottla"))
 }
 
-/// Where cargo builds.
-fn target_folder(root: &Path) -> Result<PathBuf> {
+/// Cargo's target directory.
+fn target_dir(root: &Path) -> Result<PathBuf> {
     match std::env::var_os("CARGO_TARGET_DIR") {
-        Some(folder) => std::path::absolute(folder).context("CARGO_TARGET_DIR"),
+        Some(dir) => std::path::absolute(dir).context("CARGO_TARGET_DIR"),
         None => Ok(root.join("target")),
     }
 }
@@ -168,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_step_is_refused() {
+    fn a_misspelt_step_is_rejected() {
         let error = select(&["format", "clipy"]).err().unwrap().to_string();
         assert!(error.starts_with("there is no step clipy\n"), "{error}");
     }

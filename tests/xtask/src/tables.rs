@@ -1,8 +1,9 @@
-//! `cargo xtask tables`: makes the tables of README.md and docs/ of the data that the evidence scripts wrote.
+//! `cargo xtask tables`: generates the tables in README.md and docs/ from the results of the evidence
+//! scripts.
 //!
-//! Owns: the blocks between `<!-- table: NAME -->` and `<!-- end of table -->`, all of them written
-//! or all compared. Never: runs a suite or a load (`tests/evidence` does), keeps a number of its own.
-//! Invariant: what stands between the marks is a function of committed files.
+//! It writes or compares all blocks between `<!-- table: NAME -->` and `<!-- end of table -->`. It contains
+//! no measurements, and `tests/evidence` runs the suites and benchmarks.
+//! Invariant: the text between the markers depends only on committed files.
 
 mod clients;
 mod cluster;
@@ -21,26 +22,26 @@ use crate::pages::pages;
 
 const BEGIN: &str = "<!-- table: ";
 const END: &str = "<!-- end of table -->";
-/// Where the scripts leave their data.
+/// The directory of the scripts' results.
 const RESULTS: &str = "tests/evidence/results";
 
 /// Rewrites the tables.
 pub(crate) fn write(root: &Path) -> Result<()> {
     for page in pages(root)? {
         let text = page.read()?;
-        std::fs::write(&page.path, rewritten(&page.name, &text, |name| table(root, name))?)
+        std::fs::write(&page.path, replace_tables(&page.name, &text, |name| table(root, name))?)
             .with_context(|| page.name.clone())?;
     }
     Ok(())
 }
 
-/// One problem for each page with a table that is not what the data says, or where the data is not complete.
+/// Returns a problem for each page with a stale table, and for incomplete data.
 pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
     let mut problems = suites::unexplained(root)?;
     problems.extend(engines::unexplained(root)?);
     for page in pages(root)? {
         let text = page.read()?;
-        if rewritten(&page.name, &text, |name| table(root, name))? != text {
+        if replace_tables(&page.name, &text, |name| table(root, name))? != text {
             let name = page.name;
             problems.push(format!("{name}: a table is stale: `cargo xtask tables` writes it"));
         }
@@ -67,7 +68,7 @@ fn table(root: &Path, name: &str) -> Result<String> {
         "compressed" => perf::compressed(&results(root, "perf-compressed.json")?),
         "secure" => perf::secure(&results(root, "perf-secure.json")?),
         "ping" => perf::ping(&results(root, "perf-ping.json")?),
-        "copies" => perf::copies(&results(root, "copies.json")?),
+        "copies" => perf::replication(&results(root, "copies.json")?),
         "groups" => groups::render(&results(root, "groups.json")?),
         "console" => console::render(&results(root, "console.json")?),
         "replicated" => cluster::replicated(
@@ -92,8 +93,12 @@ fn json(path: &Path) -> Result<Value> {
     serde_json::from_str(&text).with_context(|| path.display().to_string())
 }
 
-/// `text` of a page with every block replaced by what `table` says.
-fn rewritten(page: &str, text: &str, table: impl Fn(&str) -> Result<String>) -> Result<String> {
+/// Returns a page's `text` with every block replaced by the result of `table`.
+fn replace_tables(
+    page: &str,
+    text: &str,
+    table: impl Fn(&str) -> Result<String>,
+) -> Result<String> {
     let mut out = String::new();
     let mut rest = text;
     while let Some(at) = rest.find(BEGIN) {
@@ -133,18 +138,19 @@ mod tests {
         let made = |name: &str| Ok(format!("made {name}\n"));
         let text = "a\n<!-- table: x -->\nold\n<!-- end of table -->\nb\n";
         let expected = "a\n<!-- table: x -->\nmade x\n<!-- end of table -->\nb\n";
-        assert_eq!(rewritten("a.md", text, made).unwrap(), expected);
+        assert_eq!(replace_tables("a.md", text, made).unwrap(), expected);
         assert_eq!(
-            rewritten("a.md", expected, made).unwrap(),
+            replace_tables("a.md", expected, made).unwrap(),
             expected,
             "written once, it is not stale"
         );
-        assert_eq!(rewritten("a.md", "no table", made).unwrap(), "no table");
+        assert_eq!(replace_tables("a.md", "no table", made).unwrap(), "no table");
     }
 
     #[test]
-    fn a_block_without_an_end_or_data_is_told() {
-        let open = rewritten("a.md", "<!-- table: x -->\n", |_| Ok(String::new())).unwrap_err();
+    fn a_block_without_an_end_or_data_is_reported() {
+        let open =
+            replace_tables("a.md", "<!-- table: x -->\n", |_| Ok(String::new())).unwrap_err();
         assert!(open.to_string().contains("table x has no"));
         let unknown = table(Path::new("/"), "nothing").unwrap_err().to_string();
         assert_eq!(unknown, "there is no table nothing");

@@ -1,7 +1,7 @@
-//! The house rules that no compiler knows: sizes, headers, names, calls, leftovers.
+//! `cargo xtask tidy`: checks every Rust file against the project's rules for sizes, headers, names, banned
+//! calls and leftovers.
 //!
-//! Owns: the list of rules and running them over every Rust file. Never: changes a file.
-//! Invariant: a problem names its file, its line, what is wrong and what to do instead.
+//! It changes no file. Invariant: a problem names its file, its line, what is wrong and what to do instead.
 
 use std::fmt;
 use std::path::Path;
@@ -12,31 +12,31 @@ use crate::source::Source;
 use crate::workspace;
 
 mod api_table;
-mod calls;
+mod banned_calls;
 mod config_fields;
 mod leftovers;
 mod names;
 mod sizes;
 
-/// One breach of a rule.
+/// One violation of a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Problem {
     pub(crate) path: String,
-    /// From one.
+    /// One-based.
     pub(crate) line: usize,
-    pub(crate) sentence: String,
+    pub(crate) message: String,
 }
 
 impl Problem {
-    /// A problem at a line that is counted from zero.
-    fn at(source: &Source, line: usize, sentence: impl Into<String>) -> Self {
-        Self { path: source.path.clone(), line: line + 1, sentence: sentence.into() }
+    /// A problem at a zero-based line.
+    fn at(source: &Source, line: usize, message: impl Into<String>) -> Self {
+        Self { path: source.path.clone(), line: line + 1, message: message.into() }
     }
 }
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}: {}", self.path, self.line, self.sentence)
+        write!(f, "{}:{}: {}", self.path, self.line, self.message)
     }
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
     Ok(check_sources(&sources(root)?).iter().map(ToString::to_string).collect())
 }
 
-/// Every Rust file of the repository, with what is for tests only marked as such.
+/// Scans every Rust file of the repository, and marks test-only code.
 pub(crate) fn sources(root: &Path) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
     for path in workspace::rust_files(root)? {
@@ -56,7 +56,7 @@ pub(crate) fn sources(root: &Path) -> Result<Vec<Source>> {
     Ok(sources)
 }
 
-/// A file is for tests only when its parent declares it so.
+/// Marks the files whose parent module declares them as test-only.
 fn mark_test_files(sources: &mut [Source]) {
     let modules: Vec<String> = sources.iter().flat_map(Source::test_modules).collect();
     for source in sources {
@@ -75,7 +75,7 @@ fn check_sources(sources: &[Source]) -> Vec<Problem> {
     for source in sources {
         problems.extend(sizes::check(source));
         problems.extend(names::check(source));
-        problems.extend(calls::check(source));
+        problems.extend(banned_calls::check(source));
         problems.extend(leftovers::check(source));
     }
     problems.extend(api_table::check(sources));
@@ -85,6 +85,6 @@ fn check_sources(sources: &[Source]) -> Vec<Problem> {
 }
 
 #[cfg(test)]
-fn sentences(problems: &[Problem]) -> Vec<String> {
+fn messages(problems: &[Problem]) -> Vec<String> {
     problems.iter().map(ToString::to_string).collect()
 }

@@ -1,12 +1,11 @@
-//! Where the repository is and which files it has.
-//!
-//! Owns: finding the root and walking it. Never: reads what git ignores (`target`, `data`).
+//! Finds the repository root and lists its Rust files, skipping the directories that git ignores (`target`,
+//! `data`).
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
-/// Folders that are no part of the source.
+/// Directories that contain no source.
 const SKIPPED: &[&str] = &["target", "data", "node_modules", ".git"];
 
 /// The root of the repository.
@@ -15,7 +14,7 @@ pub(crate) fn root() -> Result<PathBuf> {
     root.canonicalize().with_context(|| format!("{} is not there", root.display()))
 }
 
-/// Paths of all Rust files from the root, with `/`, in order.
+/// The sorted paths of all Rust files, relative to the root and separated by `/`.
 pub(crate) fn rust_files(root: &Path) -> Result<Vec<String>> {
     let mut files = Vec::new();
     walk(root, "", &mut files)?;

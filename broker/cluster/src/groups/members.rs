@@ -1,9 +1,8 @@
-//! Who belongs to the groups that are led here.
+//! Reconciles the Raft membership of the groups that this node leads with the metadata.
 //!
-//! Owns: the way from the members a group has to those the metadata wants: let new replicas in, wait until
-//! they have everything, make them vote, let old ones go, tell the controller. Never: decides what is
-//! wanted (the metadata) or what comes next ([`steps`]). Invariant: one change of a group at a time; groups
-//! do not wait for each other.
+//! It adds new replicas as learners, waits until they have caught up, promotes them to voters, removes old
+//! replicas and notifies the controller. The metadata sets the target, and [`steps`] picks the next step.
+//! Invariant: a group has one change at a time, and groups do not wait for each other.
 
 mod steps;
 
@@ -18,74 +17,74 @@ use futures_util::stream::FuturesUnordered;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage, TopicImage};
 use ottla_platform::clock::Clock;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{MonoTime, Offset, PartitionId};
-use ottla_replication::raft::{Group, GroupError, GroupId, Removed, ReplicaId};
+use ottla_replication::raft::{Group, GroupError, GroupId, RemovedVoters, ReplicaId};
 
-use self::steps::{Members, Step, has_its_members, next_step};
+use self::steps::{Members, Step, is_reconciled, next_step};
 use crate::Cluster;
-use crate::command::Order;
+use crate::command::ControllerCommand;
+use crate::controller_client::ControllerClient;
 use crate::groups::METADATA_GROUP;
-use crate::orders::Orders;
 use crate::voters;
 
-/// Between two looks while something is under way, and otherwise.
-const BUSY_EVERY: Duration = Duration::from_millis(100);
-const IDLE_EVERY: Duration = Duration::from_secs(1);
-/// A replica that had everything this recently may vote.
+/// The interval between checks while a change is in progress, and otherwise.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// A replica that was caught up this recently may become a voter.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(1_000);
-const ORDER_WITHIN: Duration = Duration::from_secs(5);
-/// For one step; a change of voters whose new ones have died meanwhile takes longer.
-const STEP_WITHIN: Duration = Duration::from_secs(20);
-/// Groups that are changed side by side.
-const AT_ONCE: usize = 32;
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of one step. A voter change exceeds it if the new voters have died meanwhile.
+const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+/// How many groups are changed concurrently.
+const CONCURRENCY: usize = 32;
 
-/// Looks after the groups until the broker stops.
+/// Reconciles the groups until the broker stops.
 pub async fn run(
     cluster: Arc<Cluster>,
     metadata: Arc<MetadataService>,
-    orders: Arc<Orders>,
+    client: Arc<ControllerClient>,
     clock: Clock,
-    mut stopping: Stopping,
+    mut stopping: StopSignal,
 ) {
-    let mut under_way = UnderWay::default();
+    let mut in_flight = InFlight::default();
     loop {
-        let busy = look(&cluster, &metadata.image(), &orders, &mut under_way);
-        let pause = if busy { BUSY_EVERY } else { IDLE_EVERY };
-        let mut resting = std::pin::pin!(stopping.pause(&clock, pause));
+        let busy = reconcile(&cluster, &metadata.image(), &client, &mut in_flight);
+        let pause = if busy { BUSY_INTERVAL } else { IDLE_INTERVAL };
+        let mut sleep = std::pin::pin!(stopping.pause(&clock, pause));
         loop {
             tokio::select! {
                 biased;
-                flow = &mut resting => match flow {
+                flow = &mut sleep => match flow {
                     ControlFlow::Break(()) => return,
                     ControlFlow::Continue(()) => break,
                 },
-                () = under_way.advance() => {}
+                () = in_flight.advance() => {}
             }
         }
     }
 }
 
-/// Steps of groups, side by side: one whose other replicas are away holds up no other.
+/// The steps in progress. They run concurrently, so a group with unavailable replicas delays no other group.
 #[derive(Default)]
-struct UnderWay {
-    /// The metadata's end and the count of the groups' changes when every group had its members.
+struct InFlight {
+    /// The metadata end offset and the groups' change count at which every group had its target members.
     settled: Option<(Offset, u64)>,
     groups: BTreeSet<GroupId>,
     steps: FuturesUnordered<BoxFuture<'static, GroupId>>,
 }
 
-impl UnderWay {
+impl InFlight {
     fn begin(&mut self, id: GroupId, step: impl Future<Output = ()> + Send + 'static) {
         self.groups.insert(id);
         self.steps.push(Box::pin(async move {
-            // What a change that takes longer has begun is ended by another step.
-            let _late = tokio::time::timeout(STEP_WITHIN, step).await;
+            // A later step finishes a change that timed out.
+            let _timed_out = tokio::time::timeout(STEP_TIMEOUT, step).await;
             id
         }));
     }
 
-    /// Carries the steps on until one has ended; for ever where there is none.
+    /// Polls the steps until one completes. Never returns if there are none.
     async fn advance(&mut self) {
         match self.steps.next().await {
             Some(id) => {
@@ -96,41 +95,41 @@ impl UnderWay {
     }
 }
 
-/// One look at every partition whose members differ from what is wanted; whether there was one.
-fn look(
+/// Starts a step for each group whose members differ from the target. Returns whether there is such a group.
+fn reconcile(
     cluster: &Cluster,
     image: &MetadataImage,
-    orders: &Arc<Orders>,
-    under_way: &mut UnderWay,
+    client: &Arc<ControllerClient>,
+    in_flight: &mut InFlight,
 ) -> bool {
-    if !under_way.groups.contains(&METADATA_GROUP)
-        && let Some(change) = voters::left_half_done(cluster)
+    if !in_flight.groups.contains(&METADATA_GROUP)
+        && let Some(change) = voters::finish_pending_change(cluster)
     {
-        under_way.begin(METADATA_GROUP, change);
+        in_flight.begin(METADATA_GROUP, change);
     }
-    if !under_way.groups.contains(&METADATA_GROUP)
+    if !in_flight.groups.contains(&METADATA_GROUP)
         && let Some(change) = voters::replace_disk(cluster)
     {
-        under_way.begin(METADATA_GROUP, change);
+        in_flight.begin(METADATA_GROUP, change);
     }
-    leave_full_disks(cluster, image, under_way);
-    // Members change by steps of this task, and what is wanted by the metadata.
+    transfer_from_full_disks(cluster, image, in_flight);
+    // Only this task's steps change the members, and only the metadata changes the target.
     let basis = Some((image.end(), cluster.groups.changes()));
-    if under_way.settled == basis {
+    if in_flight.settled == basis {
         return false;
     }
     let (mut busy, mut settled) = (false, true);
     for group in cluster.groups.led() {
         let id = group.id();
-        if under_way.groups.contains(&id) || under_way.groups.len() >= AT_ONCE {
+        if in_flight.groups.contains(&id) || in_flight.groups.len() >= CONCURRENCY {
             busy = true;
             continue;
         }
         let Some(topic) = image.topic_by_id(id.topic) else { continue };
         let Some(state) = topic.partition(id.partition) else { continue };
         let voters = group.membership().voter_ids().collect();
-        // Most groups most of the time; progress is not asked for.
-        if !group.is_changing() && has_its_members(group.replica(), &voters, state) {
+        // The common case, which avoids querying the followers' progress.
+        if !group.is_joint() && is_reconciled(group.replica(), &voters, state) {
             continue;
         }
         let Some(step) = next_step(&members(&group, voters), state) else {
@@ -141,19 +140,21 @@ fn look(
         if step == Step::Wait {
             continue;
         }
-        let (orders, topic, state) = (Arc::clone(orders), Arc::clone(topic), state.clone());
-        under_way.begin(id, async move {
-            if let Err(error) = take(&orders, &group, (&topic, id.partition, &state), step).await {
+        let (client, topic, state) = (Arc::clone(client), Arc::clone(topic), state.clone());
+        in_flight.begin(id, async move {
+            if let Err(error) =
+                execute_step(&client, &group, (&topic, id.partition, &state), step).await
+            {
                 tracing::debug!(group = %id, %error, "its members stay as they are for now");
             }
         });
     }
-    under_way.settled = basis.filter(|_| settled && !busy);
+    in_flight.settled = basis.filter(|_| settled && !busy);
     busy
 }
 
 /// Moves leadership from a full disk to a broker that has space, so that producers can go on.
-fn leave_full_disks(cluster: &Cluster, image: &MetadataImage, under_way: &mut UnderWay) {
+fn transfer_from_full_disks(cluster: &Cluster, image: &MetadataImage, in_flight: &mut InFlight) {
     let Some(replicas) = cluster.groups.replicas().filter(|all| all.has_full_disk()) else {
         return;
     };
@@ -162,16 +163,16 @@ fn leave_full_disks(cluster: &Cluster, image: &MetadataImage, under_way: &mut Un
         return;
     }
     let has_space =
-        |node| image.is_active(node) && cluster.hears(node) && !image.has_full_disk(node);
+        |node| image.is_active(node) && cluster.is_alive(node) && !image.has_full_disk(node);
     for group in cluster.groups.led() {
         let id = group.id();
-        if under_way.groups.len() < AT_ONCE
-            && !under_way.groups.contains(&id)
+        if in_flight.groups.len() < CONCURRENCY
+            && !in_flight.groups.contains(&id)
             && replicas.is_on_full_disk(group.partition().name())
-            && let Some(heir) = group.heir(has_space)
+            && let Some(target) = group.transfer_target(has_space)
         {
-            under_way.begin(id, async move {
-                if let Err(error) = group.transfer(heir).await {
+            in_flight.begin(id, async move {
+                if let Err(error) = group.transfer_leadership(target).await {
                     tracing::debug!(group = %id, %error, "leadership stays on the full disk");
                 }
             });
@@ -179,49 +180,49 @@ fn leave_full_disks(cluster: &Cluster, image: &MetadataImage, under_way: &mut Un
     }
 }
 
-/// The group as this replica, its leader, sees it.
+/// The group's membership as this replica, its leader, sees it.
 fn members(group: &Group, voters: BTreeSet<ReplicaId>) -> Members {
     let (membership, now) = (group.membership(), group.now().mono);
     let recent = |at: MonoTime| now.since(at) < CAUGHT_UP_WITHIN;
     let followers = group.followers().into_iter();
-    let caught_up = followers.filter(|of| of.caught_up.is_some_and(recent));
+    let caught_up = followers.filter(|follower| follower.caught_up.is_some_and(recent));
     Members {
         me: group.replica(),
         voters,
-        changing: group.is_changing(),
+        changing: group.is_joint(),
         known: membership.nodes().map(|(id, _)| *id).collect(),
-        caught_up: caught_up.map(|of| of.replica).collect(),
+        caught_up: caught_up.map(|follower| follower.replica).collect(),
     }
 }
 
-async fn take(
-    orders: &Orders,
+async fn execute_step(
+    client: &ControllerClient,
     group: &Arc<Group>,
     (topic, partition, state): (&Arc<TopicImage>, PartitionId, &PartitionImage),
     step: Step,
 ) -> Result<(), GroupError> {
     match step {
         Step::Wait => Ok(()),
-        Step::End => {
+        Step::FinishChange => {
             tracing::info!(topic = %topic.name, %partition, "a change of voters is ended");
-            group.end_change(Removed::Go).await
+            group.finish_joint_change(RemovedVoters::Remove).await
         }
-        Step::LetIn(replica) => {
+        Step::AddLearner(replica) => {
             tracing::info!(topic = %topic.name, %partition, %replica, "a replica is let in");
             group.add_learner(replica).await
         }
-        Step::Vote(voters) => {
+        Step::SetVoters(voters) => {
             tracing::info!(topic = %topic.name, %partition, voters = voters.len(), "new voters");
             group.change_voters(voters).await
         }
-        Step::HandOver(to) => group.transfer(to).await,
+        Step::TransferLeadership(to) => group.transfer_leadership(to).await,
         Step::Report => {
-            let order = Order::Reassigned {
+            let command = ControllerCommand::Reassigned {
                 topic: topic.name.to_string(),
                 partition: partition.get(),
                 partition_epoch: state.partition_epoch,
             };
-            if let Err(code) = orders.order(&order, ORDER_WITHIN).await {
+            if let Err(code) = client.submit(&command, COMMAND_TIMEOUT).await {
                 tracing::debug!(%code, "the controller is not told yet");
             }
             Ok(())

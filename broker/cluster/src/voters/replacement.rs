@@ -1,8 +1,9 @@
-//! Moves a node's metadata vote from a lost disk to the disk that replaced it.
+//! Decides how to move a node's metadata vote from a lost disk to the disk that replaced it.
 //!
-//! Owns: the decision, pure. Never: changes the membership. It follows from the Raft membership alone, so a
-//! new controller continues where the last one stopped. Invariant: the set of voting node ids never changes
-//! here, so a node that an operator removed stays an observer.
+//! The decision is pure and does not change the membership. It follows from the Raft membership alone, so a
+//! new controller continues where the last one stopped.
+//! Invariant: the set of voting node ids never changes here, so a node that an operator removed stays an
+//! observer.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +13,12 @@ use ottla_replication::raft::ReplicaId;
 pub(super) enum Step {
     /// One joint-consensus change gives `new` the vote of `old`.
     Replace { old: ReplicaId, new: ReplicaId },
-    /// The learner's disk is gone.
+    /// The learner's directory no longer exists.
     RemoveLearner(ReplicaId),
 }
 
-/// `exists` says whether a replica's node has its directory; `None` while the node is not connected.
+/// The first callback returns whether a replica's node has its directory, or `None` while the node is not
+/// connected.
 pub(super) fn next_step(
     voters: &BTreeSet<ReplicaId>,
     learners: &[ReplicaId],

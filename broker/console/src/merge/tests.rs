@@ -6,8 +6,8 @@ use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
 
 use super::*;
-use crate::find::Find;
-use crate::sieve::Sieve;
+use crate::filter::SearchFilter;
+use crate::search::SearchTerm;
 
 const LIMIT: usize = 20;
 
@@ -25,14 +25,14 @@ struct Listing {
     header_bytes: usize,
 }
 
-/// Names its record; every seventh one has the word that is searched.
+/// A value that identifies its record. Every seventh one contains the search term.
 fn payload(partition: usize, offset: usize) -> String {
     let word = if offset % 7 == 3 { "hit" } else { "---" };
     format!("orders/{partition:03}/{offset:06}/{word}")
 }
 
 impl Listing {
-    fn of(times: Vec<Vec<i64>>, backwards: bool) -> Self {
+    fn new(times: Vec<Vec<i64>>, backwards: bool) -> Self {
         Self { times, backwards, search: "", fetch_records: 60, rounds: 1000, header_bytes: 0 }
     }
 
@@ -42,7 +42,7 @@ impl Listing {
             search: if bits & 2 == 0 { "" } else { "hit" },
             fetch_records: if bits & 4 == 0 { 60 } else { 3 },
             rounds: if bits & 8 == 0 { 1000 } else { 1 },
-            ..Self::of(times.to_vec(), bits & 1 == 0)
+            ..Self::new(times.to_vec(), bits & 1 == 0)
         })
     }
 
@@ -67,15 +67,16 @@ impl Listing {
         let mut merge = Merge::new(cursors, self.backwards, LIMIT);
         for _ in 0..self.rounds {
             let spans = merge.next_spans(4);
-            let sieve = Sieve {
-                find: Find { text: self.search.to_owned(), ..Find::default() },
+            let filter = SearchFilter {
+                find: SearchTerm { text: self.search.to_owned(), ..SearchTerm::default() },
                 limit: LIMIT,
                 backwards: self.backwards,
                 is_open: false,
                 spans: spans.iter().copied().collect(),
             };
             for (partition, span) in &spans {
-                let found = sieve.sifted(&self.fetch(*partition, *span), spans.len()).unwrap();
+                let found =
+                    filter.scan_result(&self.fetch(*partition, *span), spans.len()).unwrap();
                 merge.add(*partition, *span, found);
                 assert!(merge.rows <= LIMIT && merge.bytes <= RESPONSE_BYTES_MAX, "{self:?}");
             }
@@ -96,14 +97,14 @@ impl Listing {
     }
 
     /// Reads to the end. Checks that every match comes once, under its own partition and offset.
-    fn pages(&self) -> Vec<Vec<ShownRecord>> {
+    fn pages(&self) -> Vec<Vec<RecordPreview>> {
         let (mut cursors, mut pages) = (self.first_cursors(), Vec::new());
         loop {
             let merged = self.request(cursors);
             cursors = merged.cursors;
             pages.push(merged.records);
             assert!(pages.len() < 5000, "the list makes no progress: {self:?}");
-            if merged.is_over {
+            if merged.is_exhausted {
                 break;
             }
         }
@@ -123,13 +124,19 @@ impl Listing {
     }
 }
 
-fn every(step: i64, count: i64) -> Vec<i64> {
+fn spaced_times(step: i64, count: i64) -> Vec<i64> {
     (0..count).map(|index| 1000 + index * step).collect()
 }
 
 #[test]
 fn no_record_is_missing_between_the_first_and_the_last_row() {
-    let times = [every(1, 300), every(10, 30), Vec::new(), every(0, 25), every(70, 9)];
+    let times = [
+        spaced_times(1, 300),
+        spaced_times(10, 30),
+        Vec::new(),
+        spaced_times(0, 25),
+        spaced_times(70, 9),
+    ];
     for listing in Listing::variants(&times) {
         let rows = listing.pages().concat();
         assert!(rows.is_sorted_by_key(|row| rank(row.time, listing.backwards)), "{listing:?}");
@@ -140,18 +147,20 @@ fn no_record_is_missing_between_the_first_and_the_last_row() {
 fn a_response_has_one_budget_for_all_partitions() {
     for backwards in [false, true] {
         let listing =
-            Listing { search: "orders", ..Listing::of(vec![every(3, 30); 60], backwards) };
+            Listing { search: "orders", ..Listing::new(vec![spaced_times(3, 30); 60], backwards) };
         let merged = listing.request(listing.first_cursors());
         assert_eq!((merged.records.len(), merged.is_full), (LIMIT, true));
     }
     // Rows of 25 KB: the bytes are used up before the rows.
-    let listing = Listing { header_bytes: 500, ..Listing::of(vec![every(1, 4); 30], false) };
+    let listing =
+        Listing { header_bytes: 500, ..Listing::new(vec![spaced_times(1, 4); 30], false) };
     let mut merge = Merge::new(listing.first_cursors(), false, 500);
     let spans: BTreeMap<_, _> = merge.next_spans(4).into_iter().collect();
-    let find = Find::default();
-    let sieve = Sieve { find, limit: 500, backwards: false, is_open: false, spans: spans.clone() };
+    let find = SearchTerm::default();
+    let filter =
+        SearchFilter { find, limit: 500, backwards: false, is_open: false, spans: spans.clone() };
     for (partition, span) in spans {
-        merge.add(partition, span, sieve.sifted(&listing.fetch(partition, span), 1).unwrap());
+        merge.add(partition, span, filter.scan_result(&listing.fetch(partition, span), 1).unwrap());
     }
     let bytes = serde_json::to_vec(&merge.finish().records).unwrap().len();
     assert!((RESPONSE_BYTES_MAX / 2..RESPONSE_BYTES_MAX * 11 / 10).contains(&bytes), "{bytes}");
@@ -161,10 +170,10 @@ fn a_response_has_one_budget_for_all_partitions() {
 fn timestamps_in_any_order_lose_no_record() {
     let scattered = |seed: i64| (0..80).map(|index| (index * index * seed + 17) % 101).collect();
     for times in [
-        vec![every(-1, 90)],
-        vec![every(-1, 90), every(-2, 60), every(1, 50)],
+        vec![spaced_times(-1, 90)],
+        vec![spaced_times(-1, 90), spaced_times(-2, 60), spaced_times(1, 50)],
         vec![scattered(7), scattered(31), scattered(53)],
-        vec![vec![-1; 50], vec![1_700_000_000_000_000_000; 50], every(1, 50)],
+        vec![vec![-1; 50], vec![1_700_000_000_000_000_000; 50], spaced_times(1, 50)],
     ] {
         for listing in Listing::variants(&times) {
             listing.pages();
@@ -175,9 +184,9 @@ fn timestamps_in_any_order_lose_no_record() {
 #[test]
 fn a_timestamp_that_is_no_date_does_not_hold_back_its_partition() {
     for (backwards, time) in [(false, 1_700_000_000_000_000_000), (true, -1)] {
-        let mut odd = every(1, 100);
+        let mut odd = spaced_times(1, 100);
         odd[if backwards { 90..100 } else { 0..10 }].fill(time);
-        let rows = Listing::of(vec![odd, every(1, 100)], backwards).pages().concat();
+        let rows = Listing::new(vec![odd, spaced_times(1, 100)], backwards).pages().concat();
         let dated: Vec<_> = rows.iter().filter(|row| is_date(row.time)).collect();
         assert!(dated.is_sorted_by_key(|row| rank(row.time, backwards)));
     }
@@ -185,8 +194,8 @@ fn a_timestamp_that_is_no_date_does_not_hold_back_its_partition() {
 
 #[test]
 fn an_idle_partition_does_not_hold_back_live_records() {
-    let listing = Listing::of(vec![every(1, 5), Vec::new()], false);
-    let live = Span { low: 0, next: 0, high: FOREVER };
+    let listing = Listing::new(vec![spaced_times(1, 5), Vec::new()], false);
+    let live = Span { low: 0, next: 0, high: UNBOUNDED };
     let cursors = BTreeMap::from([(0, Cursor::from(live)), (1, Cursor::from(live))]);
     assert_eq!(Listing { rounds: 1, ..listing }.request(cursors).records.len(), 5);
 }

@@ -1,6 +1,6 @@
-//! Start offsets and lag of share groups, as `ottla group describe` asks for them.
+//! Adds the start offsets and lag of share groups to a sample.
 //!
-//! Owns: the DescribeShareGroupOffsets request of a sample. Never: explains a lag (`share_groups`).
+//! Uses DescribeShareGroupOffsets, as `ottla group describe` does. `share_groups` explains the lag.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeShareGroupOffsetsRequest as Fields;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use ottla_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ShareWork,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ShareDeliveryStats,
 };
 
 use super::Group;
-use crate::ask::{User, text};
+use crate::client::{KafkaClient, text};
 
-/// The coordinator asks every partition's leader. One that is down must not delay all other pages.
+/// The coordinator queries every partition's leader. A leader that is down must not delay all other pages.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A share group's state in one partition, besides its start offset.
@@ -24,21 +24,22 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct SharePartition {
     /// Records that are not acknowledged or archived; `None` if the leader did not respond.
     pub(crate) lag: Option<i64>,
-    pub(crate) work: Option<ShareWork>,
+    pub(crate) work: Option<ShareDeliveryStats>,
 }
 
 /// Fills in the share groups among those that `node` coordinates.
-pub(super) async fn add(user: &User, node: i32, groups: &mut BTreeMap<Arc<str>, Group>) {
+pub(super) async fn add(user: &KafkaClient, node: i32, groups: &mut BTreeMap<Arc<str>, Group>) {
     let deadline = user.clock().now().mono.plus(TIMEOUT);
     let shares = groups.iter_mut().filter(|(_, group)| group.is_share());
     let requests = shares.map(|(name, group)| async move {
-        let asked = DescribeShareGroupOffsetsRequestGroup::default()
+        let requested = DescribeShareGroupOffsetsRequestGroup::default()
             .with_group_id(text(name).into())
             .with_topics(None);
-        let request = DescribeShareGroupOffsetsRequest(Fields::default().with_groups(vec![asked]));
+        let request =
+            DescribeShareGroupOffsetsRequest(Fields::default().with_groups(vec![requested]));
         let response = tokio::select! {
             biased;
-            response = user.ask_node(node, 1, &request) => response.ok(),
+            response = user.send_to(node, 1, &request) => response.ok(),
             () = user.clock().sleep_until(deadline) => None,
         };
         if let Some(response) = response {
@@ -63,12 +64,15 @@ fn fill(group: &mut Group, name: &str, response: DescribeShareGroupOffsetsRespon
                 return;
             }
             if partition.start_offset >= 0 {
-                let place = (Arc::clone(&topic_name), partition.partition_index);
-                starts.push((place.clone(), partition.start_offset));
-                shares.insert(place, SharePartition { lag, work: ShareWork::of(&partition) });
+                let key = (Arc::clone(&topic_name), partition.partition_index);
+                starts.push((key.clone(), partition.start_offset));
+                shares.insert(
+                    key,
+                    SharePartition { lag, work: ShareDeliveryStats::read(&partition) },
+                );
             }
         }
     }
     (group.commits, group.shares) = (starts, shares);
-    (group.lag, group.is_unanswered) = (is_supported.then_some(0), false);
+    (group.lag, group.is_stale) = (is_supported.then_some(0), false);
 }

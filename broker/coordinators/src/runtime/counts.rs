@@ -1,26 +1,24 @@
-//! How the shards of a runtime are.
-//!
-//! Owns: what a scrape tells of them. Never: changes one.
+//! Shard counts and load times of a runtime, for metrics. Reading them changes no shard.
 
 use std::time::Duration;
 
-/// The partitions of an internal topic that are coordinated here, and what reading them took.
+/// The number of this broker's shards in each state, and their load times.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ShardCounts {
     pub active: usize,
     pub loading: usize,
-    /// Their logs cannot be read.
+    /// Shards whose logs cannot be replayed.
     pub failed: usize,
-    /// A write failed: they are read again once somebody asks for them.
+    /// Shards that were unloaded after a failed write. The next request reloads them.
     pub interrupted: usize,
-    /// Since the start.
+    /// The number of loads since the broker started.
     pub loads: u32,
     pub load_time: Duration,
     pub load_time_max: Duration,
 }
 
 impl ShardCounts {
-    pub(super) fn note_load(&mut self, took: Duration) {
+    pub(super) fn record_load(&mut self, took: Duration) {
         self.loads += 1;
         self.load_time += took;
         self.load_time_max = self.load_time_max.max(took);

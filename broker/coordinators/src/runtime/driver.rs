@@ -1,10 +1,10 @@
-//! One shard at work: its steps, its appends, its waiting clients.
+//! Drives one shard: runs its steps, appends its records and delivers its replies.
 //!
-//! Owns: the lock around a shard, the tokens, what becomes of a failed append. Never: waits.
-//! Invariant: a token is answered once. After a failed append the state is ahead of the log, so the
-//! shard is given up and whoever waits is told; the next request loads it anew from the log. With a
-//! group an append fails later than it is made: the [`Ledger`] knows of it before anything more is
-//! answered.
+//! The driver holds the shard's lock, issues reply tokens and handles failed appends. It never awaits.
+//!
+//! Invariant: each token gets exactly one reply. After a failed append the state is ahead of the log, so the
+//! shard is unloaded and waiting requests fail; the next request reloads it from the log. In a Raft group an
+//! append fails asynchronously, and the [`CommitTracker`] detects this before any further reply is sent.
 
 mod batches;
 
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_coordinator::shard::{
-    Effects, Producer, ReplyToken, Shard, ShardRecord, TransactionMarker, Unserved,
+    CoordinatorError, Effects, Producer, ReplyToken, Shard, ShardRecord, TransactionMarker,
 };
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, ProducerId};
 use ottla_replication::lock::{Mutex, MutexGuard};
@@ -25,146 +25,152 @@ use ottla_storage::producer_state::AppendOrigin;
 use tokio::sync::oneshot;
 
 use self::batches::{AppendFailure, batch, chunks, marker_batch};
-use super::answer::{Answer, Delivered, Delivery, Patience, Pending, Source, Written};
-use super::enquiries::{Enquiries, Enquiry};
-use super::fences::{Ending, Fences};
-use super::ledger::Ledger;
-use super::orders::{Orders, Outlet};
+use super::actions::{ActionQueue, ActionSink};
+use super::commit_tracker::CommitTracker;
+use super::fencing::{MarkerInfo, ProducerFences};
+use super::reply_handle::{
+    CommitTimeout, HeldReply, PendingReply, ReplyHandle, ReplyResult, ReplySource, WritePosition,
+};
 use super::timers::Deadlines;
+use super::verifications::{PendingVerifications, VerificationTicket};
 use ottla_platform::metrics::TopicMetrics;
 
-/// What a driver needs beside its shard.
+/// A driver's partition, epoch and shared handles.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct DriverContext {
     /// The partition's index in its topic.
     pub(super) index: i32,
     pub(super) partition: Arc<Partition>,
-    /// The leader epoch in which the shard is loaded: it is of no use in another.
+    /// The leader epoch in which the shard was loaded. The shard is invalid in any other.
     pub(super) epoch: LeaderEpoch,
     pub(super) deadlines: Arc<Deadlines>,
-    pub(super) patience: Patience,
+    pub(super) commit_timeout: CommitTimeout,
     pub(super) metrics: TopicMetrics,
 }
 
 #[derive(Debug)]
 pub(super) struct Driver<S: Shard> {
-    place: Place,
-    /// What was given to the partition's group, where it has one.
-    ledger: Arc<Ledger>,
+    context: DriverContext,
+    /// The batches proposed to the partition's Raft group, if it is replicated.
+    tracker: Arc<CommitTracker>,
     state: Mutex<State<S>>,
-    /// Whether there is a shard, for those who must not wait for the lock.
+    /// Whether a shard is loaded, readable without the lock.
     alive: AtomicBool,
 }
 
 #[derive(Debug)]
 struct State<S: Shard> {
-    /// `None` before [`Driver::begin`] and after a failure.
+    /// `None` before [`Driver::activate`] and after a failure.
     shard: Option<S>,
-    waiting: HashMap<ReplyToken, oneshot::Sender<Delivery<S::Reply>>>,
+    waiting: HashMap<ReplyToken, oneshot::Sender<ReplyResult<S::Reply>>>,
     next_token: u64,
-    /// Everything that this shard has written.
-    written: Written,
-    orders: Orders<S::Order>,
-    fences: Fences,
-    enquiries: Enquiries,
+    /// The position of the shard's last write.
+    written: WritePosition,
+    actions: ActionQueue<S::Action>,
+    fences: ProducerFences,
+    verifications: PendingVerifications,
 }
 
 impl<S: Shard> Driver<S> {
-    pub(super) fn new(place: Place, outlet: &Outlet<S::Order>) -> Self {
+    pub(super) fn new(context: DriverContext, sink: &ActionSink<S::Action>) -> Self {
         let state = State {
             shard: None,
             waiting: HashMap::new(),
             next_token: 0,
-            written: Written::Upto(Offset::ZERO, None),
-            orders: Orders::new((place.index, place.epoch), &place.partition, outlet),
-            fences: Fences::default(),
-            enquiries: Enquiries::default(),
+            written: WritePosition::Watermark(Offset::ZERO, None),
+            actions: ActionQueue::new((context.index, context.epoch), &context.partition, sink),
+            fences: ProducerFences::default(),
+            verifications: PendingVerifications::default(),
         };
-        let ledger = Ledger::new(place.index, Arc::clone(&place.deadlines));
-        Self { place, ledger, state: Mutex::new(state), alive: AtomicBool::new(false) }
+        let tracker = CommitTracker::new(context.index, Arc::clone(&context.deadlines));
+        Self { context, tracker, state: Mutex::new(state), alive: AtomicBool::new(false) }
     }
 
-    /// Takes over a shard that has been replayed.
-    pub(super) fn begin(&self, mut shard: S, now: Now) {
+    /// Starts serving a replayed shard.
+    pub(super) fn activate(&self, mut shard: S, now: Now) {
         let mut state = self.state.lock();
         let effects = shard.finish_load(now);
-        // What was read need not be committed yet: a shard of this very epoch may have written it.
-        let epoch = self.place.partition.is_replicated().then_some(self.place.epoch);
-        state.written = Written::Upto(self.place.partition.log_end(), epoch);
+        // The replayed records may be uncommitted: an earlier shard of the same epoch may have written them.
+        let epoch = self.context.partition.is_replicated().then_some(self.context.epoch);
+        state.written = WritePosition::Watermark(self.context.partition.log_end(), epoch);
         state.shard = Some(shard);
         self.alive.store(true, Ordering::Release);
-        self.carry_out(&mut state, now, effects, Step::default());
-        self.arm(&state);
+        self.apply_effects(&mut state, now, effects, StepOrigin::default());
+        self.arm_timer(&state);
     }
 
-    /// Whether requests for this partition belong here.
+    /// Whether this driver can serve requests for the partition.
     pub(super) fn serves(&self, partition: &Arc<Partition>) -> bool {
-        Arc::ptr_eq(&self.place.partition, partition)
+        Arc::ptr_eq(&self.context.partition, partition)
             && self.alive.load(Ordering::Acquire)
             && !self.is_deposed()
-            && !self.ledger.is_broken()
+            && !self.tracker.has_failed()
     }
 
-    /// Whether there is a shard.
+    /// Whether a shard is loaded.
     pub(super) fn is_alive(&self) -> bool {
         self.alive.load(Ordering::Acquire)
     }
 
-    /// This broker does not lead the partition any more, or leads it anew.
+    /// Whether this broker no longer leads the partition, or leads it in a newer epoch.
     pub(super) fn is_deposed(&self) -> bool {
-        self.place.partition.is_replicated() && !self.place.partition.leads_in(self.place.epoch)
+        self.context.partition.is_replicated()
+            && !self.context.partition.leads_in_epoch(self.context.epoch)
     }
 
     /// The leader epoch of the shard.
     pub(super) fn epoch(&self) -> LeaderEpoch {
-        self.place.epoch
+        self.context.epoch
     }
 
-    /// What this shard has given to the partition's group.
-    pub(super) fn ledger(&self) -> &Arc<Ledger> {
-        &self.ledger
+    /// Tracks the batches that this shard has proposed to the Raft group.
+    pub(super) fn tracker(&self) -> &Arc<CommitTracker> {
+        &self.tracker
     }
 
     /// The partition's directory has failed.
     pub(super) fn is_offline(&self) -> bool {
-        self.place.partition.is_offline()
+        self.context.partition.is_offline()
     }
 
-    /// A transaction's coordinator is about to be asked about this partition.
-    pub(super) fn enquire(&self, producer: ProducerId) -> Result<Enquiry, Unserved> {
+    /// Issues a ticket before this partition is verified with the transaction coordinator.
+    pub(super) fn begin_verification(
+        &self,
+        producer: ProducerId,
+    ) -> Result<VerificationTicket, CoordinatorError> {
         let mut state = self.state.lock();
-        self.give_up_if_useless(&mut state);
+        self.unload_if_stale(&mut state);
         match state.shard {
-            Some(_) => Ok(state.enquiries.begin(producer)),
-            None => Err(Unserved::NotCoordinator),
+            Some(_) => Ok(state.verifications.begin(producer)),
+            None => Err(CoordinatorError::NotCoordinator),
         }
     }
 
-    /// As [`Self::submit`], for what belongs to the transaction of `producer`, unless that has ended since
-    /// its coordinator was asked.
+    /// Like [`Self::submit`], within the transaction of `producer`. Fails if the transaction has ended since
+    /// the ticket was issued.
     pub(super) fn submit_in_transaction(
         &self,
         now: Now,
-        (producer, enquiry): (Producer, Option<&Enquiry>),
+        (producer, ticket): (Producer, Option<&VerificationTicket>),
         input: impl FnOnce(ReplyToken) -> S::Input,
-    ) -> Result<Answer<S::Reply>, Unserved> {
+    ) -> Result<ReplyHandle<S::Reply>, CoordinatorError> {
         let mut state = self.state.lock();
-        self.give_up_if_useless(&mut state);
-        if enquiry.is_some_and(Enquiry::is_overtaken) {
-            return Err(Unserved::TransactionEnded);
+        self.unload_if_stale(&mut state);
+        if ticket.is_some_and(VerificationTicket::is_invalidated) {
+            return Err(CoordinatorError::TransactionEnded);
         }
-        self.prepare(&mut state, now, producer)?;
+        self.prepare_for_producer(&mut state, now, producer)?;
         self.submit_locked(state, now, Some(producer), input)
     }
 
-    /// Gives the shard a request.
+    /// Submits a request to the shard.
     pub(super) fn submit(
         &self,
         now: Now,
         input: impl FnOnce(ReplyToken) -> S::Input,
-    ) -> Result<Answer<S::Reply>, Unserved> {
+    ) -> Result<ReplyHandle<S::Reply>, CoordinatorError> {
         let mut state = self.state.lock();
-        self.give_up_if_useless(&mut state);
+        self.unload_if_stale(&mut state);
         self.submit_locked(state, now, None, input)
     }
 
@@ -174,176 +180,188 @@ impl<S: Shard> Driver<S> {
         now: Now,
         producer: Option<Producer>,
         input: impl FnOnce(ReplyToken) -> S::Input,
-    ) -> Result<Answer<S::Reply>, Unserved> {
+    ) -> Result<ReplyHandle<S::Reply>, CoordinatorError> {
         state.next_token += 1;
         let token = ReplyToken(state.next_token);
-        let shard = state.shard.as_mut().ok_or(Unserved::NotCoordinator)?;
+        let shard = state.shard.as_mut().ok_or(CoordinatorError::NotCoordinator)?;
         let input = input(token);
-        // A coordinator that was replaced, and does not know it, must not show state of old.
-        let confirm = if S::shows_state(&input) { self.place.partition.group() } else { None };
+        // A coordinator that was replaced without noticing must not return stale state.
+        let confirm =
+            if S::needs_leader_check(&input) { self.context.partition.group() } else { None };
         let effects = shard.step(now, input);
-        let own = self.carry_out(&mut state, now, effects, Step { own: Some(token), producer });
-        let source = match own {
-            Some(Ok(delivered)) => {
-                if confirm.is_none() && delivered.written.is_committed(&self.place.partition) {
-                    self.arm(&state);
-                    return Ok(Answer::Ready(delivered.reply));
+        let reply = self.apply_effects(
+            &mut state,
+            now,
+            effects,
+            StepOrigin { token: Some(token), producer },
+        );
+        let source = match reply {
+            Some(Ok(held)) => {
+                if confirm.is_none() && held.written.is_committed(&self.context.partition) {
+                    self.arm_timer(&state);
+                    return Ok(ReplyHandle::Ready(held.reply));
                 }
-                Source::Uncommitted(delivered)
+                ReplySource::Uncommitted(held)
             }
             Some(Err(error)) => return Err(error),
             None => {
                 let (sender, receiver) = oneshot::channel();
                 state.waiting.insert(token, sender);
-                Source::Deferred(receiver)
+                ReplySource::Deferred(receiver)
             }
         };
-        self.arm(&state);
-        Ok(Answer::Later(self.pending(source, confirm)))
+        self.arm_timer(&state);
+        Ok(ReplyHandle::Pending(self.pending(source, confirm)))
     }
 
-    /// Ends a transaction on this partition: its marker goes into the log, and the shard is told. One that
-    /// `has_own_epoch` ends no transaction of that epoch.
+    /// Appends a transaction marker and applies it to the shard. With `epoch_bumped`, the marker cannot end a
+    /// transaction of its own epoch.
     pub(super) fn end_transaction(
         &self,
         now: Now,
-        (marker, has_own_epoch): (TransactionMarker, bool),
-    ) -> Result<Answer<()>, Unserved> {
+        (marker, epoch_bumped): (TransactionMarker, bool),
+    ) -> Result<ReplyHandle<()>, CoordinatorError> {
         let mut state = self.state.lock();
-        self.give_up_if_useless(&mut state);
+        self.unload_if_stale(&mut state);
         let state = &mut *state;
-        let shard = state.shard.as_mut().ok_or(Unserved::NotCoordinator)?;
-        let log = &self.place.partition;
-        let ending = Ending { coordinator_epoch: marker.coordinator_epoch, has_own_epoch };
-        self.settle_fences(&mut state.fences);
-        state.fences.check(log, marker.producer, Some(ending))?;
+        let shard = state.shard.as_mut().ok_or(CoordinatorError::NotCoordinator)?;
+        let log = &self.context.partition;
+        let info = MarkerInfo { coordinator_epoch: marker.coordinator_epoch, epoch_bumped };
+        self.prune_fences(&mut state.fences);
+        state.fences.check(log, marker.producer, Some(info))?;
         let appended =
             marker_batch(&marker, now).and_then(|batch| self.append(vec![batch], 1, now));
         match appended {
             Ok(written) => state.written = written,
             Err(error) => {
-                let answer = self.failed(&error);
-                self.give_up(state, answer);
-                return Err(answer);
+                let reason = self.report_failure(&error);
+                self.unload(state, reason);
+                return Err(reason);
             }
         }
-        state.fences.note(log, marker.producer, Some(ending));
-        state.enquiries.overtake(marker.producer.id);
+        state.fences.record(log, marker.producer, Some(info));
+        state.verifications.invalidate(marker.producer.id);
         shard.replay_marker(marker);
-        self.arm(state);
-        let delivered = Delivered { reply: (), written: state.written.clone() };
-        if delivered.written.is_committed(log) {
-            return Ok(Answer::Ready(()));
+        self.arm_timer(state);
+        let held = HeldReply { reply: (), written: state.written.clone() };
+        if held.written.is_committed(log) {
+            return Ok(ReplyHandle::Ready(()));
         }
-        Ok(Answer::Later(self.pending(Source::Uncommitted(delivered), None)))
+        Ok(ReplyHandle::Pending(self.pending(ReplySource::Uncommitted(held), None)))
     }
 
     pub(super) fn tick(&self, now: Now) {
         self.run(now, |shard| shard.tick(now));
     }
 
-    /// Gives the shard what nobody waits for.
-    pub(super) fn tell(&self, now: Now, input: S::Input) {
+    /// Passes the shard an input that has no reply.
+    pub(super) fn notify(&self, now: Now, input: S::Input) {
         self.run(now, |shard| shard.step(now, input));
     }
 
-    /// Ends service; whoever waits is told `error`.
-    pub(super) fn close(&self, error: Unserved) {
-        self.give_up(&mut self.state.lock(), error);
+    /// Unloads the shard and fails waiting requests with `error`.
+    pub(super) fn close(&self, error: CoordinatorError) {
+        self.unload(&mut self.state.lock(), error);
     }
 
     /// Reads the shard, if there is one.
-    pub(super) fn inspect<T>(&self, look: impl FnOnce(&S) -> T) -> Option<T> {
-        self.state.lock().shard.as_ref().map(look)
+    pub(super) fn inspect<T>(&self, read: impl FnOnce(&S) -> T) -> Option<T> {
+        self.state.lock().shard.as_ref().map(read)
     }
 
-    /// The same, unless a hanging disk keeps the shard locked.
-    pub(super) fn try_inspect<T>(&self, look: impl FnOnce(&S) -> T) -> Option<T> {
-        self.state.lock_unless(|| self.place.partition.is_suspended())?.shard.as_ref().map(look)
+    /// Reads the shard, unless a stalled disk keeps it locked.
+    pub(super) fn try_inspect<T>(&self, read: impl FnOnce(&S) -> T) -> Option<T> {
+        self.state.lock_unless(|| self.context.partition.is_suspended())?.shard.as_ref().map(read)
     }
 
-    fn run(&self, now: Now, step: impl FnOnce(&mut S) -> Effects<S::Reply, S::Order>) {
+    fn run(&self, now: Now, step: impl FnOnce(&mut S) -> Effects<S::Reply, S::Action>) {
         let mut state = self.state.lock();
-        self.give_up_if_useless(&mut state);
+        self.unload_if_stale(&mut state);
         let Some(shard) = state.shard.as_mut() else { return };
         let effects = step(shard);
-        self.carry_out(&mut state, now, effects, Step::default());
-        self.arm(&state);
+        self.apply_effects(&mut state, now, effects, StepOrigin::default());
+        self.arm_timer(&state);
     }
 
-    /// Makes sure that the next step is the producer's alone, and that the log will take it.
-    fn prepare(&self, state: &mut State<S>, now: Now, producer: Producer) -> Result<(), Unserved> {
-        self.settle_fences(&mut state.fences);
-        state.fences.check(&self.place.partition, producer, None)?;
+    /// Checks that the log will accept the producer, and fires due timers so that the next step has only the
+    /// producer's records.
+    fn prepare_for_producer(
+        &self,
+        state: &mut State<S>,
+        now: Now,
+        producer: Producer,
+    ) -> Result<(), CoordinatorError> {
+        self.prune_fences(&mut state.fences);
+        state.fences.check(&self.context.partition, producer, None)?;
         if let Some(shard) = state.shard.as_mut() {
             let due = shard.tick(now);
-            self.carry_out(state, now, due, Step::default());
+            self.apply_effects(state, now, due, StepOrigin::default());
         }
         Ok(())
     }
 
-    fn settle_fences(&self, fences: &mut Fences) {
-        if self.ledger.is_settled() {
-            fences.forget();
+    fn prune_fences(&self, fences: &mut ProducerFences) {
+        if self.tracker.is_idle() {
+            fences.clear();
         }
     }
 
-    fn pending<R>(&self, source: Source<R>, confirm: Option<Arc<Group>>) -> Pending<R> {
-        let (partition, patience) =
-            (Arc::clone(&self.place.partition), self.place.patience.clone());
-        Pending { partition, source, patience, confirm }
+    fn pending<R>(&self, source: ReplySource<R>, confirm: Option<Arc<Group>>) -> PendingReply<R> {
+        let (partition, commit_timeout) =
+            (Arc::clone(&self.context.partition), self.context.commit_timeout.clone());
+        PendingReply { partition, source, commit_timeout, confirm }
     }
 
-    /// Appends the records and passes replies and orders on; gives the reply to the step's own request, if
-    /// it is there.
-    fn carry_out(
+    /// Appends the records and forwards replies and actions. Returns the reply to the step's own request, if
+    /// the step produced it.
+    fn apply_effects(
         &self,
         state: &mut State<S>,
         now: Now,
-        effects: Effects<S::Reply, S::Order>,
-        step: Step,
-    ) -> Option<Delivery<S::Reply>> {
+        effects: Effects<S::Reply, S::Action>,
+        step: StepOrigin,
+    ) -> Option<ReplyResult<S::Reply>> {
         if !effects.records.is_empty() {
             match self.write(&effects.records, now, step.producer) {
                 Ok(written) => state.written = written,
                 Err(error) => {
-                    let answer = self.failed(&error);
+                    let reason = self.report_failure(&error);
                     for (token, _) in effects.replies {
                         if let Some(sender) = state.waiting.remove(&token) {
-                            // The client may be gone, which is its right.
-                            let _gone = sender.send(Err(answer));
+                            // The client may have disconnected.
+                            let _closed = sender.send(Err(reason));
                         }
                     }
-                    self.give_up(state, answer);
-                    return step.own.map(|_| Err(answer));
+                    self.unload(state, reason);
+                    return step.token.map(|_| Err(reason));
                 }
             }
             if let Some(producer) = step.producer {
-                state.fences.note(&self.place.partition, producer, None);
+                state.fences.record(&self.context.partition, producer, None);
             }
         }
-        state.orders.add(state.written.clone(), effects.orders);
-        let mut mine = None;
+        state.actions.add(state.written.clone(), effects.actions);
+        let mut caller_reply = None;
         for (token, reply) in effects.replies {
             let written = state.written.clone();
-            deliver(state, token, Delivered { reply, written }, step.own, &mut mine);
+            deliver(state, token, HeldReply { reply, written }, step.token, &mut caller_reply);
         }
-        mine
+        caller_reply
     }
 
-    fn failed(&self, error: &AppendFailure) -> Unserved {
-        tracing::error!(partition = %self.place.partition.name(), %error,
+    fn report_failure(&self, error: &AppendFailure) -> CoordinatorError {
+        tracing::error!(partition = %self.context.partition.name(), %error,
             "a coordinator's partition could not be written; it is read again from the log");
-        error.answer()
+        error.client_error()
     }
 
-    /// Appends the records, all or none. Gives what commits them.
+    /// Appends the records, all or none. Returns the position whose commit covers them.
     fn write(
         &self,
         records: &[ShardRecord],
         now: Now,
         producer: Option<Producer>,
-    ) -> Result<Written, AppendFailure> {
+    ) -> Result<WritePosition, AppendFailure> {
         let batches = chunks(records)
             .map(|chunk| batch(chunk, now, producer))
             .collect::<Result<Vec<LeaderBatch>, AppendFailure>>()?;
@@ -355,23 +373,26 @@ impl<S: Shard> Driver<S> {
         batches: Vec<LeaderBatch>,
         records: u64,
         now: Now,
-    ) -> Result<Written, AppendFailure> {
+    ) -> Result<WritePosition, AppendFailure> {
         let frame_bytes = batches.iter().map(|batch| batch.payload.len()).sum();
-        let written = if self.place.partition.is_replicated() {
+        let written = if self.context.partition.is_replicated() {
             self.propose(batches, now)?
         } else {
             let origin = AppendOrigin::Coordinator;
             let append = LeaderAppend { frame_bytes, batches: &batches, origin };
-            Written::Upto(self.place.partition.append(&append, now, None)?.committed_at, None)
+            WritePosition::Watermark(
+                self.context.partition.append(&append, now, None)?.committed_at,
+                None,
+            )
         };
-        self.place.metrics.produce_requests.inc();
-        self.place.metrics.count_appended(records, frame_bytes);
+        self.context.metrics.produce_requests.inc();
+        self.context.metrics.count_appended(records, frame_bytes);
         Ok(written)
     }
 
-    /// Gives the batches to the partition's group, which may still refuse them.
-    fn propose(&self, batches: Vec<LeaderBatch>, now: Now) -> Result<Written, AppendFailure> {
-        let partition = &self.place.partition;
+    /// Proposes the batches to the partition's Raft group, which may reject them later.
+    fn propose(&self, batches: Vec<LeaderBatch>, now: Now) -> Result<WritePosition, AppendFailure> {
+        let partition = &self.context.partition;
         let deposed = || PartitionError::NotLeader(partition.name().clone());
         if self.is_deposed() {
             return Err(deposed().into());
@@ -380,47 +401,47 @@ impl<S: Shard> Driver<S> {
         for batch in batches {
             let frame_bytes = batch.payload.len();
             let batch = SubmittedBatch { batch, origin: AppendOrigin::Coordinator, frame_bytes };
-            let told = Countdown::held();
-            let submission = partition.submit_in(self.place.epoch, batch, now, &told);
-            told.done();
-            last = Some(self.ledger.add(submission, told));
+            let completion = Countdown::held();
+            let submission = partition.submit_in_epoch(self.context.epoch, batch, now, &completion);
+            completion.done();
+            last = Some(self.tracker.add(submission, completion));
         }
         let number = last.ok_or_else(deposed)?;
-        Ok(Written::Batch { ledger: Arc::clone(&self.ledger), number })
+        Ok(WritePosition::Batch { tracker: Arc::clone(&self.tracker), number })
     }
 
-    /// A shard whose log is out of use, led by another or behind it must not answer.
-    fn give_up_if_useless(&self, state: &mut State<S>) {
-        if self.is_offline() || self.is_deposed() || self.ledger.is_broken() {
-            self.give_up(state, Unserved::NotCoordinator);
+    /// A shard must not reply if its log is offline, has another leader or has lost one of its batches.
+    fn unload_if_stale(&self, state: &mut State<S>) {
+        if self.is_offline() || self.is_deposed() || self.tracker.has_failed() {
+            self.unload(state, CoordinatorError::NotCoordinator);
         }
     }
 
-    fn give_up(&self, state: &mut State<S>, error: Unserved) {
+    fn unload(&self, state: &mut State<S>, error: CoordinatorError) {
         let Some(shard) = state.shard.take() else { return };
-        state.enquiries.overtake_all();
+        state.verifications.invalidate_all();
         self.alive.store(false, Ordering::Release);
         for (token, reply) in shard.unload().replies {
-            let written = Written::Upto(Offset::ZERO, None);
-            deliver(state, token, Delivered { reply, written }, None, &mut None);
+            let written = WritePosition::Watermark(Offset::ZERO, None);
+            deliver(state, token, HeldReply { reply, written }, None, &mut None);
         }
         for (_, sender) in state.waiting.drain() {
-            let _gone = sender.send(Err(error));
+            let _closed = sender.send(Err(error));
         }
     }
 
-    fn arm(&self, state: &State<S>) {
+    fn arm_timer(&self, state: &State<S>) {
         if let Some(at) = state.shard.as_ref().and_then(S::deadline) {
-            self.place.deadlines.arm(self.place.index, at);
+            self.context.deadlines.arm(self.context.index, at);
         }
     }
 }
 
-/// Whose step it is.
+/// The request and producer that caused a step.
 #[derive(Clone, Copy, Debug, Default)]
-struct Step {
-    /// The request that it answers, if it does so at once.
-    own: Option<ReplyToken>,
+struct StepOrigin {
+    /// The token of the request, which the step may reply to directly.
+    token: Option<ReplyToken>,
     /// The producer whose transaction the records belong to.
     producer: Option<Producer>,
 }
@@ -428,14 +449,14 @@ struct Step {
 fn deliver<S: Shard>(
     state: &mut State<S>,
     token: ReplyToken,
-    delivered: Delivered<S::Reply>,
-    own: Option<ReplyToken>,
-    mine: &mut Option<Delivery<S::Reply>>,
+    held: HeldReply<S::Reply>,
+    caller: Option<ReplyToken>,
+    caller_reply: &mut Option<ReplyResult<S::Reply>>,
 ) {
-    if own == Some(token) {
-        *mine = Some(Ok(delivered));
+    if caller == Some(token) {
+        *caller_reply = Some(Ok(held));
     } else if let Some(sender) = state.waiting.remove(&token) {
-        let _gone = sender.send(Ok(delivered));
+        let _closed = sender.send(Ok(held));
     }
 }
 

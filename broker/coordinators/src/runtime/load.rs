@@ -1,8 +1,7 @@
-//! Replaying a partition of an internal topic into a shard.
+//! Loads a shard by replaying its partition of an internal topic.
 //!
-//! Owns: how records and markers of the log become inputs of the shard. Never: interprets a
-//! record. Invariant: what cannot be read fails the load: state with holes would be wrong without a
-//! word.
+//! Passes the log's records and markers to the shard without interpreting them. An unreadable record fails
+//! the load, because skipping it would silently produce wrong state.
 
 use ottla_broker_metadata::replay::{ReplayError, ReplayLimits, replay};
 use ottla_coordinator::shard::{
@@ -12,7 +11,7 @@ use ottla_protocol::model::Offset;
 use ottla_protocol::records::{BatchHeader, ControlRecord, ControlType, Record};
 use ottla_replication::partition::Partition;
 
-/// Kafka's `offsets.load.buffer.size` is of this order.
+/// Similar in size to Kafka's `offsets.load.buffer.size`.
 const LIMITS: ReplayLimits = ReplayLimits { read_bytes: 4 << 20, expanded_bytes_max: 64 << 20 };
 
 #[derive(Debug, thiserror::Error)]
@@ -25,13 +24,13 @@ pub(super) enum LoadError {
     Record { offset: Offset, cause: String },
 }
 
-/// Gives a new shard everything that the log says.
+/// Replays the whole log into a new shard.
 pub(super) fn load<S: Shard>(partition: &Partition, mut shard: S) -> Result<S, LoadError> {
     replay(partition, LIMITS, |header, record| {
         if header.attributes.is_control() {
             return replay_control(&mut shard, header, record);
         }
-        // A record without a key says nothing that could be replaced; Kafka never writes one.
+        // A record without a key cannot update any state; Kafka never writes one.
         let Some(key) = record.key else { return Ok(()) };
         let transaction = header.attributes.is_transactional().then_some(producer(header));
         shard

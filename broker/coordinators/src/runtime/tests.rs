@@ -1,4 +1,4 @@
-//! What stands in a partition's slot, and when it gives way.
+//! Tests the state transitions of a partition's slot.
 
 mod adder;
 
@@ -8,7 +8,7 @@ use ottla_coordinator::group::{DeletedTopic, GroupShard};
 use ottla_platform::clock::SystemClock;
 use ottla_protocol::model::Uuid;
 
-use super::driver::tests::{Bench, committed, fetched, now};
+use super::driver::tests::{Fixture, committed, fetched, now};
 use super::*;
 use crate::groups::GroupService;
 
@@ -18,44 +18,56 @@ fn service() -> GroupService {
 }
 
 /// The driver in the slot, or why there is none; `None` where it may be loaded.
-fn slot(runtime: &Runtime<GroupShard>, partition: &Arc<Partition>) -> Option<Result<(), Unserved>> {
+fn slot(
+    runtime: &Runtime<GroupShard>,
+    partition: &Arc<Partition>,
+) -> Option<Result<(), CoordinatorError>> {
     let slots = runtime.slots.lock();
     slots.get(&0).and_then(|slot| slot.driver(partition)).map(|driver| driver.map(drop))
 }
 
 #[tokio::test]
-async fn a_topic_that_goes_while_a_log_is_read_takes_its_offsets_along() {
-    let (service, bench) = (service(), Bench::new());
-    committed(&bench.driver(), 1).await.expect("a sound disk");
-    service.runtime().slots.lock().insert(0, Slot::loading(&bench.partition));
-    let driver = Arc::new(bench.driver());
+async fn a_topic_deleted_during_a_load_loses_its_offsets() {
+    let (service, fixture) = (service(), Fixture::new());
+    committed(&fixture.driver(), 1).await.expect("a sound disk");
+    service.runtime().slots.lock().insert(0, Slot::loading(&fixture.partition));
+    let driver = Arc::new(fixture.driver());
     let gone = DeletedTopic { name: "t".into(), id: Uuid::from_u128(3) };
     service.topic_deleted(&gone, now());
-    assert_eq!(slot(service.runtime(), &bench.partition), Some(Err(Unserved::Loading)));
-    let epoch = bench.partition.leader_epoch();
-    service.runtime().put(0, &bench.partition, epoch, Some(Arc::clone(&driver)), now);
-    assert_eq!(slot(service.runtime(), &bench.partition), Some(Ok(())));
+    assert_eq!(slot(service.runtime(), &fixture.partition), Some(Err(CoordinatorError::Loading)));
+    let epoch = fixture.partition.leader_epoch();
+    service.runtime().install(0, &fixture.partition, epoch, Some(Arc::clone(&driver)), now);
+    assert_eq!(slot(service.runtime(), &fixture.partition), Some(Ok(())));
     assert_eq!(fetched(&driver).await, Ok(vec![]));
 }
 
 #[tokio::test]
 async fn a_log_that_could_not_be_read_is_read_again_in_the_next_epoch() {
-    let (service, bench) = (service(), Bench::replicated());
-    let group = bench.lead().await;
-    service.runtime().slots.lock().insert(0, Slot::loading(&bench.partition));
-    let epoch = bench.partition.leader_epoch();
-    service.runtime().put(0, &bench.partition, epoch, None, now);
-    assert_eq!(slot(service.runtime(), &bench.partition), Some(Err(Unserved::NotCoordinator)));
+    let (service, fixture) = (service(), Fixture::replicated());
+    let group = fixture.lead().await;
+    service.runtime().slots.lock().insert(0, Slot::loading(&fixture.partition));
+    let epoch = fixture.partition.leader_epoch();
+    service.runtime().install(0, &fixture.partition, epoch, None, now);
+    assert_eq!(
+        slot(service.runtime(), &fixture.partition),
+        Some(Err(CoordinatorError::NotCoordinator))
+    );
     group.stop().await;
-    let _again = bench.lead().await;
-    assert_ne!(bench.partition.leader_epoch(), epoch);
-    assert_eq!(slot(service.runtime(), &bench.partition), None, "nothing stands in the way");
+    let _again = fixture.lead().await;
+    assert_ne!(fixture.partition.leader_epoch(), epoch);
+    assert_eq!(slot(service.runtime(), &fixture.partition), None, "nothing stands in the way");
 }
 
 #[test]
-fn a_load_whose_slot_is_gone_comes_to_nothing() {
-    let (service, bench) = (service(), Bench::new());
-    let driver = Arc::new(bench.driver());
-    service.runtime().put(0, &bench.partition, bench.partition.leader_epoch(), Some(driver), now);
-    assert_eq!(slot(service.runtime(), &bench.partition), None);
+fn a_load_is_discarded_if_its_slot_was_removed() {
+    let (service, fixture) = (service(), Fixture::new());
+    let driver = Arc::new(fixture.driver());
+    service.runtime().install(
+        0,
+        &fixture.partition,
+        fixture.partition.leader_epoch(),
+        Some(driver),
+        now,
+    );
+    assert_eq!(slot(service.runtime(), &fixture.partition), None);
 }

@@ -1,13 +1,13 @@
-//! One timer for all shards.
+//! One timer task for the deadlines of all shards.
 //!
-//! Owns: the earliest moment at which each shard may have something to do, and the task that waits
-//! for it. Never: knows what is due. A shard's moment may be too early (a heartbeat has moved its
-//! deadline since): then its tick finds nothing and names the next one. So heartbeats cost no timer.
+//! It stores only each shard's earliest deadline, not the work that is due. A deadline may be too early
+//! because a heartbeat has extended it since; the tick then does nothing and arms the next one. So heartbeats
+//! cause no timer updates.
 
 use std::collections::BTreeMap;
 
 use ottla_platform::clock::Clock;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{MonoTime, Now};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -19,7 +19,7 @@ pub(super) struct Deadlines {
 }
 
 impl Deadlines {
-    /// The shard is to be ticked at `at`, or earlier if it is already to be.
+    /// Schedules a tick at `at`, unless an earlier one is scheduled.
     pub(super) fn arm(&self, index: i32, at: MonoTime) {
         let mut by_shard = self.by_shard.lock();
         if by_shard.get(&index).is_some_and(|armed| *armed <= at) {
@@ -48,11 +48,11 @@ impl Deadlines {
     }
 }
 
-/// Gives `tick` the shards that are due, until the broker stops.
+/// Calls `tick` for each shard that is due, until the broker stops.
 pub(super) async fn run(
     deadlines: &Deadlines,
     clock: &Clock,
-    mut stopping: Stopping,
+    mut stopping: StopSignal,
     tick: impl Fn(i32, Now),
 ) {
     loop {
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_earliest_moment_of_a_shard_counts() {
+    fn a_shard_keeps_its_earliest_deadline() {
         let at = |seconds| MonoTime::from_start(Duration::from_secs(seconds));
         let deadlines = Deadlines::default();
         deadlines.arm(1, at(5));

@@ -1,8 +1,8 @@
-//! Tells the leaders of partitions how transactions ended (Kafka's `TransactionMarkerChannelManager`).
+//! Sends transaction markers to partition leaders (Kafka's `TransactionMarkerChannelManager`).
 //!
-//! Owns: which partition still has to hear of which end, and who is asked when. Never: decides an end, or
-//! gives one up: a transaction is complete once every partition has its marker or is gone. A few requests
-//! are under way to a broker at a time; what comes meanwhile goes with the next.
+//! Tracks which partitions still need a marker, and schedules the requests. It never decides or abandons an
+//! outcome: a transaction completes once every partition has its marker or is deleted. A few requests per
+//! broker are in flight at a time; markers that arrive meanwhile are batched into the next one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,15 +15,15 @@ use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker as WireMarker, WritableTxnMarkerTopic,
 };
 use kafka_protocol::protocol::StrBytes;
+use ottla_broker_cluster::broker_client::{BrokerClient, BrokerRequestError};
 use ottla_broker_cluster::leaders::Leaders;
-use ottla_broker_cluster::requests::{BrokerRequests, Unanswered};
 use ottla_coordinator::shard::TransactionResult;
 use ottla_coordinator::transaction::{
-    EndVersion, Input, Letter, LetterId, MarkerLedger, MarkerOutcome, MarkersOrder, Order,
-    Whereabouts,
+    Action, EndVersion, Input, MarkerBatch, MarkerBatchId, MarkerDestination, MarkerOutcome,
+    MarkerTracker, MarkersAction,
 };
 use ottla_platform::clock::Clock;
-use ottla_platform::stop::Stopping;
+use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
     WritableTxnMarker, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -32,50 +32,50 @@ use ottla_protocol::model::{LeaderEpoch, MonoTime, ProducerId, TopicPartition};
 use tokio::sync::mpsc;
 
 use super::TransactionService;
-use crate::runtime::Ordered;
+use crate::runtime::ShardAction;
 
-/// The first version that says by which version of transactions an end was decided (KIP-1228).
+/// The first version of WriteTxnMarkers that carries the transaction version (KIP-1228).
 const VERSION: i16 = 2;
-/// For markers to be committed (Kafka's `request.timeout.ms`).
-const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
-/// After a leader has moved, or did not answer.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// The timeout for markers to be committed (Kafka's `request.timeout.ms`).
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay before a retry after a leader has changed or did not respond.
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-type Told = (LetterId, Result<WriteTxnMarkersResponse, Unanswered>);
+type BatchResult = (MarkerBatchId, Result<WriteTxnMarkersResponse, BrokerRequestError>);
 
-/// Carries out what the shards of transactions order.
+/// Executes the actions of the transaction shards.
 #[derive(Debug)]
-pub struct Markers {
+pub struct MarkerSender {
     pub transactions: Arc<TransactionService>,
     pub leaders: Arc<Leaders>,
-    pub requests: Arc<BrokerRequests>,
+    pub requests: Arc<BrokerClient>,
     pub clock: Clock,
 }
 
-impl Markers {
-    /// Carries out the orders of all shards, until the broker stops.
-    pub async fn run(self, mut stopping: Stopping) {
-        let Some(mut orders) = self.transactions.take_orders() else { return };
-        let mut ledger = MarkerLedger::default();
-        let mut asked = FuturesUnordered::new();
-        let mut again: Option<MonoTime> = None;
+impl MarkerSender {
+    /// Sends the markers of all shards, until the broker stops.
+    pub async fn run(self, mut stopping: StopSignal) {
+        let Some(mut actions) = self.transactions.take_actions() else { return };
+        let mut tracker = MarkerTracker::default();
+        let mut in_flight = FuturesUnordered::new();
+        let mut retry_at: Option<MonoTime> = None;
         loop {
-            ledger.address(|partition| self.whereabouts(partition), self.clock.now().mono);
-            for (id, letter) in ledger.letters() {
-                let request = request(&letter);
+            tracker.route(|partition| self.destination(partition), self.clock.now().mono);
+            for (id, batch) in tracker.take_batches() {
+                let request = build_request(&batch);
                 let requests = &self.requests;
-                asked.push(async move {
-                    let answer = requests.ask(id.node, VERSION, &request, ANSWERED_WITHIN);
-                    (id, answer.await)
+                in_flight.push(async move {
+                    let result = requests.send(id.node, VERSION, &request, REQUEST_TIMEOUT);
+                    (id, result.await)
                 });
             }
-            self.complete(&mut ledger);
-            self.transactions.markers_put_off.store(ledger.put_off(), Ordering::Relaxed);
-            if again.is_none() && ledger.put_off() > 0 {
-                again = Some(self.clock.now().mono.plus(AGAIN_AFTER));
+            self.complete(&mut tracker);
+            self.transactions.markers_deferred.store(tracker.deferred(), Ordering::Relaxed);
+            if retry_at.is_none() && tracker.deferred() > 0 {
+                retry_at = Some(self.clock.now().mono.plus(RETRY_BACKOFF));
             }
-            let later = async {
-                match again {
+            let retry = async {
+                match retry_at {
                     Some(at) => self.clock.sleep_until(at).await,
                     None => std::future::pending().await,
                 }
@@ -83,84 +83,84 @@ impl Markers {
             tokio::select! {
                 biased;
                 () = stopping.stopped() => return,
-                Some(told) = asked.next() => on_answer(&mut ledger, told),
-                order = orders.recv() => match order {
-                    Some(order) => take(&mut ledger, order, &mut orders),
+                Some(finished) = in_flight.next() => on_response(&mut tracker, finished),
+                action = actions.recv() => match action {
+                    Some(action) => drain_actions(&mut tracker, action, &mut actions),
                     None => return,
                 },
-                () = later => {
-                    again = None;
-                    ledger.try_again();
+                () = retry => {
+                    retry_at = None;
+                    tracker.retry_deferred();
                 }
             }
         }
     }
 
-    fn complete(&self, ledger: &mut MarkerLedger) {
-        for (place, order) in ledger.completed() {
+    fn complete(&self, tracker: &mut MarkerTracker) {
+        for (shard, action) in tracker.take_completed() {
             let input = Input::MarkersWritten {
-                transactional_id: order.transactional_id,
-                producer: order.producer,
+                transactional_id: action.transactional_id,
+                producer: action.producer,
             };
-            self.transactions.runtime().tell(place, self.clock.now(), input);
+            self.transactions.runtime().notify(shard, self.clock.now(), input);
         }
     }
 
-    fn whereabouts(&self, partition: &TopicPartition) -> Whereabouts {
+    fn destination(&self, partition: &TopicPartition) -> MarkerDestination {
         let image = self.leaders.image();
         let topic = image.topic(&partition.topic);
         let Some((id, state)) =
-            topic.and_then(|of| Some((of.id, of.partition(partition.partition)?)))
+            topic.and_then(|entry| Some((entry.id, entry.partition(partition.partition)?)))
         else {
-            return Whereabouts::Gone;
+            return MarkerDestination::Missing;
         };
         match self.leaders.view(id, partition.partition, state).leader {
-            Some(leader) => Whereabouts::LedBy(leader),
-            None => Whereabouts::Leaderless,
+            Some(leader) => MarkerDestination::LedBy(leader),
+            None => MarkerDestination::Leaderless,
         }
     }
 }
 
-/// Everything that has been ordered by now, so that it goes in one request.
-fn take(
-    ledger: &mut MarkerLedger,
-    first: Ordered<Order>,
-    orders: &mut mpsc::UnboundedReceiver<Ordered<Order>>,
+/// Takes all queued actions, so that their markers share one request.
+fn drain_actions(
+    tracker: &mut MarkerTracker,
+    first: ShardAction<Action>,
+    actions: &mut mpsc::UnboundedReceiver<ShardAction<Action>>,
 ) {
     let mut next = Some(first);
-    while let Some(Ordered { partition, epoch, order: Order::WriteMarkers(order) }) = next {
-        ledger.add((partition, epoch), order);
-        next = orders.try_recv().ok();
+    while let Some(ShardAction { partition, epoch, action: Action::WriteMarkers(action) }) = next {
+        tracker.add((partition, epoch), action);
+        next = actions.try_recv().ok();
     }
 }
 
-fn on_answer(ledger: &mut MarkerLedger, (letter, answer): Told) {
-    match answer {
-        Ok(response) => ledger.on_answer(letter, outcomes(&response)),
+fn on_response(tracker: &mut MarkerTracker, (batch, result): BatchResult) {
+    match result {
+        Ok(response) => tracker.on_response(batch, outcomes(&response)),
         Err(error) => {
-            tracing::debug!(node = %letter.node, %error, "transaction markers are sent again");
-            ledger.on_silence(letter);
+            tracing::debug!(node = %batch.node, %error, "transaction markers are sent again");
+            tracker.on_failure(batch);
         }
     }
 }
 
-fn request(letter: &Letter) -> WriteTxnMarkersRequest {
-    let marker = |(coordinator, order): &(LeaderEpoch, MarkersOrder)| {
-        let topics = order.partitions.iter().map(|(name, indexes)| {
+fn build_request(batch: &MarkerBatch) -> WriteTxnMarkersRequest {
+    let marker = |(coordinator, action): &(LeaderEpoch, MarkersAction)| {
+        let topics = action.partitions.iter().map(|(name, indexes)| {
             WritableTxnMarkerTopic::default()
                 .with_name(TopicName(StrBytes::from_string(name.to_string())))
                 .with_partition_indexes(indexes.iter().copied().collect())
         });
         let fields = WireMarker::default()
-            .with_producer_id(order.producer.id.get().into())
-            .with_producer_epoch(order.producer.epoch.get())
-            .with_transaction_result(order.result == TransactionResult::Commit)
+            .with_producer_id(action.producer.id.get().into())
+            .with_producer_epoch(action.producer.epoch.get())
+            .with_transaction_result(action.result == TransactionResult::Commit)
             .with_coordinator_epoch(coordinator.get())
             .with_topics(topics.collect());
-        let transaction_version = if order.version == EndVersion::NewEpoch { 2 } else { 0 };
+        let transaction_version = if action.version == EndVersion::NewEpoch { 2 } else { 0 };
         WritableTxnMarker { fields, transaction_version }
     };
-    let markers = letter.iter().map(marker).collect();
+    let markers = batch.iter().map(marker).collect();
     WriteTxnMarkersRequest { markers, ..WriteTxnMarkersRequest::default() }
 }
 
@@ -172,15 +172,15 @@ fn outcomes(
         for topic in &marker.topics {
             for partition in &topic.partitions {
                 let name: &str = &topic.name.0;
-                let of = TopicPartition::new(name, partition.partition_index);
+                let key = TopicPartition::new(name, partition.partition_index);
                 let outcome = match ErrorCode::from_code(partition.error_code) {
                     ErrorCode::None
                     | ErrorCode::InvalidProducerEpoch
-                    | ErrorCode::ProducerFenced => MarkerOutcome::Settled,
-                    ErrorCode::TransactionCoordinatorFenced => MarkerOutcome::Superseded,
-                    _ => MarkerOutcome::Again,
+                    | ErrorCode::ProducerFenced => MarkerOutcome::Done,
+                    ErrorCode::TransactionCoordinatorFenced => MarkerOutcome::CoordinatorFenced,
+                    _ => MarkerOutcome::Retry,
                 };
-                outcomes.push((ProducerId(marker.producer_id.0), of, outcome));
+                outcomes.push((ProducerId(marker.producer_id.0), key, outcome));
             }
         }
     }

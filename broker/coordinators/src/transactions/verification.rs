@@ -1,9 +1,9 @@
-//! Asks the coordinators of transactions about partitions that are written to (Kafka's
-//! `AddPartitionsToTxnManager`, KIP-890).
+//! Verifies with the transaction coordinator that a write's partitions are in the transaction, or adds them
+//! (Kafka's `AddPartitionsToTxnManager`, KIP-890).
 //!
-//! Owns: who coordinates a transactional id, the one request for all partitions of a write, its repetition
-//! while the transaction before still ends, and what is counted of it. Never: appends, or decides what
-//! belongs to a transaction.
+//! Finds the coordinator, sends one request for all partitions of a write, retries while the previous
+//! transaction is completing, and records metrics. It does not append, or decide which partitions are in a
+//! transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use kafka_protocol::messages::add_partitions_to_txn_request::{
 use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName, TransactionalId,
 };
+use ottla_broker_cluster::broker_client::{BrokerClient, BrokerRequestError};
 use ottla_broker_cluster::leaders::Leaders;
-use ottla_broker_cluster::requests::{BrokerRequests, Unanswered};
 use ottla_coordinator::metadata::topic_name::TRANSACTION_STATE;
 use ottla_coordinator::shard::partition_for;
 use ottla_platform::clock::Clock;
@@ -24,84 +24,83 @@ use ottla_platform::live_config::LiveConfig;
 use ottla_platform::metrics::Metrics;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId, ProducerEpoch, ProducerId};
-use ottla_storage::Question;
+use ottla_storage::VerificationMode;
 
 /// The first version in which every error of a transaction has its own code (KIP-890).
 const VERSION: i16 = 5;
-/// The first pause where a coordinator does not itself wait for the markers of the last transaction, as those
-/// of older releases; each further one is twice as long, up to `add.partitions.to.txn.retry.backoff.ms`.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
-/// For the coordinator's answer, which may have to be written first (Kafka's `request.timeout.ms`).
-const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+/// The initial backoff for coordinators of older releases, which do not wait for the previous transaction's
+/// markers themselves. It doubles up to `add.partitions.to.txn.retry.backoff.ms`.
+const BACKOFF_MIN: Duration = Duration::from_millis(1);
+/// The timeout for the coordinator's response, which may need a write (Kafka's `request.timeout.ms`).
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Partitions that a producer writes to within a transaction.
 #[derive(Clone, Debug)]
-pub struct Writing {
+pub struct TransactionalWrite {
     pub transactional_id: TransactionalId,
     pub producer_id: ProducerId,
     pub epoch: ProducerEpoch,
-    pub question: Question,
+    pub mode: VerificationMode,
     pub partitions: BTreeMap<TopicName, Vec<i32>>,
 }
 
-/// What the coordinator says of each partition that it does not have in the transaction.
-pub type Refused = BTreeMap<(TopicName, i32), ErrorCode>;
+/// The coordinator's error for each partition that is not in the transaction.
+pub type RejectedPartitions = BTreeMap<(TopicName, i32), ErrorCode>;
 
-/// Asks coordinators, wherever they are.
+/// Sends verification requests to transaction coordinators, local or remote.
 #[derive(Debug)]
-pub struct PartitionVerification {
+pub struct PartitionVerifier {
     pub leaders: Arc<Leaders>,
-    pub requests: Arc<BrokerRequests>,
+    pub requests: Arc<BrokerClient>,
     pub config: Arc<LiveConfig>,
     pub metrics: Arc<Metrics>,
     pub clock: Clock,
 }
 
-impl PartitionVerification {
-    /// Asks whether partitions belong to their transaction, or has them added to it.
+impl PartitionVerifier {
+    /// Verifies that the partitions are in the transaction, or adds them to it.
     ///
     /// # Errors
-    /// Of all partitions: the coordinator is not there, or does not know the producer.
-    pub async fn ask(&self, writing: Writing) -> Result<Refused, ErrorCode> {
+    /// An error for all partitions: the coordinator is unavailable or does not know the producer.
+    pub async fn verify(&self, write: TransactionalWrite) -> Result<RejectedPartitions, ErrorCode> {
         let config = self.config.get();
         let config = &config.broker.transactions;
         let began = self.clock.now().mono;
-        let patience = began.plus(config.add_partitions_retry_max);
-        let partitions: usize = writing.partitions.values().map(Vec::len).sum();
-        let request = request(&writing);
-        let mut pause = FIRST_PAUSE;
-        let answer = loop {
-            let answer = self.once(&writing, &request).await;
-            let ends = match &answer {
-                Ok(refused) => {
-                    refused.values().any(|code| *code == ErrorCode::ConcurrentTransactions)
+        let deadline = began.plus(config.add_partitions_retry_max);
+        let partitions: usize = write.partitions.values().map(Vec::len).sum();
+        let request = build_request(&write);
+        let mut backoff = BACKOFF_MIN;
+        let result = loop {
+            let result = self.send(&write, &request).await;
+            let is_concurrent = match &result {
+                Ok(rejected) => {
+                    rejected.values().any(|code| *code == ErrorCode::ConcurrentTransactions)
                 }
                 Err(code) => *code == ErrorCode::ConcurrentTransactions,
             };
             let now = self.clock.now().mono;
-            if !ends || writing.question == Question::Verify || now >= patience {
-                break answer;
+            if !is_concurrent || write.mode == VerificationMode::Verify || now >= deadline {
+                break result;
             }
-            // The markers of the producer's last transaction are still on their way.
-            self.clock.sleep_until(now.plus(pause.min(config.add_partitions_retry))).await;
-            pause *= 2;
+            // The markers of the producer's previous transaction are still in flight.
+            self.clock.sleep_until(now.plus(backoff.min(config.add_partitions_retry))).await;
+            backoff *= 2;
         };
         let took = self.clock.now().mono.since(began);
-        let failed = answer.as_ref().map_or(partitions, BTreeMap::len);
-        self.metrics.transactions.verified(took, failed);
-        answer
+        let failed = result.as_ref().map_or(partitions, BTreeMap::len);
+        self.metrics.transactions.record_verification(took, failed);
+        result
     }
 
-    async fn once(
+    async fn send(
         &self,
-        writing: &Writing,
+        write: &TransactionalWrite,
         request: &AddPartitionsToTxnRequest,
-    ) -> Result<Refused, ErrorCode> {
-        let coordinator = self
-            .coordinator(&writing.transactional_id)
-            .ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let asked = self.requests.ask(coordinator, VERSION, request, ANSWERED_WITHIN).await;
-        let response = asked.map_err(|error: Unanswered| {
+    ) -> Result<RejectedPartitions, ErrorCode> {
+        let coordinator =
+            self.coordinator(&write.transactional_id).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let result = self.requests.send(coordinator, VERSION, request, REQUEST_TIMEOUT).await;
+        let response = result.map_err(|error: BrokerRequestError| {
             tracing::debug!(%error, "a transaction's coordinator does not answer");
             if error.may_retry() {
                 ErrorCode::NetworkException
@@ -109,7 +108,7 @@ impl PartitionVerification {
                 ErrorCode::UnknownServerError
             }
         })?;
-        read(response)
+        parse_response(response)
     }
 
     /// The leader of the id's partition of `__transaction_state`.
@@ -122,41 +121,41 @@ impl PartitionVerification {
     }
 }
 
-fn request(writing: &Writing) -> AddPartitionsToTxnRequest {
-    let topics = writing.partitions.iter().map(|(name, partitions)| {
+fn build_request(write: &TransactionalWrite) -> AddPartitionsToTxnRequest {
+    let topics = write.partitions.iter().map(|(name, partitions)| {
         AddPartitionsToTxnTopic::default()
             .with_name(name.clone())
             .with_partitions(partitions.clone())
     });
     let transaction = AddPartitionsToTxnTransaction::default()
-        .with_transactional_id(writing.transactional_id.clone())
-        .with_producer_id(writing.producer_id.0.into())
-        .with_producer_epoch(writing.epoch.0)
-        .with_verify_only(writing.question == Question::Verify)
+        .with_transactional_id(write.transactional_id.clone())
+        .with_producer_id(write.producer_id.0.into())
+        .with_producer_epoch(write.epoch.0)
+        .with_verify_only(write.mode == VerificationMode::Verify)
         .with_topics(topics.collect());
     AddPartitionsToTxnRequest::default().with_transactions(vec![transaction])
 }
 
-fn read(response: AddPartitionsToTxnResponse) -> Result<Refused, ErrorCode> {
+fn parse_response(response: AddPartitionsToTxnResponse) -> Result<RejectedPartitions, ErrorCode> {
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
-        // No producer is to take it for its own lack of rights.
+        // The producer must not mistake this for its own authorization failure.
         ErrorCode::ClusterAuthorizationFailed => return Err(ErrorCode::InvalidTxnState),
         code => return Err(code),
     }
-    let mut refused = Refused::new();
-    for topic in response.results_by_transaction.into_iter().flat_map(|of| of.topic_results) {
+    let mut rejected = RejectedPartitions::new();
+    for topic in response.results_by_transaction.into_iter().flat_map(|txn| txn.topic_results) {
         for partition in topic.results_by_partition {
             let code = match ErrorCode::from_code(partition.partition_error_code) {
                 ErrorCode::None => continue,
-                // Producers go on after this one, and give up after the other (KIP-588).
+                // Producers recover from INVALID_PRODUCER_EPOCH, but PRODUCER_FENCED is fatal (KIP-588).
                 ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
                 code => code,
             };
-            refused.insert((topic.name.clone(), partition.partition_index), code);
+            rejected.insert((topic.name.clone(), partition.partition_index), code);
         }
     }
-    Ok(refused)
+    Ok(rejected)
 }
 
 #[cfg(test)]
@@ -172,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_coordinator_refuses_is_told_as_producers_understand_it() {
+    fn coordinator_errors_are_mapped_for_producers() {
         let results = [ErrorCode::None, ErrorCode::ProducerFenced, ErrorCode::InvalidTxnState];
         let results = (0..).zip(results).map(|(index, code)| {
             AddPartitionsToTxnPartitionResult::default()
@@ -189,8 +188,8 @@ mod tests {
             ((name("t"), 1), ErrorCode::InvalidProducerEpoch),
             ((name("t"), 2), ErrorCode::InvalidTxnState),
         ];
-        assert_eq!(read(response.clone()), Ok(expected.into()));
-        let told = |code: ErrorCode| read(response.clone().with_error_code(code.code()));
+        assert_eq!(parse_response(response.clone()), Ok(expected.into()));
+        let told = |code: ErrorCode| parse_response(response.clone().with_error_code(code.code()));
         assert_eq!(told(ErrorCode::ClusterAuthorizationFailed), Err(ErrorCode::InvalidTxnState));
         assert_eq!(told(ErrorCode::NotCoordinator), Err(ErrorCode::NotCoordinator));
     }

@@ -1,8 +1,7 @@
-//! Who has an account at a listener.
+//! Looks up the credentials of a listener's users: in the cluster metadata first, then in the JAAS config.
 //!
-//! Owns: the accounts of JAAS lines, and the order in which a credential is looked for: the cluster's first.
-//! Never: keeps a password that only has to be proven. Invariant: whether a name is known does not show in
-//! the time that a check takes.
+//! SCRAM passwords are not kept, only the credentials derived from them.
+//! Invariant: the duration of a check does not reveal whether a user exists.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -13,34 +12,34 @@ use ottla_protocol::model::MonoTime;
 use ottla_security::jaas::LoginModule;
 use ottla_security::sasl::oauth::TokenRules;
 use ottla_security::sasl::scram::{ITERATIONS_MIN, SALT_LEN, ScramCredential, ScramHash};
-use ottla_security::sasl::{Accounts, Delegated, Mechanism, is_same_secret};
+use ottla_security::sasl::{CredentialStore, Mechanism, TokenCredential, constant_time_eq};
 
-use super::{MechanismRules, SaslRules, SaslSetupError, random};
+use super::{EnabledMechanism, SaslServer, SaslSetupError, random_bytes};
 
-/// The users, and their delegation tokens, that the cluster keeps in its metadata.
+/// The SCRAM credentials and delegation tokens in the cluster metadata.
 pub trait Credentials: Send + Sync {
     fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
 
-    fn delegated(&self, hash: ScramHash, token_id: &str) -> Option<Delegated>;
+    fn delegated(&self, hash: ScramHash, token_id: &str) -> Option<TokenCredential>;
 
-    /// Whether tokens for others are taken where no audience is expected: brokers go on that began before
-    /// this was refused.
-    fn takes_any_token(&self) -> bool {
+    /// Whether OAuth tokens for any audience are accepted when no audience is configured. True on brokers
+    /// first started with a release that accepted them.
+    fn accepts_any_audience(&self) -> bool {
         false
     }
 }
 
-/// The users that the settings name.
-pub(super) enum Known {
+/// The users defined in a JAAS config.
+pub(super) enum JaasUsers {
     Passwords(BTreeMap<String, Secret>),
     Scram(BTreeMap<String, ScramCredential>),
     None,
 }
 
-impl Known {
-    /// `user_NAME="PASSWORD"`; with SCRAM the module's own `username` as well, by which brokers know each
-    /// other before there is any metadata.
-    pub(super) fn of(
+impl JaasUsers {
+    /// Reads the `user_NAME="PASSWORD"` options. SCRAM also includes the module's `username`, with which
+    /// brokers authenticate to each other before any metadata exists.
+    pub(super) fn from_module(
         mechanism: Mechanism,
         module: Option<&LoginModule>,
         jaas_key: &str,
@@ -56,9 +55,9 @@ impl Known {
             Mechanism::OAuthBearer => return Ok(Self::None),
         };
         let option = |key: &str| module.options.get(key).map(String::as_str);
-        let own = option("username").zip(option("password"));
+        let broker_login = option("username").zip(option("password"));
         let mut users = BTreeMap::new();
-        for (user, password) in own.into_iter().chain(module.users()) {
+        for (user, password) in broker_login.into_iter().chain(module.users()) {
             // A template with unset variables leaves `username="" password=""`, which is no account.
             if user.is_empty() {
                 continue;
@@ -67,63 +66,67 @@ impl Known {
                 let (key, user) = (jaas_key.to_owned(), user.to_owned());
                 return Err(SaslSetupError::EmptyPassword { key, user });
             }
-            let (salt, iterations) = (random::<SALT_LEN>()?.to_vec(), ITERATIONS_MIN);
+            let (salt, iterations) = (random_bytes::<SALT_LEN>()?.to_vec(), ITERATIONS_MIN);
             let count = NonZeroU32::new(iterations.unsigned_abs()).unwrap_or(NonZeroU32::MIN);
-            let salted = hash.salted(password, &salt, count);
-            let credential = ScramCredential::of_salted(hash, &salted, salt, iterations);
+            let salted = hash.salted_password(password, &salt, count);
+            let credential = ScramCredential::from_salted_password(hash, &salted, salt, iterations);
             users.insert(user.to_owned(), credential);
         }
         Ok(Self::Scram(users))
     }
 }
 
-/// The accounts that count for one mechanism now.
-pub(super) struct Present<'a> {
-    rules: &'a SaslRules,
-    of: &'a MechanismRules,
+/// The accounts that are currently valid for one mechanism.
+pub(super) struct CurrentAccounts<'a> {
+    rules: &'a SaslServer,
+    mechanism: &'a EnabledMechanism,
     tokens: Option<Arc<TokenRules>>,
 }
 
-impl<'a> Present<'a> {
-    pub(super) fn at(rules: &'a SaslRules, of: &'a MechanismRules, now: MonoTime) -> Self {
+impl<'a> CurrentAccounts<'a> {
+    pub(super) fn new(
+        rules: &'a SaslServer,
+        mechanism: &'a EnabledMechanism,
+        now: MonoTime,
+    ) -> Self {
         let mut tokens = rules.tokens.current(now);
-        if let Some(asked) = &mut tokens
-            && asked.audiences.is_empty()
-            && rules.credentials.takes_any_token()
+        if let Some(token_rules) = &mut tokens
+            && token_rules.audiences.is_empty()
+            && rules.credentials.accepts_any_audience()
         {
-            Arc::make_mut(asked).any_audience = true;
+            Arc::make_mut(token_rules).any_audience = true;
         }
-        Self { rules, of, tokens }
+        Self { rules, mechanism, tokens }
     }
 }
 
-impl Accounts for Present<'_> {
-    fn is_password(&self, user: &str, password: &str) -> bool {
-        let Known::Passwords(known) = &self.of.known else { return false };
-        let expected = known.get(user);
-        // A name that nobody has is compared as well.
-        let other = Secret::default();
+impl CredentialStore for CurrentAccounts<'_> {
+    fn verify_password(&self, user: &str, password: &str) -> bool {
+        let JaasUsers::Passwords(passwords) = &self.mechanism.users else { return false };
+        let expected = passwords.get(user);
+        // Compare for an unknown user too, so that the check takes the same time.
+        let dummy = Secret::default();
         let is_same =
-            is_same_secret(expected.unwrap_or(&other).expose().as_bytes(), password.as_bytes());
+            constant_time_eq(expected.unwrap_or(&dummy).expose().as_bytes(), password.as_bytes());
         is_same && expected.is_some()
     }
 
-    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
-        self.rules.credentials.scram(hash, user).or_else(|| match &self.of.known {
-            Known::Scram(users) => users.get(user).cloned(),
+    fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        self.rules.credentials.scram(hash, user).or_else(|| match &self.mechanism.users {
+            JaasUsers::Scram(users) => users.get(user).cloned(),
             _ => None,
         })
     }
 
-    fn delegated(&self, hash: ScramHash, token_id: &str) -> Option<Delegated> {
+    fn delegation_token(&self, hash: ScramHash, token_id: &str) -> Option<TokenCredential> {
         self.rules.credentials.delegated(hash, token_id)
     }
 
-    fn tokens(&self) -> Option<&TokenRules> {
+    fn oauth_rules(&self) -> Option<&TokenRules> {
         self.tokens.as_deref()
     }
 
-    fn secret(&self) -> &[u8] {
+    fn dummy_salt_key(&self) -> &[u8] {
         &self.rules.secret
     }
 }

@@ -1,10 +1,9 @@
-//! A connection's bytes through TLS.
+//! An async TLS stream on rustls' unbuffered API.
 //!
-//! Owns: the handshake of either side, records in and out, and the alerts that belong to them, by rustls'
-//! interface for callers with buffers of their own. Never: certificates, or who may come.
-//! Many records are read at once, which takes half of the processor time that 4 KB at a time take.
-//! Invariants: an idle connection holds no buffer; no peer makes one hold more than [`INCOMING_MAX`] and a
-//! read.
+//! Handles the client and server handshakes, records and alerts. It does not verify certificates or decide
+//! which peers to accept. It reads many records at once, which takes half the CPU time of 4 KB reads.
+//! Invariants: an idle connection holds no buffer. A peer cannot make it buffer more than [`INCOMING_MAX`]
+//! plus one read.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -13,7 +12,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, BytesMut};
-use ottla_platform::stream::{Stream, Wrapping};
+use ottla_platform::stream::{Stream, StreamWrapper};
 use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{
@@ -23,21 +22,21 @@ use rustls::unbuffered::{
 use rustls::{CommonState, Error};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What a record holds at most, and what it takes on the wire.
+/// The maximum size of a record's plaintext, and of a record on the wire.
 const RECORD_MAX: usize = 16 * 1024;
 const WIRE_MAX: usize = RECORD_MAX + 2 * 1024 + 5;
-/// What a record takes beside its content, with every cipher that is served.
+/// An upper bound on a record's overhead, for all supported ciphers.
 const RECORD_OVERHEAD: usize = 64;
-/// What is read at once, before and after the handshake.
-const HELLO_READ: usize = 4 * 1024;
-const READ: usize = 64 * 1024;
-/// Bytes that came and make no message: no honest message of a handshake is that long.
+/// The read sizes during and after the handshake.
+const HANDSHAKE_READ_SIZE: usize = 4 * 1024;
+const READ_SIZE: usize = 64 * 1024;
+/// The limit on received bytes that do not yet form a message. No legitimate handshake message is this long.
 const INCOMING_MAX: usize = 64 * 1024;
-/// Plain text that one write takes.
+/// The most plaintext that one write accepts.
 const WRITE_MAX: usize = 64 * 1024;
 
-/// What both sides of rustls can do.
-pub(super) trait Side: Send + Sync + Unpin {
+/// The operations common to rustls' client and server connections.
+pub(super) trait TlsConnection: Send + Sync + Unpin {
     type Data;
 
     fn process<'c, 'i>(
@@ -48,7 +47,7 @@ pub(super) trait Side: Send + Sync + Unpin {
     fn state(&self) -> &CommonState;
 }
 
-impl Side for UnbufferedServerConnection {
+impl TlsConnection for UnbufferedServerConnection {
     type Data = ServerConnectionData;
 
     fn process<'c, 'i>(
@@ -63,7 +62,7 @@ impl Side for UnbufferedServerConnection {
     }
 }
 
-impl Side for UnbufferedClientConnection {
+impl TlsConnection for UnbufferedClientConnection {
     type Data = ClientConnectionData;
 
     fn process<'c, 'i>(
@@ -78,40 +77,40 @@ impl Side for UnbufferedClientConnection {
     }
 }
 
-/// What is to be said as soon as the peer can hear it.
+/// The data to encrypt as soon as the connection is writable.
 #[derive(Clone, Copy)]
-enum Words<'a> {
+enum Payload<'a> {
     None,
     Data(&'a [u8]),
-    /// Nothing comes after it.
-    Farewell,
+    /// The alert that ends the stream.
+    CloseNotify,
 }
 
-/// What one look at the bytes that came has brought.
+/// The result of one step of the TLS state machine.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// Something, and there may be more.
-    Went,
-    /// The words are encrypted, if there were any. To go on, more has to come.
-    Open,
-    /// Nothing can be said now.
+    /// The step made progress, and another may too.
+    Progress,
+    /// The payload, if any, is encrypted. Further progress needs more input.
+    Writable,
+    /// Nothing can be written now.
     Blocked,
 }
 
-/// One side of a connection.
+/// The client or server end of a TLS connection.
 pub(super) struct TlsStream<S> {
     socket: Stream,
-    side: S,
+    tls: S,
     incoming: BytesMut,
-    /// Decrypted, and not yet asked for.
+    /// Decrypted bytes that have not been read yet.
     plain: BytesMut,
-    /// Encrypted, and not yet taken by the socket.
+    /// Encrypted bytes that have not been written to the socket yet.
     outgoing: BytesMut,
-    /// The peer has said that nothing more comes.
+    /// Whether the peer has sent `close_notify`.
     peer_closed: bool,
     closed: bool,
-    /// What ended the connection. rustls is not asked again after it.
-    broken: Option<Error>,
+    /// The error that ended the connection. rustls is not called again after it.
+    failure: Option<Error>,
 }
 
 impl<S> fmt::Debug for TlsStream<S> {
@@ -120,35 +119,35 @@ impl<S> fmt::Debug for TlsStream<S> {
     }
 }
 
-impl<S: Side> TlsStream<S> {
-    /// Makes the handshake.
+impl<S: TlsConnection> TlsStream<S> {
+    /// Runs the handshake.
     ///
     /// # Errors
-    /// What rustls has against the peer, as an error within the error, or what the socket says.
-    pub(super) async fn open(side: S, socket: Stream) -> io::Result<Self> {
+    /// A socket error, or a rustls error wrapped in an I/O error.
+    pub(super) async fn handshake(tls: S, socket: Stream) -> io::Result<Self> {
         let mut stream = Self {
             socket,
-            side,
+            tls,
             incoming: BytesMut::new(),
             plain: BytesMut::new(),
             outgoing: BytesMut::new(),
             peer_closed: false,
             closed: false,
-            broken: None,
+            failure: None,
         };
         poll_fn(|cx| stream.poll_handshake(cx)).await?;
         Ok(stream)
     }
 
     pub(super) fn state(&self) -> &CommonState {
-        self.side.state()
+        self.tls.state()
     }
 
     fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            while self.step(cx, None, Words::None)? == Step::Went {}
+            while self.step(cx, None, Payload::None)? == Step::Progress {}
             ready!(self.poll_send(cx))?;
-            if !self.side.state().is_handshaking() {
+            if !self.tls.state().is_handshaking() {
                 return Poll::Ready(Ok(()));
             }
             if ready!(self.poll_fill(cx))? == 0 {
@@ -157,22 +156,22 @@ impl<S: Side> TlsStream<S> {
         }
     }
 
-    /// Looks once at what came. Plain text goes to `into`, and to `plain` what has no room there.
+    /// Processes the received bytes once. Plaintext goes to `into`, and any overflow to `plain`.
     fn step(
         &mut self,
         cx: &mut Context<'_>,
         mut into: Option<&mut ReadBuf<'_>>,
-        words: Words<'_>,
+        payload: Payload<'_>,
     ) -> io::Result<Step> {
-        if let Some(error) = &self.broken {
+        if let Some(error) = &self.failure {
             return Err(io::Error::new(io::ErrorKind::InvalidData, error.clone()));
         }
-        let Self { side, incoming, plain, outgoing, .. } = self;
-        let UnbufferedStatus { mut discard, state } = side.process(incoming);
+        let Self { tls, incoming, plain, outgoing, .. } = self;
+        let UnbufferedStatus { mut discard, state } = tls.process(incoming);
         let step = match state {
             Ok(ConnectionState::ReadTraffic(mut traffic)) => loop {
                 match traffic.next_record() {
-                    None => break Ok(Step::Went),
+                    None => break Ok(Step::Progress),
                     Some(Err(error)) => break Err(error),
                     Some(Ok(record)) => {
                         discard += record.discard;
@@ -188,15 +187,15 @@ impl<S: Side> TlsStream<S> {
             },
             Ok(ConnectionState::EncodeTlsData(data)) => encode(data, outgoing),
             Ok(ConnectionState::TransmitTlsData(data)) => {
-                // What was encoded leaves before anything else.
+                // The encoded bytes are already queued ahead of any later data.
                 data.done();
-                Ok(Step::Went)
+                Ok(Step::Progress)
             }
             Ok(ConnectionState::PeerClosed) => {
                 self.peer_closed = true;
-                Ok(Step::Went)
+                Ok(Step::Progress)
             }
-            Ok(ConnectionState::WriteTraffic(traffic)) => say(traffic, words, outgoing),
+            Ok(ConnectionState::WriteTraffic(traffic)) => encrypt(traffic, payload, outgoing),
             Ok(ConnectionState::BlockedHandshake | ConnectionState::Closed) => Ok(Step::Blocked),
             Ok(_) => Err(Error::General("a state of TLS that was not asked for".to_owned())),
             Err(error) => Err(error),
@@ -205,36 +204,36 @@ impl<S: Side> TlsStream<S> {
         step.map_err(|error| self.fail(cx, error))
     }
 
-    /// Tells the peer what is wrong, if it listens, and gives the error to whoever asked.
+    /// Tries to send the alert to the peer, and returns the error for the caller.
     fn fail(&mut self, cx: &mut Context<'_>, error: Error) -> io::Error {
-        while self.side.state().wants_write()
+        while self.tls.state().wants_write()
             && let Ok(ConnectionState::EncodeTlsData(data)) =
-                self.side.process(&mut self.incoming).state
+                self.tls.process(&mut self.incoming).state
             && encode(data, &mut self.outgoing).is_ok()
         {}
-        let _told = self.poll_send(cx);
-        self.broken = Some(error.clone());
+        let _sent = self.poll_send(cx);
+        self.failure = Some(error.clone());
         io::Error::new(io::ErrorKind::InvalidData, error)
     }
 
-    /// Encrypts words, whatever else has to be done before.
-    fn say(&mut self, cx: &mut Context<'_>, words: Words<'_>) -> io::Result<()> {
+    /// Encrypts the payload, after any pending TLS processing.
+    fn encrypt(&mut self, cx: &mut Context<'_>, payload: Payload<'_>) -> io::Result<()> {
         loop {
-            match self.step(cx, None, words)? {
-                Step::Went => {}
-                Step::Open => return Ok(()),
+            match self.step(cx, None, payload)? {
+                Step::Progress => {}
+                Step::Writable => return Ok(()),
                 Step::Blocked => return Err(io::ErrorKind::BrokenPipe.into()),
             }
         }
     }
 
-    /// Reads once. Ready with 0 is the socket's end.
+    /// Reads from the socket once. 0 means end of stream.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         if self.incoming.len() >= INCOMING_MAX {
             let long = Error::General("a message of a handshake is too long".to_owned());
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, long)));
         }
-        let size = if self.side.state().is_handshaking() { HELLO_READ } else { READ };
+        let size = if self.tls.state().is_handshaking() { HANDSHAKE_READ_SIZE } else { READ_SIZE };
         self.incoming.reserve(size);
         let read = self.socket.poll_read_buf(cx, &mut self.incoming);
         if read.is_pending() && self.incoming.is_empty() {
@@ -243,7 +242,7 @@ impl<S: Side> TlsStream<S> {
         read
     }
 
-    /// Gives the socket what is encrypted. Ready, nothing is left.
+    /// Writes the encrypted bytes to the socket. Ready when all are written.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.outgoing.is_empty() {
             let sent = ready!(Pin::new(&mut self.socket).poll_write(cx, &self.outgoing))?;
@@ -256,8 +255,8 @@ impl<S: Side> TlsStream<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Gives out what was decrypted before it was asked for.
-    fn give(&mut self, into: &mut ReadBuf<'_>) {
+    /// Copies buffered plaintext to `into`.
+    fn drain_plaintext(&mut self, into: &mut ReadBuf<'_>) {
         let size = self.plain.len().min(into.remaining());
         into.put_slice(&self.plain[..size]);
         self.plain.advance(size);
@@ -267,7 +266,7 @@ impl<S: Side> TlsStream<S> {
     }
 }
 
-impl<S: Side> AsyncRead for TlsStream<S> {
+impl<S: TlsConnection> AsyncRead for TlsStream<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -275,13 +274,13 @@ impl<S: Side> AsyncRead for TlsStream<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = into.filled().len();
-        this.give(into);
+        this.drain_plaintext(into);
         while into.remaining() > 0 {
-            let step = this.step(cx, Some(into), Words::None);
-            if matches!(step, Ok(Step::Went)) {
+            let step = this.step(cx, Some(into), Payload::None);
+            if matches!(step, Ok(Step::Progress)) {
                 continue;
             }
-            // An error waits until everything before it is read.
+            // Report an error only after the data before it has been read.
             if into.filled().len() > before {
                 break;
             }
@@ -290,11 +289,11 @@ impl<S: Side> AsyncRead for TlsStream<S> {
                 break;
             }
             if !this.outgoing.is_empty() {
-                // The peer may wait for what reading had to say.
-                let _told = this.poll_send(cx)?;
+                // Reading produced TLS messages that the peer may be waiting for.
+                let _sent = this.poll_send(cx)?;
             }
             if ready!(this.poll_fill(cx))? == 0 {
-                // Without a farewell somebody else may have cut it.
+                // Without `close_notify`, a third party may have truncated the stream.
                 return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
             }
         }
@@ -302,7 +301,7 @@ impl<S: Side> AsyncRead for TlsStream<S> {
     }
 }
 
-impl<S: Side> AsyncWrite for TlsStream<S> {
+impl<S: TlsConnection> AsyncWrite for TlsStream<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -312,7 +311,7 @@ impl<S: Side> AsyncWrite for TlsStream<S> {
         ready!(this.poll_send(cx))?;
         let taken = &data[..data.len().min(WRITE_MAX)];
         if !taken.is_empty() {
-            this.say(cx, Words::Data(taken))?;
+            this.encrypt(cx, Payload::Data(taken))?;
             let _sent = this.poll_send(cx)?;
         }
         Poll::Ready(Ok(taken.len()))
@@ -331,8 +330,8 @@ impl<S: Side> AsyncWrite for TlsStream<S> {
         }
         let mut joined = Vec::with_capacity(RECORD_MAX);
         for part in parts {
-            let room = RECORD_MAX - joined.len();
-            joined.extend_from_slice(&part[..part.len().min(room)]);
+            let space = RECORD_MAX - joined.len();
+            joined.extend_from_slice(&part[..part.len().min(space)]);
             if joined.len() == RECORD_MAX {
                 break;
             }
@@ -352,55 +351,55 @@ impl<S: Side> AsyncWrite for TlsStream<S> {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if !std::mem::replace(&mut this.closed, true) && this.broken.is_none() {
-            this.say(cx, Words::Farewell)?;
+        if !std::mem::replace(&mut this.closed, true) && this.failure.is_none() {
+            this.encrypt(cx, Payload::CloseNotify)?;
         }
         ready!(this.poll_send(cx))?;
         match ready!(Pin::new(&mut this.socket).poll_shutdown(cx)) {
-            // The peer was faster.
+            // The peer closed the connection first.
             Err(error) if error.kind() == io::ErrorKind::NotConnected => Poll::Ready(Ok(())),
             ended => Poll::Ready(ended),
         }
     }
 }
 
-impl<S: Side> Wrapping for TlsStream<S> {
+impl<S: TlsConnection> StreamWrapper for TlsStream<S> {
     fn wrapped(&self) -> &Stream {
         &self.socket
     }
 }
 
-/// Puts a message of TLS itself behind what waits for the socket.
+/// Appends a TLS protocol message to the outgoing buffer.
 fn encode<D>(mut data: EncodeTlsData<'_, D>, outgoing: &mut BytesMut) -> Result<Step, Error> {
-    let encoded = put(outgoing, WIRE_MAX, |room| data.encode(room).map_err(|_| None));
-    encoded.map(|()| Step::Went)
+    let encoded = append_with(outgoing, WIRE_MAX, |space| data.encode(space).map_err(|_| None));
+    encoded.map(|()| Step::Progress)
 }
 
-fn say<D>(
+fn encrypt<D>(
     mut traffic: WriteTraffic<'_, D>,
-    words: Words<'_>,
+    payload: Payload<'_>,
     outgoing: &mut BytesMut,
 ) -> Result<Step, Error> {
-    let refused = |error| match error {
+    let required_size = |error| match error {
         EncryptError::InsufficientSize(needed) => Some(needed),
         EncryptError::EncryptExhausted => None,
     };
-    match words {
-        Words::None => Ok(()),
-        Words::Data(data) => {
+    match payload {
+        Payload::None => Ok(()),
+        Payload::Data(data) => {
             let records = data.len().div_ceil(RECORD_MAX);
             let size = data.len() + records * RECORD_OVERHEAD;
-            put(outgoing, size, |room| traffic.encrypt(data, room).map_err(refused))
+            append_with(outgoing, size, |space| traffic.encrypt(data, space).map_err(required_size))
         }
-        Words::Farewell => {
-            put(outgoing, RECORD_OVERHEAD, |room| traffic.queue_close_notify(room).map_err(refused))
-        }
+        Payload::CloseNotify => append_with(outgoing, RECORD_OVERHEAD, |space| {
+            traffic.queue_close_notify(space).map_err(required_size)
+        }),
     }
-    .map(|()| Step::Open)
+    .map(|()| Step::Writable)
 }
 
-/// Makes room at the end, and gives back what was not used of it. Who needs more says so, once.
-fn put(
+/// Lets `write` append up to `size` bytes, and trims the unused space. Retries once if `write` needs more.
+fn append_with(
     outgoing: &mut BytesMut,
     size: usize,
     mut write: impl FnMut(&mut [u8]) -> Result<usize, Option<InsufficientSizeError>>,

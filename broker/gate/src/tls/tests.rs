@@ -1,4 +1,4 @@
-//! Handshakes between both sides, with certificates that `openssl` and `keytool` made.
+//! Tests TLS handshakes with certificates created by `openssl` and `keytool`.
 
 use std::io::ErrorKind;
 
@@ -12,12 +12,12 @@ fn file(name: &str) -> PathBuf {
     Path::new(stores).join(name)
 }
 
-fn store(path: PathBuf, password: Option<&str>) -> Option<StoreConfig> {
-    let format = if password.is_some() { StoreFormat::Java } else { StoreFormat::Pem };
-    Some(StoreConfig::File { path, format, password: password.map(Secret::new) })
+fn store(path: PathBuf, password: Option<&str>) -> Option<KeyStoreConfig> {
+    let format = if password.is_some() { KeyStoreFormat::Java } else { KeyStoreFormat::Pem };
+    Some(KeyStoreConfig::File { path, format, password: password.map(Secret::new) })
 }
 
-/// The certificate of `CN=broker` for localhost, and whoever its authority has signed.
+/// Presents the `CN=broker` certificate for localhost, and trusts its CA.
 fn config() -> TlsConfig {
     TlsConfig {
         key_store: store(file("java.p12"), Some("geheim")),
@@ -31,23 +31,23 @@ fn config() -> TlsConfig {
     }
 }
 
-fn nobody() -> TlsConfig {
+fn without_certificate() -> TlsConfig {
     TlsConfig { key_store: None, ..config() }
 }
 
-/// Who the server takes the client for, once a word went each way.
-async fn meet(
+/// Returns the client's principal as the server sees it, after one round trip.
+async fn handshake(
     server: &TlsConfig,
     client: &TlsConfig,
-    way: (&str, HostCheck),
+    target: (&str, HostCheck),
 ) -> io::Result<Option<Principal>> {
-    let (who, asked) = both_ends(server, client, way).await;
-    asked?;
-    who
+    let (principal, client_result) = handshake_results(server, client, target).await;
+    client_result?;
+    principal
 }
 
-/// What each side makes of the other.
-async fn both_ends(
+/// Returns the server's and the client's results.
+async fn handshake_results(
     server: &TlsConfig,
     client: &TlsConfig,
     (host, check): (&str, HostCheck),
@@ -63,34 +63,34 @@ async fn both_ends(
         }
     };
     let serve = async {
-        let (mut stream, who) = listening.accept(server, MonoTime::default(), near).await?;
-        let mut word = [0; 4];
-        stream.read_exact(&mut word).await?;
-        stream.write_all(&word).await?;
+        let (mut stream, principal) = listening.accept(server, MonoTime::default(), near).await?;
+        let mut buffer = [0; 4];
+        stream.read_exact(&mut buffer).await?;
+        stream.write_all(&buffer).await?;
         stream.flush().await?;
-        Ok(who)
+        Ok(principal)
     };
-    let ask = async {
+    let ping = async {
         let mut stream = connecting.connect(host, far).await?;
         stream.write_all(b"ping").await?;
         stream.flush().await?;
-        let mut word = [0; 4];
-        stream.read_exact(&mut word).await?;
-        assert_eq!(&word, b"ping");
+        let mut buffer = [0; 4];
+        stream.read_exact(&mut buffer).await?;
+        assert_eq!(&buffer, b"ping");
         io::Result::Ok(())
     };
-    tokio::join!(serve, ask)
+    tokio::join!(serve, ping)
 }
 
 #[tokio::test]
-async fn a_certificate_names_the_client_where_it_is_asked_for() {
+async fn a_requested_client_certificate_sets_the_principal() {
     let here = ("localhost", HostCheck::Strict);
-    assert_eq!(meet(&config(), &config(), here).await.unwrap(), None, "nobody asked");
+    assert_eq!(handshake(&config(), &config(), here).await.unwrap(), None, "nobody asked");
     for client_auth in [ClientAuth::Requested, ClientAuth::Required] {
         let server = TlsConfig { client_auth, ..config() };
-        let who = meet(&server, &config(), here).await.unwrap();
-        assert_eq!(who, Some(Principal::user("broker")));
-        let anonymous = meet(&server, &nobody(), here).await;
+        let principal = handshake(&server, &config(), here).await.unwrap();
+        assert_eq!(principal, Some(Principal::user("broker")));
+        let anonymous = handshake(&server, &without_certificate(), here).await;
         assert_eq!(anonymous.is_ok(), client_auth == ClientAuth::Requested);
     }
     let server = TlsConfig {
@@ -98,12 +98,12 @@ async fn a_certificate_names_the_client_where_it_is_asked_for() {
         mapping_rules: "RULE:x/y/".into(),
         ..config()
     };
-    assert!(meet(&server, &config(), here).await.is_err(), "no rule names it");
+    assert!(handshake(&server, &config(), here).await.is_err(), "no rule names it");
 }
 
-/// One file for both stores: it names one certificate, not everybody whom its authority has signed.
+/// A file used as both key store and trust store trusts one certificate, not all that its CA has signed.
 #[tokio::test]
-async fn a_key_in_a_trust_store_speaks_for_itself() {
+async fn a_key_entry_in_a_trust_store_trusts_only_its_own_certificate() {
     let here = ("localhost", HostCheck::Strict);
     let one = store(file("one.p12"), Some("geheim"));
     let both = TlsConfig {
@@ -113,54 +113,63 @@ async fn a_key_in_a_trust_store_speaks_for_itself() {
         mapping_rules: "DEFAULT".to_owned(),
         ..config()
     };
-    assert!(meet(&both, &both, here).await.is_ok(), "the same certificate");
-    let neighbour = of_authority("neighbour.pem");
-    assert!(meet(&both, &neighbour, here).await.is_err());
+    assert!(handshake(&both, &both, here).await.is_ok(), "the same certificate");
+    let neighbour = signed_by_ca("neighbour.pem");
+    assert!(handshake(&both, &neighbour, here).await.is_err());
     let among_brokers = TlsConfig { trusts_chain: true, ..both.clone() };
-    assert!(meet(&among_brokers, &neighbour, here).await.is_ok());
+    assert!(handshake(&among_brokers, &neighbour, here).await.is_ok());
     let named = TlsConfig { trust_store: neighbour.trust_store.clone(), ..both };
-    assert!(meet(&named, &neighbour, here).await.is_ok(), "the authority itself is trusted");
+    assert!(handshake(&named, &neighbour, here).await.is_ok(), "the authority itself is trusted");
 }
 
-/// Whom `authority.pem` has signed. (All of it is what `openssl` makes with `-subj /O=Example/CN=NAME`, for
-/// a hundred years; `one.p12` has the authority beside its key, by `-certfile`.)
-fn of_authority(name: &str) -> TlsConfig {
+/// A config with a certificate signed by `authority.pem`. The files were created by `openssl` with `-subj
+/// /O=Example/CN=NAME` and are valid for 100 years. `one.p12` also contains the CA certificate, added with
+/// `-certfile`.
+fn signed_by_ca(name: &str) -> TlsConfig {
     let trust_store = store(file("authority.pem"), None);
     TlsConfig { key_store: store(file(name), None), trust_store, ..config() }
 }
 
-/// `openssl x509 -req` without `-extfile`, as Kafka's manual had it.
+/// The certificate comes from `openssl x509 -req` without `-extfile`, as in Kafka's old documentation.
 #[test]
 fn a_certificate_of_version_1_is_served_with_its_own_key_only() {
-    TlsServer::new(&of_authority("version1.pem"), MonoTime::default()).unwrap();
-    TlsClient::new(&of_authority("version1.pem"), HostCheck::Strict).unwrap();
-    let other = of_authority("version1-other-key.pem");
+    TlsServer::new(&signed_by_ca("version1.pem"), MonoTime::default()).unwrap();
+    TlsClient::new(&signed_by_ca("version1.pem"), HostCheck::Strict).unwrap();
+    let other = signed_by_ca("version1-other-key.pem");
     let error = TlsServer::new(&other, MonoTime::default()).unwrap_err();
     assert!(error.to_string().contains("KeyMismatch"), "{error}");
 }
 
 #[tokio::test]
-async fn a_client_with_a_certificate_of_version_1_is_told_what_to_do() {
-    let server = TlsConfig { client_auth: ClientAuth::Required, ..of_authority("neighbour.pem") };
-    let old = of_authority("version1.pem");
-    let (refused, _) = both_ends(&server, &old, ("localhost", HostCheck::Strict)).await;
-    let told = crate::entrance::explain(refused.unwrap_err()).to_string();
-    assert!(told.contains("-extfile"), "{told}");
-    // The other way round the client says it.
-    let (server, client) = (of_authority("version1.pem"), of_authority("neighbour.pem"));
-    let (_, asked) = both_ends(&server, &client, ("localhost", HostCheck::Strict)).await;
-    let obstacle = Obstacle::of(&asked.unwrap_err()).unwrap();
-    assert!(obstacle.cure.contains("-extfile"), "{obstacle:?}");
+async fn a_version_1_certificate_is_rejected_with_a_hint() {
+    let server = TlsConfig { client_auth: ClientAuth::Required, ..signed_by_ca("neighbour.pem") };
+    let old = signed_by_ca("version1.pem");
+    let (server_result, _) =
+        handshake_results(&server, &old, ("localhost", HostCheck::Strict)).await;
+    let message = crate::authenticator::explain_tls_error(server_result.unwrap_err()).to_string();
+    assert!(message.contains("-extfile"), "{message}");
+    // For a version 1 server certificate, the client reports the hint.
+    let (server, client) = (signed_by_ca("version1.pem"), signed_by_ca("neighbour.pem"));
+    let (_, client_result) =
+        handshake_results(&server, &client, ("localhost", HostCheck::Strict)).await;
+    let problem = SecurityProblem::from_io_error(&client_result.unwrap_err()).unwrap();
+    assert!(problem.hint.contains("-extfile"), "{problem:?}");
 }
 
 #[tokio::test]
-async fn a_server_has_to_be_who_it_is_called() {
-    assert!(meet(&config(), &nobody(), ("elsewhere", HostCheck::Strict)).await.is_err());
-    assert!(meet(&config(), &nobody(), ("elsewhere", HostCheck::Off)).await.is_ok());
-    // A certificate that is trusted itself, without its authority.
-    let own = TlsConfig { trust_store: store(file("plain.pem"), None), ..nobody() };
-    assert!(meet(&config(), &own, ("localhost", HostCheck::Strict)).await.is_ok());
-    assert!(meet(&config(), &own, ("elsewhere", HostCheck::Strict)).await.is_err());
+async fn the_server_host_name_is_verified() {
+    assert!(
+        handshake(&config(), &without_certificate(), ("elsewhere", HostCheck::Strict))
+            .await
+            .is_err()
+    );
+    assert!(
+        handshake(&config(), &without_certificate(), ("elsewhere", HostCheck::Off)).await.is_ok()
+    );
+    // A certificate that is trusted directly, without its CA.
+    let own = TlsConfig { trust_store: store(file("plain.pem"), None), ..without_certificate() };
+    assert!(handshake(&config(), &own, ("localhost", HostCheck::Strict)).await.is_ok());
+    assert!(handshake(&config(), &own, ("elsewhere", HostCheck::Strict)).await.is_err());
 }
 
 #[tokio::test]
@@ -175,9 +184,11 @@ async fn protocols_and_suites_are_those_of_the_settings() {
         only("TLSv1.2", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"),
         only("TLSv1.3", "TLS_AES_256_GCM_SHA384"),
     );
-    assert!(meet(&old, &old, here).await.is_ok() && meet(&new, &config(), here).await.is_ok());
-    assert!(meet(&old, &new, here).await.is_err());
-    assert_eq!(choice::notes(&old).len(), 1);
+    assert!(
+        handshake(&old, &old, here).await.is_ok() && handshake(&new, &config(), here).await.is_ok()
+    );
+    assert!(handshake(&old, &new, here).await.is_err());
+    assert_eq!(protocols::config_warnings(&old).len(), 1);
     let old = only("SSLv3", "TLS_AES_256_GCM_SHA384");
     let none = TlsServer::new(&old, MonoTime::default()).unwrap_err().to_string();
     assert!(none.contains("TLSv1.3,TLSv1.2"), "{none}");
@@ -185,8 +196,8 @@ async fn protocols_and_suites_are_those_of_the_settings() {
 
 #[test]
 fn certificates_are_read_again_when_their_file_changes() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("key.pem");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("key.pem");
     std::fs::copy(file("plain.pem"), &path).unwrap();
     let config = TlsConfig { key_store: store(path.clone(), None), ..config() };
     let server = TlsServer::new(&config, MonoTime::default()).unwrap();
@@ -201,21 +212,21 @@ fn certificates_are_read_again_when_their_file_changes() {
 }
 
 #[test]
-fn what_is_missing_is_named() {
+fn setup_errors_name_the_missing_setting_or_file() {
     let error =
         |config: TlsConfig| TlsServer::new(&config, MonoTime::default()).unwrap_err().to_string();
-    assert!(error(nobody()).contains("set ssl.keystore.location"));
+    assert!(error(without_certificate()).contains("set ssl.keystore.location"));
     let trust = TlsConfig { key_store: store(file("trust.p12"), Some("geheim")), ..config() };
     assert!(error(trust).contains("trust.p12 has no key"));
     let wrong = TlsConfig { key_store: store(file("java.p12"), Some("falsch")), ..config() };
-    let sentence = error(wrong);
-    assert!(sentence.contains("password is wrong") && !sentence.contains("falsch"), "{sentence}");
+    let message = error(wrong);
+    assert!(message.contains("password is wrong") && !message.contains("falsch"), "{message}");
     let gone = TlsConfig { key_store: store(file("gone"), None), ..config() };
     assert!(error(gone).contains("cannot be read"));
     let auth = TlsConfig { client_auth: ClientAuth::Required, trust_store: None, ..config() };
     assert!(error(auth).contains("ssl.truststore.location"));
     let not_found = TlsClient::new(
-        &TlsConfig { trust_store: store(file("gone"), None), ..nobody() },
+        &TlsConfig { trust_store: store(file("gone"), None), ..without_certificate() },
         HostCheck::Off,
     );
     let Err(TlsError::File { error, .. }) = not_found else { panic!("it is not there") };

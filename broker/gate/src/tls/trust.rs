@@ -1,13 +1,14 @@
-//! Whose certificates are believed.
+//! Verifies client and server certificates against a trust store.
 //!
-//! Owns: [`Trusted`], which takes what Java's trust stores take: authorities, and single certificates that
-//! are believed as they are (`openssl req -x509` makes such ones). Never: reads a store. Invariant: a
-//! certificate that is believed as it is has to be within its time, and of the right name.
+//! Like a Java trust store, [`TrustStore`] holds both CAs and directly trusted certificates, such as the
+//! self-signed ones from `openssl req -x509`. The caller loads the configured store.
+//! Invariant: a directly trusted certificate must still be within its validity period and pass the host name
+//! check.
 
 use std::sync::Arc;
 
 use ottla_security::certificate::Certificate;
-use ottla_security::stores::{Passwords, Store};
+use ottla_security::stores::{KeyStore, Passwords};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
@@ -22,78 +23,79 @@ use rustls::{
 
 use super::{HostCheck, TlsError};
 
-/// Where systems keep the authorities that everybody believes.
-const OF_MACHINE: [&str; 4] = [
+/// The paths of the CA bundle on common systems.
+const SYSTEM_CA_BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/cert.pem",
     "/etc/ssl/ca-bundle.pem",
 ];
 
-/// Certificates that are believed.
+/// The trusted certificates.
 #[derive(Debug)]
-pub(super) struct Trusted(Vec<CertificateDer<'static>>);
+pub(super) struct TrustStore(Vec<CertificateDer<'static>>);
 
-impl Trusted {
+impl TrustStore {
     pub(super) fn new(certificates: impl IntoIterator<Item = Vec<u8>>) -> Self {
         Self(certificates.into_iter().map(CertificateDer::from).collect())
     }
 
-    pub(super) fn of_machine() -> Option<Self> {
-        let bytes = OF_MACHINE.iter().find_map(|path| std::fs::read(path).ok())?;
-        Some(Self::new(Store::read(&bytes, Passwords::default()).ok()?.certificates))
+    pub(super) fn from_system() -> Option<Self> {
+        let bytes = SYSTEM_CA_BUNDLES.iter().find_map(|path| std::fs::read(path).ok())?;
+        Some(Self::new(KeyStore::read(&bytes, Passwords::default()).ok()?.certificates))
     }
 
     fn roots(&self) -> Arc<RootCertStore> {
         let mut roots = RootCertStore::empty();
-        // What is no authority may still be believed as it is.
+        // A certificate that is unusable as a CA can still be trusted directly.
         roots.add_parsable_certificates(self.0.iter().cloned());
         Arc::new(roots)
     }
 
-    pub(super) fn for_clients(
+    pub(super) fn into_client_verifier(
         self,
         is_required: bool,
         provider: Arc<CryptoProvider>,
     ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
         let builder = WebPkiClientVerifier::builder_with_provider(self.roots(), provider);
         let builder = if is_required { builder } else { builder.allow_unauthenticated() };
-        let by_authorities = builder.build().map_err(|_| TlsError::NoTrust)?;
-        Ok(Arc::new(Clients { by_authorities, own: self }))
+        let webpki = builder.build().map_err(|_| TlsError::NoTrust)?;
+        Ok(Arc::new(ClientVerifier { webpki, store: self }))
     }
 
-    pub(super) fn for_servers(
+    pub(super) fn into_server_verifier(
         self,
         host: HostCheck,
         provider: Arc<CryptoProvider>,
     ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
         let builder = WebPkiServerVerifier::builder_with_provider(self.roots(), provider);
-        let by_authorities = builder.build().map_err(|_| TlsError::NoTrust)?;
-        Ok(Arc::new(Servers { by_authorities, own: self, host }))
+        let webpki = builder.build().map_err(|_| TlsError::NoTrust)?;
+        Ok(Arc::new(ServerVerifier { webpki, store: self, host }))
     }
 
-    /// Whether the certificate itself is in the store, and holds now.
-    fn has(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
+    /// Whether the certificate itself is in the store and is currently valid.
+    fn trusts_directly(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
         let seconds = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let holds = |of: Certificate| (of.not_before..=of.not_after).contains(&seconds);
-        self.0.iter().any(|own| own == certificate)
-            && Certificate::parse(certificate).is_some_and(holds)
+        let is_valid =
+            |parsed: Certificate| (parsed.not_before..=parsed.not_after).contains(&seconds);
+        self.0.iter().any(|trusted| trusted == certificate)
+            && Certificate::parse(certificate).is_some_and(is_valid)
     }
 }
 
 #[derive(Debug)]
-struct Clients {
-    by_authorities: Arc<dyn ClientCertVerifier>,
-    own: Trusted,
+struct ClientVerifier {
+    webpki: Arc<dyn ClientCertVerifier>,
+    store: TrustStore,
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        self.by_authorities.client_auth_mandatory()
+        self.webpki.client_auth_mandatory()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.by_authorities.root_hint_subjects()
+        self.webpki.root_hint_subjects()
     }
 
     fn verify_client_cert(
@@ -102,10 +104,10 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.own.has(end_entity, now) {
+        if self.store.trusts_directly(end_entity, now) {
             return Ok(ClientCertVerified::assertion());
         }
-        self.by_authorities.verify_client_cert(end_entity, intermediates, now)
+        self.webpki.verify_client_cert(end_entity, intermediates, now)
     }
 
     fn verify_tls12_signature(
@@ -114,7 +116,7 @@ impl ClientCertVerifier for Clients {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.by_authorities.verify_tls12_signature(message, cert, dss)
+        self.webpki.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -123,22 +125,22 @@ impl ClientCertVerifier for Clients {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.by_authorities.verify_tls13_signature(message, cert, dss)
+        self.webpki.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.by_authorities.supported_verify_schemes()
+        self.webpki.supported_verify_schemes()
     }
 }
 
 #[derive(Debug)]
-struct Servers {
-    by_authorities: Arc<WebPkiServerVerifier>,
-    own: Trusted,
+struct ServerVerifier {
+    webpki: Arc<WebPkiServerVerifier>,
+    store: TrustStore,
     host: HostCheck,
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -147,13 +149,13 @@ impl ServerCertVerifier for Servers {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.own.has(end_entity, now) {
+        if self.store.trusts_directly(end_entity, now) {
             if self.host == HostCheck::Strict {
                 verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
             }
             return Ok(ServerCertVerified::assertion());
         }
-        let verified = self.by_authorities.verify_server_cert(
+        let verified = self.webpki.verify_server_cert(
             end_entity,
             intermediates,
             server_name,
@@ -161,7 +163,7 @@ impl ServerCertVerifier for Servers {
             now,
         );
         match verified {
-            // The name is looked at last: everything else is right.
+            // The host name is checked last, so all other checks have passed.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if self.host == HostCheck::Off => Ok(ServerCertVerified::assertion()),
@@ -175,7 +177,7 @@ impl ServerCertVerifier for Servers {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.by_authorities.verify_tls12_signature(message, cert, dss)
+        self.webpki.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -184,10 +186,10 @@ impl ServerCertVerifier for Servers {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.by_authorities.verify_tls13_signature(message, cert, dss)
+        self.webpki.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.by_authorities.supported_verify_schemes()
+        self.webpki.supported_verify_schemes()
     }
 }

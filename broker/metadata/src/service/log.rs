@@ -1,6 +1,6 @@
-//! The metadata log on this node: its settings, its batches, reading and appending them.
+//! Opens, reads and appends to the local metadata log, `__cluster_metadata-0`.
 //!
-//! Owns: `__cluster_metadata-0`. Never: what a record means, or who may append.
+//! It defines the log's settings and batches, but neither the meaning of records nor which node may append.
 
 use std::sync::Arc;
 
@@ -10,7 +10,9 @@ use ottla_protocol::model::{LeaderEpoch, Now, Offset, TopicPartition, Uuid};
 use ottla_protocol::records::{
     BatchBuilder, BatchHeader, BuildError, Compression, HEADER, NewRecord,
 };
-use ottla_replication::partition::{Copies, Isolation, Outcome, Partition, SubmittedBatch, Until};
+use ottla_replication::partition::{
+    AckLevel, Isolation, Outcome, Partition, ReplicationMode, SubmittedBatch,
+};
 use ottla_replication::replicas::{History, NewPartition, Replicas};
 use ottla_replication::wait::{Countdown, Waiting, Watch};
 use ottla_storage::{AppendOrigin, LeaderBatch, LogSettings};
@@ -35,11 +37,11 @@ pub(super) struct MetadataLog {
     partition: Arc<Partition>,
 }
 
-/// What a run of committed records made of an image.
+/// The result of applying committed records to an image.
 #[derive(Debug)]
 pub(super) struct Applied {
     pub(super) image: MetadataImage,
-    /// Where the last snapshot among the records begins: the log may begin there.
+    /// The offset of the last snapshot among the records. The log before it can be deleted.
     pub(super) snapshot_at: Option<Offset>,
     pub(super) records: u64,
 }
@@ -51,7 +53,7 @@ impl MetadataLog {
     /// When the disk fails or the log is damaged.
     pub(super) fn open(
         replicas: &Replicas,
-        copies: Copies,
+        replication: ReplicationMode,
         now: Now,
     ) -> Result<Self, MetadataError> {
         let partition = replicas.open_partition(
@@ -61,10 +63,10 @@ impl MetadataLog {
                 settings: settings(),
                 durability: Durability::Fsync,
                 epoch: FIRST_EPOCH,
-                copies,
-                // As Kafka: the first of log.dirs, where nobody says which.
+                replication,
+                // As in Kafka, the default is the first of log.dirs.
                 directory: replicas.directory_ids().first().copied().unwrap_or_default(),
-                // Without its log a node would forget every topic: it does not start.
+                // Without its log a node would forget every topic, so startup fails if the log is missing.
                 history: match replicas.is_fresh() {
                     true => History::New,
                     false => History::Existing,
@@ -79,20 +81,21 @@ impl MetadataLog {
         &self.partition
     }
 
-    /// Where the log begins.
-    pub(super) fn start(&self) -> Offset {
+    /// The log start offset.
+    pub(super) fn start_offset(&self) -> Offset {
         self.partition.watermarks().log_start
     }
 
-    /// What is committed beyond `image`, applied to it.
+    /// Applies the committed records after the end of `image` to a copy of it.
     ///
     /// # Errors
-    /// When the disk fails or the log is damaged.
-    pub(super) fn beyond(&self, image: &MetadataImage) -> Result<Applied, MetadataError> {
+    /// The disk fails or the log is corrupt.
+    pub(super) fn read_committed(&self, image: &MetadataImage) -> Result<Applied, MetadataError> {
         self.read(image, Isolation::ReadUncommitted)
     }
 
-    /// As [`Self::beyond`]; `Isolation::LogEnd` includes the records that are not known to be committed.
+    /// As [`Self::read_committed`]; `Isolation::LogEnd` includes the records that are not known to be
+    /// committed.
     pub(super) fn read(
         &self,
         image: &MetadataImage,
@@ -105,8 +108,8 @@ impl MetadataLog {
             return Ok(applied);
         }
         let from = marks.log_start.max(image.end());
-        // A log may begin amid records whose beginnings are gone: what a snapshot has replaced, and
-        // whose start offset was not on disk before a crash. The snapshot then follows.
+        // The log may start with records that depend on deleted ones: a snapshot replaced them, but the new
+        // start offset was not persisted before a crash. That snapshot then follows.
         let mut gap = None;
         if from > next.end() {
             next = MetadataImage::starting_at(from);
@@ -130,12 +133,12 @@ impl MetadataLog {
         Ok(applied)
     }
 
-    /// Appends the records as one batch and waits until it is committed; the offset after it.
+    /// Appends the records as one batch and waits until it is committed. Returns the next offset.
     ///
     /// # Errors
-    /// `NotController` where this node does not lead the log, or leads it no more: then the records may
-    /// be committed or not. `NoMajority` where nothing was appended, since no other voter answers.
-    /// `NotDurable` when the disk fails.
+    /// `NotController` if this node is not, or no longer, the leader: the records may or may not be
+    /// committed. `NoMajority` if nothing was appended because no other voter responds. `NotDurable` if the
+    /// disk fails.
     pub(super) async fn append(
         &self,
         records: &[MetadataRecord],
@@ -143,47 +146,48 @@ impl MetadataLog {
     ) -> Result<Offset, MetadataError> {
         let batch = encode(records, now)?;
         let frame_bytes = batch.payload.len();
-        self.partition.make_room(frame_bytes);
+        self.partition.ensure_space(frame_bytes);
         let origin = AppendOrigin::Coordinator;
         let wait = Countdown::held();
         let batch = SubmittedBatch { batch, origin, frame_bytes };
-        // Asked before: a node that stops meanwhile leaves the group, and its disk is well.
-        let alone = self.partition.group().is_none();
-        let submission = self.partition.submit(batch, now, Until::Committed, Some(&wait));
+        // Checked first: a node that shuts down meanwhile leaves the group, which must not look like a disk
+        // failure.
+        let standalone = self.partition.group().is_none();
+        let submission = self.partition.submit(batch, now, AckLevel::Committed, Some(&wait));
         wait.done();
         Waiting(wait).await;
         match submission.outcome() {
             Outcome::Committed(info) => Ok(info.last_offset.next()),
-            Outcome::Refused(error) => Err(error.into()),
+            Outcome::Rejected(error) => Err(error.into()),
             Outcome::NotLeader if self.partition.is_leader() => Err(MetadataError::NoMajority),
             Outcome::NotLeader => Err(MetadataError::NotController),
             Outcome::Unknown(_) | Outcome::Pending | Outcome::Appended(_) => {
-                let failed = self.partition.is_offline() || alone;
+                let failed = self.partition.is_offline() || standalone;
                 Err(if failed { MetadataError::NotDurable } else { MetadataError::NotController })
             }
         }
     }
 
-    /// Lets the log begin with a snapshot that it holds, on every replica.
-    pub(super) async fn begin_at(&self, snapshot: Offset) {
-        if snapshot <= self.start() {
+    /// Deletes the records before a snapshot in the log, on every replica.
+    pub(super) async fn truncate_before(&self, snapshot: Offset) {
+        if snapshot <= self.start_offset() {
             return;
         }
-        let begun = match self.partition.group() {
+        let result = match self.partition.group() {
             None => self.partition.delete_records(snapshot).map(|_| ()).map_err(|e| e.to_string()),
             Some(group) if self.partition.is_leader() => {
                 group.delete_records(snapshot).await.map(|_| ()).map_err(|e| e.to_string())
             }
-            // The leader's word comes by the log.
+            // A follower gets the new start offset through the Raft log.
             Some(_) => Ok(()),
         };
-        if let Err(error) = begun {
+        if let Err(error) = result {
             tracing::warn!(%error, "the metadata log keeps what its snapshot replaces");
         }
     }
 
     /// Completes when something beyond `seen` is committed, or the leadership changes.
-    pub(super) async fn grown_beyond(&self, seen: Offset) {
+    pub(super) async fn await_commit_after(&self, seen: Offset) {
         let watch = Watch::for_bytes(1);
         let _registered = self.partition.watch(&watch, Isolation::ReadUncommitted, seen);
         Waiting(watch).await;
@@ -195,12 +199,12 @@ impl MetadataLog {
 /// # Errors
 /// When the disk fails or the log is damaged.
 pub fn image_at_log_end(replicas: &Replicas, now: Now) -> Result<MetadataImage, MetadataError> {
-    let log = MetadataLog::open(replicas, Copies::Several, now)?;
-    Ok(log.read(&MetadataImage::starting_at(log.start()), Isolation::LogEnd)?.image)
+    let log = MetadataLog::open(replicas, ReplicationMode::Raft, now)?;
+    Ok(log.read(&MetadataImage::starting_at(log.start_offset()), Isolation::LogEnd)?.image)
 }
 
-/// Segments small enough that what a snapshot replaces leaves the disk; batches as large as a command
-/// makes them, up to every partition of a large cluster.
+/// Segments are small, so that the records that a snapshot replaces are deleted from disk. A batch may be as
+/// large as a command needs, up to every partition of a large cluster.
 fn settings() -> LogSettings {
     LogSettings {
         retention_age: None,

@@ -1,4 +1,4 @@
-//! Commands and their time.
+//! Tests of command timeouts and of the order in which an image is published.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_config::layers::Values;
 use ottla_coordinator::metadata::{CreateTopics, NewTopic, Validation};
 use ottla_platform::clock::{ManualClock, TimeSource};
-use ottla_platform::stop::Stop;
+use ottla_platform::stop::StopTrigger;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_replication::replicas::NodeIdentity;
 use ottla_storage::flush::FlushOptions;
@@ -33,26 +33,26 @@ fn registration() -> RegisterBroker {
         incarnation: Uuid::from_u128(7),
         rack: None,
         endpoints: Vec::new(),
-        features: ottla_coordinator::metadata::own_features(),
+        features: ottla_coordinator::metadata::ottla_features(),
         directories: Vec::new(),
     }
 }
 
-/// A node that keeps its metadata alone, in memory.
+/// A standalone node with in-memory metadata.
 struct Node {
     metadata: Arc<MetadataService>,
     clock: Arc<ManualClock>,
     _replicas: Replicas,
-    _stop: Stop,
+    _stop: StopTrigger,
 }
 
-fn alone() -> Node {
+fn standalone() -> Node {
     let identity =
         NodeIdentity { node: NodeId(1), cluster_id: None, new_cluster_id: Uuid::from_u128(2) };
     let (fs, data) = (Arc::new(MemoryFileSystem::new()), [PathBuf::from("/data")]);
     let flush = FlushOptions::default();
     let replicas = Replicas::open(fs, &identity, &data, flush, || Uuid::from_u128(3)).unwrap();
-    let (clock, (stop, stopping)) = (Arc::new(ManualClock::default()), Stop::new());
+    let (clock, (stop, stopping)) = (Arc::new(ManualClock::default()), StopTrigger::new());
     let parts = MetadataParts {
         settings: ControllerSettings::from_static(Values::new()).unwrap(),
         clock: clock.clone(),
@@ -63,45 +63,45 @@ fn alone() -> Node {
     Node { metadata, clock, _replicas: replicas, _stop: stop }
 }
 
-/// Notes which topics it was shown, and whether the image was published by then.
+/// Records the topics of each callback, and whether the image was published by then.
 #[derive(Debug)]
-struct Witness {
+struct RecordingListener {
     metadata: std::sync::Weak<MetadataService>,
     seen: Mutex<Vec<(&'static str, usize, usize)>>,
 }
 
-impl Witness {
-    fn note(&self, what: &'static str, change: Change<'_>) {
+impl RecordingListener {
+    fn record(&self, event: &'static str, change: ImageChange<'_>) {
         let published = self.metadata.upgrade().unwrap().image().topics().count();
-        self.seen.lock().push((what, change.delta.partitions.len(), published));
+        self.seen.lock().push((event, change.delta.partitions.len(), published));
     }
 }
 
-impl Audience for Witness {
-    fn prepare<'a>(self: Arc<Self>, change: Change<'a>) -> BoxFuture<'a, ()> {
-        Box::pin(async move { self.note("prepare", change) })
+impl MetadataListener for RecordingListener {
+    fn prepare<'a>(self: Arc<Self>, change: ImageChange<'a>) -> BoxFuture<'a, ()> {
+        Box::pin(async move { self.record("prepare", change) })
     }
 
-    fn published(&self, change: Change<'_>) {
-        self.note("published", change);
+    fn published(&self, change: ImageChange<'_>) {
+        self.record("published", change);
     }
 }
 
 #[tokio::test]
-async fn a_command_that_waited_too_long_is_refused_and_not_carried_out_later() {
-    let node = alone();
+async fn a_command_that_timed_out_in_the_queue_is_not_executed_later() {
+    let node = standalone();
     let (metadata, clock) = (&node.metadata, &node.clock);
-    metadata.start_alone("c", registration()).await.unwrap();
+    metadata.start_standalone("c", registration()).await.unwrap();
     let second = Duration::from_secs(1);
 
-    // Another command does not come to its end, as on a controller that was cut off.
-    let turn = metadata.turn.lock().await;
+    // Simulates a command that never completes, as on a controller that was cut off.
+    let guard = metadata.command_lock.lock().await;
     let deadline = clock.now().mono.plus(second);
     let mut late = Box::pin(metadata.submit_until(creation("late"), deadline));
     assert!(futures_util::poll!(&mut late).is_pending());
     clock.advance(second);
     assert_eq!(late.await.err(), Some(ErrorCode::RequestTimedOut));
-    drop(turn);
+    drop(guard);
 
     let deadline = clock.now().mono.plus(second);
     let next = metadata.submit_until(creation("next"), deadline).await;
@@ -112,13 +112,14 @@ async fn a_command_that_waited_too_long_is_refused_and_not_carried_out_later() {
 }
 
 #[tokio::test]
-async fn a_topic_is_prepared_for_before_anybody_sees_it() {
-    let node = alone();
+async fn a_topic_is_prepared_before_it_is_published() {
+    let node = standalone();
     let metadata = &node.metadata;
-    let witness = Arc::new(Witness { metadata: Arc::downgrade(metadata), seen: Mutex::default() });
-    metadata.set_audience(witness.clone());
-    metadata.start_alone("c", registration()).await.unwrap();
+    let listener =
+        Arc::new(RecordingListener { metadata: Arc::downgrade(metadata), seen: Mutex::default() });
+    metadata.set_listener(listener.clone());
+    metadata.start_standalone("c", registration()).await.unwrap();
     metadata.submit(creation("t")).await.unwrap();
     let expected = [("prepare", 0, 0), ("published", 0, 0), ("prepare", 1, 0), ("published", 1, 1)];
-    assert_eq!(*witness.seen.lock(), expected);
+    assert_eq!(*listener.seen.lock(), expected);
 }

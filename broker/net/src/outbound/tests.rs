@@ -1,12 +1,13 @@
-//! File ranges into real sockets, from files that end early, cannot be read, or have a peer that left.
+//! Tests sending file ranges over real sockets, with truncated files, read errors and disconnected peers.
 //!
-//! Owns: what ends a connection, and which failures a log directory is told. Never: responses' fields.
+//! Checks which failures close the connection and which are reported to the log directory, not the content of
+//! responses.
 
 use std::future::poll_fn;
 use std::io::Write;
 use std::path::PathBuf;
 
-use ottla_replication::home::Home;
+use ottla_replication::dir_handle::LogDirHandle;
 use ottla_storage::flush::FlushCoordinator;
 use ottla_storage::fs::MemoryFileSystem;
 use ottla_storage::log_dir::DirHealth;
@@ -19,14 +20,14 @@ use super::*;
 
 const STORED: &[u8] = b"stored bytes";
 
-/// A file that is read as one is told, and sent by `sendfile` where there is one to send.
+/// A file with a fixed read result, and optionally a real file for `sendfile`.
 #[derive(Debug)]
-struct Scripted {
+struct MockFile {
     sent: Option<std::fs::File>,
     read: Result<&'static [u8], Errno>,
 }
 
-impl File for Scripted {
+impl File for MockFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let all = self.read?;
         let rest = all.get(position as usize..).unwrap_or_default();
@@ -56,24 +57,24 @@ impl File for Scripted {
     }
 }
 
-fn home() -> Home {
+fn home() -> LogDirHandle {
     let path = PathBuf::from("/data");
     let fs = Arc::new(MemoryFileSystem::new());
-    Home {
+    LogDirHandle {
         flusher: FlushCoordinator::inline(fs, path.clone()),
         health: Arc::new(DirHealth::new(path)),
-        alarm: Arc::new(Notify::new()),
+        failure_signal: Arc::new(Notify::new()),
     }
 }
 
 /// A file that `sendfile` can send.
-fn good() -> std::fs::File {
+fn readable() -> std::fs::File {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(STORED).unwrap();
     file
 }
 
-/// A file of the system from which `sendfile` cannot read: it is open for writing only.
+/// A real file that `sendfile` cannot read, because it is open for writing only.
 fn unreadable() -> std::fs::File {
     let named = tempfile::NamedTempFile::new().unwrap();
     std::fs::OpenOptions::new().write(true).open(named.path()).unwrap()
@@ -87,7 +88,7 @@ async fn pair() -> (Stream, TcpStream) {
     (Stream::Tcp(server), client)
 }
 
-fn outbound(file: Scripted, home: &Home) -> Outbound {
+fn outbound(file: MockFile, home: &LogDirHandle) -> Outbound {
     let len = STORED.len();
     let segment = Segment::File {
         file: Arc::new(file),
@@ -98,44 +99,44 @@ fn outbound(file: Scripted, home: &Home) -> Outbound {
     Outbound { queue: [segment].into(), len, ..Outbound::default() }
 }
 
-/// Sends one file range; answers what the sender was told, what arrived, and why the directory is out
-/// of use.
-async fn send(file: Scripted) -> (io::Result<()>, Vec<u8>, Option<String>) {
+/// Sends one file range. Returns the write result, the bytes received, and the reason if the directory went
+/// offline.
+async fn send(file: MockFile) -> (io::Result<()>, Vec<u8>, Option<String>) {
     let (mut stream, mut client) = pair().await;
     let home = home();
     let mut outbound = outbound(file, &home);
-    let told = poll_fn(|cx| outbound.poll_write(cx, &mut stream)).await;
+    let result = poll_fn(|cx| outbound.poll_write(cx, &mut stream)).await;
     drop(stream);
     let mut arrived = Vec::new();
     client.read_to_end(&mut arrived).await.unwrap();
     if home.health.is_offline() {
-        home.alarm.notified().await;
+        home.failure_signal.notified().await;
     }
-    (told, arrived, home.health.reason().map(str::to_owned))
+    (result, arrived, home.health.reason().map(str::to_owned))
 }
 
 #[tokio::test]
 async fn a_range_arrives_by_sendfile_or_by_reading() {
-    for sent in [Some(good()), None] {
-        let (told, arrived, offline) = send(Scripted { sent, read: Ok(STORED) }).await;
-        told.unwrap();
+    for sent in [Some(readable()), None] {
+        let (result, arrived, offline) = send(MockFile { sent, read: Ok(STORED) }).await;
+        result.unwrap();
         assert_eq!((arrived.as_slice(), offline), (STORED, None));
     }
 }
 
 #[tokio::test]
 async fn a_range_that_only_sendfile_cannot_send_is_read() {
-    let (told, arrived, offline) =
-        send(Scripted { sent: Some(unreadable()), read: Ok(STORED) }).await;
-    told.unwrap();
+    let (result, arrived, offline) =
+        send(MockFile { sent: Some(unreadable()), read: Ok(STORED) }).await;
+    result.unwrap();
     assert_eq!((arrived.as_slice(), offline), (STORED, None));
 }
 
 #[tokio::test]
-async fn an_unreadable_file_ends_the_connection_and_its_directory() {
+async fn a_read_error_closes_the_connection_and_fails_the_directory() {
     for sent in [Some(unreadable()), None] {
-        let (told, arrived, offline) = send(Scripted { sent, read: Err(Errno::IO) }).await;
-        assert_eq!(told.unwrap_err().raw_os_error(), Some(Errno::IO.raw_os_error()));
+        let (result, arrived, offline) = send(MockFile { sent, read: Err(Errno::IO) }).await;
+        assert_eq!(result.unwrap_err().raw_os_error(), Some(Errno::IO.raw_os_error()));
         assert!(arrived.is_empty());
         let reason = offline.expect("the disk is to blame");
         assert!(reason.contains("could not be read"), "{reason}");
@@ -145,41 +146,41 @@ async fn an_unreadable_file_ends_the_connection_and_its_directory() {
 #[tokio::test]
 async fn a_file_that_ends_early_ends_the_connection_only() {
     for sent in [Some(tempfile::tempfile().unwrap()), None] {
-        let (told, arrived, offline) = send(Scripted { sent, read: Ok(b"") }).await;
-        assert_eq!(told.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        let (result, arrived, offline) = send(MockFile { sent, read: Ok(b"") }).await;
+        assert_eq!(result.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
         assert_eq!((arrived.len(), offline), (0, None));
     }
 }
 
 #[tokio::test]
-async fn a_peer_that_left_says_nothing_about_the_disk() {
+async fn a_closed_socket_is_not_a_disk_failure() {
     let (mut stream, client) = pair().await;
     let home = home();
     let Stream::Tcp(socket) = &mut stream else { unreachable!() };
     rustix::net::shutdown(&*socket, rustix::net::Shutdown::Write).unwrap();
     drop(client);
-    let mut outbound = outbound(Scripted { sent: Some(good()), read: Ok(STORED) }, &home);
-    let told = poll_fn(|cx| outbound.poll_write(cx, &mut stream)).await;
-    assert_eq!(told.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
+    let mut outbound = outbound(MockFile { sent: Some(readable()), read: Ok(STORED) }, &home);
+    let result = poll_fn(|cx| outbound.poll_write(cx, &mut stream)).await;
+    assert_eq!(result.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
     assert!(!home.health.is_offline());
 }
 
-/// Where the temporary folder is in memory nothing is ever cold, and this holds by itself.
+/// Passes trivially if the temporary directory is in memory, where every range is cached.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn what_follows_a_cold_range_is_read_before_it_is_asked_for() {
+async fn the_range_after_a_cache_miss_is_prefetched() {
     const MIB: u64 = 1 << 20;
     let mut stored = tempfile::tempfile().unwrap();
     stored.write_all(&vec![7; 40 << 20]).unwrap();
     stored.sync_all().unwrap();
     rustix::fs::fadvise(&stored, 0, None, rustix::fs::Advice::DontNeed).unwrap();
     let sent = Some(stored.try_clone().unwrap());
-    let file: Arc<dyn File> = Arc::new(Scripted { sent, read: Ok(STORED) });
+    let file: Arc<dyn File> = Arc::new(MockFile { sent, read: Ok(STORED) });
     let mut ahead = ReadAhead::default();
-    ahead.found_cold(&file, &(0..MIB));
-    let wanted = ahead.follow(&file, &(MIB..10 * MIB)).unwrap();
+    ahead.record_miss(&file, &(0..MIB));
+    let wanted = ahead.advance(&file, &(MIB..10 * MIB)).unwrap();
     assert_eq!(wanted.1, 10 * MIB..30 * MIB);
-    ahead.begin(vec![wanted]);
-    ahead.reading.take().unwrap().await.unwrap();
+    ahead.prefetch(vec![wanted]);
+    ahead.task.take().unwrap().await.unwrap();
     assert!((10..30).all(|mib| is_cached(&stored, mib * MIB)));
 }

@@ -1,4 +1,4 @@
-//! A server that says what a test tells it to, for all that no honest one does.
+//! Tests of the HTTP transport against a scripted server, for failures that a real server does not produce.
 
 use std::io;
 use std::sync::Arc;
@@ -15,33 +15,32 @@ use ottla_platform::host::Host;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::{Access, ObjectStore, Parts, StoreError, Trouble, open};
+use crate::{ObjectStore, StoreError, StoreErrorKind, StoreOptions, UploadSource, open};
 
 const OBJECT: &str = "HTTP/1.1 206 Partial Content\r\nLast-Modified: Tue, 22 Dec 2026 06:00:00 GMT\r\n\
                       ETag: \"1\"\r\nContent-Range: bytes 0-3/4\r\nContent-Length: 4\r\n\r\n";
 
-/// Answers one request after the other with these; an empty one ends the connection. The last one is for
-/// all that come later.
-struct Server {
+/// Sends scripted responses in order, and then repeats the last one. An empty response closes the connection.
+struct MockServer {
     store: Arc<dyn ObjectStore>,
     connections: Arc<AtomicUsize>,
 }
 
-impl Server {
-    async fn start(answers: &[String]) -> Self {
-        Self::start_at(answers, SystemClock::shared()).await
+impl MockServer {
+    async fn start(responses: &[String]) -> Self {
+        Self::start_at(responses, SystemClock::shared()).await
     }
 
-    async fn start_at(answers: &[String], clock: Clock) -> Self {
+    async fn start_at(responses: &[String], clock: Clock) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap();
         let connections = Arc::new(AtomicUsize::new(0));
-        let (counted, asked) = (Arc::clone(&connections), Arc::new(AtomicUsize::new(0)));
-        let answers: Arc<[String]> = answers.into();
+        let (counted, requests) = (Arc::clone(&connections), Arc::new(AtomicUsize::new(0)));
+        let responses: Arc<[String]> = responses.into();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 counted.fetch_add(1, Ordering::Relaxed);
-                tokio::spawn(serve(stream, Arc::clone(&answers), Arc::clone(&asked)));
+                tokio::spawn(serve(stream, Arc::clone(&responses), Arc::clone(&requests)));
             }
         });
         let address = format!("s3://logs?endpoint=http://{endpoint}");
@@ -49,34 +48,38 @@ impl Server {
             ("aws_access_key_id", Secret::new("me")),
             ("aws_secret_access_key", Secret::new("geheim")),
         ];
-        let patience = Duration::from_secs(5);
-        let access = Access { credentials: &credentials, patience, ..Access::to(&address) };
+        let retry_timeout = Duration::from_secs(5);
+        let access = StoreOptions {
+            credentials: &credentials,
+            retry_timeout,
+            ..StoreOptions::new(&address)
+        };
         let machine = Machine { clock, host: Host::System };
         Self { store: open(access, &machine).unwrap(), connections }
     }
 }
 
-async fn serve(mut stream: TcpStream, answers: Arc<[String]>, asked: Arc<AtomicUsize>) {
+async fn serve(mut stream: TcpStream, responses: Arc<[String]>, requests: Arc<AtomicUsize>) {
     loop {
         let mut request = Vec::new();
-        while !is_whole(&request) {
+        while !is_complete(&request) {
             if stream.read_buf(&mut request).await.unwrap_or(0) == 0 {
                 return;
             }
         }
-        let number = asked.fetch_add(1, Ordering::Relaxed);
-        let answer = &answers[number.min(answers.len() - 1)];
-        if answer.is_empty() || stream.write_all(answer.as_bytes()).await.is_err() {
+        let number = requests.fetch_add(1, Ordering::Relaxed);
+        let response = &responses[number.min(responses.len() - 1)];
+        if response.is_empty() || stream.write_all(response.as_bytes()).await.is_err() {
             return;
         }
-        if answer.contains("Connection: close") {
+        if response.contains("Connection: close") {
             return;
         }
     }
 }
 
-/// Whether all that a request announces has come.
-fn is_whole(request: &[u8]) -> bool {
+/// Whether a request's headers and body have fully arrived.
+fn is_complete(request: &[u8]) -> bool {
     let Some(end) = request.windows(4).take(4_096).position(|four| four == b"\r\n\r\n") else {
         return false;
     };
@@ -91,7 +94,7 @@ struct Zeros(usize);
 const LONG: usize = (8 << 20) + 4;
 
 #[async_trait]
-impl Parts for Zeros {
+impl UploadSource for Zeros {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let bytes = std::mem::take(&mut self.0);
         Ok((bytes > 0).then(|| vec![0; bytes].into()))
@@ -102,42 +105,43 @@ impl Parts for Zeros {
     }
 }
 
-/// Puts a long object, for which the last answer is lost, where the store has `there` by then.
-async fn complete(there: &str) -> Result<(), StoreError> {
-    let answer = |status: &str, body: &str| {
+/// Runs a multipart upload whose final response is lost, while the stored object is filled with `stored`.
+async fn complete(stored: &str) -> Result<(), StoreError> {
+    let response = |status: &str, body: &str| {
         format!("HTTP/1.1 {status}\r\nETag: \"1\"\r\nContent-Length: {}\r\n\r\n{body}", body.len())
     };
     let begun =
         "<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>";
     let date = "Last-Modified: Tue, 22 Dec 2026 06:00:00 GMT\r\n";
     let part = |from: usize, to: usize| {
-        let (range, body) = (format!("{from}-{}/{LONG}", to - 1), there.repeat(to - from));
+        let (range, body) = (format!("{from}-{}/{LONG}", to - 1), stored.repeat(to - from));
         let head = format!("206 Partial Content\r\n{date}Content-Range: bytes {range}");
-        answer(&head, &body)
+        response(&head, &body)
     };
-    let answers = [
-        answer("200 OK", begun),
-        answer("200 OK", ""),
-        answer("200 OK", ""),
-        answer("400 What", ""),
-        answer("404 No such upload", ""),
+    let responses = [
+        response("200 OK", begun),
+        response("200 OK", ""),
+        response("200 OK", ""),
+        response("400 What", ""),
+        response("404 No such upload", ""),
         format!("HTTP/1.1 200 OK\r\n{date}Content-Length: {LONG}\r\n\r\n"),
         part(0, 8 << 20),
         part(8 << 20, LONG),
     ];
-    Server::start(&answers).await.store.put("a", &mut Zeros(LONG)).await
+    MockServer::start(&responses).await.store.put("a", &mut Zeros(LONG)).await
 }
 
 #[tokio::test]
-async fn an_upload_that_may_have_failed_is_compared_with_what_is_there() {
+async fn an_upload_with_unknown_outcome_is_verified() {
     assert_eq!(complete("\0").await, Ok(()));
     assert!(complete("1").await.is_err(), "an older object is as long");
 }
 
 #[tokio::test]
-async fn a_connection_that_rested_long_is_not_trusted() {
+async fn a_long_idle_connection_is_not_reused() {
     let clock = Arc::new(ManualClock::default());
-    let server = Server::start_at(&[format!("{OBJECT}data")], Arc::clone(&clock) as Clock).await;
+    let server =
+        MockServer::start_at(&[format!("{OBJECT}data")], Arc::clone(&clock) as Clock).await;
     let get = || server.store.get("a", 0..4);
     get().await.unwrap();
     clock.advance(Duration::from_secs(10));
@@ -149,8 +153,8 @@ async fn a_connection_that_rested_long_is_not_trusted() {
 }
 
 #[tokio::test]
-async fn a_connection_is_used_again() {
-    let server = Server::start(&[format!("{OBJECT}data")]).await;
+async fn a_connection_is_reused() {
+    let server = MockServer::start(&[format!("{OBJECT}data")]).await;
     for _ in 0..3 {
         assert_eq!(server.store.get("a", 0..4).await.as_deref(), Ok(&b"data"[..]));
     }
@@ -158,72 +162,72 @@ async fn a_connection_is_used_again() {
 }
 
 #[tokio::test]
-async fn what_ends_early_or_is_busy_is_asked_again() {
+async fn truncated_and_busy_responses_are_retried() {
     let busy = "HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\n\r\n".to_owned();
     let cut = OBJECT.replace("Content-Length", "Connection: close\r\nContent-Length") + "da";
-    let answers = [busy, String::new(), cut, format!("{OBJECT}data")];
-    let server = Server::start(&answers).await;
+    let responses = [busy, String::new(), cut, format!("{OBJECT}data")];
+    let server = MockServer::start(&responses).await;
     assert_eq!(server.store.get("a", 0..4).await.as_deref(), Ok(&b"data"[..]));
 }
 
 #[tokio::test]
-async fn a_flow_is_given_on_before_it_is_whole_and_goes_on_where_it_was_cut() {
+async fn a_stream_yields_early_and_resumes_after_truncation() {
     let cut = OBJECT.replace("Content-Length", "Connection: close\r\nContent-Length") + "da";
     let rest = OBJECT.replace("0-3", "2-3").replace("Length: 4", "Length: 2") + "ta";
     let absent = "HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n".to_owned();
-    let server = Server::start(&[cut, rest, format!("{OBJECT}data"), absent]).await;
-    let portions = async || server.store.flow("a", 0..4).await?.try_collect::<Vec<_>>().await;
+    let server = MockServer::start(&[cut, rest, format!("{OBJECT}data"), absent]).await;
+    let portions = async || server.store.get_stream("a", 0..4).await?.try_collect::<Vec<_>>().await;
     assert_eq!(portions().await.unwrap(), ["da", "ta"]);
     assert_eq!(portions().await.unwrap(), ["data"]);
-    assert!(portions().await.unwrap_err().is_absent());
+    assert!(portions().await.unwrap_err().is_not_found());
     assert_eq!(server.connections.load(Ordering::Relaxed), 2, "a whole answer frees its own");
 }
 
 #[tokio::test]
-async fn a_flow_may_be_longer_than_an_answer_that_is_kept() {
+async fn a_stream_may_exceed_the_buffered_response_limit() {
     const BYTES: u64 = 40 << 20;
     let head = OBJECT.replace("0-3/4", &format!("0-{}/{BYTES}", BYTES - 1));
     let head = head.replace("Length: 4", &format!("Length: {BYTES}"));
-    let server = Server::start(&[head + &"x".repeat(BYTES as usize)]).await;
-    let flow = server.store.flow("a", 0..BYTES).await.unwrap();
+    let server = MockServer::start(&[head + &"x".repeat(BYTES as usize)]).await;
+    let flow = server.store.get_stream("a", 0..BYTES).await.unwrap();
     let came = flow.try_fold(0, async |came, portion| Ok(came + portion.len() as u64));
     assert_eq!(came.await, Ok(BYTES));
-    let unasked = server.store.flow("a", 0..4).await.err().unwrap();
+    let unasked = server.store.get_stream("a", 0..4).await.err().unwrap();
     assert!(unasked.to_string().contains("longer than any that was asked for"), "{unasked}");
 }
 
-async fn refused(answer: &str) -> StoreError {
-    let server = Server::start(&[answer.to_owned()]).await;
+async fn error_for(response: &str) -> StoreError {
+    let server = MockServer::start(&[response.to_owned()]).await;
     server.store.get("a", 0..4).await.unwrap_err()
 }
 
 #[tokio::test]
-async fn refusals_say_what_to_do() {
+async fn error_responses_have_hints() {
     let body = "<Error><Code>InvalidAccessKeyId</Code></Error>";
     let length = body.len();
     let error =
-        refused(&format!("HTTP/1.1 403 No\r\nContent-Length: {length}\r\n\r\n{body}")).await;
-    assert_eq!(error.trouble, Trouble::Key, "{error}");
+        error_for(&format!("HTTP/1.1 403 No\r\nContent-Length: {length}\r\n\r\n{body}")).await;
+    assert_eq!(error.kind, StoreErrorKind::Credentials, "{error}");
     assert!(!error.to_string().contains("geheim"), "{error}");
     let error =
-        refused("HTTP/1.1 301 No\r\nx-amz-bucket-region: eu-west-1\r\nContent-Length: 0\r\n\r\n");
-    assert_eq!(error.await.trouble, Trouble::Region);
-    assert!(refused("HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n").await.is_absent());
-    assert_eq!(refused("SSH-2.0\r\n\r\n").await.trouble, Trouble::Broken);
+        error_for("HTTP/1.1 301 No\r\nx-amz-bucket-region: eu-west-1\r\nContent-Length: 0\r\n\r\n");
+    assert_eq!(error.await.kind, StoreErrorKind::WrongRegion);
+    assert!(error_for("HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n").await.is_not_found());
+    assert_eq!(error_for("SSH-2.0\r\n\r\n").await.kind, StoreErrorKind::BadResponse);
     let long = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", u32::MAX);
-    assert_eq!(refused(&long).await.trouble, Trouble::Setting);
+    assert_eq!(error_for(&long).await.kind, StoreErrorKind::InvalidConfig);
 }
 
 #[tokio::test]
-async fn a_machine_is_not_asked_for_its_role_by_itself() {
+async fn the_machine_role_is_not_used_by_default() {
     let machine = Machine { clock: SystemClock::shared(), host: Host::System };
     let credentials = [("google_service_account", Secret::new("/nowhere"))];
-    let access = Access { credentials: &credentials, ..Access::to("gs://logs") };
-    assert_eq!(open(access, &machine).unwrap_err().trouble, Trouble::Setting);
-    // Without any key the store is asked for nothing, and nobody else either.
+    let access = StoreOptions { credentials: &credentials, ..StoreOptions::new("gs://logs") };
+    assert_eq!(open(access, &machine).unwrap_err().kind, StoreErrorKind::InvalidConfig);
+    // Without credentials, no request is sent to the store or to any other host.
     let credentials = [("azure_storage_account_name", Secret::new("me"))];
-    let access = Access { credentials: &credentials, ..Access::to("az://logs") };
+    let access = StoreOptions { credentials: &credentials, ..StoreOptions::new("az://logs") };
     let error = open(access, &machine).unwrap().size("a").await.unwrap_err();
-    assert_eq!(error.trouble, Trouble::Key, "{error}");
-    assert!(error.cure.contains("role=machine"), "{error}");
+    assert_eq!(error.kind, StoreErrorKind::Credentials, "{error}");
+    assert!(error.hint.contains("role=machine"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! Keys that wrap keys. What the plugin wrapped is unwrapped in the tests of `broker/tiering`.
+//! Tests of key wrapping. The tests of `broker/tiering` unwrap a key that Aiven's plugin wrapped.
 
 use std::path::PathBuf;
 
@@ -17,7 +17,7 @@ fn config(active: Option<&str>) -> EncryptionConfig {
 }
 
 #[test]
-fn a_key_comes_out_as_it_was_wrapped() {
+fn a_wrapped_key_round_trips() {
     let ring = KeyRing::read(&config(Some("pair"))).unwrap();
     let new = ring.new_key().unwrap().unwrap();
     assert_eq!(ring.unwrap_key(&new.wrapped).unwrap(), new.key);
@@ -30,15 +30,15 @@ fn a_key_comes_out_as_it_was_wrapped() {
     assert!(reads.new_key().unwrap().is_none(), "new segments are not encrypted");
     assert_eq!(reads.unwrap_key(&new.wrapped).unwrap(), new.key);
     let error = KeyRing::default().unwrap_key(&new.wrapped).unwrap_err();
-    assert_eq!(error.trouble, Trouble::Key);
-    assert!(error.cure.contains("rsm.config.encryption.key.pairs.pair.public.key.file"), "{error}");
+    assert_eq!(error.kind, StoreErrorKind::Credentials);
+    assert!(error.hint.contains("rsm.config.encryption.key.pairs.pair.public.key.file"), "{error}");
     let mut damaged = new.wrapped;
     damaged.replace_range(10..11, if damaged.as_bytes()[10] == b'A' { "B" } else { "A" });
-    assert_eq!(ring.unwrap_key(&damaged).unwrap_err().trouble, Trouble::Key);
+    assert_eq!(ring.unwrap_key(&damaged).unwrap_err().kind, StoreErrorKind::Credentials);
 }
 
 #[test]
-fn files_that_are_no_pair_are_named() {
+fn invalid_key_files_are_reported() {
     let mut missing = config(None);
     missing.pairs[0].private_key = "/nowhere".into();
     assert!(KeyRing::read(&missing).unwrap_err().cause.starts_with("/nowhere: "));

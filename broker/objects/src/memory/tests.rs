@@ -1,4 +1,4 @@
-//! Faults, one by one, as whoever uses the store meets them.
+//! Tests each injected fault as a client of the store observes it.
 
 use std::sync::Arc;
 
@@ -12,17 +12,17 @@ fn store() -> (Arc<ManualClock>, MemoryStore) {
     (Arc::clone(&clock), MemoryStore::new(clock, 7))
 }
 
-struct Pieces(Vec<&'static [u8]>, u64);
+struct MockSource(Vec<&'static [u8]>, u64);
 
-impl Pieces {
-    fn new(pieces: &[&'static [u8]]) -> Self {
-        let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
-        Self(pieces.iter().rev().copied().collect(), bytes)
+impl MockSource {
+    fn new(buffers: &[&'static [u8]]) -> Self {
+        let bytes = buffers.iter().map(|buffer| buffer.len() as u64).sum();
+        Self(buffers.iter().rev().copied().collect(), bytes)
     }
 }
 
 #[async_trait]
-impl Parts for Pieces {
+impl UploadSource for MockSource {
     async fn next(&mut self) -> std::io::Result<Option<Bytes>> {
         Ok(self.0.pop().map(Bytes::from_static))
     }
@@ -33,12 +33,12 @@ impl Parts for Pieces {
 }
 
 #[tokio::test]
-async fn an_object_is_seen_late_and_so_is_its_end() {
+async fn writes_and_deletes_become_visible_late() {
     let (clock, store) = store();
     let hour = Duration::from_secs(3_600);
-    store.set_faults(Faults { late: hour, ..Faults::default() });
+    store.set_faults(Faults { visibility_delay: hour, ..Faults::default() });
     store.put_small("a", Bytes::from_static(b"one")).await.unwrap();
-    assert!(store.get("a", 0..3).await.unwrap_err().is_absent());
+    assert!(store.get("a", 0..3).await.unwrap_err().is_not_found());
     assert_eq!((store.size("a").await, store.list("", None).await), (Ok(None), Ok(Vec::new())));
     clock.advance(hour);
     assert_eq!(&store.get("a", 1..3).await.unwrap()[..], b"ne");
@@ -49,68 +49,68 @@ async fn an_object_is_seen_late_and_so_is_its_end() {
 }
 
 #[tokio::test]
-async fn requests_take_their_time_and_are_refused_by_chance() {
+async fn requests_have_latency_and_are_randomly_rejected() {
     let (clock, store) = store();
     let second = Duration::from_secs(1);
-    store.set_faults(Faults { takes: second..second, ..Faults::default() });
+    store.set_faults(Faults { latency: second..second, ..Faults::default() });
     let mut put = std::pin::pin!(store.put_small("a", Bytes::from_static(b"one")));
     assert!(poll!(&mut put).is_pending());
     clock.advance(second);
     put.await.unwrap();
     store.set_faults(Faults { busy: 500, ..Faults::default() });
-    let mut refused = 0;
+    let mut rejected = 0;
     for _ in 0..100 {
         match store.size("a").await {
             Ok(size) => assert_eq!(size, Some(3)),
             Err(error) => {
                 assert!(error.is_temporary(), "{error}");
-                refused += 1;
+                rejected += 1;
             }
         }
     }
-    assert!((30..70).contains(&refused), "{refused} of 100");
-    store.set_faults(Faults { away: true, ..Faults::default() });
-    assert_eq!(store.size("a").await.unwrap_err().trouble, Trouble::Away);
+    assert!((30..70).contains(&rejected), "{rejected} of 100");
+    store.set_faults(Faults { unavailable: true, ..Faults::default() });
+    assert_eq!(store.size("a").await.unwrap_err().kind, StoreErrorKind::Unavailable);
 }
 
 #[tokio::test]
-async fn answers_are_cut_and_garbled_on_their_way_only() {
+async fn response_faults_do_not_change_the_stored_object() {
     let (_, store) = store();
     store.put_small("a", Bytes::from_static(b"0123456789")).await.unwrap();
-    store.set_faults(Faults { cut: 1_000, ..Faults::default() });
+    store.set_faults(Faults { truncated: 1_000, ..Faults::default() });
     assert!(store.get("a", 0..10).await.unwrap().len() < 10);
-    store.set_faults(Faults { garbled: 1_000, ..Faults::default() });
+    store.set_faults(Faults { corrupted: 1_000, ..Faults::default() });
     let garbled = store.get("a", 0..10).await.unwrap();
     assert_eq!(garbled.len(), 10);
     assert_ne!(&garbled[..], b"0123456789");
-    assert_eq!(&store.held("a").unwrap()[..], b"0123456789");
+    assert_eq!(&store.peek("a").unwrap()[..], b"0123456789");
     assert_eq!(store.gets_of("a"), 2);
 }
 
 #[tokio::test]
-async fn a_client_stands_still_at_any_step_while_others_go_on() {
+async fn a_client_pauses_at_any_step_while_others_continue() {
     let (_, store) = store();
-    let other = store.another(8);
-    store.put("a", &mut Pieces::new(&[b"on", b"e"])).await.unwrap();
+    let other = store.new_client(8);
+    store.put("a", &mut MockSource::new(&[b"on", b"e"])).await.unwrap();
     let steps = store.steps();
     assert_eq!(steps, 4, "the beginning, two parts, the answer");
-    store.stand_still_after(steps + 2);
-    let mut pieces = Pieces::new(&[b"tw", b"o"]);
-    let mut put = Box::pin(store.put("b", &mut pieces));
+    store.pause_after(steps + 2);
+    let mut buffers = MockSource::new(&[b"tw", b"o"]);
+    let mut put = Box::pin(store.put("b", &mut buffers));
     assert!(poll!(&mut put).is_pending());
     assert_eq!((other.size("b").await, other.unfinished()), (Ok(None), vec!["b".to_owned()]));
-    // Killed there, it leaves what nobody sees until somebody clears it away.
+    // A killed client leaves an invisible upload until another client aborts it.
     drop(put);
     assert_eq!(other.unfinished(), ["b"]);
-    other.clear("b").await.unwrap();
+    other.abort_and_delete("b").await.unwrap();
     assert!(other.unfinished().is_empty());
-    // Only asleep, it comes too late.
-    store.stand_still_after(store.steps() + 1);
-    let mut pieces = Pieces::new(&[b"three"]);
-    let mut put = Box::pin(store.put("c", &mut pieces));
+    // A paused client resumes too late: its upload was aborted.
+    store.pause_after(store.steps() + 1);
+    let mut buffers = MockSource::new(&[b"three"]);
+    let mut put = Box::pin(store.put("c", &mut buffers));
     assert!(poll!(&mut put).is_pending());
-    other.clear("c").await.unwrap();
-    store.go_on();
+    other.abort_and_delete("c").await.unwrap();
+    store.resume();
     assert!(put.await.is_err());
     assert_eq!(other.names(), ["a"]);
 }
@@ -118,24 +118,24 @@ async fn a_client_stands_still_at_any_step_while_others_go_on() {
 #[tokio::test]
 async fn an_object_of_another_length_is_not_written() {
     let (_, store) = store();
-    let mut pieces = Pieces::new(&[b"one"]);
-    pieces.1 = 4;
-    let error = store.put("a", &mut pieces).await.unwrap_err();
-    assert_eq!(error.trouble, Trouble::Source);
+    let mut buffers = MockSource::new(&[b"one"]);
+    buffers.1 = 4;
+    let error = store.put("a", &mut buffers).await.unwrap_err();
+    assert_eq!(error.kind, StoreErrorKind::Source);
     assert_eq!((store.names(), store.unfinished()), (Vec::new(), Vec::new()));
 }
 
 #[tokio::test]
-async fn a_full_store_takes_nothing_and_a_bad_one_keeps_the_beginning() {
+async fn a_full_store_rejects_writes_and_a_torn_write_keeps_a_prefix() {
     let (_, store) = store();
     store.set_faults(Faults { full: true, ..Faults::default() });
-    let refused = store.put("a", &mut Pieces::new(&[b"one"])).await.unwrap_err();
+    let rejected = store.put("a", &mut MockSource::new(&[b"one"])).await.unwrap_err();
     assert_eq!(
-        (refused.trouble, store.names(), store.unfinished()),
-        (Trouble::Full, vec![], vec![])
+        (rejected.kind, store.names(), store.unfinished()),
+        (StoreErrorKind::Full, vec![], vec![])
     );
     store.set_faults(Faults { torn: 1_000, ..Faults::default() });
     store.put_small("a", Bytes::from_static(b"0123456789")).await.unwrap();
-    let kept = store.held("a").unwrap();
+    let kept = store.peek("a").unwrap();
     assert!(kept.len() < 10 && b"0123456789".starts_with(&kept));
 }

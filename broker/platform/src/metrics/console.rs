@@ -1,13 +1,11 @@
-//! What is counted of the web console.
-//!
-//! Owns: the numbers that say what its viewers cost. Never: who they are.
+//! Counters for the load that the web console causes. They do not identify its users.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
 #[derive(Clone, Debug, Default)]
 pub struct ConsoleMetrics {
-    looks: Counter,
+    samples: Counter,
     records: Counter,
 }
 
@@ -17,7 +15,7 @@ impl ConsoleMetrics {
         registry.register(
             "ottla_console_looks",
             "Looks at the whole cluster, each for all viewers of the console",
-            metrics.looks.clone(),
+            metrics.samples.clone(),
         );
         registry.register(
             "ottla_console_records",
@@ -27,8 +25,8 @@ impl ConsoleMetrics {
         metrics
     }
 
-    pub fn count_look(&self) {
-        self.looks.inc();
+    pub fn count_sample(&self) {
+        self.samples.inc();
     }
 
     pub fn count_records(&self, records: u64) {
@@ -36,7 +34,7 @@ impl ConsoleMetrics {
     }
 
     #[must_use]
-    pub fn looks(&self) -> u64 {
-        self.looks.get()
+    pub fn samples(&self) -> u64 {
+        self.samples.get()
     }
 }

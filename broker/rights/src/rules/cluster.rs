@@ -1,4 +1,4 @@
-//! APIs that are about the cluster as a whole: one right, or the answer that says so.
+//! Authorization rules for cluster-wide APIs, which need at most one permission on the cluster resource.
 
 use kafka_protocol::messages::alter_client_quotas_response as quotas;
 use kafka_protocol::messages::alter_partition_reassignments_response::{
@@ -37,19 +37,19 @@ use ottla_protocol::messages::{
 };
 use ottla_security::acl::{CLUSTER_NAME, Operation, ResourceKind};
 
-use super::{CLUSTER_DENIED, words};
-use crate::{Admission, Asking, Guarded};
+use super::{CLUSTER_DENIED, default_message};
+use crate::{Authorization, Authorize, AuthzContext};
 
-/// One right on the cluster, and the answer without it.
+/// Defines rules from the required cluster operation and the response for a denied request.
 macro_rules! on_cluster {
     ($($request:ident, $operation:ident => |$asked:ident| -> $response:ident $answer:expr;)*) => {$(
-        impl Guarded for $request {
-            fn admit(&mut self, asking: &Asking<'_>) -> Admission<$response> {
-                if asking.rights.may_cluster(Operation::$operation) {
-                    return Admission::Whole;
+        impl Authorize for $request {
+            fn authorize(&mut self, asking: &AuthzContext<'_>) -> Authorization<$response> {
+                if asking.permissions.may_cluster(Operation::$operation) {
+                    return Authorization::Allowed;
                 }
                 let $asked = self;
-                Admission::Refused($answer)
+                Authorization::Denied($answer)
             }
         }
     )*};
@@ -59,17 +59,17 @@ on_cluster! {
     DescribeAclsRequest, Describe => |_asked| -> DescribeAclsResponse
         DescribeAclsResponse::default()
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(words(CLUSTER_DENIED));
+            .with_error_message(default_message(CLUSTER_DENIED));
     CreateAclsRequest, Alter => |asked| -> CreateAclsResponse {
         let denied = AclCreationResult::default()
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(words(CLUSTER_DENIED));
+            .with_error_message(default_message(CLUSTER_DENIED));
         CreateAclsResponse::default().with_results(vec![denied; asked.creations.len()])
     };
     DeleteAclsRequest, Alter => |asked| -> DeleteAclsResponse {
         let denied = DeleteAclsFilterResult::default()
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(words(CLUSTER_DENIED));
+            .with_error_message(default_message(CLUSTER_DENIED));
         DeleteAclsResponse::default().with_filter_results(vec![denied; asked.filters.len()])
     };
     AlterReplicaLogDirsRequest, Alter => |asked| -> AlterReplicaLogDirsResponse
@@ -88,13 +88,13 @@ on_cluster! {
     AlterPartitionReassignmentsRequest, Alter => |asked| -> AlterPartitionReassignmentsResponse
         AlterPartitionReassignmentsResponse::default()
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(words(CLUSTER_DENIED))
+            .with_error_message(default_message(CLUSTER_DENIED))
             .with_responses(asked.topics.iter().map(|topic| {
                 let denied = topic.partitions.iter().map(|of| {
                     ReassignablePartitionResponse::default()
                         .with_partition_index(of.partition_index)
                         .with_error_code(CLUSTER_DENIED)
-                        .with_error_message(words(CLUSTER_DENIED))
+                        .with_error_message(default_message(CLUSTER_DENIED))
                 });
                 ReassignableTopicResponse::default()
                     .with_name(topic.name.clone())
@@ -103,7 +103,7 @@ on_cluster! {
     ListPartitionReassignmentsRequest, Describe => |_asked| -> ListPartitionReassignmentsResponse
         ListPartitionReassignmentsResponse::default()
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(words(CLUSTER_DENIED));
+            .with_error_message(default_message(CLUSTER_DENIED));
     DescribeClientQuotasRequest, DescribeConfigs => |_asked| -> DescribeClientQuotasResponse
         DescribeClientQuotasResponse::default()
             .with_error_code(CLUSTER_DENIED)
@@ -117,12 +117,12 @@ on_cluster! {
                     .with_entity_name(part.entity_name.clone()));
                 quotas::EntryData::default()
                     .with_error_code(CLUSTER_DENIED)
-                    .with_error_message(words(CLUSTER_DENIED))
+                    .with_error_message(default_message(CLUSTER_DENIED))
                     .with_entity(entity.collect())
             }).collect(),
         );
     DescribeUserScramCredentialsRequest, Describe => |of| -> DescribeUserScramCredentialsResponse {
-        // One for each user, and without its name, as Kafka has it.
+        // One result per user, without the user's name, as in Kafka.
         let denied = DescribeUserScramCredentialsResult::default()
             .with_error_code(CLUSTER_DENIED)
             .with_error_message(None);
@@ -138,45 +138,45 @@ on_cluster! {
         let denied = users.into_iter().map(|user| AlterUserScramCredentialsResult::default()
             .with_user(user.clone())
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(words(CLUSTER_DENIED)));
+            .with_error_message(default_message(CLUSTER_DENIED)));
         AlterUserScramCredentialsResponse::default().with_results(denied.collect())
     };
     DescribeQuorumRequest, Describe => |_asked| -> DescribeQuorumResponse
         DescribeQuorumResponse::default()
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(words(CLUSTER_DENIED));
+            .with_error_message(default_message(CLUSTER_DENIED));
     UpdateFeaturesRequest, Alter => |_asked| -> UpdateFeaturesResponse
         UpdateFeaturesResponse::default()
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(words(CLUSTER_DENIED));
+            .with_error_message(default_message(CLUSTER_DENIED));
     UnregisterBrokerRequest, Alter => |_asked| -> UnregisterBrokerResponse
         UnregisterBrokerResponse::default()
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(words(CLUSTER_DENIED));
+            .with_error_message(default_message(CLUSTER_DENIED));
     ListConfigResourcesRequest, DescribeConfigs => |_asked| -> ListConfigResourcesResponse
         ListConfigResourcesResponse::default().with_error_code(CLUSTER_DENIED);
     AddRaftVoterRequest, Alter => |_asked| -> AddRaftVoterResponse
         AddRaftVoterResponse(KafkaAddRaftVoterResponse::default()
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(words(CLUSTER_DENIED)));
+            .with_error_message(default_message(CLUSTER_DENIED)));
     RemoveRaftVoterRequest, Alter => |_asked| -> RemoveRaftVoterResponse
         RemoveRaftVoterResponse::default()
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(words(CLUSTER_DENIED));
+            .with_error_message(default_message(CLUSTER_DENIED));
     UnregisterControllerRequest, Alter => |_asked| -> UnregisterControllerResponse
         UnregisterControllerResponse {
             error_code: CLUSTER_DENIED,
-            error_message: words(CLUSTER_DENIED),
+            error_message: default_message(CLUSTER_DENIED),
             ..UnregisterControllerResponse::default()
         };
 }
 
-/// Nobody needs a right for these, or the handler knows better who asks.
+/// Defines rules for APIs that need no permission, or whose handler does its own checks.
 macro_rules! free {
     ($($request:ident -> $response:ident;)*) => {$(
-        impl Guarded for $request {
-            fn admit(&mut self, _asking: &Asking<'_>) -> Admission<$response> {
-                Admission::Whole
+        impl Authorize for $request {
+            fn authorize(&mut self, _asking: &AuthzContext<'_>) -> Authorization<$response> {
+                Authorization::Allowed
             }
         }
     )*};
@@ -192,39 +192,39 @@ free! {
     DescribeDelegationTokenRequest -> DescribeDelegationTokenResponse;
 }
 
-impl Guarded for ElectLeadersRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<ElectLeadersResponse> {
-        /// From this version on the whole answer has a code.
+impl Authorize for ElectLeadersRequest {
+    fn authorize(&mut self, authz: &AuthzContext<'_>) -> Authorization<ElectLeadersResponse> {
+        /// The first version with a top-level error code.
         const CODE_FROM: i16 = 1;
-        if asking.rights.may_cluster(Operation::Alter) {
-            return Admission::Whole;
+        if authz.permissions.may_cluster(Operation::Alter) {
+            return Authorization::Allowed;
         }
         let denied = |partition: &i32| {
             PartitionResult::default()
                 .with_partition_id(*partition)
                 .with_error_code(CLUSTER_DENIED)
-                .with_error_message(words(CLUSTER_DENIED))
+                .with_error_message(default_message(CLUSTER_DENIED))
         };
         let results = self.topic_partitions.iter().flatten().map(|topic| {
             ReplicaElectionResult::default()
                 .with_topic(topic.topic.clone())
                 .with_partition_result(topic.partitions.iter().map(denied).collect())
         });
-        let code = if asking.version >= CODE_FROM { CLUSTER_DENIED } else { 0 };
+        let code = if authz.version >= CODE_FROM { CLUSTER_DENIED } else { 0 };
         let response = ElectLeadersResponse::default().with_error_code(code);
-        Admission::Refused(response.with_replica_election_results(results.collect()))
+        Authorization::Denied(response.with_replica_election_results(results.collect()))
     }
 }
 
-impl Guarded for DescribeClusterRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<DescribeClusterResponse> {
+impl Authorize for DescribeClusterRequest {
+    fn authorize(&mut self, authz: &AuthzContext<'_>) -> Authorization<DescribeClusterResponse> {
         if !self.include_cluster_authorized_operations {
-            return Admission::Whole;
+            return Authorization::Allowed;
         }
-        let rights = std::sync::Arc::clone(asking.rights);
-        Admission::Part(Box::new(move |response| {
+        let permissions = std::sync::Arc::clone(authz.permissions);
+        Authorization::Partial(Box::new(move |response| {
             let all = response.cluster_authorized_operations;
-            response.cluster_authorized_operations = cluster_operations(&rights, all);
+            response.cluster_authorized_operations = cluster_operations(&permissions, all);
             if response.cluster_authorized_operations == 0 {
                 // The state of the metadata backup also needs the permission to describe the cluster.
                 response.unknown_tagged_fields.clear();
@@ -233,10 +233,10 @@ impl Guarded for DescribeClusterRequest {
     }
 }
 
-/// Those of `all` that are allowed; nothing is told to who may not describe the cluster.
-pub(super) fn cluster_operations(rights: &crate::Rights, all: i32) -> i32 {
-    if !rights.may_cluster(Operation::Describe) {
+/// The allowed operations among `all`; none if the client may not describe the cluster.
+pub(super) fn cluster_operations(permissions: &crate::Permissions, all: i32) -> i32 {
+    if !permissions.may_cluster(Operation::Describe) {
         return 0;
     }
-    rights.among(all, ResourceKind::Cluster, CLUSTER_NAME)
+    permissions.authorized_operations(all, ResourceKind::Cluster, CLUSTER_NAME)
 }

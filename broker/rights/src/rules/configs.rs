@@ -1,4 +1,4 @@
-//! Configs of resources: each resource by itself.
+//! Authorization rules for describing and altering configs. Each resource is checked separately.
 
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::{
@@ -8,19 +8,19 @@ use kafka_protocol::messages::{
 };
 use ottla_security::acl::Operation;
 
-use super::{CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, part, take_denied, words};
-use crate::{Admission, Asking, Guarded, Rights};
+use super::{CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, allow_rest, default_message, take_denied};
+use crate::{Authorization, Authorize, AuthzContext, Permissions};
 
 /// `ConfigResource.Type`
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
 
-fn may(rights: &Rights, operation: Operation, kind: i8, name: &str) -> bool {
+fn may(permissions: &Permissions, operation: Operation, kind: i8, name: &str) -> bool {
     match kind {
-        TOPIC => rights.may_topic(operation, name),
-        GROUP => rights.may_group(operation, name),
-        _ => rights.may_cluster(operation),
+        TOPIC => permissions.may_topic(operation, name),
+        GROUP => permissions.may_group(operation, name),
+        _ => permissions.may_cluster(operation),
     }
 }
 
@@ -32,17 +32,17 @@ const fn denial(kind: i8) -> i16 {
     }
 }
 
-impl Guarded for DescribeConfigsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<DescribeConfigsResponse> {
+impl Authorize for DescribeConfigsRequest {
+    fn authorize(&mut self, authz: &AuthzContext<'_>) -> Authorization<DescribeConfigsResponse> {
         let denied = take_denied(&mut self.resources, |of| {
-            may(asking.rights, Operation::DescribeConfigs, of.resource_type, &of.resource_name)
+            may(authz.permissions, Operation::DescribeConfigs, of.resource_type, &of.resource_name)
         });
-        part(denied, |denied, response: &mut DescribeConfigsResponse| {
+        allow_rest(denied, |denied, response: &mut DescribeConfigsResponse| {
             response.results.extend(denied.into_iter().map(|of| {
                 let code = denial(of.resource_type);
                 DescribeConfigsResult::default()
                     .with_error_code(code)
-                    .with_error_message(words(code))
+                    .with_error_message(default_message(code))
                     .with_resource_type(of.resource_type)
                     .with_resource_name(of.resource_name)
             }));
@@ -52,18 +52,25 @@ impl Guarded for DescribeConfigsRequest {
 
 macro_rules! altering {
     ($request:ident, $response:ident, $module:ident) => {
-        impl Guarded for $request {
-            fn admit(&mut self, asking: &Asking<'_>) -> Admission<$response> {
+        impl Authorize for $request {
+            fn authorize(&mut self, asking: &AuthzContext<'_>) -> Authorization<$response> {
                 let denied = take_denied(&mut self.resources, |of| {
-                    may(asking.rights, Operation::AlterConfigs, of.resource_type, &of.resource_name)
+                    may(
+                        asking.permissions,
+                        Operation::AlterConfigs,
+                        of.resource_type,
+                        &of.resource_name,
+                    )
                 });
-                part(denied, |denied, response: &mut $response| {
+                allow_rest(denied, |denied, response: &mut $response| {
                     response.responses.extend(denied.into_iter().map(|of| {
                         let code = denial(of.resource_type);
                         $module::AlterConfigsResourceResponse::default()
                             .with_error_code(code)
-                            // Of brokers Kafka says the code alone.
-                            .with_error_message(words(code).filter(|_| of.resource_type != BROKER))
+                            // For broker resources Kafka returns the code without a message.
+                            .with_error_message(
+                                default_message(code).filter(|_| of.resource_type != BROKER),
+                            )
                             .with_resource_type(of.resource_type)
                             .with_resource_name(of.resource_name)
                     }));

@@ -1,4 +1,4 @@
-//! Groups of the consumer protocol.
+//! Authorization rules for ConsumerGroupHeartbeat and ConsumerGroupDescribe.
 
 use std::collections::BTreeSet;
 
@@ -10,50 +10,65 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_security::acl::Operation;
 
-use super::described::{self, Described};
-use super::{GROUP_DENIED, TOPIC_DENIED, text};
-use crate::{Admission, Asking, Guarded};
+use super::describe_groups::{self, DescribedGroupEntry};
+use super::{GROUP_DENIED, TOPIC_DENIED, topic_str};
+use crate::{Authorization, Authorize, AuthzContext};
 
-impl Guarded for ConsumerGroupHeartbeatRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<ConsumerGroupHeartbeatResponse> {
-        let refused = |code| {
+impl Authorize for ConsumerGroupHeartbeatRequest {
+    fn authorize(
+        &mut self,
+        authz: &AuthzContext<'_>,
+    ) -> Authorization<ConsumerGroupHeartbeatResponse> {
+        let deny = |code| {
             let response = ConsumerGroupHeartbeatResponse::default().with_error_code(code);
-            Admission::Refused(response.with_error_message(None))
+            Authorization::Denied(response.with_error_message(None))
         };
-        if !asking.rights.may_group(Operation::Read, &self.group_id.0) {
-            return refused(GROUP_DENIED);
+        if !authz.permissions.may_group(Operation::Read, &self.group_id.0) {
+            return deny(GROUP_DENIED);
         }
         let topics = self.subscribed_topic_names.iter().flatten();
-        let denied =
-            topics.filter(|name| !asking.rights.may_topic(Operation::Describe, text(name)));
-        // Each is asked for, so that an audit hears of all.
-        if denied.count() > 0 { refused(TOPIC_DENIED) } else { Admission::Whole }
+        let denied = topics
+            .filter(|name| !authz.permissions.may_topic(Operation::Describe, topic_str(name)));
+        // Check every topic, so that all denials are audited.
+        if denied.count() > 0 { deny(TOPIC_DENIED) } else { Authorization::Allowed }
     }
 }
 
-impl Guarded for ConsumerGroupDescribeRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<ConsumerGroupDescribeResponse> {
-        let tells = self.include_authorized_operations;
-        described::admit(asking, &mut self.group_ids, |id| &id.0, tells, |of| &mut of.groups)
+impl Authorize for ConsumerGroupDescribeRequest {
+    fn authorize(
+        &mut self,
+        authz: &AuthzContext<'_>,
+    ) -> Authorization<ConsumerGroupDescribeResponse> {
+        let with_operations = self.include_authorized_operations;
+        describe_groups::authorize(
+            authz,
+            &mut self.group_ids,
+            |id| &id.0,
+            with_operations,
+            |it| &mut it.groups,
+        )
     }
 }
 
-impl Described for DescribedGroup {
+impl DescribedGroupEntry for DescribedGroup {
     fn id(&self) -> &StrBytes {
         &self.group_id.0
     }
 
     fn topics(&self) -> BTreeSet<&str> {
         let assignments =
-            self.members.iter().flat_map(|of| [&of.assignment, &of.target_assignment]);
-        assignments.flat_map(|of| &of.topic_partitions).map(|of| text(&of.topic_name)).collect()
+            self.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
+        assignments
+            .flat_map(|it| &it.topic_partitions)
+            .map(|it| topic_str(&it.topic_name))
+            .collect()
     }
 
     fn operations(&mut self) -> &mut i32 {
         &mut self.authorized_operations
     }
 
-    fn refused(id: StrBytes, code: i16, message: Option<StrBytes>) -> Self {
+    fn denied(id: StrBytes, code: i16, message: Option<StrBytes>) -> Self {
         Self::default().with_group_id(id.into()).with_error_code(code).with_error_message(message)
     }
 }

@@ -1,4 +1,4 @@
-//! Groups and their offsets.
+//! Authorization rules for the group and committed offset APIs.
 
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
@@ -28,20 +28,20 @@ use ottla_security::acl::{Operation, ResourceKind};
 use std::sync::Arc;
 
 use super::{
-    CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, TRANSACTION_DENIED, name_of, part, take_denied,
-    text, words,
+    CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, TRANSACTION_DENIED, allow_rest, default_message,
+    resolve_topic_name, take_denied, topic_str,
 };
-use crate::{Admission, Asking, Guarded};
+use crate::{Authorization, Authorize, AuthzContext};
 
-/// Members of a group read.
+/// Implements the rule for requests of group members, which need Read on the group.
 macro_rules! of_members {
     ($($request:ident -> $response:ident;)*) => {$(
-        impl Guarded for $request {
-            fn admit(&mut self, asking: &Asking<'_>) -> Admission<$response> {
-                if asking.rights.may_group(Operation::Read, &self.group_id.0) {
-                    return Admission::Whole;
+        impl Authorize for $request {
+            fn authorize(&mut self, asking: &AuthzContext<'_>) -> Authorization<$response> {
+                if asking.permissions.may_group(Operation::Read, &self.group_id.0) {
+                    return Authorization::Allowed;
                 }
-                Admission::Refused($response::default().with_error_code(GROUP_DENIED))
+                Authorization::Denied($response::default().with_error_code(GROUP_DENIED))
             }
         }
     )*};
@@ -53,32 +53,32 @@ of_members! {
     SyncGroupRequest -> SyncGroupResponse;
 }
 
-impl Guarded for JoinGroupRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<JoinGroupResponse> {
-        if asking.rights.may_group(Operation::Read, &self.group_id.0) {
-            return Admission::Whole;
+impl Authorize for JoinGroupRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<JoinGroupResponse> {
+        if context.permissions.may_group(Operation::Read, &self.group_id.0) {
+            return Authorization::Allowed;
         }
         let response = JoinGroupResponse::default()
             .with_error_code(GROUP_DENIED)
             .with_generation_id(-1)
             .with_member_id(self.member_id.clone());
-        // From version 7 on there may be no protocol; before, it is an empty text.
-        let none = (asking.version < 7).then(StrBytes::default);
-        Admission::Refused(response.with_protocol_name(none))
+        // The protocol name is nullable from version 7. Older versions use an empty string.
+        let no_protocol = (context.version < 7).then(StrBytes::default);
+        Authorization::Denied(response.with_protocol_name(no_protocol))
     }
 }
 
-impl Guarded for OffsetCommitRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<OffsetCommitResponse> {
-        let may_group = asking.rights.may_group(Operation::Read, &self.0.group_id.0);
-        let code = if may_group { TOPIC_DENIED } else { GROUP_DENIED };
-        // What an id that nobody has is answered with, the handler knows.
+impl Authorize for OffsetCommitRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<OffsetCommitResponse> {
+        let group_allowed = context.permissions.may_group(Operation::Read, &self.0.group_id.0);
+        let code = if group_allowed { TOPIC_DENIED } else { GROUP_DENIED };
+        // An unknown topic id passes, so that the handler returns the error for it.
         let denied = take_denied(&mut self.0.topics, |topic| {
-            may_group
-                && name_of(&**asking.topics, &topic.name, topic.topic_id)
-                    .is_none_or(|name| asking.rights.may_topic(Operation::Read, &name))
+            group_allowed
+                && resolve_topic_name(&**context.topics, &topic.name, topic.topic_id)
+                    .is_none_or(|name| context.permissions.may_topic(Operation::Read, &name))
         });
-        let tell = move |denied: Vec<_>, response: &mut OffsetCommitResponse| {
+        let add_errors = move |denied: Vec<_>, response: &mut OffsetCommitResponse| {
             response.topics.extend(denied.into_iter().map(
                 |topic: kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic| {
                     let partitions = topic.partitions.iter().map(|partition| {
@@ -93,43 +93,45 @@ impl Guarded for OffsetCommitRequest {
                 },
             ));
         };
-        if may_group {
-            return part(denied, tell);
+        if group_allowed {
+            return allow_rest(denied, add_errors);
         }
         let mut response = OffsetCommitResponse::default();
-        tell(denied, &mut response);
-        Admission::Refused(response)
+        add_errors(denied, &mut response);
+        Authorization::Denied(response)
     }
 }
 
-/// From this version on several groups are asked about at once.
-const GROUPS_FROM: i16 = 8;
+/// The first OffsetFetch version that queries several groups at once.
+const MULTI_GROUP_VERSION: i16 = 8;
 
-impl Guarded for OffsetFetchRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<OffsetFetchResponse> {
-        if asking.version < GROUPS_FROM {
-            return fetch_of_one(&mut self.0, asking);
+impl Authorize for OffsetFetchRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<OffsetFetchResponse> {
+        if context.version < MULTI_GROUP_VERSION {
+            return authorize_single_group_fetch(&mut self.0, context);
         }
-        let may_group = |group: &GroupId| asking.rights.may_group(Operation::Describe, &group.0);
-        let denied_groups = take_denied(&mut self.0.groups, |group| may_group(&group.group_id));
+        let group_allowed =
+            |group: &GroupId| context.permissions.may_group(Operation::Describe, &group.0);
+        let denied_groups = take_denied(&mut self.0.groups, |group| group_allowed(&group.group_id));
         let denied_topics: Vec<_> = self
             .0
             .groups
             .iter_mut()
             .filter_map(|group| {
                 let denied = take_denied(group.topics.as_mut()?, |topic| {
-                    name_of(&**asking.topics, &topic.name, topic.topic_id)
-                        .is_none_or(|name| asking.rights.may_topic(Operation::Describe, &name))
+                    resolve_topic_name(&**context.topics, &topic.name, topic.topic_id).is_none_or(
+                        |name| context.permissions.may_topic(Operation::Describe, &name),
+                    )
                 });
                 (!denied.is_empty()).then(|| (group.group_id.clone(), denied))
             })
             .collect();
-        let (rights, topics) = (Arc::clone(asking.rights), Arc::clone(asking.topics));
-        Admission::Part(Box::new(move |response: &mut OffsetFetchResponse| {
+        let (permissions, topics) = (Arc::clone(context.permissions), Arc::clone(context.topics));
+        Authorization::Partial(Box::new(move |response: &mut OffsetFetchResponse| {
             for group in &mut response.groups {
-                group.topics.retain(|of| {
-                    name_of(&*topics, &of.name, of.topic_id)
-                        .is_none_or(|name| rights.may_topic(Operation::Describe, &name))
+                group.topics.retain(|entry| {
+                    resolve_topic_name(&*topics, &entry.name, entry.topic_id)
+                        .is_none_or(|name| permissions.may_topic(Operation::Describe, &name))
                 });
             }
             for (group_id, denied) in denied_topics {
@@ -159,22 +161,25 @@ impl Guarded for OffsetFetchRequest {
     }
 }
 
-fn fetch_of_one(
+fn authorize_single_group_fetch(
     request: &mut kafka_protocol::messages::OffsetFetchRequest,
-    asking: &Asking<'_>,
-) -> Admission<OffsetFetchResponse> {
-    /// From this version on the whole answer has a code.
-    const CODE_FROM: i16 = 2;
-    let may_group = asking.rights.may_group(Operation::Describe, &request.group_id.0);
-    let code = if may_group { TOPIC_DENIED } else { GROUP_DENIED };
+    context: &AuthzContext<'_>,
+) -> Authorization<OffsetFetchResponse> {
+    /// The first version with a top-level error code.
+    const TOP_LEVEL_ERROR_VERSION: i16 = 2;
+    let group_allowed = context.permissions.may_group(Operation::Describe, &request.group_id.0);
+    let code = if group_allowed { TOPIC_DENIED } else { GROUP_DENIED };
     let denied = request.topics.as_mut().map_or_else(Vec::new, |topics| {
         take_denied(topics, |topic| {
-            may_group && asking.rights.may_topic(Operation::Describe, text(&topic.name))
+            group_allowed
+                && context.permissions.may_topic(Operation::Describe, topic_str(&topic.name))
         })
     });
-    let rights = Arc::clone(asking.rights);
-    let tell = move |response: &mut OffsetFetchResponse| {
-        response.topics.retain(|of| rights.may_topic(Operation::Describe, text(&of.name)));
+    let permissions = Arc::clone(context.permissions);
+    let add_errors = move |response: &mut OffsetFetchResponse| {
+        response
+            .topics
+            .retain(|entry| permissions.may_topic(Operation::Describe, topic_str(&entry.name)));
         response.topics.extend(denied.into_iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().map(|partition| {
                 OffsetFetchResponsePartition::default()
@@ -189,70 +194,73 @@ fn fetch_of_one(
                 .with_name(topic.name)
         }));
     };
-    if may_group {
-        return Admission::Part(Box::new(tell));
+    if group_allowed {
+        return Authorization::Partial(Box::new(add_errors));
     }
-    if asking.version >= CODE_FROM {
-        return Admission::Refused(OffsetFetchResponse::default().with_error_code(GROUP_DENIED));
+    if context.version >= TOP_LEVEL_ERROR_VERSION {
+        return Authorization::Denied(OffsetFetchResponse::default().with_error_code(GROUP_DENIED));
     }
     let mut response = OffsetFetchResponse::default();
-    tell(&mut response);
-    Admission::Refused(response)
+    add_errors(&mut response);
+    Authorization::Denied(response)
 }
 
-impl Guarded for FindCoordinatorRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<FindCoordinatorResponse> {
-        /// From this version on several keys are asked about at once.
-        const KEYS_FROM: i16 = 4;
+impl Authorize for FindCoordinatorRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<FindCoordinatorResponse> {
+        /// The first version that queries several keys at once.
+        const MULTI_KEY_VERSION: i16 = 4;
         let kind = self.key_type;
-        let may = |key: &StrBytes| match kind {
-            0 => asking.rights.may_group(Operation::Describe, key),
-            1 => asking.rights.may(Operation::Describe, ResourceKind::TransactionalId, key),
-            _ => asking.rights.may_cluster(Operation::ClusterAction),
+        let is_allowed = |key: &StrBytes| match kind {
+            0 => context.permissions.may_group(Operation::Describe, key),
+            1 => context.permissions.may(Operation::Describe, ResourceKind::TransactionalId, key),
+            _ => context.permissions.may_cluster(Operation::ClusterAction),
         };
         let code = match kind {
             0 => GROUP_DENIED,
             1 => TRANSACTION_DENIED,
             _ => CLUSTER_DENIED,
         };
-        if asking.version < KEYS_FROM {
-            if may(&self.key) {
-                return Admission::Whole;
+        if context.version < MULTI_KEY_VERSION {
+            if is_allowed(&self.key) {
+                return Authorization::Allowed;
             }
             let denied = FindCoordinatorResponse::default()
                 .with_error_code(code)
-                .with_error_message(words(code))
+                .with_error_message(default_message(code))
                 .with_node_id(BrokerId(-1))
                 .with_port(-1);
-            return Admission::Refused(denied);
+            return Authorization::Denied(denied);
         }
-        let denied = take_denied(&mut self.coordinator_keys, may);
-        part(denied, move |denied, response: &mut FindCoordinatorResponse| {
+        let denied = take_denied(&mut self.coordinator_keys, is_allowed);
+        allow_rest(denied, move |denied, response: &mut FindCoordinatorResponse| {
             response.coordinators.extend(denied.into_iter().map(|key| {
                 Coordinator::default()
                     .with_key(key)
                     .with_node_id(BrokerId(-1))
                     .with_port(-1)
                     .with_error_code(code)
-                    .with_error_message(words(code))
+                    .with_error_message(default_message(code))
             }));
         })
     }
 }
 
-impl Guarded for DescribeGroupsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<DescribeGroupsResponse> {
-        let may = |group: &GroupId| asking.rights.may_group(Operation::Describe, &group.0);
-        let denied = take_denied(&mut self.groups, may);
+impl Authorize for DescribeGroupsRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<DescribeGroupsResponse> {
+        let is_allowed =
+            |group: &GroupId| context.permissions.may_group(Operation::Describe, &group.0);
+        let denied = take_denied(&mut self.groups, is_allowed);
         if denied.is_empty() && !self.include_authorized_operations {
-            return Admission::Whole;
+            return Authorization::Allowed;
         }
-        let (rights, told) = (Arc::clone(asking.rights), self.include_authorized_operations);
-        Admission::Part(Box::new(move |response: &mut DescribeGroupsResponse| {
-            for group in response.groups.iter_mut().filter(|_| told) {
+        let (permissions, include_operations) =
+            (Arc::clone(context.permissions), self.include_authorized_operations);
+        Authorization::Partial(Box::new(move |response: &mut DescribeGroupsResponse| {
+            for group in response.groups.iter_mut().filter(|_| include_operations) {
                 let all = group.authorized_operations;
                 let name = &group.group_id.0;
-                group.authorized_operations = rights.among(all, ResourceKind::Group, name);
+                group.authorized_operations =
+                    permissions.authorized_operations(all, ResourceKind::Group, name);
             }
             response.groups.extend(denied.into_iter().map(|group| {
                 DescribedGroup::default().with_group_id(group).with_error_code(GROUP_DENIED)
@@ -261,23 +269,26 @@ impl Guarded for DescribeGroupsRequest {
     }
 }
 
-impl Guarded for ListGroupsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<ListGroupsResponse> {
-        if asking.rights.may_cluster(Operation::Describe) {
-            return Admission::Whole;
+impl Authorize for ListGroupsRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<ListGroupsResponse> {
+        if context.permissions.may_cluster(Operation::Describe) {
+            return Authorization::Allowed;
         }
-        let rights = Arc::clone(asking.rights);
-        Admission::Part(Box::new(move |response: &mut ListGroupsResponse| {
-            response.groups.retain(|of| rights.may_group(Operation::Describe, &of.group_id.0));
+        let permissions = Arc::clone(context.permissions);
+        Authorization::Partial(Box::new(move |response: &mut ListGroupsResponse| {
+            response
+                .groups
+                .retain(|entry| permissions.may_group(Operation::Describe, &entry.group_id.0));
         }))
     }
 }
 
-impl Guarded for DeleteGroupsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<DeleteGroupsResponse> {
-        let may = |group: &GroupId| asking.rights.may_group(Operation::Delete, &group.0);
-        let denied = take_denied(&mut self.groups_names, may);
-        part(denied, |denied, response: &mut DeleteGroupsResponse| {
+impl Authorize for DeleteGroupsRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<DeleteGroupsResponse> {
+        let is_allowed =
+            |group: &GroupId| context.permissions.may_group(Operation::Delete, &group.0);
+        let denied = take_denied(&mut self.groups_names, is_allowed);
+        allow_rest(denied, |denied, response: &mut DeleteGroupsResponse| {
             response.results.extend(denied.into_iter().map(|group_id| DeletedGroupResult {
                 group_id,
                 error_code: GROUP_DENIED,
@@ -287,16 +298,16 @@ impl Guarded for DeleteGroupsRequest {
     }
 }
 
-impl Guarded for OffsetDeleteRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<OffsetDeleteResponse> {
-        if !asking.rights.may_group(Operation::Delete, &self.group_id.0) {
+impl Authorize for OffsetDeleteRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<OffsetDeleteResponse> {
+        if !context.permissions.may_group(Operation::Delete, &self.group_id.0) {
             let response = OffsetDeleteResponse::default().with_error_code(GROUP_DENIED);
-            return Admission::Refused(response);
+            return Authorization::Denied(response);
         }
         let denied = take_denied(&mut self.topics, |topic| {
-            asking.rights.may_topic(Operation::Read, text(&topic.name))
+            context.permissions.may_topic(Operation::Read, topic_str(&topic.name))
         });
-        part(denied, |denied, response: &mut OffsetDeleteResponse| {
+        allow_rest(denied, |denied, response: &mut OffsetDeleteResponse| {
             response.topics.extend(denied.into_iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|partition| {
                     OffsetDeleteResponsePartition::default()

@@ -1,7 +1,7 @@
-//! What clients are told of topics and the cluster.
+//! Authorization rules for Metadata and DescribeTopicPartitions.
 //!
-//! Invariant: a topic that somebody may not describe is told by the name or the id that they asked for, and
-//! by nothing else.
+//! Invariant: for a topic that the client may not describe, the response has only the name or id from the
+//! request.
 
 use std::sync::Arc;
 
@@ -16,45 +16,54 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_security::acl::{Operation, ResourceKind};
 
 use super::cluster::cluster_operations;
-use super::{TOPIC_DENIED, take_denied, text};
-use crate::{Admission, Asking, Guarded};
+use super::{TOPIC_DENIED, take_denied, topic_str};
+use crate::{Authorization, Authorize, AuthzContext};
 
-/// From this version on a client may forbid that topics are made; before it always wants them.
-const CREATION_FLAG_FROM: i16 = 4;
+/// The first version in which a client can disable automatic topic creation. Older versions always request
+/// it.
+const AUTO_CREATE_FLAG_VERSION: i16 = 4;
 
-impl Guarded for MetadataRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<MetadataResponse> {
-        let creates = self.allow_auto_topic_creation || asking.version < CREATION_FLAG_FROM;
+impl Authorize for MetadataRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<MetadataResponse> {
+        let auto_create =
+            self.allow_auto_topic_creation || context.version < AUTO_CREATE_FLAG_VERSION;
         let denied = match &mut self.topics {
-            Some(topics) => take_denied(topics, |topic| may_see(topic, creates, asking)),
+            Some(topics) => {
+                take_denied(topics, |topic| is_topic_allowed(topic, auto_create, context))
+            }
             None => Vec::new(),
         };
-        // In version 0 no name means every topic: one that cannot exist stands for none.
-        let is_hollow = asking.version == 0 && !denied.is_empty();
+        // In version 0 an empty list means all topics, so a name that cannot exist is used to request none.
+        let is_filtered_v0 = context.version == 0 && !denied.is_empty();
         let nothing_left = self.topics.as_ref().is_some_and(Vec::is_empty);
-        if is_hollow && nothing_left {
-            let nobody = TopicName(StrBytes::default());
-            self.topics = Some(vec![MetadataRequestTopic::default().with_name(Some(nobody))]);
+        if is_filtered_v0 && nothing_left {
+            let placeholder = TopicName(StrBytes::default());
+            self.topics = Some(vec![MetadataRequestTopic::default().with_name(Some(placeholder))]);
         }
-        let rights = Arc::clone(asking.rights);
-        Admission::Part(Box::new(move |response: &mut MetadataResponse| {
+        let permissions = Arc::clone(context.permissions);
+        Authorization::Partial(Box::new(move |response: &mut MetadataResponse| {
             response.topics.retain(|topic| {
-                let name = topic.name.as_ref().map(text);
-                // Without a name it is the answer to an id that nobody has.
+                let name = topic.name.as_ref().map(topic_str);
+                // An entry without a name is the response to an unknown topic id.
                 name.is_none_or(|name| {
-                    !(is_hollow && name.is_empty()) && rights.may_topic(Operation::Describe, name)
+                    !(is_filtered_v0 && name.is_empty())
+                        && permissions.may_topic(Operation::Describe, name)
                 })
             });
             for topic in &mut response.topics {
                 let all = topic.topic_authorized_operations;
                 if let Some(name) = topic.name.as_ref().filter(|_| all > 0) {
-                    let left = rights.among(all, ResourceKind::Topic, text(name));
-                    topic.topic_authorized_operations = left;
+                    let allowed = permissions.authorized_operations(
+                        all,
+                        ResourceKind::Topic,
+                        topic_str(name),
+                    );
+                    topic.topic_authorized_operations = allowed;
                 }
             }
             if response.cluster_authorized_operations > 0 {
                 let all = response.cluster_authorized_operations;
-                response.cluster_authorized_operations = cluster_operations(&rights, all);
+                response.cluster_authorized_operations = cluster_operations(&permissions, all);
             }
             response.topics.extend(denied.into_iter().map(|topic| {
                 MetadataResponseTopic::default()
@@ -66,26 +75,34 @@ impl Guarded for MetadataRequest {
     }
 }
 
-fn may_see(topic: &MetadataRequestTopic, creates: bool, asking: &Asking<'_>) -> bool {
-    let rights = asking.rights;
-    let Some(name) = topic.name.as_ref().map(text) else {
-        let known = asking.topics.name_of(topic.topic_id);
-        return known.is_none_or(|name| rights.may_topic(Operation::Describe, &name));
+fn is_topic_allowed(
+    topic: &MetadataRequestTopic,
+    auto_create: bool,
+    context: &AuthzContext<'_>,
+) -> bool {
+    let permissions = context.permissions;
+    let Some(name) = topic.name.as_ref().map(topic_str) else {
+        let known = context.topics.name_of(topic.topic_id);
+        return known.is_none_or(|name| permissions.may_topic(Operation::Describe, &name));
     };
-    rights.may_topic(Operation::Describe, name)
-        && (!creates
-            || !asking.topics.is_missing(name)
-            || rights.may_cluster(Operation::Create)
-            || rights.may_topic(Operation::Create, name))
+    permissions.may_topic(Operation::Describe, name)
+        && (!auto_create
+            || !context.topics.would_auto_create(name)
+            || permissions.may_cluster(Operation::Create)
+            || permissions.may_topic(Operation::Create, name))
 }
 
-impl Guarded for DescribeTopicPartitionsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<DescribeTopicPartitionsResponse> {
-        let asked_for_all = self.topics.is_empty();
+impl Authorize for DescribeTopicPartitionsRequest {
+    fn authorize(
+        &mut self,
+        context: &AuthzContext<'_>,
+    ) -> Authorization<DescribeTopicPartitionsResponse> {
+        let wants_all = self.topics.is_empty();
         let denied = take_denied(&mut self.topics, |topic| {
-            asking.rights.may_topic(Operation::Describe, text(&topic.name))
+            context.permissions.may_topic(Operation::Describe, topic_str(&topic.name))
         });
-        let tell = |denied: Vec<TopicName>, response: &mut DescribeTopicPartitionsResponse| {
+        let add_errors = |denied: Vec<TopicName>,
+                          response: &mut DescribeTopicPartitionsResponse| {
             response.topics.extend(denied.into_iter().map(|name| {
                 DescribeTopicPartitionsResponseTopic::default()
                     .with_error_code(TOPIC_DENIED)
@@ -93,23 +110,24 @@ impl Guarded for DescribeTopicPartitionsRequest {
             }));
         };
         let denied: Vec<TopicName> = denied.into_iter().map(|topic| topic.name).collect();
-        if self.topics.is_empty() && !asked_for_all {
+        if self.topics.is_empty() && !wants_all {
             let mut response = DescribeTopicPartitionsResponse::default();
-            tell(denied, &mut response);
-            return Admission::Refused(response);
+            add_errors(denied, &mut response);
+            return Authorization::Denied(response);
         }
-        let rights = Arc::clone(asking.rights);
-        Admission::Part(Box::new(move |response: &mut DescribeTopicPartitionsResponse| {
+        let permissions = Arc::clone(context.permissions);
+        Authorization::Partial(Box::new(move |response: &mut DescribeTopicPartitionsResponse| {
             response.topics.retain(|topic| {
-                let name = topic.name.as_ref().map(text);
-                name.is_some_and(|name| rights.may_topic(Operation::Describe, name))
+                let name = topic.name.as_ref().map(topic_str);
+                name.is_some_and(|name| permissions.may_topic(Operation::Describe, name))
             });
             for topic in &mut response.topics {
                 let all = topic.topic_authorized_operations;
-                let name = topic.name.as_ref().map(text).unwrap_or_default();
-                topic.topic_authorized_operations = rights.among(all, ResourceKind::Topic, name);
+                let name = topic.name.as_ref().map(topic_str).unwrap_or_default();
+                topic.topic_authorized_operations =
+                    permissions.authorized_operations(all, ResourceKind::Topic, name);
             }
-            tell(denied, response);
+            add_errors(denied, response);
         }))
     }
 }

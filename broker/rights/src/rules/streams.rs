@@ -1,4 +1,4 @@
-//! Groups of the streams protocol.
+//! Authorization rules for the streams group APIs.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use ottla_protocol::messages::{
 };
 use ottla_security::acl::Operation;
 
-use super::described::{self, Described};
+use super::describe_groups::{self, DescribedGroupEntry};
 use super::{GROUP_DENIED, TOPIC_DENIED};
-use crate::{Admission, Asking, Guarded};
+use crate::{Authorization, Authorize, AuthzContext};
 
-fn names<'a>(
+fn topic_names<'a>(
     plain: [&'a [StrBytes]; 2],
     internal: [&'a [StreamsTopicInfo]; 2],
 ) -> impl Iterator<Item = &'a StrBytes> {
@@ -23,42 +23,57 @@ fn names<'a>(
     plain.into_iter().flatten().chain(internal)
 }
 
-impl Guarded for StreamsGroupHeartbeatRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<StreamsGroupHeartbeatResponse> {
-        let refused = |error_code| {
+impl Authorize for StreamsGroupHeartbeatRequest {
+    fn authorize(
+        &mut self,
+        context: &AuthzContext<'_>,
+    ) -> Authorization<StreamsGroupHeartbeatResponse> {
+        let reject = |error_code| {
             let acceptable_recovery_lag = -1;
-            Admission::Refused(StreamsGroupHeartbeatResponse {
+            Authorization::Denied(StreamsGroupHeartbeatResponse {
                 error_code,
                 acceptable_recovery_lag,
                 status: Some(Vec::new()),
                 ..StreamsGroupHeartbeatResponse::default()
             })
         };
-        if !asking.rights.may_group(Operation::Read, &self.group_id) {
-            return refused(GROUP_DENIED);
+        if !context.permissions.may_group(Operation::Read, &self.group_id) {
+            return reject(GROUP_DENIED);
         }
         let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
         let topics: BTreeSet<&StrBytes> = subtopologies
-            .flat_map(|of| {
-                let plain = [&of.source_topics[..], &of.repartition_sink_topics];
-                names(plain, [&of.repartition_source_topics, &of.state_changelog_topics])
+            .flat_map(|entry| {
+                let plain = [&entry.source_topics[..], &entry.repartition_sink_topics];
+                topic_names(
+                    plain,
+                    [&entry.repartition_source_topics, &entry.state_changelog_topics],
+                )
             })
             .collect();
         let denied =
-            topics.iter().filter(|name| !asking.rights.may_topic(Operation::Describe, name));
-        // Each is asked for, so that an audit hears of all.
-        if denied.count() > 0 { refused(TOPIC_DENIED) } else { Admission::Whole }
+            topics.iter().filter(|name| !context.permissions.may_topic(Operation::Describe, name));
+        // `count` checks every topic, so that the audit log records every denial.
+        if denied.count() > 0 { reject(TOPIC_DENIED) } else { Authorization::Allowed }
     }
 }
 
-impl Guarded for StreamsGroupDescribeRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<StreamsGroupDescribeResponse> {
-        let tells = self.include_authorized_operations;
-        described::admit(asking, &mut self.group_ids, |id| id, tells, |of| &mut of.groups)
+impl Authorize for StreamsGroupDescribeRequest {
+    fn authorize(
+        &mut self,
+        context: &AuthzContext<'_>,
+    ) -> Authorization<StreamsGroupDescribeResponse> {
+        let include_operations = self.include_authorized_operations;
+        describe_groups::authorize(
+            context,
+            &mut self.group_ids,
+            |id| id,
+            include_operations,
+            |entry| &mut entry.groups,
+        )
     }
 }
 
-impl Described for DescribedStreamsGroup {
+impl DescribedGroupEntry for DescribedStreamsGroup {
     const HIDDEN_TOPICS: &'static str =
         "The described group uses topics that the client is not authorized to describe.";
 
@@ -68,9 +83,9 @@ impl Described for DescribedStreamsGroup {
 
     fn topics(&self) -> BTreeSet<&str> {
         let topology = self.topology.iter().flat_map(|topology| &topology.subtopologies);
-        let named = topology.flatten().flat_map(|of| {
-            let plain = [&of.source_topics[..], &of.repartition_sink_topics];
-            names(plain, [&of.repartition_source_topics, &of.state_changelog_topics])
+        let named = topology.flatten().flat_map(|entry| {
+            let plain = [&entry.source_topics[..], &entry.repartition_sink_topics];
+            topic_names(plain, [&entry.repartition_source_topics, &entry.state_changelog_topics])
         });
         named.map(|name| &**name).collect()
     }
@@ -79,21 +94,21 @@ impl Described for DescribedStreamsGroup {
         &mut self.authorized_operations
     }
 
-    fn refused(group_id: StrBytes, error_code: i16, error_message: Option<StrBytes>) -> Self {
+    fn denied(group_id: StrBytes, error_code: i16, error_message: Option<StrBytes>) -> Self {
         let authorized_operations = i32::MIN;
         Self { group_id, error_code, error_message, authorized_operations, ..Self::default() }
     }
 }
 
-impl Guarded for StreamsGroupTopologyDescriptionUpdateRequest {
-    fn admit(
+impl Authorize for StreamsGroupTopologyDescriptionUpdateRequest {
+    fn authorize(
         &mut self,
-        asking: &Asking<'_>,
-    ) -> Admission<StreamsGroupTopologyDescriptionUpdateResponse> {
-        if asking.rights.may_group(Operation::Read, &self.group_id) {
-            return Admission::Whole;
+        context: &AuthzContext<'_>,
+    ) -> Authorization<StreamsGroupTopologyDescriptionUpdateResponse> {
+        if context.permissions.may_group(Operation::Read, &self.group_id) {
+            return Authorization::Allowed;
         }
-        Admission::Refused(StreamsGroupTopologyDescriptionUpdateResponse {
+        Authorization::Denied(StreamsGroupTopologyDescriptionUpdateResponse {
             error_code: GROUP_DENIED,
             ..StreamsGroupTopologyDescriptionUpdateResponse::default()
         })

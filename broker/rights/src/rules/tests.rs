@@ -1,4 +1,5 @@
-//! Every API by one table: without a right, with a wrong one, with the right ones, and with a denial.
+//! Table-driven authorization tests for every API: with no ACL, the wrong operation, the required ACLs, and a
+//! deny ACL.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,18 +27,18 @@ use kafka_protocol::protocol::Request;
 use ottla_protocol::model::Uuid;
 use ottla_security::Principal;
 use ottla_security::acl::{
-    ANY, Acl, AclSet, Authorizer, CLUSTER_NAME, Operation as O, PatternKind, Permission,
-    ResourceKind as K,
+    Acl, AclSet, Authorizer, CLUSTER_NAME, Operation as O, PatternKind, Permission,
+    ResourceKind as K, WILDCARD,
 };
 
 use super::*;
-use crate::{Asking, Rights, Topics, admit, ruled};
+use crate::{AuthzContext, Permissions, TopicLookup, api_keys, authorize};
 
 const TOPIC_ID: Uuid = Uuid::from_u128(7);
 
 struct OneTopic;
 
-impl Topics for OneTopic {
+impl TopicLookup for OneTopic {
     fn name_of(&self, id: Uuid) -> Option<String> {
         (id == TOPIC_ID).then(|| "x".to_owned())
     }
@@ -46,16 +47,16 @@ impl Topics for OneTopic {
         name == "x"
     }
 
-    fn is_missing(&self, name: &str) -> bool {
+    fn would_auto_create(&self, name: &str) -> bool {
         name != "x"
     }
 }
 
-fn one_topic() -> Arc<dyn Topics> {
+fn one_topic() -> Arc<dyn TopicLookup> {
     Arc::new(OneTopic)
 }
 
-fn rights(acls: &[(Permission, O, K)]) -> Arc<Rights> {
+fn permissions_with(acls: &[(Permission, O, K)]) -> Arc<Permissions> {
     let mut set = AclSet::default();
     for (permission, operation, resource) in acls {
         set.insert(Acl {
@@ -63,17 +64,17 @@ fn rights(acls: &[(Permission, O, K)]) -> Arc<Rights> {
             name: if *resource == K::Cluster { CLUSTER_NAME } else { "x" }.to_owned(),
             pattern: PatternKind::Literal,
             principal: "User:ann".to_owned(),
-            host: ANY.to_owned(),
+            host: WILDCARD.to_owned(),
             operation: *operation,
             permission: *permission,
         });
     }
     let ann = Arc::new(Principal::user("ann"));
-    Arc::new(Rights::new(ann, "::1".to_owned(), Arc::default(), Arc::new(set), None))
+    Arc::new(Permissions::new(ann, "::1".to_owned(), Arc::default(), Arc::new(set), None))
 }
 
-/// Whether the request goes through as it is.
-fn is_served<R>(request: &R, version: i16, acls: &[(Permission, O, K)]) -> bool
+/// Whether the request passes authorization unchanged.
+fn is_authorized<R>(request: &R, version: i16, acls: &[(Permission, O, K)]) -> bool
 where
     R: Request + Clone + 'static,
     R::Response: 'static,
@@ -83,18 +84,21 @@ where
         request.encode(&mut bytes, version).unwrap();
         bytes
     };
-    let mut asked = request.clone();
-    let asking = Asking { rights: &rights(acls), version, topics: &one_topic() };
-    let refused =
-        matches!(admit(&mut asked, &asking), Admission::Refused(_) | Admission::Closed(_));
-    !refused && bytes(&asked) == bytes(request)
+    let mut requested = request.clone();
+    let context =
+        AuthzContext { permissions: &permissions_with(acls), version, topics: &one_topic() };
+    let rejected = matches!(
+        authorize(&mut requested, &context),
+        Authorization::Denied(_) | Authorization::Closed(_)
+    );
+    !rejected && bytes(&requested) == bytes(request)
 }
 
-/// The table's rows, as they are checked.
+/// The API keys that have been checked so far.
 #[derive(Default)]
-struct Checked(BTreeSet<i16>);
+struct CheckedApis(BTreeSet<i16>);
 
-impl Checked {
+impl CheckedApis {
     fn check<R>(&mut self, request: &R, version: i16, needed: &[(O, K)])
     where
         R: Request + Clone + 'static,
@@ -106,18 +110,18 @@ impl Checked {
             needed.iter().map(move |(operation, kind)| (permission, *operation, *kind))
         };
         let allowed: Vec<_> = with(Permission::Allow).collect();
-        assert!(is_served(request, version, &allowed), "API {key}: the right ones");
-        assert!(!is_served(request, version, &[]), "API {key}: no right");
+        assert!(is_authorized(request, version, &allowed), "API {key}: the right ones");
+        assert!(!is_authorized(request, version, &[]), "API {key}: no right");
         for (at, missing) in needed.iter().enumerate() {
             let mut without = allowed.clone();
             let (_, _, kind) = without.remove(at);
-            assert!(!is_served(request, version, &without), "API {key}: without {missing:?}");
-            // Nothing that is asked for here comes with a right to make tokens.
+            assert!(!is_authorized(request, version, &without), "API {key}: without {missing:?}");
+            // `CreateTokens` implies none of the operations tested here.
             without.push((Permission::Allow, O::CreateTokens, kind));
-            assert!(!is_served(request, version, &without), "API {key}: a wrong operation");
+            assert!(!is_authorized(request, version, &without), "API {key}: a wrong operation");
             let mut denied = allowed.clone();
             denied.push((Permission::Deny, O::All, kind));
-            assert!(!is_served(request, version, &denied), "API {key}: denied");
+            assert!(!is_authorized(request, version, &denied), "API {key}: denied");
         }
     }
 }
@@ -138,7 +142,7 @@ fn x() -> StrBytes {
     StrBytes::from_static_str("x")
 }
 
-fn topics(checked: &mut Checked) {
+fn check_topic_apis(checked: &mut CheckedApis) {
     let data = TopicProduceData::default();
     let produce = kafka::ProduceRequest::default().with_acks(-1);
     let named = produce.clone().with_topic_data(vec![data.clone().with_name(topic())]);
@@ -150,8 +154,8 @@ fn topics(checked: &mut Checked) {
     let offsets = ours::ListOffsetsRequest::default();
     let offsets = offsets.with_topics(vec![ListOffsetsTopic::default().with_name(topic())]);
     checked.check(&offsets, 5, &[(O::Describe, K::Topic)]);
-    let asked = MetadataRequestTopic::default().with_name(Some(topic()));
-    let metadata = kafka::MetadataRequest::default().with_topics(Some(vec![asked]));
+    let requested = MetadataRequestTopic::default().with_name(Some(topic()));
+    let metadata = kafka::MetadataRequest::default().with_topics(Some(vec![requested]));
     checked.check(&metadata, 9, &[(O::Describe, K::Topic)]);
     let create = CreatableTopic::default().with_name(topic());
     let create = kafka::CreateTopicsRequest::default().with_topics(vec![create]);
@@ -180,7 +184,7 @@ fn topics(checked: &mut Checked) {
     checked.check(&partitions, 0, &[(O::Describe, K::Topic)]);
 }
 
-fn groups(checked: &mut Checked) {
+fn check_group_apis(checked: &mut CheckedApis) {
     let read = [(O::Read, K::Group)];
     checked.check(&kafka::JoinGroupRequest::default().with_group_id(group()), 5, &read);
     checked.check(&kafka::HeartbeatRequest::default().with_group_id(group()), 3, &read);
@@ -204,10 +208,10 @@ fn groups(checked: &mut Checked) {
     checked.check(&describe, 4, &[(O::Describe, K::Group)]);
     let describe = kafka::ConsumerGroupDescribeRequest::default().with_group_ids(vec![group()]);
     checked.check(&describe, 1, &[(O::Describe, K::Group)]);
-    let beat = kafka::ConsumerGroupHeartbeatRequest::default()
+    let heartbeat = kafka::ConsumerGroupHeartbeatRequest::default()
         .with_group_id(group())
         .with_subscribed_topic_names(Some(vec![topic()]));
-    checked.check(&beat, 1, &[(O::Read, K::Group), (O::Describe, K::Topic)]);
+    checked.check(&heartbeat, 1, &[(O::Read, K::Group), (O::Describe, K::Topic)]);
     let delete = kafka::DeleteGroupsRequest::default().with_groups_names(vec![group()]);
     let delete = ours::DeleteGroupsRequest(delete);
     checked.check(&delete, 1, &[(O::Delete, K::Group)]);
@@ -217,7 +221,7 @@ fn groups(checked: &mut Checked) {
     checked.check(&offsets, 0, &[(O::Delete, K::Group), (O::Read, K::Topic)]);
 }
 
-fn transactions(checked: &mut Checked) {
+fn check_transaction_apis(checked: &mut CheckedApis) {
     let write = (O::Write, K::TransactionalId);
     let begin = kafka::InitProducerIdRequest::default();
     let transacted = begin.clone().with_transactional_id(Some(transaction()));
@@ -256,7 +260,7 @@ fn transactions(checked: &mut Checked) {
     checked.check(&describe, 0, &[(O::Describe, K::TransactionalId)]);
 }
 
-fn configs(checked: &mut Checked) {
+fn check_config_apis(checked: &mut CheckedApis) {
     for (kind, resource) in [(2, K::Topic), (32, K::Group), (4, K::Cluster), (8, K::Cluster)] {
         let describe =
             DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(x());
@@ -275,7 +279,7 @@ fn configs(checked: &mut Checked) {
     }
 }
 
-/// One right on the cluster each.
+/// Checks APIs that each need one operation on the cluster.
 macro_rules! on_cluster {
     ($checked:ident: $($operation:ident => [$($module:ident::$request:ident),*];)*) => {$($(
         let version = <$module::$request as kafka_protocol::protocol::Message>::VERSIONS.max;
@@ -283,28 +287,28 @@ macro_rules! on_cluster {
     )*)*};
 }
 
-/// Share groups, and those of Kafka Streams.
-fn other_groups(checked: &mut Checked) {
-    let beat = kafka::ShareGroupHeartbeatRequest::default()
+/// Checks the share group and streams group APIs.
+fn check_share_and_streams_apis(checked: &mut CheckedApis) {
+    let heartbeat = kafka::ShareGroupHeartbeatRequest::default()
         .with_group_id(group())
         .with_subscribed_topic_names(Some(vec![topic()]));
-    checked.check(&beat, 1, &[(O::Read, K::Group), (O::Describe, K::Topic)]);
+    checked.check(&heartbeat, 1, &[(O::Read, K::Group), (O::Describe, K::Topic)]);
     let describe = kafka::ShareGroupDescribeRequest::default().with_group_ids(vec![group()]);
     checked.check(&describe, 1, &[(O::Describe, K::Group)]);
-    let beat = ours::StreamsGroupHeartbeatRequest { group_id: x(), ..Default::default() };
-    checked.check(&beat, 0, &[(O::Read, K::Group)]);
+    let heartbeat = ours::StreamsGroupHeartbeatRequest { group_id: x(), ..Default::default() };
+    checked.check(&heartbeat, 0, &[(O::Read, K::Group)]);
     let describe = ours::StreamsGroupDescribeRequest { group_ids: vec![x()], ..Default::default() };
     checked.check(&describe, 0, &[(O::Describe, K::Group)]);
 }
 
 #[test]
-fn every_api_is_served_by_its_rights_alone() {
-    let mut checked = Checked::default();
-    topics(&mut checked);
-    groups(&mut checked);
-    other_groups(&mut checked);
-    transactions(&mut checked);
-    configs(&mut checked);
+fn every_api_needs_exactly_its_permissions() {
+    let mut checked = CheckedApis::default();
+    check_topic_apis(&mut checked);
+    check_group_apis(&mut checked);
+    check_share_and_streams_apis(&mut checked);
+    check_transaction_apis(&mut checked);
+    check_config_apis(&mut checked);
     on_cluster! { checked:
         Alter => [
             kafka::CreateAclsRequest, kafka::DeleteAclsRequest, kafka::AlterReplicaLogDirsRequest,
@@ -325,52 +329,58 @@ fn every_api_is_served_by_its_rights_alone() {
             kafka::DeleteShareGroupStateRequest
         ];
     }
-    // Fetch asks by itself; what lists or describes is filtered; the rest is for everybody.
+    // Fetch authorizes in its handler, list and describe responses are filtered, and the rest need no
+    // permission.
     let others = [1, 16, 17, 18, 36, 38, 39, 40, 41, 60, 66];
-    // A real Kafka is asked beside ours, in `tests/differential`, but for 93, which refuses everybody.
-    let of_groups = [78, 79, 85, 87, 90, 91, 92, 93];
-    let all: BTreeSet<i16> = checked.0.into_iter().chain(others).chain(of_groups).collect();
-    assert_eq!(ruled().collect::<BTreeSet<i16>>(), all);
-    assert!(ruled().is_sorted());
+    // `tests/differential` compares these with a real Kafka, except API 93, which rejects every client.
+    let group_apis = [78, 79, 85, 87, 90, 91, 92, 93];
+    let all: BTreeSet<i16> = checked.0.into_iter().chain(others).chain(group_apis).collect();
+    assert_eq!(api_keys().collect::<BTreeSet<i16>>(), all);
+    assert!(api_keys().is_sorted());
 }
 
 #[test]
-fn answers_hold_nothing_that_their_reader_may_not_see() {
+fn responses_omit_unauthorized_resources() {
     let complete = |acls: &[(Permission, O, K)]| {
-        let asking = Asking { rights: &rights(acls), version: 9, topics: &one_topic() };
+        let context =
+            AuthzContext { permissions: &permissions_with(acls), version: 9, topics: &one_topic() };
         let mut request = kafka::MetadataRequest::default().with_topics(None);
-        let Admission::Part(complete) = admit(&mut request, &asking) else { panic!("it filters") };
-        let told = |name: &'static str| {
+        let Authorization::Partial(complete) = authorize(&mut request, &context) else {
+            panic!("it filters")
+        };
+        let response_topic = |name: &'static str| {
             MetadataResponseTopic::default()
                 .with_name(Some(TopicName(StrBytes::from_static_str(name))))
                 .with_topic_authorized_operations(0b1101_1111_1000)
         };
         let mut response = kafka::MetadataResponse::default()
-            .with_topics(vec![told("x"), told("secret")])
+            .with_topics(vec![response_topic("x"), response_topic("secret")])
             .with_cluster_authorized_operations(0b1_1111_1010_0000);
         complete(&mut response);
         let topics = response.topics.iter();
         let topics = topics.map(|topic| {
-            (text(topic.name.as_ref().unwrap()).to_owned(), topic.topic_authorized_operations)
+            (topic_str(topic.name.as_ref().unwrap()).to_owned(), topic.topic_authorized_operations)
         });
         (topics.collect::<Vec<_>>(), response.cluster_authorized_operations)
     };
     assert_eq!(complete(&[]), (Vec::new(), 0));
     let read = (Permission::Allow, O::Read, K::Topic);
-    // Read and Describe, by their numbers.
+    // The bits for Read and Describe.
     let seen = vec![("x".to_owned(), 1 << 3 | 1 << 8)];
     assert_eq!(complete(&[read]), (seen.clone(), 0));
     let alter = (Permission::Allow, O::Alter, K::Cluster);
     assert_eq!(complete(&[read, alter]), (seen, 1 << 7 | 1 << 8));
 
-    let asking = Asking {
-        rights: &rights(&[(Permission::Allow, O::Read, K::Group)]),
+    let context = AuthzContext {
+        permissions: &permissions_with(&[(Permission::Allow, O::Read, K::Group)]),
         version: 4,
         topics: &one_topic(),
     };
     let listed =
         |name| ListedGroup::default().with_group_id(GroupId(StrBytes::from_static_str(name)));
-    let Admission::Part(complete) = admit(&mut kafka::ListGroupsRequest::default(), &asking) else {
+    let Authorization::Partial(complete) =
+        authorize(&mut kafka::ListGroupsRequest::default(), &context)
+    else {
         panic!("it filters")
     };
     let mut response =
@@ -380,29 +390,29 @@ fn answers_hold_nothing_that_their_reader_may_not_see() {
 }
 
 #[test]
-fn a_topic_that_would_be_made_needs_the_right_to_make_it() {
-    let asked = |name| {
+fn auto_topic_creation_needs_create_permission() {
+    let requested = |name| {
         MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_static_str(name))))
     };
     let request = kafka::MetadataRequest::default()
-        .with_topics(Some(vec![asked("x")]))
+        .with_topics(Some(vec![requested("x")]))
         .with_allow_auto_topic_creation(true);
     let describe = (Permission::Allow, O::Describe, K::Topic);
-    assert!(is_served(&request, 9, &[describe]), "it is there");
-    let rights = rights(&[describe]);
-    let asking = Asking { rights: &rights, version: 9, topics: &one_topic() };
-    let mut missing = request.with_topics(Some(vec![asked("new")]));
-    assert!(matches!(admit(&mut missing, &asking), Admission::Part(_)));
+    assert!(is_authorized(&request, 9, &[describe]), "it is there");
+    let rights = permissions_with(&[describe]);
+    let context = AuthzContext { permissions: &rights, version: 9, topics: &one_topic() };
+    let mut missing = request.with_topics(Some(vec![requested("new")]));
+    assert!(matches!(authorize(&mut missing, &context), Authorization::Partial(_)));
     assert!(missing.topics.unwrap().is_empty());
 }
 
 #[test]
-fn super_users_are_not_asked() {
+fn super_users_bypass_acls() {
     let root = Principal::user("root");
     let authorizer = Authorizer { super_users: [root.clone()].into(), allow_without_acl: false };
     let rights =
-        Rights::new(Arc::new(root), String::new(), Arc::new(authorizer), Arc::default(), None);
-    let asking = Asking { rights: &Arc::new(rights), version: 1, topics: &one_topic() };
-    let admitted = admit(&mut ours::WriteTxnMarkersRequest::default(), &asking);
-    assert!(matches!(admitted, Admission::Whole));
+        Permissions::new(Arc::new(root), String::new(), Arc::new(authorizer), Arc::default(), None);
+    let context = AuthzContext { permissions: &Arc::new(rights), version: 1, topics: &one_topic() };
+    let admitted = authorize(&mut ours::WriteTxnMarkersRequest::default(), &context);
+    assert!(matches!(admitted, Authorization::Allowed));
 }

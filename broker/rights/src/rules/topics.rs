@@ -1,4 +1,4 @@
-//! Topics and their records.
+//! Authorization rules for Produce, Fetch, offset lookups and topic administration.
 
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
@@ -28,26 +28,27 @@ use ottla_protocol::model::Uuid;
 use ottla_security::acl::{Operation, ResourceKind};
 use std::sync::Arc;
 
-use super::{TOPIC_DENIED, TRANSACTION_DENIED, part, take_denied, text, words};
-use crate::{Admission, Asking, Guarded};
+use super::{
+    TOPIC_DENIED, TRANSACTION_DENIED, allow_rest, default_message, take_denied, topic_str,
+};
+use crate::{Authorization, Authorize, AuthzContext};
 
-impl Guarded for ProduceRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<ProduceResponse> {
-        let rights = asking.rights;
-        let may_transact = self
-            .transactional_id
-            .as_ref()
-            .is_none_or(|id| rights.may(Operation::Write, ResourceKind::TransactionalId, &id.0));
+impl Authorize for ProduceRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<ProduceResponse> {
+        let permissions = context.permissions;
+        let may_transact = self.transactional_id.as_ref().is_none_or(|id| {
+            permissions.may(Operation::Write, ResourceKind::TransactionalId, &id.0)
+        });
         let code = if may_transact { TOPIC_DENIED } else { TRANSACTION_DENIED };
         let denied =
-            take_denied(&mut self.topic_data, |topic| may_transact && may_write(topic, asking));
+            take_denied(&mut self.topic_data, |topic| may_transact && may_write(topic, context));
         if denied.is_empty() {
-            return Admission::Whole;
+            return Authorization::Allowed;
         }
         if self.acks == 0 && self.topic_data.is_empty() {
-            return Admission::Closed("records with acks=0 were denied");
+            return Authorization::Closed("records with acks=0 were denied");
         }
-        let tell = move |response: &mut ProduceResponse| {
+        let add_errors = move |response: &mut ProduceResponse| {
             response.responses.extend(denied.into_iter().map(|topic| {
                 let partitions = topic.partition_data.iter().map(|partition| {
                     PartitionProduceResponse::default()
@@ -65,35 +66,35 @@ impl Guarded for ProduceRequest {
         };
         if self.topic_data.is_empty() {
             let mut response = ProduceResponse::default();
-            tell(&mut response);
-            return Admission::Refused(response);
+            add_errors(&mut response);
+            return Authorization::Denied(response);
         }
-        Admission::Part(Box::new(tell))
+        Authorization::Partial(Box::new(add_errors))
     }
 }
 
-/// A topic that nobody has by its id is answered as such.
-fn may_write(topic: &TopicProduceData, asking: &Asking<'_>) -> bool {
+/// An unknown topic id passes, so that the handler reports it as unknown.
+fn may_write(topic: &TopicProduceData, context: &AuthzContext<'_>) -> bool {
     if topic.topic_id.is_nil() {
-        return asking.rights.may_topic(Operation::Write, text(&topic.name));
+        return context.permissions.may_topic(Operation::Write, topic_str(&topic.name));
     }
-    let name = asking.topics.name_of(topic.topic_id);
-    name.is_none_or(|name| asking.rights.may_topic(Operation::Write, &name))
+    let name = context.topics.name_of(topic.topic_id);
+    name.is_none_or(|name| context.permissions.may_topic(Operation::Write, &name))
 }
 
-/// Its handler asks: a session's partitions stand in no request.
-impl Guarded for FetchRequest {
-    fn admit(&mut self, _asking: &Asking<'_>) -> Admission<FetchResponse> {
-        Admission::Whole
+/// The handler authorizes Fetch, because a fetch session includes partitions that are not in the request.
+impl Authorize for FetchRequest {
+    fn authorize(&mut self, _context: &AuthzContext<'_>) -> Authorization<FetchResponse> {
+        Authorization::Allowed
     }
 }
 
-impl Guarded for ListOffsetsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<ListOffsetsResponse> {
+impl Authorize for ListOffsetsRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<ListOffsetsResponse> {
         let denied = take_denied(&mut self.topics, |topic| {
-            asking.rights.may_topic(Operation::Describe, text(&topic.name))
+            context.permissions.may_topic(Operation::Describe, topic_str(&topic.name))
         });
-        part(denied, |denied, response: &mut ListOffsetsResponse| {
+        allow_rest(denied, |denied, response: &mut ListOffsetsResponse| {
             response.topics.extend(denied.into_iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|partition| {
                     ListOffsetsPartitionResponse::default()
@@ -110,16 +111,16 @@ impl Guarded for ListOffsetsRequest {
     }
 }
 
-impl Guarded for CreateTopicsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<CreateTopicsResponse> {
-        let may_create = asking.rights.may_cluster(Operation::Create);
+impl Authorize for CreateTopicsRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<CreateTopicsResponse> {
+        let may_create = context.permissions.may_cluster(Operation::Create);
         let denied = take_denied(&mut self.topics, |topic| {
-            may_create || asking.rights.may_topic(Operation::Create, text(&topic.name))
+            may_create || context.permissions.may_topic(Operation::Create, topic_str(&topic.name))
         });
-        let rights = Arc::clone(asking.rights);
-        Admission::Part(Box::new(move |response: &mut CreateTopicsResponse| {
+        let permissions = Arc::clone(context.permissions);
+        Authorization::Partial(Box::new(move |response: &mut CreateTopicsResponse| {
             for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0) {
-                if !rights.may_topic(Operation::DescribeConfigs, text(&topic.name)) {
+                if !permissions.may_topic(Operation::DescribeConfigs, topic_str(&topic.name)) {
                     topic.topic_config_error_code = TOPIC_DENIED;
                     (topic.num_partitions, topic.replication_factor) = (-1, -1);
                     topic.configs = Some(Vec::new());
@@ -135,51 +136,51 @@ impl Guarded for CreateTopicsRequest {
     }
 }
 
-impl Guarded for DeleteTopicsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<DeleteTopicsResponse> {
-        let rights = asking.rights;
-        if rights.may_cluster(Operation::Delete) {
-            return Admission::Whole;
+impl Authorize for DeleteTopicsRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<DeleteTopicsResponse> {
+        let permissions = context.permissions;
+        if permissions.may_cluster(Operation::Delete) {
+            return Authorization::Allowed;
         }
-        // Who may see that a topic is not there is told so.
-        let may = |name: &str| {
-            rights.may_topic(Operation::Describe, name)
-                && (rights.may_topic(Operation::Delete, name) || !asking.topics.exists(name))
+        // Describe permission is enough to learn that a topic does not exist.
+        let is_allowed = |name: &str| {
+            permissions.may_topic(Operation::Describe, name)
+                && (permissions.may_topic(Operation::Delete, name) || !context.topics.exists(name))
         };
         let result = |name: Option<TopicName>, id: Uuid| {
             DeletableTopicResult::default()
                 .with_name(name)
                 .with_topic_id(id)
                 .with_error_code(TOPIC_DENIED)
-                .with_error_message(words(TOPIC_DENIED))
+                .with_error_message(default_message(TOPIC_DENIED))
         };
-        let by_name = take_denied(&mut self.topic_names, |name| may(text(name)));
+        let by_name = take_denied(&mut self.topic_names, |name| is_allowed(topic_str(name)));
         let mut denied: Vec<_> =
             by_name.into_iter().map(|name| result(Some(name), Uuid::nil())).collect();
-        let known = |id: Uuid| asking.topics.name_of(id);
+        let topic_name = |id: Uuid| context.topics.name_of(id);
         let states = take_denied(&mut self.topics, |topic| match &topic.name {
-            Some(name) => may(text(name)),
-            None => known(topic.topic_id).is_none_or(|name| may(&name)),
+            Some(name) => is_allowed(topic_str(name)),
+            None => topic_name(topic.topic_id).is_none_or(|name| is_allowed(&name)),
         });
         denied.extend(states.into_iter().map(|topic| {
-            // The name of an id is told to those alone who may see the topic.
-            let seen =
-                known(topic.topic_id).filter(|name| rights.may_topic(Operation::Describe, name));
-            let seen = seen.map(|name| TopicName(StrBytes::from_string(name)));
-            result(topic.name.or(seen), topic.topic_id)
+            // Only a client that may describe the topic gets the name for its id.
+            let visible = topic_name(topic.topic_id)
+                .filter(|name| permissions.may_topic(Operation::Describe, name));
+            let visible = visible.map(|name| TopicName(StrBytes::from_string(name)));
+            result(topic.name.or(visible), topic.topic_id)
         }));
-        part(denied, |denied, response: &mut DeleteTopicsResponse| {
+        allow_rest(denied, |denied, response: &mut DeleteTopicsResponse| {
             response.responses.extend(denied)
         })
     }
 }
 
-impl Guarded for DeleteRecordsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<DeleteRecordsResponse> {
+impl Authorize for DeleteRecordsRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<DeleteRecordsResponse> {
         let denied = take_denied(&mut self.topics, |topic| {
-            asking.rights.may_topic(Operation::Delete, text(&topic.name))
+            context.permissions.may_topic(Operation::Delete, topic_str(&topic.name))
         });
-        part(denied, |denied, response: &mut DeleteRecordsResponse| {
+        allow_rest(denied, |denied, response: &mut DeleteRecordsResponse| {
             response.topics.extend(denied.into_iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|partition| {
                     DeleteRecordsPartitionResult::default()
@@ -195,15 +196,18 @@ impl Guarded for DeleteRecordsRequest {
     }
 }
 
-impl Guarded for OffsetForLeaderEpochRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<OffsetForLeaderEpochResponse> {
-        if asking.rights.may_cluster(Operation::ClusterAction) {
-            return Admission::Whole;
+impl Authorize for OffsetForLeaderEpochRequest {
+    fn authorize(
+        &mut self,
+        context: &AuthzContext<'_>,
+    ) -> Authorization<OffsetForLeaderEpochResponse> {
+        if context.permissions.may_cluster(Operation::ClusterAction) {
+            return Authorization::Allowed;
         }
         let denied = take_denied(&mut self.topics, |topic| {
-            asking.rights.may_topic(Operation::Describe, text(&topic.topic))
+            context.permissions.may_topic(Operation::Describe, topic_str(&topic.topic))
         });
-        part(denied, |denied, response: &mut OffsetForLeaderEpochResponse| {
+        allow_rest(denied, |denied, response: &mut OffsetForLeaderEpochResponse| {
             response.topics.extend(denied.into_iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|partition| {
                     EpochEndOffset::default()
@@ -220,12 +224,12 @@ impl Guarded for OffsetForLeaderEpochRequest {
     }
 }
 
-impl Guarded for CreatePartitionsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<CreatePartitionsResponse> {
+impl Authorize for CreatePartitionsRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<CreatePartitionsResponse> {
         let denied = take_denied(&mut self.topics, |topic| {
-            asking.rights.may_topic(Operation::Alter, text(&topic.name))
+            context.permissions.may_topic(Operation::Alter, topic_str(&topic.name))
         });
-        part(denied, |denied, response: &mut CreatePartitionsResponse| {
+        allow_rest(denied, |denied, response: &mut CreatePartitionsResponse| {
             response.results.extend(denied.into_iter().map(|topic| {
                 CreatePartitionsTopicResult::default()
                     .with_name(topic.name)
@@ -235,18 +239,21 @@ impl Guarded for CreatePartitionsRequest {
     }
 }
 
-impl Guarded for DescribeProducersRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<DescribeProducersResponse> {
+impl Authorize for DescribeProducersRequest {
+    fn authorize(
+        &mut self,
+        context: &AuthzContext<'_>,
+    ) -> Authorization<DescribeProducersResponse> {
         let denied = take_denied(&mut self.topics, |topic| {
-            asking.rights.may_topic(Operation::Read, text(&topic.name))
+            context.permissions.may_topic(Operation::Read, topic_str(&topic.name))
         });
-        part(denied, |denied, response: &mut DescribeProducersResponse| {
+        allow_rest(denied, |denied, response: &mut DescribeProducersResponse| {
             response.topics.extend(denied.into_iter().map(|topic| {
                 let partitions = topic.partition_indexes.iter().map(|partition| {
                     PartitionResponse::default()
                         .with_partition_index(*partition)
                         .with_error_code(TOPIC_DENIED)
-                        .with_error_message(words(TOPIC_DENIED))
+                        .with_error_message(default_message(TOPIC_DENIED))
                 });
                 TopicResponse::default().with_partitions(partitions.collect()).with_name(topic.name)
             }));

@@ -1,4 +1,4 @@
-//! Producers' ids and transactions.
+//! Authorization rules for InitProducerId and the transaction APIs.
 
 use std::sync::Arc;
 
@@ -29,58 +29,63 @@ use ottla_protocol::model::Uuid;
 use ottla_security::acl::{Operation, ResourceKind};
 
 use super::{
-    CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, TRANSACTION_DENIED, part, take_denied, text,
+    CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, TRANSACTION_DENIED, allow_rest, take_denied,
+    topic_str,
 };
-use crate::{Admission, Asking, Guarded, Rights};
+use crate::{Authorization, Authorize, AuthzContext, Permissions};
 
-fn may_transact(rights: &Rights, operation: Operation, id: &TransactionalId) -> bool {
-    rights.may(operation, ResourceKind::TransactionalId, &id.0)
+fn may_transact(permissions: &Permissions, operation: Operation, id: &TransactionalId) -> bool {
+    permissions.may(operation, ResourceKind::TransactionalId, &id.0)
 }
 
-impl Guarded for InitProducerIdRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<InitProducerIdResponse> {
-        let rights = asking.rights;
+impl Authorize for InitProducerIdRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<InitProducerIdResponse> {
+        let permissions = context.permissions;
         let (allowed, code) = match &self.transactional_id {
-            Some(id) => (may_transact(rights, Operation::Write, id), TRANSACTION_DENIED),
-            // Who may write to any topic may do it with an id (KIP-679).
+            Some(id) => (may_transact(permissions, Operation::Write, id), TRANSACTION_DENIED),
+            // Write permission on any topic is enough for an idempotent producer (KIP-679).
             None => {
-                let may = rights.may_cluster(Operation::IdempotentWrite)
-                    || rights.may_any(Operation::Write, ResourceKind::Topic);
-                (may, CLUSTER_DENIED)
+                let is_allowed = permissions.may_cluster(Operation::IdempotentWrite)
+                    || permissions.may_any(Operation::Write, ResourceKind::Topic);
+                (is_allowed, CLUSTER_DENIED)
             }
         };
         if allowed {
-            return Admission::Whole;
+            return Authorization::Allowed;
         }
         let response = InitProducerIdResponse::default()
             .with_error_code(code)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
-        Admission::Refused(response)
+        Authorization::Denied(response)
     }
 }
 
-impl Guarded for AddPartitionsToTxnRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<AddPartitionsToTxnResponse> {
-        /// From this version on it is for brokers (KIP-890).
-        const BROKERS_FROM: i16 = 4;
-        let rights = asking.rights;
+impl Authorize for AddPartitionsToTxnRequest {
+    fn authorize(
+        &mut self,
+        context: &AuthzContext<'_>,
+    ) -> Authorization<AddPartitionsToTxnResponse> {
+        /// From this version on, only brokers send the request (KIP-890).
+        const INTER_BROKER_VERSION: i16 = 4;
+        let permissions = context.permissions;
         let response = AddPartitionsToTxnResponse::default();
-        if asking.version >= BROKERS_FROM {
-            if rights.may_cluster(Operation::ClusterAction) {
-                return Admission::Whole;
+        if context.version >= INTER_BROKER_VERSION {
+            if permissions.may_cluster(Operation::ClusterAction) {
+                return Authorization::Allowed;
             }
-            return Admission::Refused(response.with_error_code(CLUSTER_DENIED));
+            return Authorization::Denied(response.with_error_code(CLUSTER_DENIED));
         }
-        let may = may_transact(rights, Operation::Write, &self.v3_and_below_transactional_id);
-        let may_write = |name: &str| rights.may_topic(Operation::Write, name);
+        let is_allowed =
+            may_transact(permissions, Operation::Write, &self.v3_and_below_transactional_id);
+        let may_write = |name: &str| permissions.may_topic(Operation::Write, name);
         let topics = &self.v3_and_below_topics;
-        if may && topics.iter().all(|topic| may_write(text(&topic.name))) {
-            return Admission::Whole;
+        if is_allowed && topics.iter().all(|topic| may_write(topic_str(&topic.name))) {
+            return Authorization::Allowed;
         }
         // All partitions are added, or none.
         let results = topics.iter().map(|topic| {
-            let code = match (may, may_write(text(&topic.name))) {
+            let code = match (is_allowed, may_write(topic_str(&topic.name))) {
                 (false, _) => TRANSACTION_DENIED,
                 (true, false) => TOPIC_DENIED,
                 (true, true) => ErrorCode::OperationNotAttempted.code(),
@@ -94,38 +99,40 @@ impl Guarded for AddPartitionsToTxnRequest {
                 .with_name(topic.name.clone())
                 .with_results_by_partition(partitions.collect())
         });
-        Admission::Refused(response.with_results_by_topic_v3_and_below(results.collect()))
+        Authorization::Denied(response.with_results_by_topic_v3_and_below(results.collect()))
     }
 }
 
-impl Guarded for AddOffsetsToTxnRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<AddOffsetsToTxnResponse> {
-        let rights = asking.rights;
-        let code = if !may_transact(rights, Operation::Write, &self.transactional_id) {
+impl Authorize for AddOffsetsToTxnRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<AddOffsetsToTxnResponse> {
+        let permissions = context.permissions;
+        let code = if !may_transact(permissions, Operation::Write, &self.transactional_id) {
             TRANSACTION_DENIED
-        } else if !rights.may_group(Operation::Read, &self.group_id.0) {
+        } else if !permissions.may_group(Operation::Read, &self.group_id.0) {
             GROUP_DENIED
         } else {
-            return Admission::Whole;
+            return Authorization::Allowed;
         };
-        Admission::Refused(AddOffsetsToTxnResponse::default().with_error_code(code))
+        Authorization::Denied(AddOffsetsToTxnResponse::default().with_error_code(code))
     }
 }
 
-impl Guarded for EndTxnRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<EndTxnResponse> {
-        if may_transact(asking.rights, Operation::Write, &self.transactional_id) {
-            return Admission::Whole;
+impl Authorize for EndTxnRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<EndTxnResponse> {
+        if may_transact(context.permissions, Operation::Write, &self.transactional_id) {
+            return Authorization::Allowed;
         }
-        Admission::Refused(EndTxnResponse::default().with_error_code(TRANSACTION_DENIED))
+        Authorization::Denied(EndTxnResponse::default().with_error_code(TRANSACTION_DENIED))
     }
 }
 
-impl Guarded for WriteTxnMarkersRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<WriteTxnMarkersResponse> {
-        let rights = asking.rights;
-        if rights.may_cluster(Operation::Alter) || rights.may_cluster(Operation::ClusterAction) {
-            return Admission::Whole;
+impl Authorize for WriteTxnMarkersRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<WriteTxnMarkersResponse> {
+        let permissions = context.permissions;
+        if permissions.may_cluster(Operation::Alter)
+            || permissions.may_cluster(Operation::ClusterAction)
+        {
+            return Authorization::Allowed;
         }
         let markers = self.markers.iter().map(|marker| {
             let topics = marker.fields.topics.iter().map(|topic| {
@@ -143,51 +150,53 @@ impl Guarded for WriteTxnMarkersRequest {
                 .with_topics(topics.collect())
         });
         let response = KafkaWriteTxnMarkersResponse::default().with_markers(markers.collect());
-        Admission::Refused(WriteTxnMarkersResponse(response))
+        Authorization::Denied(WriteTxnMarkersResponse(response))
     }
 }
 
-impl Guarded for TxnOffsetCommitRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<TxnOffsetCommitResponse> {
-        let (rights, fields) = (asking.rights, &mut self.fields);
-        let whole = if !may_transact(rights, Operation::Write, &fields.transactional_id) {
-            Some(TRANSACTION_DENIED)
-        } else if !rights.may_group(Operation::Read, &fields.group_id.0) {
-            Some(GROUP_DENIED)
-        } else {
-            None
-        };
+impl Authorize for TxnOffsetCommitRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<TxnOffsetCommitResponse> {
+        let (permissions, fields) = (context.permissions, &mut self.fields);
+        let request_error =
+            if !may_transact(permissions, Operation::Write, &fields.transactional_id) {
+                Some(TRANSACTION_DENIED)
+            } else if !permissions.may_group(Operation::Read, &fields.group_id.0) {
+                Some(GROUP_DENIED)
+            } else {
+                None
+            };
         let ids = std::mem::take(&mut self.topic_ids);
-        let id_of = |at: usize| ids.get(at).copied().unwrap_or_default();
-        let may = |(at, topic): &(usize, _)| {
+        let id_of = |index: usize| ids.get(index).copied().unwrap_or_default();
+        let is_allowed = |(index, topic): &(usize, _)| {
             let topic: &TxnOffsetCommitRequestTopic = topic;
-            let by_id = asking.topics.name_of(id_of(*at));
-            let name = by_id.as_deref().unwrap_or_else(|| text(&topic.name));
-            whole.is_none() && (name.is_empty() || rights.may_topic(Operation::Read, name))
+            let by_id = context.topics.name_of(id_of(*index));
+            let name = by_id.as_deref().unwrap_or_else(|| topic_str(&topic.name));
+            request_error.is_none()
+                && (name.is_empty() || permissions.may_topic(Operation::Read, name))
         };
         let topics = std::mem::take(&mut fields.topics).into_iter().enumerate();
-        let (kept, denied): (Vec<_>, Vec<_>) = topics.partition(may);
+        let (kept, denied): (Vec<_>, Vec<_>) = topics.partition(is_allowed);
         if !ids.is_empty() {
-            self.topic_ids = kept.iter().map(|(at, _)| id_of(*at)).collect();
+            self.topic_ids = kept.iter().map(|(index, _)| id_of(*index)).collect();
         }
         fields.topics = kept.into_iter().map(|(_, topic)| topic).collect();
-        let code = whole.unwrap_or(TOPIC_DENIED);
+        let code = request_error.unwrap_or(TOPIC_DENIED);
         let denied: Vec<(Uuid, TxnOffsetCommitResponseTopic)> = denied
             .into_iter()
-            .map(|(at, topic)| {
+            .map(|(index, topic)| {
                 let partitions = topic.partitions.iter().map(|partition| {
                     TxnOffsetCommitResponsePartition::default()
                         .with_partition_index(partition.partition_index)
                         .with_error_code(code)
                 });
-                let told = TxnOffsetCommitResponseTopic::default()
+                let result = TxnOffsetCommitResponseTopic::default()
                     .with_partitions(partitions.collect())
                     .with_name(topic.name);
-                (id_of(at), told)
+                (id_of(index), result)
             })
             .collect();
         let by_id = !ids.is_empty();
-        let tell = move |denied: Vec<(Uuid, _)>, response: &mut TxnOffsetCommitResponse| {
+        let add_errors = move |denied: Vec<(Uuid, _)>, response: &mut TxnOffsetCommitResponse| {
             for (id, topic) in denied {
                 response.fields.topics.push(topic);
                 if by_id {
@@ -195,24 +204,29 @@ impl Guarded for TxnOffsetCommitRequest {
                 }
             }
         };
-        if whole.is_none() {
-            return part(denied, tell);
+        if request_error.is_none() {
+            return allow_rest(denied, add_errors);
         }
         let mut response = TxnOffsetCommitResponse::default();
-        tell(denied, &mut response);
-        Admission::Refused(response)
+        add_errors(denied, &mut response);
+        Authorization::Denied(response)
     }
 }
 
-impl Guarded for DescribeTransactionsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<DescribeTransactionsResponse> {
+impl Authorize for DescribeTransactionsRequest {
+    fn authorize(
+        &mut self,
+        context: &AuthzContext<'_>,
+    ) -> Authorization<DescribeTransactionsResponse> {
         let denied = take_denied(&mut self.transactional_ids, |id| {
-            may_transact(asking.rights, Operation::Describe, id)
+            may_transact(context.permissions, Operation::Describe, id)
         });
-        let rights = Arc::clone(asking.rights);
-        Admission::Part(Box::new(move |response: &mut DescribeTransactionsResponse| {
+        let permissions = Arc::clone(context.permissions);
+        Authorization::Partial(Box::new(move |response: &mut DescribeTransactionsResponse| {
             for state in &mut response.transaction_states {
-                state.topics.retain(|of| rights.may_topic(Operation::Describe, text(&of.topic)));
+                state.topics.retain(|entry| {
+                    permissions.may_topic(Operation::Describe, topic_str(&entry.topic))
+                });
             }
             response.transaction_states.extend(denied.into_iter().map(|id| {
                 TransactionState::default()
@@ -223,13 +237,13 @@ impl Guarded for DescribeTransactionsRequest {
     }
 }
 
-impl Guarded for ListTransactionsRequest {
-    fn admit(&mut self, asking: &Asking<'_>) -> Admission<ListTransactionsResponse> {
-        let rights = Arc::clone(asking.rights);
-        Admission::Part(Box::new(move |response: &mut ListTransactionsResponse| {
-            response
-                .transaction_states
-                .retain(|of| may_transact(&rights, Operation::Describe, &of.transactional_id));
+impl Authorize for ListTransactionsRequest {
+    fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<ListTransactionsResponse> {
+        let permissions = Arc::clone(context.permissions);
+        Authorization::Partial(Box::new(move |response: &mut ListTransactionsResponse| {
+            response.transaction_states.retain(|entry| {
+                may_transact(&permissions, Operation::Describe, &entry.transactional_id)
+            });
         }))
     }
 }

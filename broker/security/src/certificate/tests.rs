@@ -1,10 +1,10 @@
-//! Names as Java writes them; damage.
+//! Tests of Java-compatible distinguished names and of corrupt certificates.
 
 use proptest::prelude::*;
 
 use super::*;
 
-fn value(tag: u8, contents: &[u8]) -> Vec<u8> {
+fn der_value(tag: u8, contents: &[u8]) -> Vec<u8> {
     let mut bytes = vec![tag];
     match u8::try_from(contents.len()) {
         Ok(len) if len < 128 => bytes.push(len),
@@ -18,25 +18,25 @@ fn value(tag: u8, contents: &[u8]) -> Vec<u8> {
 }
 
 fn attribute(id: &[u8], tag: u8, text: &str) -> Vec<u8> {
-    value(SEQUENCE, &[value(OBJECT_ID, id), value(tag, text.as_bytes())].concat())
+    der_value(SEQUENCE, &[der_value(OBJECT_ID, id), der_value(tag, text.as_bytes())].concat())
 }
 
-/// A certificate as far as it is read, for a name of these sets of attributes.
+/// Builds a certificate with only the fields that the parser reads. `sets` are the subject's attribute sets.
 fn certificate(sets: &[Vec<u8>], end: &[u8]) -> Vec<u8> {
-    let validity = [value(UTC_TIME, b"200101000000Z"), value(UTC_TIME, end)].concat();
-    let sets: Vec<u8> = sets.iter().flat_map(|set| value(SET, set)).collect();
+    let validity = [der_value(UTC_TIME, b"200101000000Z"), der_value(UTC_TIME, end)].concat();
+    let sets: Vec<u8> = sets.iter().flat_map(|set| der_value(SET, set)).collect();
     let signed = [
-        value(VERSION, &value(2, &[2])),
-        value(2, &[1]),
-        value(SEQUENCE, &[]),
-        value(SEQUENCE, &[]),
-        value(SEQUENCE, &validity),
-        value(SEQUENCE, &sets),
+        der_value(VERSION, &der_value(2, &[2])),
+        der_value(2, &[1]),
+        der_value(SEQUENCE, &[]),
+        der_value(SEQUENCE, &[]),
+        der_value(SEQUENCE, &validity),
+        der_value(SEQUENCE, &sets),
     ];
-    value(SEQUENCE, &value(SEQUENCE, &signed.concat()))
+    der_value(SEQUENCE, &der_value(SEQUENCE, &signed.concat()))
 }
 
-/// The texts are what `X500Principal.getName()` of OpenJDK 17 gives.
+/// The expected names come from `X500Principal.getName()` in OpenJDK 17.
 #[test]
 fn names_are_written_as_java_does() {
     let cn = |text| attribute(&[0x55, 4, 3], 0x0c, text);
@@ -58,16 +58,16 @@ fn names_are_written_as_java_does() {
 }
 
 #[test]
-fn the_end_may_be_in_either_form_of_time() {
-    assert_eq!(seconds(UTC_TIME, b"700101000001Z"), Some(1));
-    assert_eq!(seconds(GENERALIZED_TIME, b"20000229120000Z"), Some(951_825_600));
-    assert_eq!(seconds(GENERALIZED_TIME, b"2000022912Z"), None);
-    assert_eq!(seconds(UTC_TIME, b"70010100000xZ"), None);
+fn utc_time_and_generalized_time_are_parsed() {
+    assert_eq!(parse_time(UTC_TIME, b"700101000001Z"), Some(1));
+    assert_eq!(parse_time(GENERALIZED_TIME, b"20000229120000Z"), Some(951_825_600));
+    assert_eq!(parse_time(GENERALIZED_TIME, b"2000022912Z"), None);
+    assert_eq!(parse_time(UTC_TIME, b"70010100000xZ"), None);
 }
 
 proptest! {
     #[test]
-    fn damage_is_no_panic(at in any::<prop::sample::Index>(), byte: u8, cut in any::<prop::sample::Index>()) {
+    fn corrupt_input_does_not_panic(at in any::<prop::sample::Index>(), byte: u8, cut in any::<prop::sample::Index>()) {
         let cn = attribute(&[0x55, 4, 3], 0x0c, "ann");
         let mut der = certificate(&[cn], b"491231235959Z");
         let (at, cut) = (at.index(der.len()), cut.index(der.len()));

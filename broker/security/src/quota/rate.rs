@@ -1,31 +1,31 @@
-//! How much was used of a quota, and how long to wait until it is enough.
+//! Measures quota usage rates and computes throttle times.
 //!
-//! Owns: [`SampledRate`] (Kafka's `Rate` over a windowed sum, with `QuotaUtils.throttleTime`) and
-//! [`TokenBucket`] (KIP-599). Never: asks the time: milliseconds are arguments, of any clock that does not
-//! go back. Invariant: whoever waits as long as it is told is within the limit then.
+//! [`SampledRate`] follows Kafka's `Throttler` over a windowed sum, with `QuotaUtils.throttleTime`.
+//! [`TokenBucket`] follows KIP-599. Callers pass the time in milliseconds, from any monotonic clock.
+//! Invariant: a client that waits for its throttle time is within the limit afterwards.
 
 /// `quota.window.num` windows of `quota.window.size.seconds`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Windows {
     pub count: u32,
-    pub each_ms: i64,
+    pub size_ms: i64,
 }
 
 impl Default for Windows {
     fn default() -> Self {
-        Self { count: 11, each_ms: 1_000 }
+        Self { count: 11, size_ms: 1_000 }
     }
 }
 
 impl Windows {
-    /// All of them together: what was used before counts no more.
+    /// The total length of all windows. Older usage does not count.
     #[must_use]
-    pub fn all_ms(self) -> i64 {
-        i64::from(self.count) * self.each_ms
+    pub fn total_ms(self) -> i64 {
+        i64::from(self.count) * self.size_ms
     }
 }
 
-/// What was used within one window.
+/// The usage in one window.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     start_ms: i64,
@@ -34,7 +34,7 @@ struct Sample {
 }
 
 impl Sample {
-    const fn beginning(now_ms: i64) -> Self {
+    const fn starting_at(now_ms: i64) -> Self {
         Self { start_ms: now_ms, last_ms: now_ms, sum: 0.0 }
     }
 }
@@ -53,12 +53,12 @@ impl SampledRate {
         Self { windows, samples: Vec::new(), current: 0 }
     }
 
-    /// Notes a use; one that is taken back is negative.
+    /// Records usage. A refund is a negative value.
     pub fn record(&mut self, value: f64, now_ms: i64) {
         if self.samples.is_empty() {
-            self.samples.push(Sample::beginning(now_ms));
+            self.samples.push(Sample::starting_at(now_ms));
         }
-        if now_ms - self.samples[self.current].start_ms >= self.windows.each_ms {
+        if now_ms - self.samples[self.current].start_ms >= self.windows.size_ms {
             self.advance(now_ms);
         }
         let sample = &mut self.samples[self.current];
@@ -66,41 +66,42 @@ impl SampledRate {
         sample.last_ms = now_ms;
     }
 
-    /// The next window takes the place of the oldest one. One more is kept than counts, for the one that
-    /// lies over the edge.
+    /// Starts a new window in place of the oldest. One extra sample is kept for the window that has only
+    /// partly expired.
     fn advance(&mut self, now_ms: i64) {
         self.current = (self.current + 1) % (self.windows.count as usize + 1);
         match self.samples.get_mut(self.current) {
-            Some(sample) => *sample = Sample::beginning(now_ms),
-            None => self.samples.push(Sample::beginning(now_ms)),
+            Some(sample) => *sample = Sample::starting_at(now_ms),
+            None => self.samples.push(Sample::starting_at(now_ms)),
         }
     }
 
-    fn forget(&mut self, now_ms: i64) {
-        let age_max = self.windows.all_ms();
+    fn expire_samples(&mut self, now_ms: i64) {
+        let age_max = self.windows.total_ms();
         for sample in self.samples.iter_mut().filter(|sample| now_ms - sample.last_ms >= age_max) {
-            *sample = Sample::beginning(now_ms);
+            *sample = Sample::starting_at(now_ms);
         }
     }
 
-    /// The time over which the rate is taken: all windows but the last are counted whole, so that a short
-    /// beginning is no high rate.
+    /// The period over which the rate is averaged. All windows but the last count in full, so that a short
+    /// history does not give a high rate.
     fn span_ms(&mut self, now_ms: i64) -> i64 {
-        self.forget(now_ms);
+        self.expire_samples(now_ms);
         let oldest = self.samples.iter().map(|sample| sample.start_ms).min().unwrap_or(now_ms);
         let elapsed = now_ms - oldest;
-        let (whole, least) = (elapsed / self.windows.each_ms, i64::from(self.windows.count) - 1);
-        let missing = (least - whole).max(0) * self.windows.each_ms;
+        let (full_windows, min_windows) =
+            (elapsed / self.windows.size_ms, i64::from(self.windows.count) - 1);
+        let missing = (min_windows - full_windows).max(0) * self.windows.size_ms;
         (elapsed + missing).max(1)
     }
 
-    /// Uses in a second.
+    /// The usage per second.
     pub fn per_second(&mut self, now_ms: i64) -> f64 {
         let span = self.span_ms(now_ms) as f64 / 1_000.0;
         self.samples.iter().map(|sample| sample.sum).sum::<f64>() / span
     }
 
-    /// How long to wait until the rate is down at the limit; 0 where it is not above.
+    /// The time until the rate falls to the limit, or 0 if it is within the limit.
     pub fn throttle_ms(&mut self, limit: f64, now_ms: i64) -> i64 {
         let rate = self.per_second(now_ms);
         if rate <= limit {
@@ -109,33 +110,33 @@ impl SampledRate {
         ((rate - limit) / limit * self.span_ms(now_ms) as f64).round() as i64
     }
 
-    /// Whether nothing counts any more.
+    /// Whether all samples have expired.
     #[must_use]
     pub fn is_idle(&self, now_ms: i64) -> bool {
-        let age_max = self.windows.all_ms();
+        let age_max = self.windows.total_ms();
         self.samples.iter().all(|sample| now_ms - sample.last_ms >= age_max)
     }
 }
 
-/// Tokens that come back at the rate of the limit; a burst may take what gathered over all windows, and
-/// go below nothing once.
+/// A token bucket that refills at the quota's rate. A burst may use the tokens of all windows, and may make
+/// the balance negative once.
 #[derive(Clone, Debug)]
 pub struct TokenBucket {
     windows: Windows,
     tokens: f64,
     last_ms: Option<i64>,
-    /// When it is as full as a new one.
-    full_ms: i64,
+    /// The time at which the bucket is full again.
+    full_at_ms: i64,
 }
 
 impl TokenBucket {
     #[must_use]
     pub const fn new(windows: Windows) -> Self {
-        Self { windows, tokens: 0.0, last_ms: None, full_ms: 0 }
+        Self { windows, tokens: 0.0, last_ms: None, full_at_ms: 0 }
     }
 
     fn refill(&mut self, limit: f64, now_ms: i64) -> f64 {
-        let burst = self.windows.all_ms() as f64 / 1_000.0 * limit;
+        let burst = self.windows.total_ms() as f64 / 1_000.0 * limit;
         self.tokens = match self.last_ms {
             None => burst,
             Some(last) => (self.tokens + limit * (now_ms - last) as f64 / 1_000.0).min(burst),
@@ -144,24 +145,24 @@ impl TokenBucket {
         burst
     }
 
-    /// How long to wait before anything more is taken; 0 where there are tokens.
+    /// The time until tokens may be taken again, or 0 if the balance is not negative.
     pub fn throttle_ms(&mut self, limit: f64, now_ms: i64) -> i64 {
         self.refill(limit, now_ms);
         if self.tokens >= 0.0 { 0 } else { (-self.tokens / limit * 1_000.0).round() as i64 }
     }
 
-    /// Takes tokens, also where there are too few.
+    /// Takes tokens, even if the balance becomes negative.
     pub fn take(&mut self, count: f64, limit: f64, now_ms: i64) {
         let burst = self.refill(limit, now_ms);
         self.tokens = (self.tokens - count).min(burst);
         let missing_ms = ((burst - self.tokens) / limit * 1_000.0).ceil() as i64;
-        self.full_ms = now_ms.saturating_add(missing_ms);
+        self.full_at_ms = now_ms.saturating_add(missing_ms);
     }
 
-    /// Whether a new one would give as much.
+    /// Whether the bucket is full, and so equivalent to a new one.
     #[must_use]
     pub const fn is_idle(&self, now_ms: i64) -> bool {
-        now_ms >= self.full_ms
+        now_ms >= self.full_at_ms
     }
 }
 
@@ -175,7 +176,7 @@ mod tests {
     fn a_rate_is_taken_over_all_windows_but_the_last_from_the_start() {
         let mut rate = SampledRate::new(Windows::default());
         rate.record(10_000.0, 5_000);
-        // Ten seconds are assumed where only a moment has gone by.
+        // The rate is averaged over ten seconds although no time has passed.
         assert_eq!(rate.per_second(5_000), 1_000.0);
         assert_eq!(rate.throttle_ms(1_000.0, 5_000), 0);
         rate.record(10_000.0, 5_000);
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_back_does_not_count() {
+    fn refunded_usage_does_not_count() {
         let mut rate = SampledRate::new(Windows::default());
         rate.record(500.0, 0);
         rate.record(-500.0, 10);
@@ -205,7 +206,8 @@ mod tests {
     }
 
     proptest! {
-        /// A client that sends as fast as it is let gets its limit; a minute is a few requests for some.
+        /// A client that sends as fast as throttling allows reaches its limit. The bounds are loose, because
+        /// some cases send only a few requests per minute.
         #[test]
         fn a_client_that_waits_gets_its_rate(request in 1_000u32..200_000, limit in 50_000u32..2_000_000) {
             let (request, limit) = (f64::from(request), f64::from(limit));

@@ -1,7 +1,7 @@
-//! The client's side of SASL: what tools and brokers say of themselves.
+//! The client side of SASL, used by the command-line tools and by brokers.
 //!
-//! Owns: the messages of PLAIN, SCRAM and OAUTHBEARER. Never: sends them. Invariant: with SCRAM the server
-//! has proven itself, too, before the exchange is over.
+//! Builds the PLAIN, SCRAM and OAUTHBEARER messages but does not send them.
+//! Invariant: a SCRAM exchange succeeds only after the server's signature is verified.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -10,16 +10,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::scram::{ITERATIONS_MAX, ScramHash};
-use super::{Mechanism, is_same_secret};
+use super::{Mechanism, constant_time_eq};
 
-/// Who somebody says they are, and what proves it: a password, or a token.
+/// A client's credentials: a user name and password, or a token.
 #[derive(Clone)]
 pub struct Login {
     pub mechanism: Mechanism,
-    /// Empty with a token, which says it.
+    /// Empty for OAUTHBEARER, where the token names the user.
     pub user: String,
     pub secret: String,
-    /// With SCRAM: the user is the id of a delegation token, and the secret its HMAC as text (KIP-48).
+    /// For SCRAM: `user` is a delegation token's id, and `secret` is its base64 HMAC (KIP-48).
     pub is_delegated: bool,
 }
 
@@ -29,7 +29,7 @@ impl fmt::Debug for Login {
     }
 }
 
-/// Why the server's answer ends the exchange.
+/// Why the server's response failed the exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     #[error("the server's SCRAM message cannot be read")]
@@ -42,20 +42,20 @@ pub enum ClientError {
     Token,
 }
 
-/// One exchange under way.
+/// The client state of an exchange in progress.
 pub struct LoginExchange(State);
 
 enum State {
-    /// The server has nothing to say but whether it is right.
-    Told,
+    /// The client has sent everything. The server only has to accept or reject it.
+    AwaitingResult,
     Scram {
         hash: ScramHash,
         password: String,
         bare: String,
         nonce: String,
     },
-    /// What the server has to answer at last.
-    Proven(Vec<u8>),
+    /// The signature expected in the server's final message.
+    AwaitingSignature(Vec<u8>),
 }
 
 impl fmt::Debug for LoginExchange {
@@ -65,15 +65,18 @@ impl fmt::Debug for LoginExchange {
 }
 
 impl LoginExchange {
-    /// Begins, with the first message; `nonce` is printable, has no comma, and never comes again.
+    /// Starts an exchange and returns the first message. `nonce` must be printable, contain no comma and
+    /// never be reused.
     #[must_use]
     pub fn begin(login: &Login, nonce: String) -> (Self, Vec<u8>) {
         let Login { mechanism, user, secret, is_delegated } = login;
         match mechanism {
-            Mechanism::Plain => (Self(State::Told), format!("\0{user}\0{secret}").into_bytes()),
+            Mechanism::Plain => {
+                (Self(State::AwaitingResult), format!("\0{user}\0{secret}").into_bytes())
+            }
             Mechanism::OAuthBearer => {
                 let message = format!("n,,\x01auth=Bearer {secret}\x01\x01");
-                (Self(State::Told), message.into_bytes())
+                (Self(State::AwaitingResult), message.into_bytes())
             }
             Mechanism::Scram(hash) => {
                 let user = user.replace('=', "=3D").replace(',', "=2C");
@@ -86,87 +89,89 @@ impl LoginExchange {
         }
     }
 
-    /// Takes the server's answer; gives the next message, if there is one.
+    /// Processes the server's response and returns the next message, if any.
     ///
     /// # Errors
-    /// The server is not to be believed, or cannot be understood.
-    pub fn step(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
-        match std::mem::replace(&mut self.0, State::Told) {
-            // A refused token is answered with why.
-            State::Told if answer.is_empty() => Ok(None),
-            State::Told => Err(ClientError::Token),
+    /// The response is malformed, fails verification, or rejects the token.
+    pub fn step(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
+        match std::mem::replace(&mut self.0, State::AwaitingResult) {
+            // A non-empty response is the reason why the token was rejected.
+            State::AwaitingResult if response.is_empty() => Ok(None),
+            State::AwaitingResult => Err(ClientError::Token),
             State::Scram { hash, password, bare, nonce } => {
-                let (message, expected) = prove(hash, &password, (&bare, &nonce), answer)?;
-                self.0 = State::Proven(expected);
+                let (message, expected) =
+                    client_final_message(hash, &password, (&bare, &nonce), response)?;
+                self.0 = State::AwaitingSignature(expected);
                 Ok(Some(message))
             }
-            State::Proven(expected) => {
-                let text = std::str::from_utf8(answer).map_err(|_| ClientError::Malformed)?;
+            State::AwaitingSignature(expected) => {
+                let text = std::str::from_utf8(response).map_err(|_| ClientError::Malformed)?;
                 let proof = text.strip_prefix("v=").and_then(|proof| BASE64.decode(proof).ok());
                 let proof = proof.ok_or(ClientError::Malformed)?;
-                is_same_secret(&proof, &expected).then_some(None).ok_or(ClientError::Server)
+                constant_time_eq(&proof, &expected).then_some(None).ok_or(ClientError::Server)
             }
         }
     }
 }
 
-/// The client's last message, and the signature that the server has to answer with.
-fn prove(
+/// Returns the client's final SCRAM message and the expected server signature.
+fn client_final_message(
     hash: ScramHash,
     password: &str,
     (bare, nonce): (&str, &str),
-    first: &[u8],
+    server_first: &[u8],
 ) -> Result<(Vec<u8>, Vec<u8>), ClientError> {
-    let first = std::str::from_utf8(first).map_err(|_| ClientError::Malformed)?;
+    let server_first = std::str::from_utf8(server_first).map_err(|_| ClientError::Malformed)?;
     let read = || {
-        let mut fields = first.split(',');
-        let whole = fields.next()?.strip_prefix("r=")?;
+        let mut fields = server_first.split(',');
+        let full_nonce = fields.next()?.strip_prefix("r=")?;
         let salt = BASE64.decode(fields.next()?.strip_prefix("s=")?).ok()?;
         let iterations: NonZeroU32 = fields.next()?.strip_prefix("i=")?.parse().ok()?;
-        whole.starts_with(nonce).then_some((whole, salt, iterations))
+        full_nonce.starts_with(nonce).then_some((full_nonce, salt, iterations))
     };
-    let (whole, salt, iterations) = read().ok_or(ClientError::Malformed)?;
+    let (full_nonce, salt, iterations) = read().ok_or(ClientError::Malformed)?;
     if iterations.get() > ITERATIONS_MAX.unsigned_abs() {
         return Err(ClientError::Iterations(iterations.get()));
     }
-    let salted = hash.salted(password, &salt, iterations);
-    let unproven = format!("c=biws,r={whole}");
-    let signed = format!("{bare},{first},{unproven}");
-    let (proof, signature) = hash.proof(&salted, signed.as_bytes());
-    Ok((format!("{unproven},p={}", BASE64.encode(proof)).into_bytes(), signature))
+    let salted = hash.salted_password(password, &salt, iterations);
+    let without_proof = format!("c=biws,r={full_nonce}");
+    let auth_message = format!("{bare},{server_first},{without_proof}");
+    let (proof, signature) = hash.proof(&salted, auth_message.as_bytes());
+    Ok((format!("{without_proof},p={}", BASE64.encode(proof)).into_bytes(), signature))
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::scram::ScramCredential;
-    use super::super::testing::Fixed;
-    use super::super::{Delegated, Exchange, Identity, SaslError, Step};
+    use super::super::testing::MockCredentials;
+    use super::super::{Exchange, Identity, SaslError, Step, TokenCredential};
     use super::*;
 
-    fn accounts(hash: ScramHash, password: &str) -> Fixed {
-        let salted = hash.salted(password, b"salt", NonZeroU32::new(4096).unwrap());
-        let credential = ScramCredential::of_salted(hash, &salted, b"salt".to_vec(), 4096);
-        Fixed {
+    fn accounts(hash: ScramHash, password: &str) -> MockCredentials {
+        let salted = hash.salted_password(password, b"salt", NonZeroU32::new(4096).unwrap());
+        let credential =
+            ScramCredential::from_salted_password(hash, &salted, b"salt".to_vec(), 4096);
+        MockCredentials {
             passwords: vec![("a=,b", "geheim")],
             credentials: vec![(hash, "a=,b", credential)],
-            ..Fixed::default()
+            ..MockCredentials::default()
         }
     }
 
-    /// Both sides until one of them is done or refuses.
-    fn meet(mechanism: Mechanism, accounts: &Fixed) -> Result<String, String> {
+    /// Runs client and server until the exchange succeeds or fails.
+    fn run_exchange(mechanism: Mechanism, accounts: &MockCredentials) -> Result<String, String> {
         let (user, secret) = ("a=,b".to_owned(), "geheim".to_owned());
         let login = Login { mechanism, user, secret, is_delegated: false };
         let (mut client, mut message) = LoginExchange::begin(&login, "abc".to_owned());
         let mut server = Exchange::begin(mechanism, "def".to_owned());
         loop {
             match server.step(&message, accounts, 0).map_err(|error| error.to_string())? {
-                Step::Continue(answer) => {
-                    let next = client.step(&answer).map_err(|error| error.to_string())?;
+                Step::Continue(response) => {
+                    let next = client.step(&response).map_err(|error| error.to_string())?;
                     message = next.ok_or("the client has nothing to say")?;
                 }
-                Step::Done(answer, identity) => {
-                    let next = client.step(&answer).map_err(|error| error.to_string())?;
+                Step::Done(response, identity) => {
+                    let next = client.step(&response).map_err(|error| error.to_string())?;
                     assert_eq!(next, None);
                     return Ok(identity.user);
                 }
@@ -175,22 +180,22 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_understand_each_other() {
+    fn client_and_server_interoperate() {
         for hash in ScramHash::ALL {
             let right = accounts(hash, "geheim");
             for mechanism in [Mechanism::Plain, Mechanism::Scram(hash)] {
-                assert_eq!(meet(mechanism, &right), Ok("a=,b".to_owned()));
+                assert_eq!(run_exchange(mechanism, &right), Ok("a=,b".to_owned()));
             }
-            assert!(meet(Mechanism::Scram(hash), &accounts(hash, "falsch")).is_err());
+            assert!(run_exchange(Mechanism::Scram(hash), &accounts(hash, "falsch")).is_err());
         }
     }
 
     #[test]
-    fn a_delegation_token_stands_for_its_owner_while_it_holds() {
+    fn a_delegation_token_authenticates_its_owner_until_it_expires() {
         let hash = ScramHash::Sha512;
         let mut accounts = accounts(hash, "geheim");
         let (_, _, credential) = accounts.credentials.remove(0);
-        let token = Delegated { owner: "ann".to_owned(), expires_ms: 1_000, credential };
+        let token = TokenCredential { owner: "ann".to_owned(), expires_ms: 1_000, credential };
         accounts.delegated = vec![("id", token)];
         let enter = |is_delegated: bool, now_ms: i64| {
             let mechanism = Mechanism::Scram(hash);
@@ -198,10 +203,10 @@ mod tests {
             let login = Login { mechanism, user, secret, is_delegated };
             let (mut client, first) = LoginExchange::begin(&login, "abc".to_owned());
             let mut server = Exchange::begin(mechanism, "def".to_owned());
-            let Step::Continue(answer) = server.step(&first, &accounts, now_ms)? else {
+            let Step::Continue(response) = server.step(&first, &accounts, now_ms)? else {
                 panic!("nothing is proven yet");
             };
-            let last = client.step(&answer).unwrap().unwrap();
+            let last = client.step(&response).unwrap().unwrap();
             match server.step(&last, &accounts, now_ms)? {
                 Step::Done(_, identity) => Ok(identity),
                 Step::Continue(_) => panic!("there is no more to say"),
@@ -215,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_does_not_know_the_password_is_found_out() {
+    fn a_server_that_does_not_know_the_password_is_rejected() {
         let (mechanism, secret) = (Mechanism::Scram(ScramHash::Sha256), "geheim".to_owned());
         let login = Login { mechanism, user: "ann".to_owned(), secret, is_delegated: false };
         let begin = || LoginExchange::begin(&login, "abc".to_owned()).0;

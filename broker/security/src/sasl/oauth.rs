@@ -1,9 +1,9 @@
-//! OAUTHBEARER (RFC 7628, KIP-768): a signed token says who it is.
+//! SASL/OAUTHBEARER (RFC 7628, KIP-768): authentication with a signed JWT.
 //!
-//! Owns: the messages, the keys that sign (a JWKS), and what a token has to say. Never: fetches keys.
-//! Invariants: no token passes without a signature of a known key by a known algorithm, `exp`, `iat`, and the
-//! audience and issuer that are asked for; one that is for somebody else passes only where that was allowed;
-//! without rules there are no tokens.
+//! Parses the messages and the signing keys (a JWKS), and validates tokens. It does not fetch keys.
+//! Invariants: a token needs a signature by a known key with a supported algorithm, `exp`, `iat`, and the
+//! expected audience and issuer. A token for another audience passes only if that is explicitly allowed.
+//! Without rules, every token is rejected.
 
 use std::fmt;
 
@@ -13,28 +13,28 @@ use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{Accounts, Identity, SaslError, Step};
+use super::{CredentialStore, Identity, SaslError, Step};
 
-/// What ends a message that has nothing to say.
-const NOTHING: &[u8] = b"\x01";
+/// The empty message with which a client acknowledges an error.
+const ERROR_ACK: &[u8] = b"\x01";
 
-/// What a token has to say.
+/// The rules for validating a token.
 #[derive(Clone, Debug, Default)]
 pub struct TokenRules {
     pub keys: Keys,
-    /// One of these has to be in `aud`. Where none is expected, a token that has an audience is for somebody
-    /// else (RFC 7519, 4.1.3),
+    /// `aud` must contain one of these. If the list is empty, a token with an audience is rejected as meant
+    /// for another service (RFC 7519, 4.1.3).
     pub audiences: Vec<String>,
-    /// unless it does not matter for whom it is.
+    /// Disables the audience check.
     pub any_audience: bool,
     pub issuer: Option<String>,
-    /// The claim that is the user's name.
+    /// The claim that contains the user name.
     pub subject_claim: String,
-    /// How far clocks may be apart.
+    /// The allowed clock skew.
     pub skew_ms: i64,
 }
 
-/// Why a token is refused.
+/// Why a token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     #[error("it is no signed JWT")]
@@ -44,13 +44,13 @@ pub enum TokenError {
     #[error("no known key has signed it")]
     Signature,
     #[error("it has no end")]
-    NoEnd,
+    NoExpiry,
     #[error("it has no valid `iat` claim")]
     NoIssueTime,
     #[error("it has expired")]
     Expired,
     #[error("it does not hold yet")]
-    NotYet,
+    NotYetValid,
     #[error("it is for another audience")]
     Audience,
     #[error(
@@ -64,18 +64,18 @@ pub enum TokenError {
     Subject,
 }
 
-/// Public keys, as a JWKS (RFC 7517) has them.
+/// The public keys of a JWKS (RFC 7517).
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Keys(Vec<Key>);
 
 #[derive(Clone, PartialEq, Eq)]
 struct Key {
     id: Option<String>,
-    material: Material,
+    material: KeyMaterial,
 }
 
 #[derive(Clone, PartialEq, Eq)]
-enum Material {
+enum KeyMaterial {
     Rsa {
         n: Vec<u8>,
         e: Vec<u8>,
@@ -109,25 +109,26 @@ struct Jwk {
 }
 
 impl Keys {
-    /// Reads a JWKS. Keys of other kinds, or for other ends, are passed over.
+    /// Parses a JWKS. Skips keys of unsupported types and keys that are not for signatures.
     ///
     /// # Errors
-    /// It is none, or holds no key that can be used.
+    /// The text is not a JWKS, or has no usable key.
     pub fn parse(text: &str) -> Result<Self, String> {
         let set: Jwks = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let signs = |key: &Jwk| key.purpose.as_deref().is_none_or(|purpose| purpose == "sig");
         let keys = set.keys.into_iter().filter(signs);
-        let keys: Vec<Key> = keys.filter_map(Key::of).collect();
+        let keys: Vec<Key> = keys.filter_map(Key::from_jwk).collect();
         if keys.is_empty() {
             return Err("it has no RSA or EC key for signatures".to_owned());
         }
         Ok(Self(keys))
     }
 
-    /// Whether the key is here that the token in a client's first message names; also where it names none.
+    /// Whether the set has the key named by the token in a client's first message. Also true if the token
+    /// names no key.
     #[must_use]
-    pub fn have_that_of(&self, message: &[u8]) -> bool {
-        let token = first_message(message).and_then(|(_, token)| token.split_once('.'));
+    pub fn has_key_for(&self, message: &[u8]) -> bool {
+        let token = parse_first_message(message).and_then(|(_, token)| token.split_once('.'));
         match token.map(|(header, _)| decode::<Header>(header)) {
             Some(Ok(Header { kid: named @ Some(_), .. })) => {
                 self.0.iter().any(|key| key.id == named)
@@ -138,22 +139,22 @@ impl Keys {
 }
 
 impl Key {
-    fn of(jwk: Jwk) -> Option<Self> {
+    fn from_jwk(jwk: Jwk) -> Option<Self> {
         let bytes = |text: Option<String>| BASE64.decode(text?).ok();
         let material = match jwk.kty.as_str() {
-            "RSA" => Material::Rsa { n: bytes(jwk.n)?, e: bytes(jwk.e)? },
+            "RSA" => KeyMaterial::Rsa { n: bytes(jwk.n)?, e: bytes(jwk.e)? },
             "EC" => {
                 let point = [vec![4], bytes(jwk.x)?, bytes(jwk.y)?].concat();
-                Material::Curve(jwk.crv?, point)
+                KeyMaterial::Curve(jwk.crv?, point)
             }
             _ => return None,
         };
         Some(Self { id: jwk.kid, material })
     }
 
-    fn has_signed(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
+    fn verify_signature(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
         match &self.material {
-            Material::Rsa { n, e } => {
+            KeyMaterial::Rsa { n, e } => {
                 let parameters = match algorithm {
                     "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
                     "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
@@ -165,7 +166,7 @@ impl Key {
                 };
                 RsaPublicKeyComponents { n, e }.verify(parameters, message, signature).is_ok()
             }
-            Material::Curve(curve, point) => {
+            KeyMaterial::Curve(curve, point) => {
                 let algorithm = match (algorithm, curve.as_str()) {
                     ("ES256", "P-256") => &signature::ECDSA_P256_SHA256_FIXED,
                     ("ES384", "P-384") => &signature::ECDSA_P384_SHA384_FIXED,
@@ -184,15 +185,15 @@ const ALGORITHMS: [&str; 8] =
 struct Header {
     alg: String,
     kid: Option<String>,
-    /// Extensions that have to be understood: none is.
+    /// Critical extensions. None is supported, so a token that has any is rejected.
     crit: Option<Value>,
 }
 
 impl TokenRules {
-    /// Whose token it is, and until when.
+    /// Validates a token and returns its user and expiry.
     ///
     /// # Errors
-    /// The first rule that it breaks.
+    /// The first rule that the token breaks.
     pub fn verify(&self, token: &str, now_ms: i64) -> Result<Identity, TokenError> {
         let (message, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
         let (header, claims) = message.split_once('.').ok_or(TokenError::Malformed)?;
@@ -201,39 +202,45 @@ impl TokenRules {
             return Err(TokenError::Algorithm);
         }
         let signature = BASE64.decode(signature).map_err(|_| TokenError::Malformed)?;
-        let asked = |key: &&Key| header.kid.is_none() || key.id == header.kid;
-        let mut keys = self.keys.0.iter().filter(asked);
-        if !keys.any(|key| key.has_signed(&header.alg, message.as_bytes(), &signature)) {
+        let matches_kid = |key: &&Key| header.kid.is_none() || key.id == header.kid;
+        let mut keys = self.keys.0.iter().filter(matches_kid);
+        if !keys.any(|key| key.verify_signature(&header.alg, message.as_bytes(), &signature)) {
             return Err(TokenError::Signature);
         }
-        self.check(&decode(claims)?, now_ms)
+        self.check_claims(&decode(claims)?, now_ms)
     }
 
-    fn check(&self, claims: &Map<String, Value>, now_ms: i64) -> Result<Identity, TokenError> {
+    fn check_claims(
+        &self,
+        claims: &Map<String, Value>,
+        now_ms: i64,
+    ) -> Result<Identity, TokenError> {
         let time = |claim: &str| claims.get(claim).and_then(Value::as_f64);
         let millis = |seconds: f64| (seconds * 1_000.0) as i64;
-        let end = time("exp").map(millis).ok_or(TokenError::NoEnd)?;
-        if now_ms >= end.saturating_add(self.skew_ms) {
+        let expiry = time("exp").map(millis).ok_or(TokenError::NoExpiry)?;
+        if now_ms >= expiry.saturating_add(self.skew_ms) {
             return Err(TokenError::Expired);
         }
         if !time("iat").is_some_and(|issued| issued >= 0.0) {
             return Err(TokenError::NoIssueTime);
         }
-        match claims.get("nbf").filter(|from| !from.is_null()).map(Value::as_f64) {
+        match claims.get("nbf").filter(|not_before| !not_before.is_null()).map(Value::as_f64) {
             Some(None) => return Err(TokenError::Malformed),
-            Some(Some(from)) if now_ms.saturating_add(self.skew_ms) < millis(from) => {
-                return Err(TokenError::NotYet);
+            Some(Some(not_before)) if now_ms.saturating_add(self.skew_ms) < millis(not_before) => {
+                return Err(TokenError::NotYetValid);
             }
             _ => {}
         }
-        let is_ours = |of: &Value| self.audiences.iter().any(|ours| of.as_str() == Some(ours));
-        let for_us = match claims.get("aud") {
-            Some(Value::Array(several)) => several.iter().any(is_ours),
-            Some(one) => is_ours(one),
+        let is_expected = |audience: &Value| {
+            self.audiences.iter().any(|expected| audience.as_str() == Some(expected))
+        };
+        let audience_matches = match claims.get("aud") {
+            Some(Value::Array(several)) => several.iter().any(is_expected),
+            Some(one) => is_expected(one),
             None => false,
         };
         match claims.get("aud") {
-            _ if self.any_audience || for_us => {}
+            _ if self.any_audience || audience_matches => {}
             None | Some(Value::Null) if self.audiences.is_empty() => {}
             _ if self.audiences.is_empty() => return Err(TokenError::NoAudience),
             _ => return Err(TokenError::Audience),
@@ -246,12 +253,12 @@ impl TokenRules {
         let user = text(&self.subject_claim).map(|user| user.trim_matches(|c| c <= ' '));
         let user = user.filter(|user| !user.trim().is_empty());
         let user = user.ok_or(TokenError::Subject)?.to_owned();
-        Ok(Identity { user, expires_ms: Some(end), is_delegated: false })
+        Ok(Identity { user, expires_ms: Some(expiry), is_delegated: false })
     }
 }
 
-/// Who a client says it is, if it does, and its token.
-fn first_message(message: &[u8]) -> Option<(&str, &str)> {
+/// Returns the authorization id, which may be empty, and the token.
+fn parse_first_message(message: &[u8]) -> Option<(&str, &str)> {
     let text = std::str::from_utf8(message).ok()?;
     let (authorization, rest) = text.strip_prefix("n,")?.split_once(",\x01")?;
     let mut fields = rest.strip_suffix("\x01\x01")?.split('\x01');
@@ -270,23 +277,24 @@ fn decode<T: for<'de> Deserialize<'de>>(part: &str) -> Result<T, TokenError> {
 /// The server's side of one exchange.
 #[derive(Default)]
 pub(super) struct Server {
-    /// Why the token was refused: the client is told once it has heard that it was.
-    refused: Option<SaslError>,
+    /// Why the token was rejected. Returned after the client has acknowledged the error challenge.
+    pending_error: Option<SaslError>,
 }
 
 impl Server {
     pub(super) fn step(
         &mut self,
         message: &[u8],
-        accounts: &dyn Accounts,
+        accounts: &dyn CredentialStore,
         now_ms: i64,
     ) -> Result<Step, SaslError> {
-        const WRONG: SaslError = SaslError::Malformed("Invalid OAUTHBEARER client first message");
-        if let Some(error) = self.refused.take() {
-            return Err(if message == NOTHING { error } else { WRONG });
+        const MALFORMED: SaslError =
+            SaslError::Malformed("Invalid OAUTHBEARER client first message");
+        if let Some(error) = self.pending_error.take() {
+            return Err(if message == ERROR_ACK { error } else { MALFORMED });
         }
-        let (authorization, token) = first_message(message).ok_or(WRONG)?;
-        let rules = accounts.tokens().ok_or(SaslError::Token(TokenError::Signature))?;
+        let (authorization, token) = parse_first_message(message).ok_or(MALFORMED)?;
+        let rules = accounts.oauth_rules().ok_or(SaslError::Token(TokenError::Signature))?;
         match rules.verify(token, now_ms) {
             Ok(identity)
                 if authorization.is_empty() || authorization == format!("a={}", identity.user) =>
@@ -295,7 +303,7 @@ impl Server {
             }
             Ok(_) => Err(SaslError::AuthorizationId),
             Err(error) => {
-                self.refused = Some(SaslError::Token(error));
+                self.pending_error = Some(SaslError::Token(error));
                 Ok(Step::Continue(br#"{"status":"invalid_token"}"#.to_vec()))
             }
         }
@@ -308,7 +316,7 @@ mod tests {
     use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
     use serde_json::json;
 
-    use super::super::testing::Fixed;
+    use super::super::testing::MockCredentials;
     use super::super::{Exchange, Mechanism};
     use super::*;
 
@@ -355,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_keeps_every_rule_or_is_refused() {
+    fn a_token_that_breaks_any_rule_is_rejected() {
         let issuer = Issuer::new();
         let (rules, header) = (issuer.rules(), json!({"alg": "ES256", "kid": "1"}));
         let verify = |header: &Value, claims: &Value| {
@@ -363,9 +371,9 @@ mod tests {
         };
         assert_eq!(verify(&header, &claims()), Ok("ann".to_owned()));
         for (claim, value, error) in [
-            ("exp", json!(null), TokenError::NoEnd),
+            ("exp", json!(null), TokenError::NoExpiry),
             ("exp", json!(NOW / 1000 - 30), TokenError::Expired),
-            ("nbf", json!(NOW / 1000 + 31), TokenError::NotYet),
+            ("nbf", json!(NOW / 1000 + 31), TokenError::NotYetValid),
             ("nbf", json!("tomorrow"), TokenError::Malformed),
             ("iat", json!(null), TokenError::NoIssueTime),
             ("iat", json!("today"), TokenError::NoIssueTime),
@@ -396,13 +404,13 @@ mod tests {
         for (subject, user) in [(" orders\t", "orders"), ("a b", "a b"), ("\u{a0}a", "\u{a0}a")] {
             let mut claims = claims();
             claims["sub"] = json!(subject);
-            let identity = Issuer::new().rules().check(claims.as_object().unwrap(), NOW);
+            let identity = Issuer::new().rules().check_claims(claims.as_object().unwrap(), NOW);
             assert_eq!(identity.unwrap().user, user);
         }
     }
 
     #[test]
-    fn where_no_audience_is_expected_a_token_with_one_is_for_somebody_else() {
+    fn a_token_with_an_audience_is_rejected_if_none_is_expected() {
         let (issuer, header) = (Issuer::new(), json!({"alg": "ES256", "kid": "1"}));
         let expecting = |any_audience| {
             let (audiences, issuer) = (Vec::new(), issuer.rules());
@@ -422,10 +430,11 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_token_is_told_in_two_steps() {
+    fn a_token_is_rejected_in_two_steps() {
         let issuer = Issuer::new();
         let token = issuer.token(&json!({"alg": "ES256"}), &claims());
-        let accounts = Fixed { tokens: Some(issuer.rules()), ..Fixed::default() };
+        let accounts =
+            MockCredentials { tokens: Some(issuer.rules()), ..MockCredentials::default() };
         let begin = || Exchange::begin(Mechanism::OAuthBearer, String::new());
         let message = format!("n,,\x01auth=Bearer {token}\x01traceId=1\x01\x01");
         let done = begin().step(message.as_bytes(), &accounts, NOW).unwrap();
@@ -437,28 +446,28 @@ mod tests {
         assert_eq!(told, Step::Continue(br#"{"status":"invalid_token"}"#.to_vec()));
         let error = late.step(b"\x01", &accounts, NOW).unwrap_err();
         assert_eq!(error, SaslError::Token(TokenError::Expired));
-        let nobody = begin().step(message.as_bytes(), &Fixed::default(), NOW);
+        let nobody = begin().step(message.as_bytes(), &MockCredentials::default(), NOW);
         assert!(nobody.is_err(), "without rules there are no tokens");
     }
 
     #[test]
-    fn a_message_tells_which_key_it_needs() {
+    fn the_key_id_is_read_from_the_first_message() {
         let issuer = Issuer::new();
         let has = |header: &Value| {
             let token = issuer.token(header, &claims());
             issuer
                 .rules()
                 .keys
-                .have_that_of(format!("n,,\x01auth=Bearer {token}\x01\x01").as_bytes())
+                .has_key_for(format!("n,,\x01auth=Bearer {token}\x01\x01").as_bytes())
         };
         assert!(has(&json!({"alg": "ES256", "kid": "1"})));
         assert!(!has(&json!({"alg": "ES256", "kid": "2"})));
         assert!(has(&json!({"alg": "ES256"})), "any key will do");
-        assert!(issuer.rules().keys.have_that_of(b"\xff"), "no key will help");
+        assert!(issuer.rules().keys.has_key_for(b"\xff"), "no key will help");
     }
 
     #[test]
-    fn keys_that_cannot_be_used_are_none() {
+    fn a_jwks_without_usable_keys_is_rejected() {
         for text in ["", "{}", r#"{"keys":[]}"#, r#"{"keys":[{"kty":"oct","k":"AA"}]}"#] {
             assert!(Keys::parse(text).is_err(), "{text}");
         }

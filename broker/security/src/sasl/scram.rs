@@ -1,9 +1,9 @@
-//! SCRAM (RFC 5802, RFC 7677): a password is proven without being sent or kept.
+//! SASL/SCRAM (RFC 5802, RFC 7677): password authentication that neither sends nor stores the password.
 //!
-//! Owns: credentials, and the server's two answers. Never: keeps a password. Who adds `tokenauth=true` names
-//! a delegation token instead of a user, and proves its secret (KIP-48).
-//! Invariants: the final nonce is exactly the one that was made of both sides'; a name that nobody has is
-//! answered like any other, and refused where a wrong password is.
+//! Defines the credentials and the server's two responses. With `tokenauth=true` a client names a delegation
+//! token instead of a user, and proves the token's secret (KIP-48).
+//! Invariants: the final nonce equals the client nonce followed by the server nonce. An unknown user gets a
+//! normal challenge and fails at the same step as a wrong password.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -12,16 +12,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::{digest, hmac, pbkdf2};
 
-use super::{Accounts, Delegated, Identity, SaslError, Step, is_same_secret};
+use super::{CredentialStore, Identity, SaslError, Step, TokenCredential, constant_time_eq};
 
-/// Kafka's bounds; each iteration costs who tries passwords, and every client that connects.
+/// Kafka's bounds. More iterations slow down password guessing, but also every connecting client.
 pub const ITERATIONS_MIN: i32 = 4096;
 pub const ITERATIONS_MAX: i32 = 16_384;
-/// Of every salt that is made here: another length would tell where a credential comes from, or that there
-/// is none.
+/// The length of every salt generated here. Different lengths would reveal a credential's origin, or that the
+/// user does not exist.
 pub const SALT_LEN: usize = 24;
 
-/// The hash that a mechanism uses. The numbers are those of the wire (`ScramMechanism`).
+/// The hash function of a SCRAM mechanism. The ids are the wire values (`ScramMechanism`).
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
@@ -77,7 +77,7 @@ impl ScramHash {
         }
     }
 
-    /// What a client sends to prove that it knows the password, and what the server proves itself with.
+    /// Computes the client proof and the server signature.
     #[must_use]
     pub fn proof(self, salted: &[u8], message: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let client_key = self.hmac(salted, b"Client Key");
@@ -85,20 +85,20 @@ impl ScramHash {
         let signature = self.hmac(stored_key.as_ref(), message);
         let proof = client_key.as_ref().iter().zip(signature.as_ref());
         let server_key = self.hmac(salted, b"Server Key");
-        let answer = self.hmac(server_key.as_ref(), message);
-        (proof.map(|(key, sign)| key ^ sign).collect(), answer.as_ref().to_vec())
+        let response = self.hmac(server_key.as_ref(), message);
+        (proof.map(|(key, sign)| key ^ sign).collect(), response.as_ref().to_vec())
     }
 
-    /// The password made expensive: what clients send to set one (`SaltedPassword`).
+    /// Computes `SaltedPassword` with PBKDF2. Clients send this value to set a password.
     #[must_use]
-    pub fn salted(self, password: &str, salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
+    pub fn salted_password(self, password: &str, salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
         let mut salted = vec![0; self.digest().output_len()];
         pbkdf2::derive(self.pbkdf2(), iterations, salt, password.as_bytes(), &mut salted);
         salted
     }
 }
 
-/// What is kept of a password.
+/// The values that the server stores instead of a password.
 #[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScramCredential {
@@ -119,7 +119,12 @@ impl fmt::Debug for ScramCredential {
 
 impl ScramCredential {
     #[must_use]
-    pub fn of_salted(hash: ScramHash, salted: &[u8], salt: Vec<u8>, iterations: i32) -> Self {
+    pub fn from_salted_password(
+        hash: ScramHash,
+        salted: &[u8],
+        salt: Vec<u8>,
+        iterations: i32,
+    ) -> Self {
         let client_key = hash.hmac(salted, b"Client Key");
         Self {
             salt,
@@ -129,15 +134,15 @@ impl ScramCredential {
         }
     }
 
-    /// What a user without credentials is asked with: the same each time, and nobody's password.
-    fn of_nobody(hash: ScramHash, user: &str, secret: &[u8]) -> Self {
+    /// A dummy credential for an unknown user. It is deterministic and matches no password.
+    fn dummy(hash: ScramHash, user: &str, secret: &[u8]) -> Self {
         let salt = hash.hmac(secret, user.as_bytes()).as_ref()[..SALT_LEN].to_vec();
         let key = vec![0; hash.digest().output_len()];
         Self { salt, stored_key: key.clone(), server_key: key, iterations: ITERATIONS_MIN }
     }
 }
 
-/// Bytes as JSON has them.
+/// Serializes bytes as a base64 string.
 mod base64_text {
     use base64::Engine as _;
     use serde::{Deserialize as _, Deserializer, Serializer, de::Error as _};
@@ -149,7 +154,7 @@ mod base64_text {
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
-        // Without the text in the error: it may be half of a credential.
+        // The error omits the text, which may be part of a credential.
         let text = String::deserialize(from)?;
         BASE64.decode(text).map_err(|_| D::Error::custom("not base64"))
     }
@@ -159,124 +164,129 @@ mod base64_text {
 pub(super) struct Server {
     hash: ScramHash,
     nonce: String,
-    asked: Option<Asked>,
+    challenge: Option<Challenge>,
 }
 
-/// What was said before the proof.
-struct Asked {
-    /// Who it is that proves it; nobody where the name is not known.
-    who: Option<Identity>,
+/// The state between the server's challenge and the client's proof.
+struct Challenge {
+    /// The identity that a valid proof establishes. `None` for an unknown user.
+    identity: Option<Identity>,
     credential: ScramCredential,
     nonce: String,
-    /// Both first messages, which the proof covers.
+    /// The client's and the server's first messages, which the proof covers.
     messages: String,
 }
 
 impl Server {
     pub(super) fn new(hash: ScramHash, nonce: String) -> Self {
-        Self { hash, nonce, asked: None }
+        Self { hash, nonce, challenge: None }
     }
 
     pub(super) fn step(
         &mut self,
         message: &[u8],
-        accounts: &dyn Accounts,
+        accounts: &dyn CredentialStore,
         now_ms: i64,
     ) -> Result<Step, SaslError> {
         let text = std::str::from_utf8(message)
             .map_err(|_| SaslError::Malformed("the SCRAM message is not UTF-8"))?;
-        match self.asked.take() {
-            None => self.first(text, accounts, now_ms),
-            Some(asked) => self.last(text, &asked),
+        match self.challenge.take() {
+            None => self.handle_client_first(text, accounts, now_ms),
+            Some(challenge) => self.handle_client_final(text, &challenge),
         }
     }
 
-    fn first(
+    fn handle_client_first(
         &mut self,
         text: &str,
-        accounts: &dyn Accounts,
+        accounts: &dyn CredentialStore,
         now_ms: i64,
     ) -> Result<Step, SaslError> {
-        const WRONG: SaslError = SaslError::Malformed("Invalid SCRAM client first message format");
-        let rest = text.strip_prefix("n,").ok_or(WRONG)?;
-        let (authorization, bare) = rest.split_once(',').ok_or(WRONG)?;
+        const MALFORMED: SaslError =
+            SaslError::Malformed("Invalid SCRAM client first message format");
+        let rest = text.strip_prefix("n,").ok_or(MALFORMED)?;
+        let (authorization, bare) = rest.split_once(',').ok_or(MALFORMED)?;
         let mut fields = bare.split(',');
         let (name, client_nonce) = (fields.next(), fields.next());
-        let user = name.and_then(|name| name.strip_prefix("n=")).and_then(unescape).ok_or(WRONG)?;
-        let client_nonce = client_nonce.and_then(|nonce| nonce.strip_prefix("r=")).ok_or(WRONG)?;
+        let user =
+            name.and_then(|name| name.strip_prefix("n=")).and_then(unescape).ok_or(MALFORMED)?;
+        let client_nonce =
+            client_nonce.and_then(|nonce| nonce.strip_prefix("r=")).ok_or(MALFORMED)?;
         if user.is_empty() || client_nonce.is_empty() {
-            return Err(WRONG);
+            return Err(MALFORMED);
         }
         let is_token = fields.any(|field| {
             field.strip_prefix("tokenauth=").is_some_and(|is| is.eq_ignore_ascii_case("true"))
         });
         if !authorization.is_empty() {
-            let authorization = authorization.strip_prefix("a=").and_then(unescape).ok_or(WRONG)?;
+            let authorization =
+                authorization.strip_prefix("a=").and_then(unescape).ok_or(MALFORMED)?;
             if authorization != user {
                 return Err(SaslError::AuthorizationId);
             }
         }
         let known = if is_token {
-            let token = accounts.delegated(self.hash, &user);
-            token.filter(|token| token.expires_ms >= now_ms).map(Delegated::account)
+            let token = accounts.delegation_token(self.hash, &user);
+            token.filter(|token| token.expires_ms >= now_ms).map(TokenCredential::into_parts)
         } else {
-            let credential = accounts.scram(self.hash, &user);
-            credential.map(|credential| (Identity::forever(user.as_str()), credential))
+            let credential = accounts.scram_credential(self.hash, &user);
+            credential.map(|credential| (Identity::without_expiry(user.as_str()), credential))
         };
-        let (who, credential) = match known {
-            Some((who, credential)) => (Some(who), credential),
-            None => (None, ScramCredential::of_nobody(self.hash, &user, accounts.secret())),
+        let (identity, credential) = match known {
+            Some((identity, credential)) => (Some(identity), credential),
+            None => (None, ScramCredential::dummy(self.hash, &user, accounts.dummy_salt_key())),
         };
         let nonce = format!("{client_nonce}{}", self.nonce);
         let salt = BASE64.encode(&credential.salt);
-        let answer = format!("r={nonce},s={salt},i={}", credential.iterations);
-        let messages = format!("{bare},{answer}");
-        self.asked = Some(Asked { who, credential, nonce, messages });
-        Ok(Step::Continue(answer.into_bytes()))
+        let response = format!("r={nonce},s={salt},i={}", credential.iterations);
+        let messages = format!("{bare},{response}");
+        self.challenge = Some(Challenge { identity, credential, nonce, messages });
+        Ok(Step::Continue(response.into_bytes()))
     }
 
-    fn last(&self, text: &str, asked: &Asked) -> Result<Step, SaslError> {
-        const WRONG: SaslError = SaslError::Malformed("Invalid SCRAM client final message format");
-        let (unproven, proof) = text.rsplit_once(",p=").ok_or(WRONG)?;
-        let proof = BASE64.decode(proof).map_err(|_| WRONG)?;
-        let mut fields = unproven.split(',');
+    fn handle_client_final(&self, text: &str, challenge: &Challenge) -> Result<Step, SaslError> {
+        const MALFORMED: SaslError =
+            SaslError::Malformed("Invalid SCRAM client final message format");
+        let (without_proof, proof) = text.rsplit_once(",p=").ok_or(MALFORMED)?;
+        let proof = BASE64.decode(proof).map_err(|_| MALFORMED)?;
+        let mut fields = without_proof.split(',');
         let (binding, nonce) = (fields.next(), fields.next());
-        // What the first message began with: no channel is bound.
-        let binding = binding.and_then(|binding| binding.strip_prefix("c=")).ok_or(WRONG)?;
-        let binding = BASE64.decode(binding).map_err(|_| WRONG)?;
+        // This field repeats the first message's GS2 header, which must specify no channel binding.
+        let binding = binding.and_then(|binding| binding.strip_prefix("c=")).ok_or(MALFORMED)?;
+        let binding = BASE64.decode(binding).map_err(|_| MALFORMED)?;
         if !binding.starts_with(b"n,") {
-            return Err(WRONG);
+            return Err(MALFORMED);
         }
-        if nonce.and_then(|nonce| nonce.strip_prefix("r=")) != Some(&asked.nonce) {
+        if nonce.and_then(|nonce| nonce.strip_prefix("r=")) != Some(&challenge.nonce) {
             return Err(SaslError::Malformed("Invalid client nonce in the final client message"));
         }
-        let message = format!("{},{unproven}", asked.messages);
-        let refused = SaslError::Proof(self.hash.mechanism());
-        let credential = &asked.credential;
+        let message = format!("{},{without_proof}", challenge.messages);
+        let rejected = SaslError::Proof(self.hash.mechanism());
+        let credential = &challenge.credential;
         let signature = self.hash.hmac(&credential.stored_key, message.as_bytes());
         if proof.len() != signature.as_ref().len() {
-            return Err(refused);
+            return Err(rejected);
         }
         let client_key: Vec<u8> =
             proof.iter().zip(signature.as_ref()).map(|(proof, sign)| proof ^ sign).collect();
         let stored_key = digest::digest(self.hash.digest(), &client_key);
-        let is_proven = is_same_secret(stored_key.as_ref(), &credential.stored_key);
-        let who = asked.who.as_ref().filter(|_| is_proven).ok_or(refused)?;
+        let is_valid = constant_time_eq(stored_key.as_ref(), &credential.stored_key);
+        let identity = challenge.identity.as_ref().filter(|_| is_valid).ok_or(rejected)?;
         let signature = self.hash.hmac(&credential.server_key, message.as_bytes());
-        let answer = format!("v={}", BASE64.encode(signature.as_ref()));
-        Ok(Step::Done(answer.into_bytes(), who.clone()))
+        let response = format!("v={}", BASE64.encode(signature.as_ref()));
+        Ok(Step::Done(response.into_bytes(), identity.clone()))
     }
 }
 
-impl Delegated {
-    /// Its owner, as long as it holds, and what proves it.
-    fn account(self) -> (Identity, ScramCredential) {
+impl TokenCredential {
+    /// Returns the owner's identity, which expires with the token, and the credential.
+    fn into_parts(self) -> (Identity, ScramCredential) {
         let Self { owner, expires_ms, credential } = self;
         (Identity { user: owner, expires_ms: Some(expires_ms), is_delegated: true }, credential)
     }
 }
 
-/// Names have `=2C` for a comma and `=3D` for an equals sign.
+/// Decodes a SCRAM name, in which `=2C` is a comma and `=3D` an equals sign.
 fn unescape(name: &str) -> Option<String> {
     let mut text = String::with_capacity(name.len());
     let mut parts = name.split('=');
@@ -295,21 +305,24 @@ fn unescape(name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::Fixed;
+    use super::super::testing::MockCredentials;
     use super::super::{Exchange, Mechanism};
     use super::*;
 
     fn credential(hash: ScramHash, password: &str, salt: &str) -> ScramCredential {
         let salt = BASE64.decode(salt).unwrap();
-        let salted = hash.salted(password, &salt, NonZeroU32::new(4096).unwrap());
-        ScramCredential::of_salted(hash, &salted, salt, 4096)
+        let salted = hash.salted_password(password, &salt, NonZeroU32::new(4096).unwrap());
+        ScramCredential::from_salted_password(hash, &salted, salt, 4096)
     }
 
     /// The exchange of RFC 7677, section 3.
-    fn rfc_7677() -> (Fixed, Exchange) {
+    fn rfc_7677() -> (MockCredentials, Exchange) {
         let hash = ScramHash::Sha256;
         let pencil = credential(hash, "pencil", "W22ZaJ0SNY7soEsUEjb6gQ==");
-        let accounts = Fixed { credentials: vec![(hash, "user", pencil)], ..Fixed::default() };
+        let accounts = MockCredentials {
+            credentials: vec![(hash, "user", pencil)],
+            ..MockCredentials::default()
+        };
         let nonce = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0".to_owned();
         (accounts, Exchange::begin(Mechanism::Scram(hash), nonce))
     }
@@ -322,16 +335,16 @@ mod tests {
     fn the_example_of_the_rfc() {
         let (accounts, mut exchange) = rfc_7677();
         let mut step = |message: &[u8]| exchange.step(message, &accounts, 0);
-        let asked = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
+        let challenge = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
             s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
-        assert_eq!(step(FIRST), Ok(Step::Continue(asked.as_bytes().to_vec())));
+        assert_eq!(step(FIRST), Ok(Step::Continue(challenge.as_bytes().to_vec())));
         let proven = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_vec();
-        assert_eq!(step(LAST.as_bytes()), Ok(Step::Done(proven, Identity::forever("user"))));
+        assert_eq!(step(LAST.as_bytes()), Ok(Step::Done(proven, Identity::without_expiry("user"))));
         assert!(step(LAST.as_bytes()).is_err(), "it is over");
     }
 
     #[test]
-    fn another_proof_or_nonce_is_refused() {
+    fn a_wrong_proof_or_nonce_is_rejected() {
         for (from, to) in [("dHz", "dHy"), ("biws", "eSws"), ("k0,", "k0x,"), ("r=rO", "r=O")] {
             let (accounts, mut exchange) = rfc_7677();
             exchange.step(FIRST, &accounts, 0).unwrap();
@@ -341,17 +354,17 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_nobody_has_is_asked_as_any_other() {
+    fn an_unknown_user_gets_a_normal_challenge() {
         let ask = || {
             let (accounts, mut exchange) = rfc_7677();
             let step = exchange.step(b"n,,n=nobody=2C=3D,r=abc", &accounts, 0).unwrap();
-            let Step::Continue(answer) = step else { panic!("{step:?}") };
+            let Step::Continue(response) = step else { panic!("{step:?}") };
             let last = LAST.replace("rOprNGfwEbeRWgbNEkqO", "abc");
             assert_eq!(
                 exchange.step(last.as_bytes(), &accounts, 0),
                 Err(SaslError::Proof("SCRAM-SHA-256"))
             );
-            String::from_utf8(answer).unwrap()
+            String::from_utf8(response).unwrap()
         };
         assert_eq!(ask(), ask());
         let salt = ask().split(",s=").nth(1).unwrap().split(',').next().unwrap().to_owned();
@@ -360,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn first_messages_that_are_none() {
+    fn malformed_first_messages_are_rejected() {
         for text in ["", "n,,", "y,,n=a,r=b", "n,,n=a", "n,,n=,r=b", "n,,n=a=2,r=b", "p=x,,n=a,r=b"]
         {
             let (accounts, mut exchange) = rfc_7677();

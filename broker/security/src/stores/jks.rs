@@ -1,93 +1,94 @@
-//! JKS: Java's own format of key stores, the default until Java 9.
+//! Reads JKS key stores, Java's default format until Java 9.
 //!
-//! Owns: its entries, its seal, and the way it hides keys (`sun.security.provider.KeyProtector`).
-//! Never: writes one.
+//! Parses the entries, verifies the checksum and decrypts keys (`sun.security.provider.KeyProtector`). It
+//! does not write stores.
 
 use ring::digest;
 
-use super::{Identity, KeyForm, Passwords, PrivateKey, Store, StoreError};
-use crate::der::{OCTETS, Reader, SEQUENCE};
-use crate::sasl::is_same_secret;
+use super::{KeyEntry, KeyFormat, KeyStore, Passwords, PrivateKey, StoreError};
+use crate::der::{OCTET_STRING, Reader, SEQUENCE};
+use crate::sasl::constant_time_eq;
 
-/// What Sun's engineers salted the seal with.
-const SEAL_SALT: &[u8] = b"Mighty Aphrodite";
+/// The fixed salt of the JKS checksum.
+const CHECKSUM_SALT: &[u8] = b"Mighty Aphrodite";
 const SHA1_LEN: usize = 20;
 const KEY_ENTRY: u32 = 1;
-const DAMAGED: StoreError = StoreError::Damaged("a JKS entry ends early");
+const TRUNCATED: StoreError = StoreError::Corrupt("a JKS entry ends early");
 
-pub(super) fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, StoreError> {
-    let body = bytes.len().checked_sub(SHA1_LEN).ok_or(DAMAGED)?;
-    let (body, seal) = bytes.split_at(body);
+pub(super) fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<KeyStore, StoreError> {
+    let body = bytes.len().checked_sub(SHA1_LEN).ok_or(TRUNCATED)?;
+    let (body, checksum) = bytes.split_at(body);
     if let Some(password) = passwords.store {
-        let computed = sha1(&[&wide(password), SEAL_SALT, body]);
-        if !is_same_secret(&computed, seal) {
-            return Err(StoreError::Password);
+        let computed = sha1(&[&utf16_bytes(password), CHECKSUM_SALT, body]);
+        if !constant_time_eq(&computed, checksum) {
+            return Err(StoreError::WrongPassword);
         }
     }
-    let mut rest = Rest(body);
-    let (_magic, version, count) = (rest.number()?, rest.number()?, rest.number()?);
-    let mut store = Store::default();
+    let mut reader = JksReader(body);
+    let (_magic, version, count) = (reader.read_u32()?, reader.read_u32()?, reader.read_u32()?);
+    let mut store = KeyStore::default();
     for _ in 0..count {
-        let kind = rest.number()?;
-        let alias_len = rest.short()?;
-        rest.take(alias_len)?;
-        // When it was made.
-        rest.take(8)?;
+        let kind = reader.read_u32()?;
+        let alias_len = reader.read_short_len()?;
+        reader.take(alias_len)?;
+        // Skip the creation time.
+        reader.take(8)?;
         if kind != KEY_ENTRY {
-            store.certificates.push(rest.certificate(version)?);
+            store.certificates.push(reader.certificate(version)?);
             continue;
         }
-        let protected = rest.block()?;
-        let chain_len = rest.number()?;
-        let chain = (0..chain_len).map(|_| rest.certificate(version)).collect::<Result<_, _>>()?;
+        let protected = reader.read_block()?;
+        let chain_len = reader.read_u32()?;
+        let chain =
+            (0..chain_len).map(|_| reader.certificate(version)).collect::<Result<_, _>>()?;
         if store.identity.is_none() {
-            let der = reveal(protected, passwords.of_key()?)?;
-            let key = PrivateKey { form: KeyForm::Pkcs8, der };
-            store.identity = Some(Identity { key, chain });
+            let der = decrypt_key(protected, passwords.key_password()?)?;
+            let key = PrivateKey { format: KeyFormat::Pkcs8, der };
+            store.identity = Some(KeyEntry { key, chain });
         }
     }
     Ok(store)
 }
 
-/// What of the store was not read yet.
-struct Rest<'a>(&'a [u8]);
+/// A cursor over the unread bytes of the store.
+struct JksReader<'a>(&'a [u8]);
 
-impl<'a> Rest<'a> {
+impl<'a> JksReader<'a> {
     fn take(&mut self, len: usize) -> Result<&'a [u8], StoreError> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or(DAMAGED)?;
+        let (taken, rest) = self.0.split_at_checked(len).ok_or(TRUNCATED)?;
         self.0 = rest;
         Ok(taken)
     }
 
-    fn number(&mut self) -> Result<u32, StoreError> {
-        let (bytes, rest) = self.0.split_first_chunk().ok_or(DAMAGED)?;
+    fn read_u32(&mut self) -> Result<u32, StoreError> {
+        let (bytes, rest) = self.0.split_first_chunk().ok_or(TRUNCATED)?;
         self.0 = rest;
         Ok(u32::from_be_bytes(*bytes))
     }
 
-    fn short(&mut self) -> Result<usize, StoreError> {
-        let (bytes, rest) = self.0.split_first_chunk().ok_or(DAMAGED)?;
+    fn read_short_len(&mut self) -> Result<usize, StoreError> {
+        let (bytes, rest) = self.0.split_first_chunk().ok_or(TRUNCATED)?;
         self.0 = rest;
         Ok(usize::from(u16::from_be_bytes(*bytes)))
     }
 
-    fn block(&mut self) -> Result<&'a [u8], StoreError> {
-        let len = usize::try_from(self.number()?).map_err(|_| DAMAGED)?;
+    fn read_block(&mut self) -> Result<&'a [u8], StoreError> {
+        let len = usize::try_from(self.read_u32()?).map_err(|_| TRUNCATED)?;
         self.take(len)
     }
 
     fn certificate(&mut self, version: u32) -> Result<Vec<u8>, StoreError> {
-        // From version 2 on its type comes first, which is always X.509.
+        // From version 2, the certificate type comes first. It is always X.509.
         if version >= 2 {
-            let kind_len = self.short()?;
+            let kind_len = self.read_short_len()?;
             self.take(kind_len)?;
         }
-        self.block().map(<[u8]>::to_vec)
+        self.read_block().map(<[u8]>::to_vec)
     }
 }
 
-/// A password as Java has it: UTF-16.
-fn wide(password: &str) -> Vec<u8> {
+/// Encodes a password as Java does, in big-endian UTF-16.
+fn utf16_bytes(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
@@ -97,23 +98,24 @@ fn sha1(parts: &[&[u8]]) -> Vec<u8> {
     context.finish().as_ref().to_vec()
 }
 
-/// A key lies under a stream of hashes of the password: salt, hidden key, and a hash of both.
-fn reveal(protected: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
+/// Decrypts a key by XOR with a chain of password hashes. The layout is the salt, the encrypted key, and a
+/// hash of the password and plain key.
+fn decrypt_key(protected: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
     let read = || {
         let mut info = Reader(Reader(protected).expect(SEQUENCE)?);
         info.expect(SEQUENCE)?;
-        let hidden = info.expect(OCTETS)?;
-        let (salt, rest) = hidden.split_at_checked(SHA1_LEN)?;
-        let (hidden, check) = rest.split_at_checked(rest.len().checked_sub(SHA1_LEN)?)?;
-        Some((salt, hidden, check))
+        let encrypted = info.expect(OCTET_STRING)?;
+        let (salt, rest) = encrypted.split_at_checked(SHA1_LEN)?;
+        let (encrypted, check) = rest.split_at_checked(rest.len().checked_sub(SHA1_LEN)?)?;
+        Some((salt, encrypted, check))
     };
-    let (salt, hidden, check) = read().ok_or(StoreError::Damaged("a JKS key"))?;
-    let (password, mut stream) = (wide(password), salt.to_vec());
-    let mut key = Vec::with_capacity(hidden.len());
-    for block in hidden.chunks(SHA1_LEN) {
+    let (salt, encrypted, check) = read().ok_or(StoreError::Corrupt("a JKS key"))?;
+    let (password, mut stream) = (utf16_bytes(password), salt.to_vec());
+    let mut key = Vec::with_capacity(encrypted.len());
+    for block in encrypted.chunks(SHA1_LEN) {
         stream = sha1(&[&password, &stream]);
-        key.extend(block.iter().zip(&stream).map(|(byte, under)| byte ^ under));
+        key.extend(block.iter().zip(&stream).map(|(byte, mask)| byte ^ mask));
     }
-    let is_right = is_same_secret(&sha1(&[&password, &key]), check);
-    is_right.then_some(key).ok_or(StoreError::Password)
+    let is_valid = constant_time_eq(&sha1(&[&password, &key]), check);
+    is_valid.then_some(key).ok_or(StoreError::WrongPassword)
 }

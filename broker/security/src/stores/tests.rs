@@ -1,4 +1,5 @@
-//! One identity in every format that `openssl` and `keytool` write; wrong passwords; damage.
+//! Key store tests: one identity in every format that `openssl` and `keytool` write, wrong passwords, and
+//! corrupt files.
 
 use proptest::prelude::*;
 
@@ -14,8 +15,8 @@ const STORES: [&[u8]; 4] = [
     include_bytes!("files/encrypted.pem"),
 ];
 
-fn plain() -> Store {
-    Store::read(PLAIN, Passwords::default()).unwrap()
+fn plain() -> KeyStore {
+    KeyStore::read(PLAIN, Passwords::default()).unwrap()
 }
 
 #[test]
@@ -26,39 +27,43 @@ fn every_format_holds_the_same_identity() {
         identity.chain.iter().map(|der| Certificate::parse(der).unwrap().subject).collect();
     assert_eq!(names, ["CN=broker,O=Example", "CN=ca,O=Example"]);
     for (at, store) in STORES.iter().enumerate() {
-        assert_eq!(Store::read(store, ENCRYPTED).as_ref(), Ok(&expected), "{at}");
+        assert_eq!(KeyStore::read(store, ENCRYPTED).as_ref(), Ok(&expected), "{at}");
     }
     let passwords = Passwords { key: Some("anders"), ..ENCRYPTED };
-    assert_eq!(Store::read(JKS, passwords).as_ref(), Ok(&expected));
-    let sec1 = Store::read(include_bytes!("files/sec1.pem"), Passwords::default()).unwrap();
-    assert_eq!(sec1.identity.unwrap().key.form, KeyForm::Sec1);
+    assert_eq!(KeyStore::read(JKS, passwords).as_ref(), Ok(&expected));
+    let sec1 = KeyStore::read(include_bytes!("files/sec1.pem"), Passwords::default()).unwrap();
+    assert_eq!(sec1.identity.unwrap().key.format, KeyFormat::Sec1);
 }
 
 #[test]
-fn stores_of_trust_hold_certificates_alone() {
-    let pem = Store::read(include_bytes!("files/ca.pem"), Passwords::default()).unwrap();
+fn trust_stores_contain_only_certificates() {
+    let pem = KeyStore::read(include_bytes!("files/ca.pem"), Passwords::default()).unwrap();
     assert_eq!((pem.identity.is_none(), pem.certificates.len()), (true, 1));
     for store in [&include_bytes!("files/trust.p12")[..], include_bytes!("files/trust.jks")] {
-        assert_eq!(Store::read(store, ENCRYPTED).as_ref(), Ok(&pem));
+        assert_eq!(KeyStore::read(store, ENCRYPTED).as_ref(), Ok(&pem));
     }
 }
 
 #[test]
-fn a_wrong_password_is_told_from_none_and_from_damage() {
+fn wrong_password_missing_password_and_corruption_are_distinguished() {
     let wrong = Passwords { store: Some("falsch"), key: None };
     for store in STORES {
-        assert_eq!(Store::read(store, wrong), Err(StoreError::Password));
-        assert_eq!(Store::read(store, Passwords::default()), Err(StoreError::NoPassword));
+        assert_eq!(KeyStore::read(store, wrong), Err(StoreError::WrongPassword));
+        assert_eq!(KeyStore::read(store, Passwords::default()), Err(StoreError::NoPassword));
     }
-    assert_eq!(Store::read(JKS, wrong), Err(StoreError::Password));
-    assert_eq!(Store::read(JKS, ENCRYPTED), Err(StoreError::Password), "the key has its own");
+    assert_eq!(KeyStore::read(JKS, wrong), Err(StoreError::WrongPassword));
+    assert_eq!(
+        KeyStore::read(JKS, ENCRYPTED),
+        Err(StoreError::WrongPassword),
+        "the key has its own"
+    );
     for bytes in [&b""[..], b"hello", &[0xff; 9]] {
-        assert_eq!(Store::read(bytes, ENCRYPTED), Err(StoreError::Unknown));
+        assert_eq!(KeyStore::read(bytes, ENCRYPTED), Err(StoreError::UnknownFormat));
     }
 }
 
 #[test]
-fn nobody_sees_a_key() {
+fn debug_output_hides_keys_and_passwords() {
     let text = format!("{:?}{:?}", plain().identity.unwrap().key, ENCRYPTED);
     assert_eq!(text, "PrivateKey([hidden])Passwords([hidden])");
 }
@@ -67,7 +72,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn damage_is_no_panic(which in 0usize..5, at in any::<prop::sample::Index>(), byte: u8, cut: bool) {
+    fn corrupt_input_does_not_panic(which in 0usize..5, at in any::<prop::sample::Index>(), byte: u8, cut: bool) {
         let store = [STORES[0], STORES[1], STORES[3], JKS, PLAIN][which];
         let mut bytes = store.to_vec();
         let at = at.index(bytes.len());
@@ -75,9 +80,9 @@ proptest! {
         if cut {
             bytes.truncate(at);
         }
-        // Without the seal's password what is inside is read as far as it goes.
+        // Without the store password the integrity check is skipped, so the parser reaches the corrupt bytes.
         for passwords in [ENCRYPTED, Passwords { store: None, key: Some("geheim") }] {
-            let _ = Store::read(&bytes, passwords);
+            let _ = KeyStore::read(&bytes, passwords);
         }
     }
 }

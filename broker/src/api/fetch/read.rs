@@ -1,6 +1,7 @@
-//! One pass over the partitions of a fetch.
+//! Reads each partition of a fetch once.
 //!
-//! Owns: routing to partitions, the byte limits, the shape of one partition's answer. Never: waits.
+//! Finds the partitions, applies the byte limits and builds each partition's response. It never waits for new
+//! records.
 
 use std::sync::Arc;
 
@@ -12,55 +13,55 @@ use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset, Uuid};
 use ottla_replication::partition::{
     Isolation, Partition, PartitionError, PartitionRead, ReadPlan, Watermarks,
 };
-use ottla_rights::Rights;
+use ottla_rights::Permissions;
 use ottla_security::acl::Operation;
 use ottla_storage::{MinOneBatch, ReadError};
 
-use super::asked::Reader;
-use super::preferred::RackOfReader;
+use super::params::FetcherKind;
+use super::replica_selector::RackSelector;
 use crate::metadata::topics::TopicEntry;
-use crate::net::remembered::fetch_sessions::{PartitionKey, Telling, Wanted};
-use crate::net::response::Bulk;
+use crate::net::client_state::fetch_sessions::{PartitionKey, PartitionUpdate, RequestedPartition};
+use crate::net::response::StoredRecords;
 use crate::platform::error::KafkaError;
-use crate::second_tier::SecondTier;
 use crate::services::Services;
+use crate::tiered_storage::TieredStorage;
 
 /// From this version on clients know what a storage error is (KIP-112).
 const STORAGE_ERROR_FROM: i16 = 6;
 
-/// What bounds all reads of one request.
+/// The limits and options for all reads of one request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadLimits {
     pub isolation: Isolation,
     pub bytes_max: u32,
     /// The request names topics by id.
     pub by_id: bool,
-    pub reader: Reader,
-    /// Tells the client from others.
+    pub reader: FetcherKind,
+    /// A hash that identifies the client.
     pub client: u64,
-    /// The client may be answered by a follower (KIP-392).
-    pub replica: Replica,
+    /// Whether a follower may serve the client (KIP-392).
+    pub replica: ServingReplica,
 }
 
-/// Which replicas may answer.
+/// Which replicas may serve a fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Replica {
+pub(crate) enum ServingReplica {
     Leader,
     Any,
 }
 
-/// What is answered for one partition.
+/// The fetch result of one partition.
 #[derive(Debug)]
-pub(crate) struct PartitionAnswer {
+pub(crate) struct PartitionFetch {
     pub key: PartitionKey,
-    /// Set where waiting for more makes sense.
+    /// Set if the fetch can wait for more records from this partition.
     pub partition: Option<Arc<Partition>>,
     topic: Option<Arc<TopicEntry>>,
     topic_id: Option<Uuid>,
-    /// Which consumer reads on, and where: how it gets on can be asked.
-    consumed: Option<(u64, Offset)>,
-    /// The bound of the read: more is readable once the bound passes it.
-    pub seen: Offset,
+    /// The consumer's hash and fetch offset, recorded to track its progress.
+    consumer_position: Option<(u64, Offset)>,
+    /// The offset that limited this read. More records are readable once the limit passes it.
+    pub read_bound: Offset,
     outcome: Result<Outcome, ErrorCode>,
 }
 
@@ -72,74 +73,74 @@ enum Outcome {
         end: Offset,
         read: PartitionRead,
     },
-    /// What is asked for is in the second tier, and not read yet.
-    Older {
+    /// The requested offset is in tiered storage and has not been read yet.
+    Remote {
         plan: ReadPlan,
         marks: Watermarks,
     },
-    /// The reader had better ask this replica.
+    /// The consumer should fetch from this replica instead.
     Preferred {
         node: NodeId,
         marks: Watermarks,
     },
 }
 
-/// Reads every wanted partition once.
-pub(crate) fn all(
+/// Reads every requested partition once.
+pub(crate) fn all_partitions(
     services: &Services,
-    wanted: &[Wanted],
+    wanted: &[RequestedPartition],
     limits: ReadLimits,
-    (rack, rights): (Option<&RackOfReader>, Option<&Rights>),
-) -> Vec<PartitionAnswer> {
-    let mut left = limits.bytes_max;
+    (rack, permissions): (Option<&RackSelector>, Option<&Permissions>),
+) -> Vec<PartitionFetch> {
+    let mut remaining = limits.bytes_max;
     let mut min_one = MinOneBatch::Yes;
     wanted
         .iter()
         .map(|wanted| {
-            let bytes_max = left.min(wanted.bytes_max);
+            let bytes_max = remaining.min(wanted.bytes_max);
             let isolation = limits.isolation;
             let plan = ReadPlan { from: wanted.offset, bytes_max, isolation, min_one };
-            let answer = one(services, wanted, limits, plan, (rack, rights));
-            // How much the second tier gives is not known yet.
-            let bytes = if answer.is_older() { bytes_max.into() } else { answer.bytes() };
+            let result = fetch_partition(services, wanted, limits, plan, (rack, permissions));
+            // The size of a remote read is not known yet, so it reserves its whole limit.
+            let bytes = if result.is_remote() { bytes_max.into() } else { result.bytes() };
             if bytes > 0 {
                 min_one = MinOneBatch::No;
             }
-            left = left.saturating_sub(u32::try_from(bytes).unwrap_or(u32::MAX));
-            answer
+            remaining = remaining.saturating_sub(u32::try_from(bytes).unwrap_or(u32::MAX));
+            result
         })
         .collect()
 }
 
-fn one(
+fn fetch_partition(
     services: &Services,
-    wanted: &Wanted,
+    wanted: &RequestedPartition,
     limits: ReadLimits,
     plan: ReadPlan,
-    (rack, rights): (Option<&RackOfReader>, Option<&Rights>),
-) -> PartitionAnswer {
-    let found = find(services, &wanted.key, limits, rights);
+    (rack, permissions): (Option<&RackSelector>, Option<&Permissions>),
+) -> PartitionFetch {
+    let found = find_partition(services, &wanted.key, limits, permissions);
     let topic = found.as_ref().ok().map(|(topic, _)| Arc::clone(topic));
     let partition = found.as_ref().ok().map(|(_, partition)| Arc::clone(partition));
     let mut outcome = found.and_then(|(_, partition)| {
         partition.check_epoch(wanted.leader_epoch).map_err(|error| error.code())?;
-        if limits.reader == Reader::Replica {
-            return Err(not_a_follower(wanted.leader_epoch));
+        if limits.reader == FetcherKind::Replica {
+            return Err(unknown_follower_error(wanted.leader_epoch));
         }
         let other = rack.and_then(|rack| rack.choose(services, &partition, wanted.offset));
         if let Some(node) = other {
             return Ok(Outcome::Preferred { node, marks: partition.watermarks() });
         }
-        read(&partition, wanted, plan).map_err(|error| code_of(&error, &partition))
+        read(&partition, wanted, plan).map_err(|error| error_code(&error, &partition))
     });
-    let seen = match &outcome {
+    let read_bound = match &outcome {
         Ok(Outcome::Read(read) | Outcome::Diverging { read, .. }) => {
-            read.marks.bound(limits.isolation)
+            read.watermarks.bound(limits.isolation)
         }
-        Ok(Outcome::Older { .. } | Outcome::Preferred { .. }) | Err(_) => Offset::NONE,
+        Ok(Outcome::Remote { .. } | Outcome::Preferred { .. }) | Err(_) => Offset::NONE,
     };
     if let (Ok(Outcome::Read(read)), Some(partition)) = (&mut outcome, &partition) {
-        read.marks = partition.expected(read.marks);
+        read.watermarks = partition.reported_watermarks(read.watermarks);
     }
     let partition = partition.filter(|_| outcome.is_ok());
     let topic_id = match &topic {
@@ -147,18 +148,29 @@ fn one(
         None if limits.by_id => Some(wanted.key.topic_id),
         None => services.topics.by_name(&wanted.key.topic).map(|topic| topic.id),
     };
-    let consumed = (limits.reader == Reader::Consumer).then_some((limits.client, wanted.offset));
-    PartitionAnswer { key: wanted.key.clone(), partition, topic, topic_id, consumed, seen, outcome }
+    let consumer_position =
+        (limits.reader == FetcherKind::Consumer).then_some((limits.client, wanted.offset));
+    PartitionFetch {
+        key: wanted.key.clone(),
+        partition,
+        topic,
+        topic_id,
+        consumer_position,
+        read_bound,
+        outcome,
+    }
 }
 
-fn find(
+fn find_partition(
     services: &Services,
     key: &PartitionKey,
     limits: ReadLimits,
-    rights: Option<&Rights>,
+    permissions: Option<&Permissions>,
 ) -> Result<(Arc<TopicEntry>, Arc<Partition>), ErrorCode> {
-    let may_read = |name: &str| rights.is_none_or(|rights| rights.may_topic(Operation::Read, name));
-    // Whether there is a topic is not told to who may not read it.
+    let may_read = |name: &str| {
+        permissions.is_none_or(|permissions| permissions.may_topic(Operation::Read, name))
+    };
+    // Do not reveal whether a topic exists to a client that may not read it.
     if !limits.by_id && !may_read(&key.topic) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
@@ -171,20 +183,21 @@ fn find(
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     let partition = match limits.replica {
-        Replica::Leader => topic.led(key.partition),
-        Replica::Any => topic.serving(key.partition),
+        ServingReplica::Leader => topic.leader_partition(key.partition),
+        ServingReplica::Any => topic.serving(key.partition),
     }
-    .map_err(|none| none.code())?;
-    // A replica without a leader may be behind what was read before: who asks finds the next one.
+    .map_err(|error| error.code())?;
+    // A replica without a leader may be behind the consumer's position. The error makes the client look for
+    // the next leader.
     if partition.leader().is_none() {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     Ok((topic, partition))
 }
 
-/// What a reader is told. A replica that does not lead may be behind what was read elsewhere: that is
-/// no reason for a consumer to begin anew, as the code for an offset that is in no log would be.
-fn code_of(error: &PartitionError, partition: &Partition) -> ErrorCode {
+/// The error code for a failed read. A follower may be behind the consumer's position, so it avoids
+/// OFFSET_OUT_OF_RANGE there, which would reset the consumer's offset.
+fn error_code(error: &PartitionError, partition: &Partition) -> ErrorCode {
     match error {
         PartitionError::Read(ReadError::OutOfRange { offset, end, .. })
             if offset > end && !partition.is_leader() =>
@@ -195,9 +208,9 @@ fn code_of(error: &PartitionError, partition: &Partition) -> ErrorCode {
     }
 }
 
-/// A follower that the leader does not know: one that says its epoch is told to come again, since the
-/// leader may only not have heard yet (Kafka's `Partition.followerReplicaOrThrow`).
-fn not_a_follower(epoch: LeaderEpoch) -> ErrorCode {
+/// The error for a follower that the leader does not know. One that sends its epoch gets a retriable error,
+/// because the leader's metadata may be stale (Kafka's `Partition.followerReplicaOrThrow`).
+fn unknown_follower_error(epoch: LeaderEpoch) -> ErrorCode {
     match epoch {
         LeaderEpoch::NONE => ErrorCode::NotLeaderOrFollower,
         _ => ErrorCode::UnknownLeaderEpoch,
@@ -206,14 +219,14 @@ fn not_a_follower(epoch: LeaderEpoch) -> ErrorCode {
 
 fn read(
     partition: &Arc<Partition>,
-    wanted: &Wanted,
+    wanted: &RequestedPartition,
     plan: ReadPlan,
 ) -> Result<Outcome, PartitionError> {
     if wanted.last_fetched_epoch != LeaderEpoch::NONE {
         let (epoch, end) =
             partition.inspect(|log, _| log.epoch_end_offset(wanted.last_fetched_epoch))?;
         if epoch == LeaderEpoch::NONE || end == Offset::NONE {
-            // Nobody can say where such a log parts from ours.
+            // The point of divergence cannot be determined.
             let marks = partition.watermarks();
             let (start, end) = (marks.log_start, marks.log_end);
             return Err(ReadError::OutOfRange { offset: wanted.offset, start, end }.into());
@@ -227,17 +240,17 @@ fn read(
     }
     match partition.read_for_client(plan) {
         Err(PartitionError::Read(ReadError::Remote { .. })) => {
-            Ok(Outcome::Older { plan, marks: partition.watermarks() })
+            Ok(Outcome::Remote { plan, marks: partition.watermarks() })
         }
         read => read.map(Outcome::Read),
     }
 }
 
-pub(crate) fn bytes_of(answers: &[PartitionAnswer]) -> u64 {
-    answers.iter().map(PartitionAnswer::bytes).sum()
+pub(crate) fn total_bytes(results: &[PartitionFetch]) -> u64 {
+    results.iter().map(PartitionFetch::bytes).sum()
 }
 
-impl PartitionAnswer {
+impl PartitionFetch {
     pub(crate) fn bytes(&self) -> u64 {
         match &self.outcome {
             Ok(Outcome::Read(read)) => u64::from(read.read.bytes),
@@ -245,14 +258,14 @@ impl PartitionAnswer {
         }
     }
 
-    /// What is asked for is in the second tier, and not read yet.
-    pub(crate) fn is_older(&self) -> bool {
-        matches!(&self.outcome, Ok(Outcome::Older { .. }))
+    /// Whether the requested offset is in tiered storage and has not been read yet.
+    pub(crate) fn is_remote(&self) -> bool {
+        matches!(&self.outcome, Ok(Outcome::Remote { .. }))
     }
 
-    /// Reads that, if it comes in time.
-    pub(super) async fn read_older(&mut self, tier: &SecondTier, until: MonoTime) {
-        let (Ok(Outcome::Older { plan, .. }), Some(partition)) = (&self.outcome, &self.partition)
+    /// Reads the records from tiered storage, if they arrive before `until`.
+    pub(super) async fn read_remote(&mut self, tier: &TieredStorage, until: MonoTime) {
+        let (Ok(Outcome::Remote { plan, .. }), Some(partition)) = (&self.outcome, &self.partition)
         else {
             return;
         };
@@ -262,18 +275,18 @@ impl PartitionAnswer {
         let isolation = plan.isolation;
         let read = tier.read(partition, *plan, until).await;
         self.outcome = read.map(|mut read| {
-            self.seen = read.marks.bound(isolation);
-            read.marks = partition.expected(read.marks);
+            self.read_bound = read.watermarks.bound(isolation);
+            read.watermarks = partition.reported_watermarks(read.watermarks);
             Outcome::Read(read)
         });
     }
 
-    /// There is more to read, which the limits kept out.
+    /// Whether the byte limits excluded readable records.
     pub(crate) fn has_more(&self) -> bool {
-        matches!(&self.outcome, Ok(Outcome::Read(read)) if read.read.next_offset < self.seen)
+        matches!(&self.outcome, Ok(Outcome::Read(read)) if read.read.next_offset < self.read_bound)
     }
 
-    /// The topic's partition where the client has to look for its leader.
+    /// The topic id and partition, if the client must look for the current leader.
     pub(crate) fn misdirected(&self) -> Option<(Uuid, i32)> {
         let code = *self.outcome.as_ref().err()?;
         let elsewhere =
@@ -281,31 +294,31 @@ impl PartitionAnswer {
         elsewhere.then_some((self.topic_id?, self.key.partition))
     }
 
-    /// Answered at once instead of after a wait, and always named in an incremental answer.
-    pub(crate) fn is_remarkable(&self) -> bool {
+    /// Whether the result completes the fetch at once, and is always listed in an incremental response.
+    pub(crate) fn must_report(&self) -> bool {
         !matches!(self.outcome, Ok(Outcome::Read(_)))
     }
 
-    pub(crate) fn telling(&self) -> Telling {
+    pub(crate) fn session_update(&self) -> PartitionUpdate {
         let marks = match &self.outcome {
             Ok(Outcome::Read(read) | Outcome::Diverging { read, .. }) => {
-                (read.marks.high_watermark, read.marks.log_start)
+                (read.watermarks.high_watermark, read.watermarks.log_start)
             }
-            Ok(Outcome::Older { marks, .. } | Outcome::Preferred { marks, .. }) => {
+            Ok(Outcome::Remote { marks, .. } | Outcome::Preferred { marks, .. }) => {
                 (marks.high_watermark, marks.log_start)
             }
             Err(_) => (Offset::NONE, Offset::NONE),
         };
-        Telling {
+        PartitionUpdate {
             high_watermark: marks.0,
             log_start: marks.1,
             bytes: self.bytes(),
-            remarkable: self.is_remarkable(),
+            must_send: self.must_report(),
         }
     }
 
-    /// The wire form; stored bytes go to `bulk` and a stand-in into the message.
-    pub(crate) fn into_message(self, bulk: &mut Bulk, version: i16) -> PartitionData {
+    /// Converts the result to its wire form. The records go to `bulk`, and a placeholder into the message.
+    pub(crate) fn into_message(self, bulk: &mut StoredRecords, version: i16) -> PartitionData {
         let bytes = self.bytes();
         let mut data = PartitionData::default()
             .with_partition_index(self.key.partition)
@@ -320,19 +333,19 @@ impl PartitionAnswer {
             topic.metrics.fetch_failures.inc_by(u64::from(self.outcome.is_err()));
         }
         if let (Some(partition), Some((client, from)), 1..) =
-            (&self.partition, self.consumed, bytes)
+            (&self.partition, self.consumer_position, bytes)
         {
-            partition.note_read(client, from);
+            partition.record_read(client, from);
         }
         let read = match self.outcome {
-            Err(code) => return refused(data, code, version),
+            Err(code) => return error_data(data, code, version),
             Ok(Outcome::Diverging { epoch, end, read }) => {
                 data.diverging_epoch =
                     EpochEndOffset::default().with_epoch(epoch.0).with_end_offset(end.0);
                 read
             }
-            Ok(Outcome::Older { plan, marks }) => {
-                // In time for another fetch, perhaps.
+            Ok(Outcome::Remote { plan, marks }) => {
+                // The records may be ready for the next fetch.
                 let aborted = plan.isolation == Isolation::ReadCommitted;
                 return data
                     .with_aborted_transactions(aborted.then(Vec::new))
@@ -350,9 +363,9 @@ impl PartitionAnswer {
             }
             Ok(Outcome::Read(read)) => read,
         };
-        data.high_watermark = read.marks.high_watermark.0;
-        data.last_stable_offset = read.marks.last_stable.0;
-        data.log_start_offset = read.marks.log_start.0;
+        data.high_watermark = read.watermarks.high_watermark.0;
+        data.last_stable_offset = read.watermarks.last_stable.0;
+        data.log_start_offset = read.watermarks.log_start.0;
         data.aborted_transactions = read.aborted.map(|aborted| {
             aborted
                 .iter()
@@ -364,15 +377,15 @@ impl PartitionAnswer {
                 .collect()
         });
         if read.read.bytes > 0 {
-            data.records = Some(bulk.keep(read.read.slices, read.home));
+            data.records = Some(bulk.attach(read.read.slices, read.dir_handle));
         }
         data
     }
 }
 
-/// The answer of a partition that nothing was read of.
-fn refused(data: PartitionData, code: ErrorCode, version: i16) -> PartitionData {
-    // Kafka has no list where a log was read in vain, and an empty one where it found no log to read.
+/// The response for a partition that could not be read.
+fn error_data(data: PartitionData, code: ErrorCode, version: i16) -> PartitionData {
+    // Kafka's list of aborted transactions is null if the read failed, and empty if it found no log.
     let no_log = matches!(
         code,
         ErrorCode::UnknownTopicOrPartition
@@ -381,7 +394,7 @@ fn refused(data: PartitionData, code: ErrorCode, version: i16) -> PartitionData 
     );
     let aborted = no_log.then(Vec::new);
     let code = match code {
-        // Clients of Kafka 0.11 do not know the code, and take it for final.
+        // Kafka 0.11 clients do not know this code, and treat it as fatal.
         ErrorCode::KafkaStorageError if version < STORAGE_ERROR_FROM => {
             ErrorCode::NotLeaderOrFollower
         }
@@ -390,30 +403,30 @@ fn refused(data: PartitionData, code: ErrorCode, version: i16) -> PartitionData 
     data.with_error_code(code.code()).with_aborted_transactions(aborted)
 }
 
-/// Groups the answers by topic, in their order.
-pub(super) fn collect(
+/// Groups the results by topic, keeping their order.
+pub(super) fn group_by_topic(
     topics: &mut Vec<FetchableTopicResponse>,
-    bulk: &mut Bulk,
-    answers: Vec<PartitionAnswer>,
+    bulk: &mut StoredRecords,
+    results: Vec<PartitionFetch>,
     version: i16,
-    mut keep: impl FnMut(&PartitionAnswer) -> bool,
+    mut keep: impl FnMut(&PartitionFetch) -> bool,
 ) {
-    for answer in answers {
-        if !keep(&answer) {
+    for result in results {
+        if !keep(&result) {
             continue;
         }
         let same = topics.last().is_some_and(|last: &FetchableTopicResponse| {
-            last.topic_id == answer.key.topic_id && *last.topic.0 == *answer.key.topic
+            last.topic_id == result.key.topic_id && *last.topic.0 == *result.key.topic
         });
         if !same {
             topics.push(
                 FetchableTopicResponse::default()
-                    .with_topic_id(answer.key.topic_id)
-                    .with_topic(crate::api::wire::topic_name(&answer.key.topic)),
+                    .with_topic_id(result.key.topic_id)
+                    .with_topic(crate::api::wire::topic_name(&result.key.topic)),
             );
         }
         if let Some(topic) = topics.last_mut() {
-            topic.partitions.push(answer.into_message(bulk, version));
+            topic.partitions.push(result.into_message(bulk, version));
         }
     }
 }
@@ -423,17 +436,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_of_kafka_0_11_are_told_to_look_for_another_leader() {
-        let answer = || PartitionAnswer {
+    fn kafka_0_11_clients_get_not_leader_for_a_storage_error() {
+        let result = || PartitionFetch {
             key: PartitionKey { topic_id: Uuid::nil(), topic: Arc::from("t"), partition: 0 },
             partition: None,
             topic: None,
             topic_id: None,
-            consumed: None,
-            seen: Offset::NONE,
+            consumer_position: None,
+            read_bound: Offset::NONE,
             outcome: Err(ErrorCode::KafkaStorageError),
         };
-        let told = |version| answer().into_message(&mut Bulk::default(), version).error_code;
+        let told =
+            |version| result().into_message(&mut StoredRecords::default(), version).error_code;
         assert_eq!([4, 5, 6, 18].map(told), [6, 6, 56, 56]);
     }
 }

@@ -1,67 +1,71 @@
-//! What users of the console ask of another broker, which leads or coordinates what they look at.
+//! Forwards a console user's request to the broker that leads the partition or coordinates the group.
 //!
-//! Owns: the envelope with who they are, and searching for them where the records are. Never: their rights:
-//! that broker asks for them.
+//! The envelope carries the user's identity, and the receiving broker authorizes the request. Searches run on
+//! the broker that has the records.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_console::{Question, Sieve};
+use ottla_console::{ConsoleRequest, SearchFilter};
 use ottla_protocol::model::NodeId;
 
-use super::{Answered, CALL_MAX, Envelope, pack};
+use super::{ATTEMPT_TIMEOUT, Envelope, ForwardedResponse, pack};
 use crate::api::handler::Outcome;
+use crate::client_session::ConnectionInfo;
 use crate::cluster::FORWARD;
 use crate::net::response::ResponseFrame;
 use crate::services::Services;
-use crate::visitor::ConnectionInfo;
 
-/// On a busy broker a search gets little of the processor. The silence of one that is gone ends with its
-/// link.
-const SEARCH_MAX: Duration = Duration::from_secs(300);
+/// Long, because a search gets little CPU time on a busy broker. If the broker fails, the call ends with its
+/// peer link.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Has another broker answer a user of the console, and gives the answer's frame.
+/// Sends a console user's request to another broker and returns the response frame.
 ///
 /// # Errors
-/// Why there is none.
+/// The reason why there is no response.
 pub(crate) async fn to_broker(
     services: &Services,
     connection: &ConnectionInfo,
     (node, client): (NodeId, &str),
-    question: Question,
+    request: ConsoleRequest,
 ) -> Result<Bytes, String> {
     let cluster = services.cluster().ok_or("there is no other broker")?;
     let envelope = Envelope {
-        key: question.api_key,
-        version: question.api_version,
+        key: request.api_key,
+        version: request.api_version,
         correlation: 0,
         client: Some(client.to_owned()),
         listener: connection.listener.to_string(),
         peer: connection.peer,
         local: connection.local,
         through: services.node_id.0,
-        principal: Some(connection.visitor.names()),
-        may_delegate: connection.visitor.session().may_delegate(),
+        principal: Some(connection.client.principal_parts()),
+        may_delegate: connection.client.session().may_delegate(),
         takes_pause: true,
         is_for_broker: true,
-        sieve: question.sieve,
+        sieve: request.filter,
     };
-    let packed = pack(&envelope, &question.body);
-    let within = if envelope.sieve.is_some() { SEARCH_MAX } else { CALL_MAX };
-    let called = cluster.peers.call(node, FORWARD, packed, within).await;
-    let answered = called.map(Answered::unpack).map_err(|error| error.to_string())?;
-    let Answered { pause, frame, .. } = answered.ok_or("it is not answered")?;
-    if !pause.is_zero() {
-        connection.visitor.pause_until(services.clock.now().mono.plus(pause));
+    let packed = pack(&envelope, &request.body);
+    let timeout = if envelope.sieve.is_some() { SEARCH_TIMEOUT } else { ATTEMPT_TIMEOUT };
+    let called = cluster.peers.call(node, FORWARD, packed, timeout).await;
+    let response = called.map(ForwardedResponse::unpack).map_err(|error| error.to_string())?;
+    let ForwardedResponse { throttle, frame, .. } = response.ok_or("it is not answered")?;
+    if !throttle.is_zero() {
+        connection.client.throttle_until(services.clock.now().mono.plus(throttle));
     }
     Ok(frame)
 }
 
-/// What a search that another broker passed on finds in the answer to its Fetch.
-pub(crate) async fn sifted(services: &Services, sieve: Sieve, outcome: Outcome) -> Outcome {
+/// Applies the filter of a forwarded search to its Fetch response.
+pub(crate) async fn apply_filter(
+    services: &Services,
+    filter: SearchFilter,
+    outcome: Outcome,
+) -> Outcome {
     let Outcome::Write(frame) = outcome else { return outcome };
-    match services.searches.work(move || sieve.sift(frame.to_bytes())).await {
-        Some(found) => Outcome::Write(ResponseFrame::of_bytes(found)),
+    match services.search_thread.execute(move || filter.filter_frame(frame.to_bytes())).await {
+        Some(found) => Outcome::Write(ResponseFrame::from_bytes(found)),
         None => Outcome::Disconnect("the search has failed".to_owned()),
     }
 }

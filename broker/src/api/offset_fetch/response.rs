@@ -1,7 +1,7 @@
-//! The answer to OffsetFetch, in the three shapes that its versions have.
+//! Builds the OffsetFetch response in its three formats.
 //!
-//! Owns: topics by name in one group (v1-7), by name in several (v8-9), by id (v10). Never: asks a
-//! group.
+//! These are one group with topic names (v1-7), several groups with topic names (v8-9), and topic ids (v10).
+//! This module does not call the coordinator.
 
 use std::sync::Arc;
 
@@ -22,25 +22,25 @@ use super::super::wire;
 use super::{GROUPS_FROM, IDS_FROM};
 use crate::services::Services;
 
-/// From this version on an error of the group is one of the response; before, of every partition.
+/// From this version on a group error is a top-level error. Earlier versions repeat it for every partition.
 const TOP_LEVEL_ERROR_FROM: i16 = 2;
 
-pub(super) struct AnsweredGroup {
+pub(super) struct GroupResult {
     id: Arc<str>,
-    /// Topics by ids that do not exist.
+    /// Topics with unknown ids.
     unknown: Vec<OffsetFetchRequestTopics>,
-    result: Result<Vec<FetchedTopic>, Refused>,
+    result: Result<Vec<FetchedTopic>, GroupFailure>,
 }
 
-struct Refused {
+struct GroupFailure {
     error: GroupError,
-    asked: Vec<FetchTopic>,
+    requested: Vec<FetchTopic>,
 }
 
-impl AnsweredGroup {
+impl GroupResult {
     pub(super) fn new(
         id: Arc<str>,
-        asked: Option<Vec<FetchTopic>>,
+        requested: Option<Vec<FetchTopic>>,
         unknown: Vec<OffsetFetchRequestTopics>,
         result: Result<GroupReply, GroupError>,
     ) -> Self {
@@ -49,12 +49,12 @@ impl AnsweredGroup {
             Ok(_) => Err(GroupError::CoordinatorNotAvailable),
             Err(error) => Err(error),
         };
-        let refused = |error| Refused { error, asked: asked.unwrap_or_default() };
-        Self { id, unknown, result: result.map_err(refused) }
+        let failure = |error| GroupFailure { error, requested: requested.unwrap_or_default() };
+        Self { id, unknown, result: result.map_err(failure) }
     }
 
     fn code(&self) -> ErrorCode {
-        self.result.as_ref().err().map_or(ErrorCode::None, |refused| refused.error.code())
+        self.result.as_ref().err().map_or(ErrorCode::None, |failure| failure.error.code())
     }
 
     fn into_group(self, version: i16, services: &Services) -> OffsetFetchResponseGroup {
@@ -69,10 +69,10 @@ impl AnsweredGroup {
                 let id = match (by_id, topic.topic_id.is_nil()) {
                     (false, _) => Uuid::nil(),
                     (true, false) => topic.topic_id,
-                    // All topics were asked for; what has no id any more cannot be named.
+                    // All topics were requested. A deleted topic has no id and is omitted.
                     (true, true) => services.topics.by_name(&topic.topic)?.id,
                 };
-                Some(named_topic(&topic.topic, id, by_id, &topic.partitions))
+                Some(topic_response(&topic.topic, id, by_id, &topic.partitions))
             })
             .collect();
         topics.extend(self.unknown.iter().map(unknown_topic));
@@ -83,7 +83,7 @@ impl AnsweredGroup {
 pub(super) fn respond(
     version: i16,
     services: &Services,
-    mut groups: Vec<AnsweredGroup>,
+    mut groups: Vec<GroupResult>,
 ) -> OffsetFetchResponse {
     if version >= GROUPS_FROM {
         let groups = groups.into_iter().map(|group| group.into_group(version, services));
@@ -92,16 +92,16 @@ pub(super) fn respond(
     let Some(group) = groups.pop() else { return OffsetFetchResponse::default() };
     let code = group.code();
     let topics = match &group.result {
-        Ok(topics) => topics.iter().map(|topic| old_topic(topic, None)).collect(),
-        Err(refused) if version < TOP_LEVEL_ERROR_FROM => {
-            refused.asked.iter().map(|topic| refused_topic(topic, code)).collect()
+        Ok(topics) => topics.iter().map(|topic| legacy_topic(topic, None)).collect(),
+        Err(failure) if version < TOP_LEVEL_ERROR_FROM => {
+            failure.requested.iter().map(|topic| error_topic(topic, code)).collect()
         }
         Err(_) => Vec::new(),
     };
     OffsetFetchResponse::default().with_topics(topics).with_error_code(code.code())
 }
 
-fn named_topic(
+fn topic_response(
     name: &Arc<str>,
     id: Uuid,
     by_id: bool,
@@ -134,7 +134,7 @@ fn unknown_topic(topic: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics 
         .with_partitions(topic.partition_indexes.iter().map(partition).collect())
 }
 
-fn old_topic(topic: &FetchedTopic, error: Option<ErrorCode>) -> OffsetFetchResponseTopic {
+fn legacy_topic(topic: &FetchedTopic, error: Option<ErrorCode>) -> OffsetFetchResponseTopic {
     let partition = |offset: &FetchedOffset| {
         let code = error.or_else(|| offset.error.map(|error| error.code()));
         OffsetFetchResponsePartition::default()
@@ -149,16 +149,16 @@ fn old_topic(topic: &FetchedTopic, error: Option<ErrorCode>) -> OffsetFetchRespo
         .with_partitions(topic.partitions.iter().map(partition).collect())
 }
 
-fn refused_topic(topic: &FetchTopic, code: ErrorCode) -> OffsetFetchResponseTopic {
-    let nothing = |partition: &i32| FetchedOffset {
+fn error_topic(topic: &FetchTopic, code: ErrorCode) -> OffsetFetchResponseTopic {
+    let no_offset = |partition: &i32| FetchedOffset {
         partition: *partition,
         offset: -1,
         leader_epoch: -1,
         metadata: "".into(),
         error: None,
     };
-    let partitions = topic.partitions.iter().map(nothing).collect();
+    let partitions = topic.partitions.iter().map(no_offset).collect();
     let fetched =
         FetchedTopic { topic: Arc::clone(&topic.topic), topic_id: topic.topic_id, partitions };
-    old_topic(&fetched, Some(code))
+    legacy_topic(&fetched, Some(code))
 }

@@ -1,6 +1,6 @@
-//! The CPU time that validating a request's batches takes.
+//! Estimates the CPU time needed to validate a Produce request's batches.
 //!
-//! Owns: the estimate, and that expensive validation leaves the runtime's worker. Never: changes its result.
+//! Expensive validation runs outside the runtime's workers. This never changes its result.
 
 use bytes::Bytes;
 use ottla_protocol::model::{Timestamp, Uuid};
@@ -10,27 +10,27 @@ use ottla_protocol::records::{
 };
 use ottla_replication::workers;
 
-use super::underway::Underway;
+use super::state::ProduceState;
 
 /// What one request may spend on a worker, in nanoseconds by the estimates below.
 const WORKER_BUDGET: usize = 10_000_000;
 /// How far compressed records usually expand.
 const USUAL_EXPANSION: usize = 8;
 
-/// Where the batches of a request are validated.
+/// A request's estimated cost, which decides where its batches are validated.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Cost {
+pub(super) struct ValidationCost {
     estimate: usize,
     /// The most expensive recompression, and its topic.
     recompression: Option<(usize, Uuid)>,
 }
 
-impl Cost {
-    pub(super) fn of(request: &Underway, version: i16) -> Self {
+impl ValidationCost {
+    pub(super) fn for_request(request: &ProduceState, version: i16) -> Self {
         let mut cost = Self::default();
         for topic in &request.topics {
             let Some(entry) = &topic.entry else { continue };
-            for records in topic.partitions.iter().filter_map(|of| of.untouched()) {
+            for records in topic.partitions.iter().filter_map(|write| write.pending_records()) {
                 cost.add(records, entry.rules_for(version), entry.id);
             }
         }
@@ -81,8 +81,8 @@ impl Cost {
         if headroom > 0 {
             // Only decompression shows how far a batch expands: it stops at twice its share of the budget.
             let share = records.len().saturating_mul(2 * USUAL_EXPANSION * headroom);
-            let expanded_bytes_max = rules.expanded_bytes_max.min(share);
-            let bounded = ValidationRules { expanded_bytes_max, ..*rules };
+            let decompressed_bytes_max = rules.decompressed_bytes_max.min(share);
+            let bounded = ValidationRules { decompressed_bytes_max, ..*rules };
             // Any error is found again under the topic's own rules, which decide the client's response.
             if let Ok(batch) = validate(records, &bounded, now) {
                 return Ok(batch);
@@ -98,10 +98,14 @@ mod tests {
 
     use super::*;
 
-    fn costed(bytes: usize, codec: Codec, rules: &ValidationRules) -> (Bytes, Cost) {
+    fn batch_with_cost(
+        bytes: usize,
+        codec: Codec,
+        rules: &ValidationRules,
+    ) -> (Bytes, ValidationCost) {
         let (mut batch, value) = (BatchBuilder::new(Compression::new(codec, None)), vec![0; bytes]);
         batch.push(NewRecord { value: Some(&value), ..NewRecord::at(Timestamp(0)) }).unwrap();
-        let (batch, mut cost) = (batch.build().unwrap(), Cost::default());
+        let (batch, mut cost) = (batch.build().unwrap(), ValidationCost::default());
         cost.add(&batch, rules, Uuid::nil());
         (batch, cost)
     }
@@ -111,7 +115,7 @@ mod tests {
         let is_queued = |bytes, source, target, level| {
             let compression = TopicCompression::Fixed(Compression::new(target, level));
             let rules = ValidationRules { compression, ..ValidationRules::default() };
-            costed(bytes, source, &rules).1.queue().is_some()
+            batch_with_cost(bytes, source, &rules).1.queue().is_some()
         };
         assert!(is_queued(100, Codec::None, Codec::Zstd, Some(19)));
         assert!(is_queued(1 << 20, Codec::None, Codec::Gzip, None));
@@ -122,7 +126,7 @@ mod tests {
     #[test]
     fn a_batch_that_expands_beyond_the_workers_budget_is_accepted() {
         let rules = ValidationRules::default();
-        let (batch, cost) = costed(3 * WORKER_BUDGET, Codec::Zstd, &rules);
+        let (batch, cost) = batch_with_cost(3 * WORKER_BUDGET, Codec::Zstd, &rules);
         assert!(cost.estimate < WORKER_BUDGET);
         cost.validate(&batch, &rules, Timestamp(0)).unwrap();
     }

@@ -1,7 +1,6 @@
-//! Leaders and replicas, as far as producing needs them.
+//! Leader hints (KIP-951) and the `min.insync.replicas` check for Produce.
 //!
-//! Owns: who leads the partitions that this broker does not, as an answer tells it (KIP-951), and
-//! `min.insync.replicas`. Never: who leads or is in sync.
+//! This module reads leadership and the ISR, and decides neither.
 
 use std::collections::BTreeSet;
 
@@ -9,37 +8,37 @@ use kafka_protocol::messages::produce_response::NodeEndpoint;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
 
-use super::refusal::Refusal;
+use super::rejection::Rejection;
 use crate::api::handler::RequestContext;
 use crate::api::wire;
 use crate::metadata::topics::TopicEntry;
 use crate::services::Services;
 
-pub(super) struct Leaders<'a> {
+pub(super) struct LeaderHints<'a> {
     ctx: &'a RequestContext,
-    /// The client is old, or there are no other brokers.
-    silent: bool,
-    named: BTreeSet<NodeId>,
+    /// The client is too old for hints, or there are no other brokers.
+    is_disabled: bool,
+    nodes: BTreeSet<NodeId>,
 }
 
-impl<'a> Leaders<'a> {
-    pub(super) fn of(ctx: &'a RequestContext, from: i16) -> Self {
-        let silent = ctx.version < from || ctx.services.cluster().is_none();
-        Self { ctx, silent, named: BTreeSet::new() }
+impl<'a> LeaderHints<'a> {
+    pub(super) fn new(ctx: &'a RequestContext, from: i16) -> Self {
+        let is_disabled = ctx.version < from || ctx.services.cluster().is_none();
+        Self { ctx, is_disabled, nodes: BTreeSet::new() }
     }
 
     pub(super) fn find(&mut self, topic: Uuid, index: i32) -> Option<(NodeId, LeaderEpoch)> {
-        if self.silent {
+        if self.is_disabled {
             return None;
         }
         let view = self.ctx.services.leaders.current(topic, index)?;
         let leader = view.leader?;
-        self.named.insert(leader);
+        self.nodes.insert(leader);
         Some((leader, view.epoch))
     }
 
     pub(super) fn endpoints(self) -> Vec<NodeEndpoint> {
-        let brokers = self.ctx.brokers_among(&self.named);
+        let brokers = self.ctx.broker_addresses(&self.nodes);
         brokers
             .into_iter()
             .map(|broker| {
@@ -53,28 +52,28 @@ impl<'a> Leaders<'a> {
     }
 }
 
-/// What `min.insync.replicas` comes to for a partition.
-pub(super) fn wanted_in_sync(services: &Services, topic: &TopicEntry, index: i32) -> usize {
+/// The effective `min.insync.replicas` of a partition.
+pub(super) fn effective_min_isr(services: &Services, topic: &TopicEntry, index: i32) -> usize {
     let image = services.metadata.image();
     let state = image.topic_by_id(topic.id).and_then(|of| of.partition(PartitionId(index)));
     topic.config.min_in_sync(state.map_or(1, |state| state.replicas.len()))
 }
 
-/// `min.insync.replicas` holds for acks=all only. A majority is needed whatever it says.
-pub(super) fn enough_replicas(
+/// Checks `min.insync.replicas`, which applies to acks=all only. A commit needs a majority regardless.
+pub(super) fn check_min_isr(
     ctx: &RequestContext,
     topic: &TopicEntry,
     index: i32,
-) -> Result<(), Refusal> {
-    let in_sync = ctx.services.leaders.in_sync(topic.id, index).unwrap_or(1);
-    if u32::try_from(in_sync).is_ok_and(|there| there >= topic.config.min_insync_replicas) {
+) -> Result<(), Rejection> {
+    let in_sync = ctx.services.leaders.isr_size(topic.id, index).unwrap_or(1);
+    if u32::try_from(in_sync).is_ok_and(|count| count >= topic.config.min_insync_replicas) {
         return Ok(());
     }
-    let wanted = wanted_in_sync(&ctx.services, topic, index);
+    let wanted = effective_min_isr(&ctx.services, topic, index);
     if in_sync >= wanted {
         return Ok(());
     }
-    Err(Refusal::of(
+    Err(Rejection::new(
         ErrorCode::NotEnoughReplicas,
         format!(
             "min.insync.replicas={wanted} of topic {} is more than its replicas in sync: {in_sync}",

@@ -1,7 +1,7 @@
-//! Records within transactions.
+//! Verifies transactional writes with the transaction coordinator before the append (KIP-890).
 //!
-//! Owns: which partitions the transaction's coordinator is asked about before anything is appended, and the
-//! codes by which each client understands its answer (KIP-890). Never: asks by itself, or appends.
+//! Selects the partitions to verify, and maps the coordinator's errors to codes that each client version
+//! understands. The verification service sends the request. This module appends nothing.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,13 @@ use kafka_protocol::messages::{ProduceRequest, TopicName};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 use ottla_protocol::records::BatchHeader;
-use ottla_storage::{AppendOrigin, Question, VerificationGuard};
+use ottla_storage::{AppendOrigin, VerificationGuard, VerificationMode};
 
-use super::refusal::Refusal;
-use super::underway::{Records, Stage, Topic, Underway};
+use super::rejection::Rejection;
+use super::state::{PartitionWrite, ProduceState, Stage, TopicWrite};
 use crate::api::handler::RequestContext;
 use crate::api::wire;
-use crate::coordinators::transactions::verification::Writing;
+use crate::coordinators::transactions::verification::TransactionalWrite;
 use crate::metadata::topics::TopicEntry;
 use crate::platform::error::KafkaError;
 
@@ -26,7 +26,7 @@ const ADDS_FROM: i16 = 12;
 const ABORTABLE_FROM: i16 = 11;
 
 /// The header of a batch that belongs to a transaction.
-fn header(records: &[u8]) -> Option<BatchHeader> {
+fn transactional_header(records: &[u8]) -> Option<BatchHeader> {
     let header = BatchHeader::parse(records).ok()?;
     header.attributes.is_transactional().then_some(header)
 }
@@ -35,10 +35,11 @@ fn producer(header: &BatchHeader) -> Option<(ProducerId, ProducerEpoch)> {
     header.has_producer_id().then_some((header.producer_id, header.producer_epoch))
 }
 
-/// Why nothing of a request is taken: its records are in a transaction that it does not name, or in several.
-pub(super) fn objection(request: &ProduceRequest) -> Option<Refusal> {
+/// Rejects a whole request whose transactional records lack a transactional id or have several producers.
+pub(super) fn request_error(request: &ProduceRequest) -> Option<Rejection> {
     let data = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-    let mut headers = data.filter_map(|data| header(data.records.as_deref()?)).peekable();
+    let mut headers =
+        data.filter_map(|data| transactional_header(data.records.as_deref()?)).peekable();
     headers.peek()?;
     if request.transactional_id.is_none() {
         return Some(ErrorCode::TransactionalIdAuthorizationFailed.into());
@@ -47,79 +48,101 @@ pub(super) fn objection(request: &ProduceRequest) -> Option<Refusal> {
     let first = producers.next()?;
     producers.any(|other| other != first).then(|| {
         let text = "records of one transaction have more than one producer id".to_owned();
-        Refusal::of(ErrorCode::InvalidProducerIdMapping, text)
+        Rejection::new(ErrorCode::InvalidProducerIdMapping, text)
     })
 }
 
-/// What the coordinator has to be asked before a request's records are appended.
-pub(super) struct Asking(Writing);
+/// A verification that must finish before a request's records are appended.
+pub(super) struct PendingVerification(TransactionalWrite);
 
-/// `None` where there is nothing to ask: no transaction begins with this request.
-pub(super) fn question(ctx: &RequestContext, request: &mut Underway) -> Option<Asking> {
+/// `None` if no verification is needed: the request starts no transaction on any partition.
+pub(super) fn prepare_verification(
+    ctx: &RequestContext,
+    request: &mut ProduceState,
+) -> Option<PendingVerification> {
     let transactional_id = request.transactional_id.clone()?;
-    let question = if ctx.version >= ADDS_FROM { Question::Add } else { Question::Verify };
-    // The setting is about older clients: the others have no other way to add a partition.
+    let mode =
+        if ctx.version >= ADDS_FROM { VerificationMode::Add } else { VerificationMode::Verify };
+    // The setting applies only to older clients. Newer ones have no other way to add a partition.
     let is_verified = ctx.services.configuration().broker.transactions.partition_verification;
-    if question == Question::Verify && !is_verified {
+    if mode == VerificationMode::Verify && !is_verified {
         return None;
     }
-    begin(ctx, request, question);
+    acquire_guards(ctx, request, mode);
     let mut writer = None;
     let mut partitions: BTreeMap<TopicName, Vec<i32>> = BTreeMap::new();
-    for (_, entry, of) in guarded(request) {
-        writer = writer.or_else(|| of.untouched().and_then(header).as_ref().and_then(producer));
-        partitions.entry(TopicName(wire::text(&entry.name))).or_default().push(of.index);
+    for (_, entry, write) in guarded_partitions(request) {
+        writer = writer.or_else(|| {
+            write.pending_records().and_then(transactional_header).as_ref().and_then(producer)
+        });
+        partitions.entry(TopicName(wire::text(&entry.name))).or_default().push(write.index);
     }
     let (producer_id, epoch) = writer?;
-    Some(Asking(Writing { transactional_id, producer_id, epoch, question, partitions }))
+    Some(PendingVerification(TransactionalWrite {
+        transactional_id,
+        producer_id,
+        epoch,
+        mode,
+        partitions,
+    }))
 }
 
-impl Asking {
-    /// Has the coordinator asked, and refuses what it does not have in the transaction.
-    pub(super) async fn asked(self, ctx: &mut RequestContext, request: &mut Underway) {
-        let told = loop {
-            let told = ctx.services.verification.ask(self.0.clone()).await;
+impl PendingVerification {
+    /// Calls the coordinator, and rejects the partitions that are not in the transaction.
+    pub(super) async fn verify(self, ctx: &mut RequestContext, request: &mut ProduceState) {
+        let result = loop {
+            let result = ctx.services.verification.verify(self.0.clone()).await;
             ctx.now = ctx.services.clock.now();
-            // The marker of the producer's last transaction may have come meanwhile, and voided a guard:
-            // the question is asked again with a new one.
-            if told.is_err() || !begin(ctx, request, self.0.question) {
-                break told;
+            // The marker of the producer's previous transaction may have invalidated a verification guard
+            // meanwhile. In that case, verify again with a new guard.
+            if result.is_err() || !acquire_guards(ctx, request, self.0.mode) {
+                break result;
             }
         };
-        for (named, entry, of) in guarded(request) {
-            let code = match &told {
+        for (wire_topic, entry, write) in guarded_partitions(request) {
+            let code = match &result {
                 Err(code) => Some(*code),
-                Ok(refused) => {
-                    refused.get(&(TopicName(wire::text(&entry.name)), of.index)).copied()
+                Ok(errors) => {
+                    errors.get(&(TopicName(wire::text(&entry.name)), write.index)).copied()
                 }
             };
             if let Some(code) = code {
-                let refusal = refusal(ctx.version, code);
-                *of = Records::refused(ctx, (named, Some(entry)), (of.index, of.turn), refusal);
+                let rejection = rejection_for(ctx.version, code);
+                *write = PartitionWrite::rejected(
+                    ctx,
+                    (wire_topic, Some(entry)),
+                    (write.index, write.sequence),
+                    rejection,
+                );
             }
         }
     }
 }
 
-/// Takes a guard for each partition on which the transaction is not open. Says whether anything has changed
-/// since the last time.
-fn begin(ctx: &RequestContext, request: &mut Underway, question: Question) -> bool {
+/// Gets a verification guard for each partition on which the transaction is not open. Returns whether
+/// anything changed since the last call.
+fn acquire_guards(
+    ctx: &RequestContext,
+    request: &mut ProduceState,
+    mode: VerificationMode,
+) -> bool {
     let mut changed = false;
-    for Topic { named, entry, partitions } in &mut request.topics {
-        for of in partitions {
-            let Stage::Judged { partition, records, origin } = &mut of.stage else { continue };
-            let batch = header(records).filter(BatchHeader::has_producer_id);
+    for TopicWrite { wire_topic, entry, partitions } in &mut request.topics {
+        for write in partitions {
+            let Stage::Checked { partition, records, origin } = &mut write.stage else { continue };
+            let batch = transactional_header(records).filter(BatchHeader::has_producer_id);
             let Some(batch) = batch else { continue };
             let now = ctx.now.wall;
-            match partition.maintain(|log, _| log.verify_transaction(&batch, question, now)) {
+            match partition.maintain(|log, _| log.verify_transaction(&batch, mode, now)) {
                 Ok(guard) => {
                     let guard = guard.unwrap_or(VerificationGuard::NONE);
                     let before = std::mem::replace(origin, AppendOrigin::Transaction(guard));
                     changed |= before != *origin;
                 }
                 Err(error) => {
-                    let (place, way) = ((&*named, entry.as_deref()), (of.index, of.turn));
-                    *of = Records::refused(ctx, place, way, error.code().into());
+                    let (target, position) =
+                        ((&*wire_topic, entry.as_deref()), (write.index, write.sequence));
+                    *write = PartitionWrite::rejected(ctx, target, position, error.code().into());
                     changed = true;
                 }
             }
@@ -128,23 +151,26 @@ fn begin(ctx: &RequestContext, request: &mut Underway, question: Question) -> bo
     changed
 }
 
-/// The partitions about which the coordinator is asked.
-fn guarded(
-    request: &mut Underway,
-) -> impl Iterator<Item = (&TopicProduceData, &TopicEntry, &mut Records)> {
+/// The partitions that need verification.
+fn guarded_partitions(
+    request: &mut ProduceState,
+) -> impl Iterator<Item = (&TopicProduceData, &TopicEntry, &mut PartitionWrite)> {
     let topics = request.topics.iter_mut();
-    let known = topics.filter_map(|Topic { named, entry, partitions }| {
-        Some((&*named, entry.as_deref()?, partitions))
+    let known = topics.filter_map(|TopicWrite { wire_topic, entry, partitions }| {
+        Some((&*wire_topic, entry.as_deref()?, partitions))
     });
-    known.flat_map(|(named, entry, partitions)| {
-        partitions.iter_mut().filter(|of| of.has_guard()).map(move |of| (named, entry, of))
+    known.flat_map(|(wire_topic, entry, partitions)| {
+        partitions
+            .iter_mut()
+            .filter(|write| write.has_guard())
+            .map(move |write| (wire_topic, entry, write))
     })
 }
 
-/// What a producer is told of its coordinator's refusal. Older clients give up after codes of a coordinator
-/// where they should try again; NOT_ENOUGH_REPLICAS has all of them do that, without new metadata.
-fn refusal(version: i16, code: ErrorCode) -> Refusal {
-    let told = match code {
+/// Maps a coordinator error for the producer. Older clients treat retriable coordinator errors as fatal;
+/// NOT_ENOUGH_REPLICAS makes all of them retry without a metadata refresh.
+fn rejection_for(version: i16, code: ErrorCode) -> Rejection {
+    let mapped = match code {
         ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => ErrorCode::InvalidTxnState,
         ErrorCode::ConcurrentTransactions if version >= ADDS_FROM => code,
         ErrorCode::ConcurrentTransactions
@@ -154,15 +180,15 @@ fn refusal(version: i16, code: ErrorCode) -> Refusal {
         | ErrorCode::NotCoordinator => ErrorCode::NotEnoughReplicas,
         code => code,
     };
-    match told {
+    match mapped {
         ErrorCode::InvalidTxnState => {
-            Refusal::of(told, "the partition does not belong to the transaction".to_owned())
+            Rejection::new(mapped, "the partition does not belong to the transaction".to_owned())
         }
         ErrorCode::NotEnoughReplicas => {
             let name = code.name();
-            Refusal::of(told, format!("the transaction's coordinator gave no answer: {name}"))
+            Rejection::new(mapped, format!("the transaction's coordinator gave no answer: {name}"))
         }
-        told => told.into(),
+        mapped => mapped.into(),
     }
 }
 
@@ -171,12 +197,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_client_gets_codes_that_it_goes_on_after() {
+    fn each_version_gets_error_codes_that_it_recovers_from() {
         use ErrorCode::{
             ConcurrentTransactions, InvalidProducerEpoch, InvalidTxnState, NetworkException,
             NotCoordinator, NotEnoughReplicas, TransactionAbortable,
         };
-        for (version, code, told) in [
+        for (version, code, mapped) in [
             (9, TransactionAbortable, InvalidTxnState),
             (10, TransactionAbortable, InvalidTxnState),
             (11, TransactionAbortable, TransactionAbortable),
@@ -186,7 +212,7 @@ mod tests {
             (3, NetworkException, NotEnoughReplicas),
             (12, InvalidProducerEpoch, InvalidProducerEpoch),
         ] {
-            assert_eq!(refusal(version, code).code, told, "{code:?} for v{version}");
+            assert_eq!(rejection_for(version, code).code, mapped, "{code:?} for v{version}");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! One connection over a real pair of sockets, with a clock that the test moves.
+//! Tests of one connection over real sockets, with a manual clock.
 //!
-//! Owns: order and bounds of answers, deadlines. Never: what a request means.
+//! They cover response order, buffer limits and timeouts, not the meaning of requests.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -16,24 +16,24 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::net::response::{Bulk, ResponseFrame};
+use crate::net::response::{ResponseFrame, StoredRecords};
 use crate::platform::clock::ManualClock;
 use crate::platform::host::Host;
 use crate::{Broker, BrokerOptions, Storage};
 
 const API_VERSIONS: i16 = 18;
 const IDLE_MS: u64 = 600_000;
-/// Small, so that little is under way between two sockets.
+/// Small, so that the sockets buffer little data.
 const SOCKET_BUFFER: u32 = 16 * 1024;
 
-struct Bench {
+struct Fixture {
     broker: Broker,
     clock: Arc<ManualClock>,
     client: TcpStream,
     connection: Connection,
 }
 
-impl Bench {
+impl Fixture {
     async fn new() -> Self {
         let clock = Arc::new(ManualClock::default());
         let settings = ["listeners=PLAINTEXT://127.0.0.1:0", "ottla.http.listener="];
@@ -64,7 +64,7 @@ impl Bench {
             peer,
             local,
             listener: Arc::from("PLAINTEXT"),
-            visitor: crate::visitor::Visitor::default(),
+            client: crate::client_session::ClientSession::default(),
         });
         let connection = Connection::new(
             Stream::Tcp(server),
@@ -75,10 +75,10 @@ impl Bench {
         Self { broker, clock, client, connection }
     }
 
-    /// A request whose answer is complete when `reply` is.
+    /// Queues a request whose response is the output of `reply`.
     fn push_pending(&mut self, reply: impl Future<Output = Outcome> + Send + 'static) {
         let reply = Box::pin(reply);
-        self.connection.pending.push_back(Pending { reply, answer_bytes: 0, reservation: None });
+        self.connection.pending.push_back(Pending { reply, response_bytes: 0, reservation: None });
     }
 }
 
@@ -106,17 +106,19 @@ fn fetch(topic: &'static str, wait_ms: i32) -> Bytes {
     frame::encode_request(4, 5, None, &request).unwrap()
 }
 
-fn answer(correlation: i32, bytes: usize) -> Outcome {
+fn sized_response(correlation: i32, bytes: usize) -> Outcome {
     // Any response will do whose length can be chosen.
     let name = StrBytes::from_string("x".repeat(bytes.min(30_000)));
     let feature = SupportedFeatureKey::default().with_name(name);
     let features = vec![feature; bytes.div_ceil(30_000)];
     let response = ApiVersionsResponse::default().with_supported_features(features);
-    Outcome::Write(ResponseFrame::encode(&response, 3, correlation, Bulk::default()).unwrap())
+    Outcome::Write(
+        ResponseFrame::encode(&response, 3, correlation, StoredRecords::default()).unwrap(),
+    )
 }
 
-/// The correlation id of the next answer, or `None` at the end of the stream.
-async fn next_answer(client: &mut TcpStream) -> Option<i32> {
+/// The correlation id of the next response, or `None` at the end of the stream.
+async fn next_response(client: &mut TcpStream) -> Option<i32> {
     let length = match client.read_u32().await {
         Ok(length) => length as usize,
         Err(error) => {
@@ -133,152 +135,152 @@ async fn poll_once<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
     std::future::poll_fn(|cx| Poll::Ready(Pin::new(&mut *future).poll(cx))).await
 }
 
-/// Sends and reads until the connection ends: the answers, and how it ended.
-async fn exchange(bench: Bench, bytes: &[&[u8]]) -> (Vec<i32>, End) {
-    let Bench { broker: _broker, clock: _clock, mut client, connection } = bench;
+/// Sends the bytes and reads until the connection closes. Returns the correlation ids and the close reason.
+async fn exchange(fixture: Fixture, bytes: &[&[u8]]) -> (Vec<i32>, CloseReason) {
+    let Fixture { broker: _broker, clock: _clock, mut client, connection } = fixture;
     client.write_all(&bytes.concat()).await.unwrap();
     let read = async {
-        let mut answers = Vec::new();
-        while let Some(id) = next_answer(&mut client).await {
-            answers.push(id);
+        let mut responses = Vec::new();
+        while let Some(id) = next_response(&mut client).await {
+            responses.push(id);
         }
-        answers
+        responses
     };
     let run = async { connection.run(std::future::pending()).await };
     tokio::join!(read, run)
 }
 
 #[tokio::test]
-async fn answers_before_a_refused_request_leave_before_the_connection_closes() {
-    let sound = [request(API_VERSIONS, 1), request(API_VERSIONS, 2)].concat();
+async fn responses_before_a_rejected_request_are_sent_before_the_close() {
+    let valid = [request(API_VERSIONS, 1), request(API_VERSIONS, 2)].concat();
     let behind = request(API_VERSIONS, 3);
-    for refused in [request(9_999, 9), Bytes::from_static(&[0xff; 4])] {
-        let bench = Bench::new().await;
-        let (answers, end) = exchange(bench, &[&sound, &refused, &behind]).await;
-        assert_eq!(answers, [1, 2]);
-        assert!(matches!(end, End::Refused(_)), "{end:?}");
+    for rejected in [request(9_999, 9), Bytes::from_static(&[0xff; 4])] {
+        let fixture = Fixture::new().await;
+        let (responses, end) = exchange(fixture, &[&valid, &rejected, &behind]).await;
+        assert_eq!(responses, [1, 2]);
+        assert!(matches!(end, CloseReason::Rejected(_)), "{end:?}");
     }
 }
 
 #[tokio::test]
-async fn a_refusal_waits_for_a_slow_answer_and_ends_what_came_behind() {
-    let mut bench = Bench::new().await;
-    let (tell, told) = oneshot::channel();
-    bench.push_pending(async { told.await.unwrap() });
-    bench.client.write_all(&request(9_999, 9)).await.unwrap();
-    bench.connection.stream.socket().unwrap().readable().await.unwrap();
-    let Bench { broker: _broker, mut client, connection, .. } = bench;
+async fn a_rejection_waits_for_a_slow_response_and_drops_later_requests() {
+    let mut fixture = Fixture::new().await;
+    let (sender, receiver) = oneshot::channel();
+    fixture.push_pending(async { receiver.await.unwrap() });
+    fixture.client.write_all(&request(9_999, 9)).await.unwrap();
+    fixture.connection.stream.socket().unwrap().readable().await.unwrap();
+    let Fixture { broker: _broker, mut client, connection, .. } = fixture;
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending(), "it waits for the answer");
-    tell.send(answer(1, 10)).unwrap();
-    let (end, first) = tokio::join!(run, next_answer(&mut client));
-    assert!(matches!(end, End::Refused(_)), "{end:?}");
+    sender.send(sized_response(1, 10)).unwrap();
+    let (end, first) = tokio::join!(run, next_response(&mut client));
+    assert!(matches!(end, CloseReason::Rejected(_)), "{end:?}");
     assert_eq!(first, Some(1));
-    assert_eq!(next_answer(&mut client).await, None);
+    assert_eq!(next_response(&mut client).await, None);
 }
 
 #[tokio::test]
-async fn a_late_refusal_drops_the_answers_behind_it_and_keeps_those_before() {
-    let mut bench = Bench::new().await;
-    bench.push_pending(async { answer(1, 10) });
-    bench.push_pending(async { Outcome::Disconnect("the test says so".to_owned()) });
-    bench.push_pending(async { answer(2, 10) });
-    let (answers, end) = exchange(bench, &[]).await;
-    assert_eq!(answers, [1]);
-    assert!(matches!(end, End::Refused(reason) if reason == "the test says so"));
+async fn a_late_rejection_drops_later_responses_and_keeps_earlier_ones() {
+    let mut fixture = Fixture::new().await;
+    fixture.push_pending(async { sized_response(1, 10) });
+    fixture.push_pending(async { Outcome::Disconnect("the test says so".to_owned()) });
+    fixture.push_pending(async { sized_response(2, 10) });
+    let (responses, end) = exchange(fixture, &[]).await;
+    assert_eq!(responses, [1]);
+    assert!(matches!(end, CloseReason::Rejected(reason) if reason == "the test says so"));
 }
 
 #[tokio::test]
-async fn complete_answers_wait_until_the_client_takes_those_before() {
-    const ANSWERS: usize = 64;
+async fn ready_responses_wait_until_the_client_reads_earlier_ones() {
+    const RESPONSES: usize = 64;
     const BYTES: usize = 120_000;
-    let mut bench = Bench::new().await;
+    let mut fixture = Fixture::new().await;
     let taken = Arc::new(AtomicUsize::new(0));
-    for id in 0..ANSWERS {
+    for id in 0..RESPONSES {
         let taken = Arc::clone(&taken);
-        bench.push_pending(async move {
+        fixture.push_pending(async move {
             taken.fetch_add(1, Ordering::Relaxed);
-            answer(id as i32, BYTES)
+            sized_response(id as i32, BYTES)
         });
     }
-    let Bench { broker: _broker, mut client, connection, .. } = bench;
+    let Fixture { broker: _broker, mut client, connection, .. } = fixture;
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
     let taken = taken.load(Ordering::Relaxed);
-    assert!(taken < ANSWERS / 2, "{taken} answers of {BYTES} bytes are in memory");
-    // And none is forgotten once the client reads.
+    assert!(taken < RESPONSES / 2, "{taken} answers of {BYTES} bytes are in memory");
+    // All responses arrive once the client reads.
     let read = async move {
-        for id in 0..ANSWERS {
-            assert_eq!(next_answer(&mut client).await, Some(id as i32));
+        for id in 0..RESPONSES {
+            assert_eq!(next_response(&mut client).await, Some(id as i32));
         }
     };
     let (end, ()) = tokio::join!(run, read);
-    assert!(matches!(end, End::PeerClosed), "{end:?}");
+    assert!(matches!(end, CloseReason::PeerClosed), "{end:?}");
 }
 
 #[tokio::test]
-async fn complete_answers_behind_a_waiting_one_stop_the_reading() {
-    let mut bench = Bench::new().await;
-    bench.push_pending(std::future::pending());
-    bench.connection.answered_bytes = OUTBOUND_MAX;
-    bench.client.write_all(&request(API_VERSIONS, 1)).await.unwrap();
-    bench.connection.stream.socket().unwrap().readable().await.unwrap();
+async fn ready_responses_behind_a_pending_one_stop_reading() {
+    let mut fixture = Fixture::new().await;
+    fixture.push_pending(std::future::pending());
+    fixture.connection.ready_bytes = OUTBOUND_MAX;
+    fixture.client.write_all(&request(API_VERSIONS, 1)).await.unwrap();
+    fixture.connection.stream.socket().unwrap().readable().await.unwrap();
     let mut cx = Context::from_waker(std::task::Waker::noop());
-    assert!(bench.connection.poll(&mut cx, false).is_continue());
-    assert_eq!(bench.connection.pending.len(), 1);
-    bench.connection.answered_bytes = OUTBOUND_MAX - 1;
-    assert!(bench.connection.poll(&mut cx, false).is_continue());
-    assert_eq!(bench.connection.pending.len(), 2);
+    assert!(fixture.connection.poll(&mut cx, false).is_continue());
+    assert_eq!(fixture.connection.pending.len(), 1);
+    fixture.connection.ready_bytes = OUTBOUND_MAX - 1;
+    assert!(fixture.connection.poll(&mut cx, false).is_continue());
+    assert_eq!(fixture.connection.pending.len(), 2);
 }
 
 #[tokio::test]
 async fn a_connection_without_a_first_frame_is_closed() {
-    let Bench { broker: _broker, clock, mut client, connection } = Bench::new().await;
-    // Half a frame is none.
+    let Fixture { broker: _broker, clock, mut client, connection } = Fixture::new().await;
+    // A partial frame does not count as the first frame.
     client.write_all(&request(API_VERSIONS, 1)[..6]).await.unwrap();
     connection.stream.socket().unwrap().readable().await.unwrap();
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
-    clock.advance(FIRST_FRAME - Duration::from_millis(1));
+    clock.advance(FIRST_FRAME_TIMEOUT - Duration::from_millis(1));
     assert!(poll_once(&mut run).await.is_pending());
     clock.advance(Duration::from_millis(1));
-    assert!(matches!(poll_once(&mut run).await, Poll::Ready(End::Idle)));
-    assert_eq!(next_answer(&mut client).await, None);
+    assert!(matches!(poll_once(&mut run).await, Poll::Ready(CloseReason::Idle)));
+    assert_eq!(next_response(&mut client).await, None);
 }
 
 #[tokio::test]
-async fn an_idle_connection_is_closed_so_long_after_its_last_request() {
-    let Bench { broker: _broker, clock, mut client, connection } = Bench::new().await;
+async fn the_idle_timeout_counts_from_the_last_request() {
+    let Fixture { broker: _broker, clock, mut client, connection } = Fixture::new().await;
     let mut run = Box::pin(connection.run(std::future::pending()));
     for id in 0..3 {
         client.write_all(&request(API_VERSIONS, id)).await.unwrap();
         tokio::select! {
             end = &mut run => panic!("{end:?}"),
-            answer = next_answer(&mut client) => assert_eq!(answer, Some(id)),
+            answer = next_response(&mut client) => assert_eq!(answer, Some(id)),
         }
         clock.advance(Duration::from_millis(IDLE_MS - 1));
         assert!(poll_once(&mut run).await.is_pending());
     }
     clock.advance(Duration::from_millis(1));
-    assert!(matches!(poll_once(&mut run).await, Poll::Ready(End::Idle)));
+    assert!(matches!(poll_once(&mut run).await, Poll::Ready(CloseReason::Idle)));
 }
 
 #[tokio::test]
-async fn a_client_that_waits_for_an_answer_is_not_idle() {
-    let mut bench = Bench::new().await;
-    let (tell, told) = oneshot::channel();
-    bench.push_pending(async { told.await.unwrap() });
-    bench.connection.frames_seen = true;
-    let Bench { broker: _broker, clock, mut client, connection } = bench;
+async fn a_client_that_waits_for_a_response_is_not_idle() {
+    let mut fixture = Fixture::new().await;
+    let (sender, receiver) = oneshot::channel();
+    fixture.push_pending(async { receiver.await.unwrap() });
+    fixture.connection.frames_seen = true;
+    let Fixture { broker: _broker, clock, mut client, connection } = fixture;
     let mut run = Box::pin(connection.run(std::future::pending()));
     for _ in 0..5 {
         clock.advance(Duration::from_millis(IDLE_MS));
         assert!(poll_once(&mut run).await.is_pending());
     }
-    tell.send(answer(7, 10)).unwrap();
+    sender.send(sized_response(7, 10)).unwrap();
     tokio::select! {
         end = &mut run => panic!("{end:?}"),
-        answer = next_answer(&mut client) => assert_eq!(answer, Some(7)),
+        answer = next_response(&mut client) => assert_eq!(answer, Some(7)),
     }
     clock.advance(Duration::from_millis(IDLE_MS - 1));
     assert!(poll_once(&mut run).await.is_pending(), "the answer counts as activity");
@@ -287,102 +289,102 @@ async fn a_client_that_waits_for_an_answer_is_not_idle() {
 }
 
 #[tokio::test]
-async fn a_fetch_that_waits_is_answered_when_the_broker_stops() {
-    let mut bench = Bench::new().await;
-    let services = Arc::clone(bench.broker.services());
-    assert!(services.orders.create_missing(vec!["t".to_owned()]).await.is_empty());
-    bench.client.write_all(&fetch("t", 600_000)).await.unwrap();
-    bench.connection.stream.socket().unwrap().readable().await.unwrap();
-    let Bench { broker, mut client, connection, .. } = bench;
+async fn a_waiting_fetch_completes_when_the_broker_stops() {
+    let mut fixture = Fixture::new().await;
+    let services = Arc::clone(fixture.broker.services());
+    assert!(services.commands.create_missing(vec!["t".to_owned()]).await.is_empty());
+    fixture.client.write_all(&fetch("t", 600_000)).await.unwrap();
+    fixture.connection.stream.socket().unwrap().readable().await.unwrap();
+    let Fixture { broker, mut client, connection, .. } = fixture;
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
     broker.shutdown().await;
     tokio::select! {
         end = &mut run => panic!("{end:?}"),
-        answer = next_answer(&mut client) => assert_eq!(answer, Some(5)),
+        answer = next_response(&mut client) => assert_eq!(answer, Some(5)),
     }
 }
 
 #[tokio::test]
-async fn a_client_that_never_takes_its_answers_is_closed() {
-    let mut bench = Bench::new().await;
-    bench.connection.frames_seen = true;
+async fn a_client_that_never_reads_its_responses_is_closed() {
+    let mut fixture = Fixture::new().await;
+    fixture.connection.frames_seen = true;
     for id in 0..8 {
-        bench.push_pending(async move { answer(id, 240_000) });
+        fixture.push_pending(async move { sized_response(id, 240_000) });
     }
-    let Bench { broker: _broker, clock, client: _client, connection } = bench;
+    let Fixture { broker: _broker, clock, client: _client, connection } = fixture;
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
     clock.advance(Duration::from_millis(IDLE_MS));
-    assert!(matches!(poll_once(&mut run).await, Poll::Ready(End::Idle)));
+    assert!(matches!(poll_once(&mut run).await, Poll::Ready(CloseReason::Idle)));
 }
 
 #[tokio::test]
 async fn a_client_that_stops_within_a_large_frame_does_not_keep_the_budget() {
-    let mut bench = Bench::new().await;
-    bench.connection.frames_seen = true;
-    let services = Arc::clone(bench.broker.services());
-    let all_is_free = || services.edge.budget.try_take(usize::MAX).is_some();
+    let mut fixture = Fixture::new().await;
+    fixture.connection.frames_seen = true;
+    let services = Arc::clone(fixture.broker.services());
+    let all_is_free = || services.limits.budget.try_reserve(usize::MAX).is_some();
     assert!(all_is_free());
-    let Bench { broker: _broker, clock, mut client, connection } = bench;
+    let Fixture { broker: _broker, clock, mut client, connection } = fixture;
     client.write_all(&[0, 1, 0, 0, 7]).await.unwrap();
     connection.stream.socket().unwrap().readable().await.unwrap();
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
     assert!(!all_is_free(), "the frame's 64 KiB are reserved");
-    clock.advance(STALLED_MAX - Duration::from_millis(1));
+    clock.advance(STALL_TIMEOUT - Duration::from_millis(1));
     assert!(poll_once(&mut run).await.is_pending());
     clock.advance(Duration::from_millis(1));
-    assert!(matches!(poll_once(&mut run).await, Poll::Ready(End::Idle)));
+    assert!(matches!(poll_once(&mut run).await, Poll::Ready(CloseReason::Idle)));
     drop(run);
     assert!(all_is_free());
 }
 
 #[tokio::test]
-async fn a_client_that_is_slow_within_a_large_frame_gets_a_last_look() {
-    let mut bench = Bench::new().await;
-    bench.connection.frames_seen = true;
-    let Bench { broker: _broker, clock, mut client, connection } = bench;
+async fn a_slow_client_in_a_large_frame_gets_a_grace_period() {
+    let mut fixture = Fixture::new().await;
+    fixture.connection.frames_seen = true;
+    let Fixture { broker: _broker, clock, mut client, connection } = fixture;
     client.write_all(&[0, 8, 0, 0, 7]).await.unwrap();
     connection.stream.socket().unwrap().readable().await.unwrap();
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
-    clock.advance(STALLED_MAX);
+    clock.advance(STALL_TIMEOUT);
     assert!(poll_once(&mut run).await.is_pending());
-    clock.advance(LAST_LOOK);
-    assert!(matches!(poll_once(&mut run).await, Poll::Ready(End::Idle)));
+    clock.advance(FINAL_READ_GRACE);
+    assert!(matches!(poll_once(&mut run).await, Poll::Ready(CloseReason::Idle)));
 }
 
 #[tokio::test]
 async fn a_client_that_has_closed_does_not_wait_for_ever() {
-    let mut bench = Bench::new().await;
-    bench.push_pending(std::future::pending());
-    bench.connection.frames_seen = true;
-    let Bench { broker: _broker, clock, mut client, connection } = bench;
+    let mut fixture = Fixture::new().await;
+    fixture.push_pending(std::future::pending());
+    fixture.connection.frames_seen = true;
+    let Fixture { broker: _broker, clock, mut client, connection } = fixture;
     client.shutdown().await.unwrap();
     connection.stream.socket().unwrap().readable().await.unwrap();
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending(), "its last answer is still owed");
     clock.advance(Duration::from_millis(IDLE_MS));
-    assert!(matches!(poll_once(&mut run).await, Poll::Ready(End::Idle)));
+    assert!(matches!(poll_once(&mut run).await, Poll::Ready(CloseReason::Idle)));
 }
 
 #[tokio::test]
-async fn nothing_is_dispatched_before_what_was_sent_earlier_has_its_effect() {
-    let mut bench = Bench::new().await;
-    let (tell, told) = oneshot::channel();
-    let held = Box::pin(async { Dispatched::Now(told.await.unwrap()) });
-    bench.connection.held = Some((held, None));
-    bench.client.write_all(&request(API_VERSIONS, 8)).await.unwrap();
-    bench.connection.stream.socket().unwrap().readable().await.unwrap();
-    let Bench { broker: _broker, mut client, connection, .. } = bench;
+async fn no_request_is_dispatched_while_an_earlier_one_is_held() {
+    let mut fixture = Fixture::new().await;
+    let (sender, receiver) = oneshot::channel();
+    let held = Box::pin(async { Dispatched::Now(receiver.await.unwrap()) });
+    fixture.connection.held = Some((held, None));
+    fixture.client.write_all(&request(API_VERSIONS, 8)).await.unwrap();
+    fixture.connection.stream.socket().unwrap().readable().await.unwrap();
+    let Fixture { broker: _broker, mut client, connection, .. } = fixture;
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
-    tell.send(answer(7, 10)).unwrap();
+    sender.send(sized_response(7, 10)).unwrap();
     for id in [7, 8] {
         tokio::select! {
             end = &mut run => panic!("{end:?}"),
-            answer = next_answer(&mut client) => assert_eq!(answer, Some(id)),
+            answer = next_response(&mut client) => assert_eq!(answer, Some(id)),
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Where the records of one segment stand: what its `.indexes` say, and for those whose log is stored
-//! otherwise their manifest.
+//! The in-memory index of a remote segment, built from its `.indexes` and, if it is compressed or encrypted,
+//! its manifest.
 //!
-//! Owns: lookups by offset and by time, cutting the segment into pieces of whole batches, and its
-//! transactions. Never: believes an index to be complete. Where one says too little, more is read, and
-//! nothing is left out.
+//! Looks up offsets, timestamps and aborted transactions, and divides the segment into blocks of whole
+//! batches. Indexes are not assumed to be complete: a sparse index causes more reading, never skipped
+//! records.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,65 +20,66 @@ use ottla_storage::index::{OffsetEntry, TimeEntry};
 use ottla_storage::producer_state::snapshot::{Expiry, decode};
 use parking_lot::Mutex;
 
-use super::trails::PIECE_BYTES;
+use super::read_ahead::BLOCK_BYTES;
 
-/// Kafka has an entry for every 4 KiB; a piece is searched fast enough with fewer.
-const ENTRY_EVERY: u32 = 64 << 10;
+/// Kafka has an entry for every 4 KiB; a block is searched fast enough with fewer.
+const INDEX_INTERVAL_BYTES: u32 = 64 << 10;
 
-/// One segment.
+/// The indexes of one remote segment.
 #[derive(Debug)]
-pub(super) struct Layout {
+pub(super) struct SegmentLayout {
     pub(super) segment: Segment,
-    /// Where its log is stored otherwise than it is read.
-    pub(super) stored: Option<Stored>,
+    /// Set if the log object is not stored as plain batches.
+    pub(super) encoding: Option<ChunkEncoding>,
     /// As in `.index`.
     offsets: Vec<u8>,
     /// As in `.timeindex`.
     times: Vec<u8>,
-    /// Where pieces begin, which the index does not say: it has the last offset of a batch, not the first.
-    begins: Mutex<BTreeMap<Offset, u64>>,
+    /// The first offsets of blocks. The index lacks them: it has the last offset of a batch, not the first.
+    block_starts: Mutex<BTreeMap<Offset, u64>>,
     aborted: Vec<AbortedTxn>,
     /// The first record of the oldest transaction that is open at the segment's end.
     open_from: Option<Offset>,
 }
 
-/// A log in chunks that were compressed, encrypted or both, one by one.
+/// Describes a log whose chunks are individually compressed, encrypted or both.
 #[derive(Clone, Debug)]
-pub(super) struct Stored {
+pub(super) struct ChunkEncoding {
     pub(super) chunks: Arc<ChunkIndex>,
     pub(super) is_compressed: bool,
-    /// For what is encrypted; then the indexes are, too.
+    /// Set if the log is encrypted, in which case the indexes are too.
     pub(super) key: Option<Arc<DataKey>>,
 }
 
-impl Stored {
+impl ChunkEncoding {
     pub(super) fn new(manifest: &Manifest, key: Option<DataKey>) -> Self {
         let (chunks, is_compressed) = (Arc::new(manifest.chunks.clone()), manifest.compressed);
         Self { chunks, is_compressed, key: key.map(Arc::new) }
     }
 
-    /// The chunks that are fetched with the one at `position` of the segment: small ones go together.
-    pub(super) fn group(&self, position: u64) -> Option<Group> {
+    /// The chunks that are fetched together with the one at `position` of the segment. Small chunks are
+    /// grouped.
+    pub(super) fn group(&self, position: u64) -> Option<ChunkGroup> {
         let each = u64::from(self.chunks.chunk_size());
-        let bytes = (PIECE_BYTES / each).max(1) * each;
+        let bytes = (BLOCK_BYTES / each).max(1) * each;
         let start = position / bytes * bytes;
         let (first, size) = (self.chunks.at(start)?, u64::from(self.chunks.size()));
         let end = size.min(start + bytes);
         let last = self.chunks.at(end.checked_sub(1)?)?;
         let stored = first.stored.start..last.stored.end;
-        Some(Group { number: first.number, original: start..end, stored })
+        Some(ChunkGroup { number: first.number, original: start..end, stored })
     }
 
-    pub(super) fn chunks_of(&self, group: &Group) -> impl Iterator<Item = Chunk> {
+    pub(super) fn chunks_of(&self, group: &ChunkGroup) -> impl Iterator<Item = Chunk> {
         let starts = group.original.clone().step_by(self.chunks.chunk_size() as usize);
         starts.map_while(|start| self.chunks.at(start))
     }
 }
 
-/// Some chunks that follow each other.
+/// Consecutive chunks.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Group {
-    /// Of the first one.
+pub(super) struct ChunkGroup {
+    /// The number of the first chunk.
     pub(super) number: u32,
     /// Their bytes in the segment.
     pub(super) original: Range<u64>,
@@ -86,18 +87,18 @@ pub(super) struct Group {
     pub(super) stored: Range<u64>,
 }
 
-impl Layout {
-    /// Reads the bytes of `.indexes`.
+impl SegmentLayout {
+    /// Parses the `.indexes` object.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// A description of the corruption.
     pub(super) fn new(
         segment: Segment,
-        stored: Option<Stored>,
+        encoding: Option<ChunkEncoding>,
         spans: &IndexSpans,
         all: &Bytes,
     ) -> Result<Self, String> {
-        let key = stored.as_ref().and_then(|stored| stored.key.as_deref());
+        let key = encoding.as_ref().and_then(|encoding| encoding.key.as_deref());
         let part = |Span { position, size }: Span| {
             let end = u64::from(position) + u64::from(size);
             if end > all.len() as u64 {
@@ -105,7 +106,7 @@ impl Layout {
             }
             let part = all.slice(position as usize..end as usize);
             match key {
-                Some(key) => key.open_index(part).map_err(|error| error.to_string()),
+                Some(key) => key.decrypt_index(part).map_err(|error| error.to_string()),
                 None => Ok(part),
             }
         };
@@ -121,73 +122,74 @@ impl Layout {
         };
         let aborted = aborted.unwrap_or_default();
         Ok(Self {
-            stored,
+            encoding,
             offsets: thin_offsets(&offsets, segment.bytes),
             times: thin_times(&times),
-            begins: Mutex::default(),
+            block_starts: Mutex::default(),
             aborted: aborted.chunks_exact(AbortedTxn::WIDTH).map(AbortedTxn::decode).collect(),
             open_from,
             segment,
         })
     }
 
-    /// What it takes in memory, about.
+    /// The approximate memory use.
     pub(super) fn weight(&self) -> usize {
-        let chunks = self.stored.as_ref().map_or(0, |stored| stored.chunks.count() as usize * 8);
+        let chunks =
+            self.encoding.as_ref().map_or(0, |encoding| encoding.chunks.count() as usize * 8);
         self.offsets.len() + self.times.len() + self.aborted.len() * 32 + chunks + 512
     }
 
-    /// From which byte on the batch with this offset is found.
+    /// The byte position from which to scan for the batch with this offset.
     pub(super) fn position_of(&self, offset: Offset) -> u64 {
-        let known = self.begins.lock().range(..=offset).next_back().map_or(0, |(_, at)| *at);
+        let known = self.block_starts.lock().range(..=offset).next_back().map_or(0, |(_, at)| *at);
         known.max(indexes::position_of(&self.offsets, self.segment.base, offset))
     }
 
-    /// No batch before `position` has `offset` or a later one.
-    pub(super) fn learn(&self, offset: Offset, position: u64) {
-        self.begins.lock().insert(offset, position);
+    /// Records that no batch before `position` has `offset` or a later one.
+    pub(super) fn record_position(&self, offset: Offset, position: u64) {
+        self.block_starts.lock().insert(offset, position);
     }
 
-    /// The same for the first record of this time or a later one.
+    /// The byte position from which to scan for the first record at or after `time`.
     pub(super) fn position_of_time(&self, time: Timestamp) -> u64 {
         indexes::position_of_time(&self.times, &self.offsets, self.segment.base, time)
     }
 
-    /// The piece with the batch that begins at `position`, where pieces are `bytes` long or little more. A
-    /// batch begins at both of its ends. `None` behind the last one.
+    /// The range of the block with the batch that begins at `position`, for blocks of `bytes` or slightly
+    /// more. Both ends are batch boundaries. `None` past the last batch.
     ///
-    /// A long one begins at `position`, or is a shorter one: what is before it has mostly come. Where chunks
-    /// are fetched, a long one saves no request.
-    pub(super) fn piece(&self, position: u64, mut bytes: u64) -> Option<Range<u64>> {
+    /// A large block is used only if it begins at `position`, because earlier bytes have usually been
+    /// downloaded. Chunked segments use no large blocks, which would save no request.
+    pub(super) fn block_range(&self, position: u64, mut bytes: u64) -> Option<Range<u64>> {
         let size = self.segment.bytes;
         if position >= size {
             return None;
         }
-        if self.stored.is_some() {
-            bytes = bytes.min(PIECE_BYTES);
+        if self.encoding.is_some() {
+            bytes = bytes.min(BLOCK_BYTES);
         }
         let (entries, _) = self.offsets.as_chunks::<{ OffsetEntry::WIDTH }>();
-        let stands =
+        let entry_position =
             |entry: &[u8; OffsetEntry::WIDTH]| u64::from(OffsetEntry::decode(entry).position);
         let first_from = |from: u64| {
-            let index = entries.partition_point(|entry| stands(entry) < from);
-            entries.get(index).map_or(size, stands)
+            let index = entries.partition_point(|entry| entry_position(entry) < from);
+            entries.get(index).map_or(size, entry_position)
         };
         loop {
             let cell = position / bytes * bytes;
             let start = if cell == 0 { 0 } else { first_from(cell).min(position) };
-            if start == position || bytes <= PIECE_BYTES {
+            if start == position || bytes <= BLOCK_BYTES {
                 return Some(start..first_from(cell + bytes));
             }
             bytes /= 2;
         }
     }
 
-    /// The transactions that a reader of `from..upto` has to skip, as far as they end here; and whether one
-    /// may end later.
+    /// The aborted transactions that overlap `from..upto` and end in this segment, and whether another may
+    /// end in a later one.
     pub(super) fn aborted(&self, from: Offset, upto: Offset) -> (Vec<AbortedTxn>, bool) {
-        let of_range = |txn: &&AbortedTxn| txn.last_offset >= from && txn.first_offset < upto;
-        let found = self.aborted.iter().filter(of_range).copied().collect();
+        let overlaps = |txn: &&AbortedTxn| txn.last_offset >= from && txn.first_offset < upto;
+        let found = self.aborted.iter().filter(overlaps).copied().collect();
         (found, self.open_from.is_some_and(|open| open < upto))
     }
 }
@@ -199,8 +201,8 @@ fn thin_offsets(offsets: &[u8], size: u64) -> Vec<u8> {
         let entry = OffsetEntry::decode(raw);
         // Kafka's index may have zeros at its end.
         let follows = last.is_none_or(|last| entry.relative_offset > last.relative_offset);
-        let is_far =
-            entry.position >= last.map_or(1, |last| last.position.saturating_add(ENTRY_EVERY));
+        let is_far = entry.position
+            >= last.map_or(1, |last| last.position.saturating_add(INDEX_INTERVAL_BYTES));
         if follows && is_far && u64::from(entry.position) < size {
             kept.extend_from_slice(raw);
             last = Some(entry);
@@ -210,7 +212,7 @@ fn thin_offsets(offsets: &[u8], size: u64) -> Vec<u8> {
 }
 
 fn thin_times(times: &[u8]) -> Vec<u8> {
-    // One for many offset entries is as good: it says how late no record before it is.
+    // A sparser time index is still correct: each entry bounds the timestamps of all earlier records.
     let every = (times.len() / TimeEntry::WIDTH).div_ceil(4_096).max(1);
     let all = times.chunks_exact(TimeEntry::WIDTH);
     let mut last = Timestamp(i64::MIN);

@@ -1,7 +1,7 @@
-//! What a read-committed reader has to skip.
+//! Finds the aborted transactions that a read-committed consumer must skip in a remote read.
 //!
-//! Owns: going on to later segments only while a transaction is open that began before. Never: fetches more
-//! than the layouts, which are there for reading anyway.
+//! Later segments are searched only while an earlier transaction is still open. Only layouts are fetched,
+//! which reading needs anyway.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,27 +10,27 @@ use ottla_protocol::model::Offset;
 use ottla_replication::partition::{Partition, PartitionError, Watermarks};
 use ottla_storage::{AbortedTxn, LogError, PartitionLog};
 
-use super::shelf::Shelf;
-use super::{Parts, ReadFailure};
+use super::segment_lookup::RemoteLog;
+use super::{ReaderInner, RemoteReadError};
 
-impl Parts {
-    /// The aborted transactions among the records of `range`. `of_disk` looks in the log on the disk, where
-    /// transactions may end that began in the store, and says where that log begins by now. What has left it
-    /// meanwhile, `newer` has.
+impl ReaderInner {
+    /// The aborted transactions that overlap `range`. `search_local` searches the local log, where
+    /// transactions that began in the store may end, and returns its current start offset. `reload` reloads
+    /// the remote state for records that have left the disk meanwhile.
     pub(super) async fn aborted(
         self: &Arc<Self>,
-        mut shelf: Shelf,
+        mut remote: RemoteLog,
         range: Range<Offset>,
-        of_disk: impl Fn(Offset, Offset) -> Result<(Offset, Vec<AbortedTxn>), ReadFailure>,
-        newer: impl Fn() -> Result<Shelf, ReadFailure>,
-    ) -> Result<Vec<AbortedTxn>, ReadFailure> {
+        search_local: impl Fn(Offset, Offset) -> Result<(Offset, Vec<AbortedTxn>), RemoteReadError>,
+        reload: impl Fn() -> Result<RemoteLog, RemoteReadError>,
+    ) -> Result<Vec<AbortedTxn>, RemoteReadError> {
         let (mut found, mut at) = (Vec::new(), range.start);
         if range.is_empty() {
             return Ok(found);
         }
         loop {
-            while at < shelf.copied {
-                let Some(segment) = self.segment(&shelf, at).await? else { break };
+            while at < remote.uploaded {
+                let Some(segment) = self.segment(&remote, at).await? else { break };
                 at = segment.to;
                 let layout = self.layout(segment).await?;
                 let (aborted, may_end_later) = layout.aborted(range.start, range.end);
@@ -39,11 +39,11 @@ impl Parts {
                     return Ok(found);
                 }
             }
-            at = at.max(shelf.copied);
-            let (local_start, aborted) = of_disk(at, range.end)?;
+            at = at.max(remote.uploaded);
+            let (local_start, aborted) = search_local(at, range.end)?;
             if local_start > at {
-                shelf = newer()?;
-                if shelf.copied > at {
+                remote = reload()?;
+                if remote.uploaded > at {
                     continue;
                 }
             }
@@ -53,14 +53,14 @@ impl Parts {
     }
 }
 
-/// Where the log on the disk begins, and those whose markers are there, from `from` on.
-pub(super) fn of_disk(
+/// The local start offset, and the aborted transactions with local markers from `from` on.
+pub(super) fn local_aborted(
     partition: &Partition,
     from: Offset,
     upto: Offset,
-) -> Result<(Offset, Vec<AbortedTxn>), ReadFailure> {
-    let look = |log: &PartitionLog, marks: Watermarks| {
+) -> Result<(Offset, Vec<AbortedTxn>), RemoteReadError> {
+    let search = |log: &PartitionLog, marks: Watermarks| {
         Ok((marks.local_start, log.aborted_transactions(from, upto)?))
     };
-    partition.inspect(look)?.map_err(|error: LogError| PartitionError::Log(error).into())
+    partition.inspect(search)?.map_err(|error: LogError| PartitionError::Log(error).into())
 }

@@ -1,5 +1,5 @@
-//! Many histories with a store that is slow or full, refuses, loses answers, cuts and garbles them, keeps parts
-//! of objects, and shows things late.
+//! Randomized histories with a store that is slow or full, rejects requests, loses, truncates and corrupts
+//! responses, tears writes, and is eventually consistent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,47 +9,50 @@ use ottla_platform::clock::{Clock, ManualClock, TimeSource};
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{Offset, Timestamp};
 
-use super::partition::Log;
-use super::{HOUR, RULES, Seeded, drive, step, tools};
-use crate::led::Led;
-use crate::work::Work;
+use super::partition::MockLog;
+use super::{HOUR, RULES, SeedGuard, drive, step, test_context};
+use crate::leader_partition::LeaderPartition;
+use crate::worker::PartitionWorker;
 
 const SEEDS: u64 = 60;
 
 fn faults(random: &RandomSource) -> Faults {
-    let share = || (random.next_u32() % 4) * 40;
+    let rate = || (random.next_u32() % 4) * 40;
     Faults {
-        takes: Duration::ZERO..Duration::from_millis(u64::from(random.next_u32() % 900)),
-        busy: share(),
-        lost: share(),
-        cut: share(),
-        garbled: share(),
-        torn: share(),
-        late: Duration::from_millis(u64::from(random.next_u32() % 3_000)),
-        away: random.next_u32().is_multiple_of(8),
+        latency: Duration::ZERO..Duration::from_millis(u64::from(random.next_u32() % 900)),
+        busy: rate(),
+        lost: rate(),
+        truncated: rate(),
+        corrupted: rate(),
+        torn: rate(),
+        visibility_delay: Duration::from_millis(u64::from(random.next_u32() % 3_000)),
+        unavailable: random.next_u32().is_multiple_of(8),
         full: random.next_u32().is_multiple_of(8),
         write_once: false,
     }
 }
 
 async fn history(seed: u64) {
-    let _seeded = Seeded(seed);
+    let _seeded = SeedGuard(seed);
     let random = RandomSource::seeded(seed);
     let clock = Arc::new(ManualClock::default());
     let store = Arc::new(MemoryStore::new(Arc::clone(&clock) as Clock, seed));
     let now = clock.now().wall;
     let times: Vec<Timestamp> = (0..12).map(|it| now.plus(HOUR / 3 * it)).collect();
-    let log = Log::new(store.another(seed), &times);
+    let log = MockLog::new(store.new_client(seed), &times);
     for life in 0..5 {
-        let client = Arc::new(store.another(random.next_u64()));
+        let client = Arc::new(store.new_client(random.next_u64()));
         client.set_faults(faults(&random));
-        let (tools, led) = (tools(&client, &clock, random.next_u64()), log.elect() as Arc<dyn Led>);
-        let mut work = Work::default();
+        let (context, leader) = (
+            test_context(&client, &clock, random.next_u64()),
+            log.elect() as Arc<dyn LeaderPartition>,
+        );
+        let mut worker = PartitionWorker::default();
         let steps = client.steps() + u64::from(random.next_u32() % 300);
         for _ in 0..random.next_u32() % 30 {
             // At some step the broker dies.
             let dies = || client.steps() > steps;
-            match drive(&clock, step(&mut work, &tools, &led, &RULES), dies).await {
+            match drive(&clock, step(&mut worker, &context, &leader, &RULES), dies).await {
                 None => break,
                 Some(Ok(true)) => {}
                 Some(_) => clock.advance(Duration::from_secs(u64::from(random.next_u32() % 600))),
@@ -59,21 +62,22 @@ async fn history(seed: u64) {
             log.delete_records(Offset(i64::from(random.next_u32() % 60)));
         }
     }
-    let (tools, led) = (tools(&store, &clock, seed), log.elect() as Arc<dyn Led>);
-    let mut work = Work::default();
+    let (context, leader) =
+        (test_context(&store, &clock, seed), log.elect() as Arc<dyn LeaderPartition>);
+    let mut worker = PartitionWorker::default();
     for _ in 0..200 {
-        let done = drive(&clock, step(&mut work, &tools, &led, &RULES), || false).await;
+        let done = drive(&clock, step(&mut worker, &context, &leader, &RULES), || false).await;
         match done.expect("an end") {
             Ok(true) => {}
-            Ok(_) if log.note().ended.is_empty() => break,
+            Ok(_) if log.upload_state().cleanups.is_empty() => break,
             Ok(_) => clock.advance(Duration::from_secs(20 * 60)),
-            // What others wrote is seen late.
+            // Writes of other clients become visible late.
             Err(_) => clock.advance(Duration::from_secs(5)),
         }
     }
     let now = clock.now().wall;
     let is_old = |time: Timestamp| now.millis_since(time) > HOUR.as_millis() as i64;
-    log.check_end(|range| range.to <= Offset(60) || is_old(range.max_timestamp));
+    log.check_final_state(|range| range.to <= Offset(60) || is_old(range.max_timestamp));
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Leaders that die or fall asleep at every step of copying and deleting.
+//! Tests with leaders that crash or pause at every step of an upload or deletion.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,20 +10,25 @@ use ottla_objects::memory::MemoryStore;
 use ottla_platform::clock::{Clock, ManualClock, TimeSource};
 use ottla_protocol::model::{Offset, Timestamp};
 
-use super::partition::{Leader, Log};
-use super::{HOUR, RULES, drive, step, tools};
-use crate::led::Led;
-use crate::rules::Rules;
-use crate::tools::Tools;
-use crate::work::Work;
+use super::partition::{MockLeader, MockLog};
+use super::{HOUR, RULES, drive, step, test_context};
+use crate::context::TieringContext;
+use crate::leader_partition::LeaderPartition;
+use crate::policy::TieringPolicy;
+use crate::worker::PartitionWorker;
 
-/// Works until nothing is due any more, also of what is due later.
-async fn work_off(tools: &Tools, led: &Arc<dyn Led>, rules: &Rules, clock: &ManualClock) {
-    let mut work = Work::default();
+/// Runs rounds until no work is left, including delayed orphan cleanup.
+async fn run_until_idle(
+    context: &TieringContext,
+    partition: &Arc<dyn LeaderPartition>,
+    rules: &TieringPolicy,
+    clock: &ManualClock,
+) {
+    let mut worker = PartitionWorker::default();
     for _ in 0..1_000 {
-        match drive(clock, step(&mut work, tools, led, rules), || false).await {
+        match drive(clock, step(&mut worker, context, partition, rules), || false).await {
             Some(Ok(true)) => {}
-            Some(Ok(false)) if !has_leavings(led) => return,
+            Some(Ok(false)) if !has_orphans(partition) => return,
             Some(Ok(false)) => clock.advance(Duration::from_secs(10 * 60)),
             Some(Err(error)) => panic!("the store is well, and yet: {error}"),
             None => unreachable!("nothing stands still"),
@@ -32,70 +37,76 @@ async fn work_off(tools: &Tools, led: &Arc<dyn Led>, rules: &Rules, clock: &Manu
     panic!("there is no end to it");
 }
 
-fn has_leavings(led: &Arc<dyn Led>) -> bool {
-    let mark = led.source().expect("a log").mark;
-    let note = mark.map(|mark| ottla_remote::Note::decode(&mark.note).expect("a note"));
-    note.is_some_and(|note| !note.ended.is_empty())
+fn has_orphans(partition: &Arc<dyn LeaderPartition>) -> bool {
+    let state = partition.source().expect("a log").remote_state;
+    let upload_state =
+        state.map(|state| ottla_remote::UploadState::decode(&state.upload_state).expect("a note"));
+    upload_state.is_some_and(|upload_state| !upload_state.cleanups.is_empty())
 }
 
-/// Copies all, and half of it becomes too old.
-async fn life(tools: &Tools, led: &Arc<dyn Led>, clock: &ManualClock) {
-    let (mut work, rules) = (Work::default(), one_by_one());
+/// Uploads all segments, and lets half of them expire.
+async fn run_leader(
+    context: &TieringContext,
+    partition: &Arc<dyn LeaderPartition>,
+    clock: &ManualClock,
+) {
+    let (mut worker, rules) = (PartitionWorker::default(), one_by_one());
     for _ in 0..2 {
-        // A store or a partition that says no ends this life, too.
-        while let Ok(true) = step(&mut work, tools, led, &rules).await {}
+        // An error from the store or the partition also ends this leader's run.
+        while let Ok(true) = step(&mut worker, context, partition, &rules).await {}
         clock.advance(HOUR * 5 / 2);
     }
-    while let Ok(true) = step(&mut work, tools, led, &rules).await {}
+    while let Ok(true) = step(&mut worker, context, partition, &rules).await {}
 }
 
-/// Four closed segments, an hour apart, and one that grows.
-fn hourly(clock: &Arc<ManualClock>) -> (Arc<MemoryStore>, Arc<Log>) {
+/// Four closed segments, an hour apart, and an active one.
+fn hourly_log(clock: &Arc<ManualClock>) -> (Arc<MemoryStore>, Arc<MockLog>) {
     let store = Arc::new(MemoryStore::new(Arc::clone(clock) as Clock, 1));
     let now = clock.now().wall;
     let times: Vec<Timestamp> = (0..5).map(|hours| now.plus(HOUR * hours)).collect();
-    let log = Log::new(store.another(2), &times);
+    let log = MockLog::new(store.new_client(2), &times);
     (store, log)
 }
 
-/// What happens to a leader, and where.
+/// The point at which a leader stops.
 #[derive(Clone, Copy, Debug)]
-enum Stop {
-    /// At a step of its store.
+enum StopPoint {
+    /// At a step of its store client.
     Request(u64),
-    /// When it sets a mark, before or after that holds.
-    Mark(u32, bool),
+    /// At a commit of the remote state, before or after it takes effect.
+    Commit(u32, bool),
 }
 
-/// Whether the first leader came as far as `stop`.
-async fn succeed(stop: Stop, wakes_up: bool) -> bool {
+/// Stops a leader and lets the next one finish. Returns whether the first leader reached `stop`.
+async fn fail_over(stop: StopPoint, resumes: bool) -> bool {
     let clock = Arc::new(ManualClock::default());
-    let (store, log) = hourly(&clock);
-    let leader: Arc<Leader> = log.elect();
+    let (store, log) = hourly_log(&clock);
+    let leader: Arc<MockLeader> = log.elect();
     match stop {
-        Stop::Request(step) => store.stand_still_after(step),
-        Stop::Mark(mark, is_after) => leader.halt_at(mark, is_after),
+        StopPoint::Request(step) => store.pause_after(step),
+        StopPoint::Commit(commit, is_after) => leader.halt_at(commit, is_after),
     }
-    let (first, led) = (tools(&store, &clock, 3), Arc::clone(&leader) as Arc<dyn Led>);
-    let stands = || match stop {
-        Stop::Request(step) => store.steps() > step,
-        Stop::Mark(..) => leader.is_halted(),
+    let (first, partition) =
+        (test_context(&store, &clock, 3), Arc::clone(&leader) as Arc<dyn LeaderPartition>);
+    let is_paused = || match stop {
+        StopPoint::Request(step) => store.steps() > step,
+        StopPoint::Commit(..) => leader.is_halted(),
     };
-    let mut life = Box::pin(life(&first, &led, &clock));
-    let stopped = drive(&clock, &mut life, stands).await.is_none();
+    let mut first_run = Box::pin(run_leader(&first, &partition, &clock));
+    let stopped = drive(&clock, &mut first_run, is_paused).await.is_none();
 
-    let another = Arc::new(store.another(4));
-    let second = tools(&another, &clock, 5);
-    let next = log.elect() as Arc<dyn Led>;
-    let mut work = Work::default();
-    while drive(&clock, step(&mut work, &second, &next, &RULES), || false)
+    let another = Arc::new(store.new_client(4));
+    let second = test_context(&another, &clock, 5);
+    let next = log.elect() as Arc<dyn LeaderPartition>;
+    let mut worker = PartitionWorker::default();
+    while drive(&clock, step(&mut worker, &second, &next, &RULES), || false)
         .await
         .expect("an end")
         .expect("a round")
     {}
-    if wakes_up && stopped {
-        store.go_on();
-        let mut rest = pin!(life);
+    if resumes && stopped {
+        store.resume();
+        let mut rest = pin!(first_run);
         for _ in 0..1_000 {
             if let Poll::Ready(()) = poll!(&mut rest) {
                 break;
@@ -103,19 +114,19 @@ async fn succeed(stop: Stop, wakes_up: bool) -> bool {
             tokio::task::yield_now().await;
         }
     } else {
-        drop(life);
+        drop(first_run);
     }
-    work_off(&second, &next, &RULES, &clock).await;
+    run_until_idle(&second, &next, &RULES, &clock).await;
     let now = clock.now().wall;
-    log.check_end(|range| now.millis_since(range.max_timestamp) > HOUR.as_millis() as i64);
+    log.check_final_state(|range| now.millis_since(range.max_timestamp) > HOUR.as_millis() as i64);
     stopped
 }
 
 #[tokio::test]
-async fn a_leader_may_die_or_fall_asleep_at_any_request() {
-    for wakes_up in [false, true] {
+async fn a_leader_may_crash_or_pause_at_any_request() {
+    for resumes in [false, true] {
         let mut step = 0;
-        while succeed(Stop::Request(step), wakes_up).await {
+        while fail_over(StopPoint::Request(step), resumes).await {
             step += 1;
         }
         assert!(step > 100, "only {step} steps");
@@ -123,57 +134,59 @@ async fn a_leader_may_die_or_fall_asleep_at_any_request() {
 }
 
 #[tokio::test]
-async fn a_leader_may_die_at_any_mark() {
+async fn a_leader_may_crash_at_any_commit() {
     for is_after in [false, true] {
-        let mut mark = 1;
-        while succeed(Stop::Mark(mark, is_after), false).await {
-            mark += 1;
+        let mut commit = 1;
+        while fail_over(StopPoint::Commit(commit, is_after), false).await {
+            commit += 1;
         }
-        assert!(mark > 8, "only {mark} marks");
+        assert!(commit > 8, "only {commit} marks");
     }
 }
 
 #[tokio::test]
-async fn small_neighbours_go_together() {
+async fn small_adjacent_segments_are_merged() {
     let clock = Arc::new(ManualClock::default());
-    let (store, log) = hourly(&clock);
-    let led = log.elect() as Arc<dyn Led>;
-    work_off(&tools(&store, &clock, 3), &led, &RULES, &clock).await;
-    assert_eq!(log.note().totals.segments, 1);
-    assert_eq!((log.mark().start, log.mark().copied), (Offset::ZERO, Offset(40)));
-    log.check_end(|_| false);
+    let (store, log) = hourly_log(&clock);
+    let partition = log.elect() as Arc<dyn LeaderPartition>;
+    run_until_idle(&test_context(&store, &clock, 3), &partition, &RULES, &clock).await;
+    assert_eq!(log.upload_state().totals.segments, 1);
+    assert_eq!((log.remote_state().start, log.remote_state().uploaded), (Offset::ZERO, Offset(40)));
+    log.check_final_state(|_| false);
 }
 
 #[tokio::test]
-async fn deleted_records_go_from_the_store() {
+async fn deleted_records_are_removed_from_the_store() {
     let clock = Arc::new(ManualClock::default());
-    let (store, log) = hourly(&clock);
-    let led = log.elect() as Arc<dyn Led>;
-    let (tools, rules) = (tools(&store, &clock, 3), one_by_one());
-    work_off(&tools, &led, &rules, &clock).await;
-    assert_eq!(log.note().totals.segments, 4);
+    let (store, log) = hourly_log(&clock);
+    let partition = log.elect() as Arc<dyn LeaderPartition>;
+    let (context, rules) = (test_context(&store, &clock, 3), one_by_one());
+    run_until_idle(&context, &partition, &rules, &clock).await;
+    assert_eq!(log.upload_state().totals.segments, 4);
     log.delete_records(Offset(25));
-    work_off(&tools, &led, &rules, &clock).await;
-    assert_eq!(log.note().totals.segments, 2);
-    log.check_end(|range| range.to <= Offset(25));
+    run_until_idle(&context, &partition, &rules, &clock).await;
+    assert_eq!(log.upload_state().totals.segments, 2);
+    log.check_final_state(|range| range.to <= Offset(25));
 }
 
-/// Each segment makes an object.
-fn one_by_one() -> Rules {
-    let copy = RULES.copy.map(|copy| ottla_remote::plan::CopyRules { bytes_max: 1, ..copy });
-    Rules { copy, ..RULES }
+/// A policy that uploads each segment separately.
+fn one_by_one() -> TieringPolicy {
+    let upload = RULES
+        .upload
+        .map(|upload| ottla_remote::upload_policy::UploadPolicy { bytes_max: 1, ..upload });
+    TieringPolicy { upload, ..RULES }
 }
 
 #[tokio::test]
-async fn without_its_second_tier_a_topic_leaves_nothing_there() {
+async fn disabling_tiered_storage_deletes_all_objects() {
     let clock = Arc::new(ManualClock::default());
-    let (store, log) = hourly(&clock);
-    let led = log.elect() as Arc<dyn Led>;
-    let tools = tools(&store, &clock, 3);
-    work_off(&tools, &led, &one_by_one(), &clock).await;
-    let off = Rules { is_tiered: false, copy: None, ..RULES };
-    work_off(&tools, &led, &off, &clock).await;
+    let (store, log) = hourly_log(&clock);
+    let partition = log.elect() as Arc<dyn LeaderPartition>;
+    let context = test_context(&store, &clock, 3);
+    run_until_idle(&context, &partition, &one_by_one(), &clock).await;
+    let off = TieringPolicy { is_tiered: false, upload: None, ..RULES };
+    run_until_idle(&context, &partition, &off, &clock).await;
     assert_eq!(store.names(), Vec::<String>::new());
-    assert_eq!(log.note(), ottla_remote::Note::default());
-    assert_eq!(log.mark().start, Offset(40), "what the disk has is all there is");
+    assert_eq!(log.upload_state(), ottla_remote::UploadState::default());
+    assert_eq!(log.remote_state().start, Offset(40), "what the disk has is all there is");
 }

@@ -1,6 +1,6 @@
-//! A partition with several replicas, as its leaders see it, without a cluster.
+//! A mock replicated partition as its leaders see it, without a cluster.
 //!
-//! Every mark is checked when it begins to hold, and from then on the disks have nothing that they need not have.
+//! Every remote state is checked when it is committed, and uploaded records are then dropped locally at once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,18 +10,18 @@ use futures_util::future::BoxFuture;
 use ottla_objects::memory::MemoryStore;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp, TopicPartition, Uuid};
 use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
-use ottla_remote::{List, Manifest, Note, ObjectKind, Page, Segment, names};
+use ottla_remote::{Manifest, ObjectKind, Page, Segment, SegmentList, UploadState, names};
 use ottla_replication::partition::{
-    PartitionError, RemoteMark, RemoteMarkError, RemoteRange, RemoteSource,
+    PartitionError, RemoteState, RemoteStateError, UploadRange, UploadSource,
 };
 use ottla_storage::leader_epoch::EpochEntry;
 use ottla_storage::{ClosedRange, LogSlice};
 use parking_lot::Mutex;
 
-use crate::led::Led;
+use crate::leader_partition::LeaderPartition;
 
-/// What the replicas have together.
-pub(super) struct Log {
+/// The state that the replicas share.
+pub(super) struct MockLog {
     name: TopicPartition,
     topic_id: Uuid,
     pub(super) store: MemoryStore,
@@ -29,20 +29,20 @@ pub(super) struct Log {
 }
 
 struct State {
-    /// All that there ever were, the last one still growing.
+    /// All segments ever written. The last one is active.
     segments: Vec<(ClosedRange, Bytes)>,
     local_start: Offset,
-    mark: Option<RemoteMark>,
+    remote_state: Option<RemoteState>,
     term: u32,
-    /// Not each mark is checked.
-    is_long: bool,
+    /// Whether the check at each commit is skipped.
+    skips_checks: bool,
 }
 
-/// Records of a segment.
+/// The number of records per segment.
 const RECORDS: i64 = 10;
 
-impl Log {
-    /// Segments of ten records whose times are these.
+impl MockLog {
+    /// Creates one segment of ten records for each timestamp.
     pub(super) fn new(store: MemoryStore, times: &[Timestamp]) -> Arc<Self> {
         let segment = |(number, time): (i64, &Timestamp)| {
             let from = Offset(number * RECORDS);
@@ -59,9 +59,9 @@ impl Log {
         let state = State {
             segments: (0..).zip(times).map(segment).collect(),
             local_start: Offset::ZERO,
-            mark: None,
+            remote_state: None,
             term: 0,
-            is_long: false,
+            skips_checks: false,
         };
         Arc::new(Self {
             name: TopicPartition::new("orders", 3),
@@ -71,36 +71,41 @@ impl Log {
         })
     }
 
-    /// Elects somebody; whoever led before does not know yet.
-    pub(super) fn elect(self: &Arc<Self>) -> Arc<Leader> {
+    /// Elects a new leader, without notifying the previous one.
+    pub(super) fn elect(self: &Arc<Self>) -> Arc<MockLeader> {
         let mut state = self.state.lock();
         state.term += 1;
-        let halt = Mutex::new(Halt { marks: 0, at: None, is_halted: false });
-        Arc::new(Leader { log: Arc::clone(self), term: state.term, halt, last: Mutex::default() })
+        let halt = Mutex::new(Halt { commits: 0, at: None, is_halted: false });
+        Arc::new(MockLeader {
+            log: Arc::clone(self),
+            term: state.term,
+            halt,
+            last: Mutex::default(),
+        })
     }
 
-    pub(super) fn mark(&self) -> RemoteMark {
-        self.state.lock().mark.clone().expect("there was work")
+    pub(super) fn remote_state(&self) -> RemoteState {
+        self.state.lock().remote_state.clone().expect("there was work")
     }
 
-    pub(super) fn note(&self) -> Note {
-        Note::decode(&self.mark().note).expect("a note")
+    pub(super) fn upload_state(&self) -> UploadState {
+        UploadState::decode(&self.remote_state().upload_state).expect("a note")
     }
 
-    /// Looking at all segments with each mark would take long.
-    pub(super) fn check_seldom(&self) {
-        self.state.lock().is_long = true;
+    /// Skips checking all segments at each commit, which is slow for a long log.
+    pub(super) fn skip_commit_checks(&self) {
+        self.state.lock().skips_checks = true;
     }
 
-    /// A bit of the first segment is another one; or is as it was again.
-    pub(super) fn spoil(&self) {
+    /// Flips one bit of the first segment. A second call restores it.
+    pub(super) fn toggle_corruption(&self) {
         let bytes = &mut self.state.lock().segments[0].1;
         let mut wrong = bytes.to_vec();
         *wrong.last_mut().expect("records") ^= 1;
         *bytes = wrong.into();
     }
 
-    /// When the disk says that all segments were written, whatever their records say.
+    /// Sets the modification time of all segments, regardless of their record timestamps.
     pub(super) fn close_at(&self, time: Timestamp) {
         self.state.lock().segments.iter_mut().for_each(|(range, _)| range.max_timestamp = time);
     }
@@ -109,119 +114,130 @@ impl Log {
     pub(super) fn delete_records(&self, start: Offset) {
         let mut state = self.state.lock();
         state.local_start = state.local_start.max(start);
-        if let Some(mark) = &mut state.mark {
-            mark.start = mark.start.max(start);
+        if let Some(remote) = &mut state.remote_state {
+            remote.start = remote.start.max(start);
         }
     }
 
-    fn apply(&self, term: u32, mark: &RemoteMark) -> Result<(), RemoteMarkError> {
+    fn apply(&self, term: u32, remote: &RemoteState) -> Result<(), RemoteStateError> {
         let mut state = self.state.lock();
         if term != state.term {
             return Err(PartitionError::NotLeader(self.name.clone()).into());
         }
-        let before = state.mark.as_ref();
-        if mark.generation != before.map_or(0, |before| before.generation) + 1 {
-            return Err(RemoteMarkError::Stale(before.cloned()));
+        let before = state.remote_state.as_ref();
+        if remote.generation != before.map_or(0, |before| before.generation) + 1 {
+            return Err(RemoteStateError::Stale(before.cloned()));
         }
-        let start = before.map_or(mark.start, |before| before.start.max(mark.start));
-        let mark = RemoteMark { start, ..mark.clone() };
-        let note = Note::decode(&mark.note).expect("a note");
-        if !note.closing {
-            if !state.is_long {
-                self.check_copied(&state, &mark, &note);
+        let start = before.map_or(remote.start, |before| before.start.max(remote.start));
+        let remote = RemoteState { start, ..remote.clone() };
+        let upload_state = UploadState::decode(&remote.upload_state).expect("a note");
+        if !upload_state.is_disabling {
+            if !state.skips_checks {
+                self.check_uploaded(&state, &remote, &upload_state);
             }
-            // The disks keep no more than they must.
-            state.local_start = state.local_start.max(mark.copied);
+            // Drop local records as early as allowed.
+            state.local_start = state.local_start.max(remote.uploaded);
         }
-        state.mark = Some(mark);
+        state.remote_state = Some(remote);
         Ok(())
     }
 
-    /// All from the start up to `copied` is in the store.
-    fn check_copied(&self, state: &State, mark: &RemoteMark, note: &Note) {
-        let mut next = mark.start;
-        for segment in self.listed(note).iter().filter(|segment| segment.to > mark.start) {
-            assert!(segment.from <= next, "{next} is in no segment of {mark:?}");
+    /// Asserts that the store has all records from the start offset to the uploaded offset.
+    fn check_uploaded(&self, state: &State, remote: &RemoteState, upload_state: &UploadState) {
+        let mut next = remote.start;
+        for segment in self.listed(upload_state).iter().filter(|segment| segment.to > remote.start)
+        {
+            assert!(segment.from <= next, "{next} is in no segment of {remote:?}");
             next = segment.to;
             let records = state
                 .segments
                 .iter()
                 .filter(|(range, _)| segment.base <= range.from && range.to <= segment.to);
             let expected: Vec<u8> = records.flat_map(|(_, bytes)| bytes.to_vec()).collect();
-            let stored = self.store.held(&segment.name(ObjectKind::Log));
+            let stored = self.store.peek(&segment.name(ObjectKind::Log));
             assert_eq!(stored.as_deref(), Some(&*expected), "the records of {segment:?}");
-            let manifest = self.store.held(&segment.name(ObjectKind::Manifest));
+            let manifest = self.store.peek(&segment.name(ObjectKind::Manifest));
             let manifest = Manifest::decode(&manifest.expect("a manifest")).expect("one of ours");
             assert!(manifest.is_plain());
             assert_eq!(manifest.indexes.sizes(), Some(segment.indexes));
-            let indexes = self.store.held(&segment.name(ObjectKind::Indexes)).expect("indexes");
+            let indexes = self.store.peek(&segment.name(ObjectKind::Indexes)).expect("indexes");
             let sizes = segment.indexes;
             let size = sizes.offsets + sizes.times + sizes.producers + sizes.epochs + sizes.aborted;
             assert_eq!(indexes.len(), size as usize);
         }
-        assert!(next >= mark.copied, "what lies from {next} up to {} is gone", mark.copied);
+        assert!(next >= remote.uploaded, "what lies from {next} up to {} is gone", remote.uploaded);
     }
 
-    fn list(&self, note: &Note) -> List {
-        let Some(id) = note.list else { return List::default() };
+    fn list(&self, upload_state: &UploadState) -> SegmentList {
+        let Some(id) = upload_state.list else { return SegmentList::default() };
         let name = names::list(self.topic_id, self.name.partition, id);
-        List::decode(&self.store.held(&name).expect("the list")).expect("a list")
+        SegmentList::decode(&self.store.peek(&name).expect("the list")).expect("a list")
     }
 
-    fn listed(&self, note: &Note) -> Vec<Segment> {
-        let list = self.list(note);
+    fn listed(&self, upload_state: &UploadState) -> Vec<Segment> {
+        let list = self.list(upload_state);
         let pages = list.pages.iter().flat_map(|page| {
             let name = names::page(self.topic_id, self.name.partition, page.id);
-            Page::decode(&self.store.held(&name).expect("the page")).expect("a page").segments
+            Page::decode(&self.store.peek(&name).expect("the page")).expect("a page").segments
         });
         let all = pages.chain(list.newest.iter().cloned());
         all.filter(|segment| segment.to > list.start).collect()
     }
 
-    /// The store has what the list says, and nothing else; and what is gone was old enough.
-    pub(super) fn check_end(&self, is_old: impl Fn(&ClosedRange) -> bool) {
-        let (mark, note) = (self.mark(), self.note());
-        assert_eq!((note.step, note.ended.len()), (None, 0), "nothing is under way");
-        let segments = self.listed(&note);
+    /// Asserts that the store has exactly the listed objects, and that only expired records were deleted.
+    pub(super) fn check_final_state(&self, is_old: impl Fn(&ClosedRange) -> bool) {
+        let (remote, upload_state) = (self.remote_state(), self.upload_state());
+        assert_eq!(
+            (upload_state.step, upload_state.cleanups.len()),
+            (None, 0),
+            "nothing is under way"
+        );
+        let segments = self.listed(&upload_state);
         let mut expected: BTreeSet<String> = segments
             .iter()
             .flat_map(|segment| ObjectKind::ALL.map(|kind| segment.name(kind)))
             .collect();
         let partition = self.name.partition;
-        expected.extend(note.list.map(|id| names::list(self.topic_id, partition, id)));
-        let pages = self.list(&note).pages;
+        expected.extend(upload_state.list.map(|id| names::list(self.topic_id, partition, id)));
+        let pages = self.list(&upload_state).pages;
         expected.extend(pages.iter().map(|page| names::page(self.topic_id, partition, page.id)));
         let stored: BTreeSet<String> = self.store.names().into_iter().collect();
-        assert_eq!(stored, expected, "of {mark:?}");
+        assert_eq!(stored, expected, "of {remote:?}");
         assert_eq!(self.store.unfinished(), Vec::<String>::new());
-        assert!(segments.iter().all(|segment| segment.to > mark.start), "{mark:?}: {segments:?}");
-        assert_eq!(note.totals.segments, segments.len() as u64);
-        assert_eq!(note.totals.bytes, segments.iter().map(|segment| segment.bytes).sum::<u64>());
+        assert!(
+            segments.iter().all(|segment| segment.to > remote.start),
+            "{remote:?}: {segments:?}"
+        );
+        assert_eq!(upload_state.totals.segments, segments.len() as u64);
+        assert_eq!(
+            upload_state.totals.bytes,
+            segments.iter().map(|segment| segment.bytes).sum::<u64>()
+        );
         for (range, _) in &self.state.lock().segments {
-            assert!(range.to > mark.start || is_old(range), "{range:?} is gone too early");
+            assert!(range.to > remote.start || is_old(range), "{range:?} is gone too early");
         }
     }
 }
 
-/// One of those who lead the partition, or led it.
-pub(super) struct Leader {
-    log: Arc<Log>,
+/// A current or former leader of the partition.
+pub(super) struct MockLeader {
+    log: Arc<MockLog>,
     term: u32,
     halt: Mutex<Halt>,
-    /// What it saw when it still led.
-    last: Mutex<Option<RemoteMark>>,
+    /// The last remote state that it saw as the leader.
+    last: Mutex<Option<RemoteState>>,
 }
 
 struct Halt {
-    marks: u32,
-    /// The broker stops at this mark, before or after it holds.
+    commits: u32,
+    /// The broker stops at this commit, before or after it takes effect.
     at: Option<(u32, bool)>,
     is_halted: bool,
 }
 
-impl Leader {
-    pub(super) fn halt_at(&self, mark: u32, is_after: bool) {
-        self.halt.lock().at = Some((mark, is_after));
+impl MockLeader {
+    pub(super) fn halt_at(&self, commit: u32, is_after: bool) {
+        self.halt.lock().at = Some((commit, is_after));
     }
 
     pub(super) fn is_halted(&self) -> bool {
@@ -231,7 +247,7 @@ impl Leader {
     async fn maybe_halt(&self, is_after: bool) {
         let halts = {
             let mut halt = self.halt.lock();
-            halt.is_halted |= halt.at == Some((halt.marks, is_after));
+            halt.is_halted |= halt.at == Some((halt.commits, is_after));
             halt.is_halted
         };
         if halts {
@@ -240,7 +256,7 @@ impl Leader {
     }
 }
 
-impl Led for Leader {
+impl LeaderPartition for MockLeader {
     fn name(&self) -> &TopicPartition {
         &self.log.name
     }
@@ -265,22 +281,22 @@ impl Led for Leader {
         Ok(())
     }
 
-    fn source(&self) -> Result<RemoteSource, PartitionError> {
+    fn source(&self) -> Result<UploadSource, PartitionError> {
         let state = self.log.state.lock();
         let mut last = self.last.lock();
         if state.term == self.term {
-            last.clone_from(&state.mark);
+            last.clone_from(&state.remote_state);
         }
-        let copied = last.as_ref().map_or(Offset::ZERO, |mark| mark.copied);
-        let from = copied.max(state.local_start);
+        let uploaded = last.as_ref().map_or(Offset::ZERO, |remote| remote.uploaded);
+        let from = uploaded.max(state.local_start);
         let later = state.segments.iter().map(|(range, _)| *range).filter(|it| it.to > from);
         let (bytes, mut closed) =
             (later.clone().map(|it| it.bytes).sum(), later.collect::<Vec<_>>());
         closed.pop();
-        Ok(RemoteSource { mark: last.clone(), from, closed, bytes })
+        Ok(UploadSource { remote_state: last.clone(), from, closed, bytes })
     }
 
-    fn range(&self, from: Offset, to: Offset) -> Result<RemoteRange, PartitionError> {
+    fn range(&self, from: Offset, to: Offset) -> Result<UploadRange, PartitionError> {
         let state = self.log.state.lock();
         if state.term == self.term {
             assert!(
@@ -289,7 +305,7 @@ impl Led for Leader {
             );
         }
         let within = state.segments.iter().filter(|(it, _)| from <= it.from && it.to <= to);
-        Ok(RemoteRange {
+        Ok(UploadRange {
             batches: within.map(|(_, bytes)| LogSlice::Memory(bytes.clone())).collect(),
             epochs: vec![EpochEntry { epoch: LeaderEpoch::ZERO, start: Offset::ZERO }],
             last_epoch: LeaderEpoch::ZERO,
@@ -298,15 +314,15 @@ impl Led for Leader {
         })
     }
 
-    fn set_mark_alone(&self, _: &RemoteMark) -> Option<Result<(), RemoteMarkError>> {
+    fn commit_state_locally(&self, _: &RemoteState) -> Option<Result<(), RemoteStateError>> {
         None
     }
 
-    fn set_mark(&self, mark: RemoteMark) -> BoxFuture<'_, Result<(), RemoteMarkError>> {
+    fn commit_state(&self, remote: RemoteState) -> BoxFuture<'_, Result<(), RemoteStateError>> {
         Box::pin(async move {
-            self.halt.lock().marks += 1;
+            self.halt.lock().commits += 1;
             self.maybe_halt(false).await;
-            self.log.apply(self.term, &mark)?;
+            self.log.apply(self.term, &remote)?;
             self.maybe_halt(true).await;
             Ok(())
         })

@@ -1,8 +1,8 @@
-//! A transactional producer's side of the protocol, in both of its forms.
+//! The producer's side of the transaction protocol, versions 1 and 2.
 //!
-//! Owns: who the producer is to its coordinator, which partitions the transaction has, how it ends.
-//! Never: writes records. Invariant: a partition is in the transaction before its first batch is
-//! sent, unless the broker sees to that (KIP-890).
+//! This module obtains the producer id and epoch from the coordinator, tracks the transaction's partitions,
+//! and ends the transaction. It writes no records. Invariant: a partition is added to the transaction before
+//! its first batch is sent, unless the broker adds it implicitly (KIP-890).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,34 +15,34 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 use tokio::time::Instant;
 
-use super::sending::Terms;
-use super::{Identity, ProduceError, TransactionSettings, is_fence};
+use super::sender::TxnParams;
+use super::{ProduceError, ProducerIdentity, TransactionSettings, is_fencing_error};
+use crate::backoff::Deadline;
 use crate::error::ClientError;
 use crate::offsets::Partition;
-use crate::wait::Deadline;
-use crate::{Client, Coordinated, Lane, moving, text};
+use crate::{Client, ConnectionKind, CoordinatorKey, coordinator_error, text};
 
 /// Which `transaction.version` the cluster has finalized.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Protocol {
+enum TxnVersion {
     /// Partitions are added by the producer, which keeps its epoch.
-    First,
-    /// Partitions join by being written to, and every end brings a new epoch (KIP-890).
-    Second,
+    V1,
+    /// Produce requests add partitions implicitly, and every commit or abort bumps the epoch (KIP-890).
+    V2,
 }
 
-impl Protocol {
-    const fn produce_max(self) -> i16 {
+impl TxnVersion {
+    const fn max_produce_version(self) -> i16 {
         match self {
-            Self::First => 11,
-            Self::Second => 12,
+            Self::V1 => 11,
+            Self::V2 => 12,
         }
     }
 
-    const fn end_max(self) -> i16 {
+    const fn max_end_txn_version(self) -> i16 {
         match self {
-            Self::First => 4,
-            Self::Second => 5,
+            Self::V1 => 4,
+            Self::V2 => 5,
         }
     }
 }
@@ -50,82 +50,85 @@ impl Protocol {
 #[derive(Debug)]
 pub(super) struct Transaction {
     id: String,
-    protocol: Protocol,
-    /// What was written to since the last end.
+    protocol: TxnVersion,
+    /// The partitions written to in the current transaction.
     partitions: BTreeSet<Partition>,
-    /// When the first of them was, and how long the coordinator waits from then on.
-    begun: Option<Instant>,
+    /// When the first partition was added. The transaction timeout runs from this time.
+    started_at: Option<Instant>,
     timeout: Duration,
 }
 
 impl Transaction {
-    /// Becomes the producer with this id; what another one left open is aborted first.
+    /// Initializes the producer for this transactional id. The coordinator first aborts any transaction that
+    /// a previous producer left open.
     pub(super) async fn open(
         client: &Client,
         settings: &TransactionSettings,
-    ) -> Result<(Self, Identity), ProduceError> {
-        let level = client.finalized("transaction.version").await?;
-        let protocol = if level >= 2 { Protocol::Second } else { Protocol::First };
+    ) -> Result<(Self, ProducerIdentity), ProduceError> {
+        let level = client.finalized_level("transaction.version").await?;
+        let protocol = if level >= 2 { TxnVersion::V2 } else { TxnVersion::V1 };
         let transaction = Self {
             id: settings.id.clone(),
             protocol,
             partitions: BTreeSet::new(),
-            begun: None,
+            started_at: None,
             timeout: settings.timeout,
         };
-        let of = Coordinated::Transaction(&settings.id);
+        let key = CoordinatorKey::Transaction(&settings.id);
         let timeout = i32::try_from(settings.timeout.as_millis()).unwrap_or(i32::MAX);
         let identity = transaction
-            .ask(client, async || {
-                let ask = async |node| {
+            .with_retries(client, async || {
+                let send = async |node| {
                     let build = |_| {
                         InitProducerIdRequest::default()
                             .with_transactional_id(Some(TransactionalId(text(&settings.id))))
                             .with_transaction_timeout_ms(timeout)
                     };
-                    let response = client.broker::<InitProducerIdRequest>(node, build).await?;
+                    let response = client.send_to::<InitProducerIdRequest>(node, build).await?;
                     let code = ErrorCode::from_code(response.error_code);
                     let epoch = ProducerEpoch(response.producer_epoch);
-                    let identity = Identity { id: ProducerId(response.producer_id.0), epoch };
-                    moving(of, code).map_or(Ok((code, identity)), Err)
+                    let identity =
+                        ProducerIdentity { id: ProducerId(response.producer_id.0), epoch };
+                    coordinator_error(key, code).map_or(Ok((code, identity)), Err)
                 };
-                client.at_coordinator(of, ask).await
+                client.with_coordinator(key, send).await
             })
             .await?;
         Ok((transaction, identity))
     }
 
-    /// Why nobody takes this producer any more: the code is the same for both causes.
-    pub(super) fn fenced(&self) -> ProduceError {
+    /// The error for a fenced producer. A timeout and a takeover by another producer have the same error
+    /// code, so the elapsed time decides.
+    pub(super) fn fenced_error(&self) -> ProduceError {
         let id = self.id.clone();
-        match self.begun {
-            Some(begun) if begun.elapsed() >= self.timeout => {
-                ProduceError::TooLong { id, timeout: self.timeout }
+        match self.started_at {
+            Some(started_at) if started_at.elapsed() >= self.timeout => {
+                ProduceError::TransactionTimedOut { id, timeout: self.timeout }
             }
             _ => ProduceError::Fenced(id),
         }
     }
 
-    pub(super) fn terms(&self) -> Terms {
-        Terms { id: self.id.clone(), version_max: self.protocol.produce_max() }
+    pub(super) fn produce_params(&self) -> TxnParams {
+        TxnParams { id: self.id.clone(), max_version: self.protocol.max_produce_version() }
     }
 
     /// Adds partitions that are about to be written to.
-    pub(super) async fn add(
+    pub(super) async fn add_partitions(
         &mut self,
         client: &Client,
-        identity: Identity,
+        identity: ProducerIdentity,
         partitions: Vec<Partition>,
     ) -> Result<(), ProduceError> {
-        self.begun.get_or_insert_with(Instant::now);
+        self.started_at.get_or_insert_with(Instant::now);
         let new: Vec<Partition> =
             partitions.into_iter().filter(|one| !self.partitions.contains(one)).collect();
-        if self.protocol == Protocol::First && !new.is_empty() {
-            self.ask(client, async || {
-                let of = Coordinated::Transaction(&self.id);
+        if self.protocol == TxnVersion::V1 && !new.is_empty() {
+            self.with_retries(client, async || {
+                let key = CoordinatorKey::Transaction(&self.id);
                 client
-                    .at_coordinator(of, async |node| {
-                        self.add_at(client, node, identity, &new).await
+                    .with_coordinator(key, async |node| {
+                        self.send_add_partitions(client, node, identity, &new).await
                     })
                     .await
             })
@@ -135,11 +138,11 @@ impl Transaction {
         Ok(())
     }
 
-    async fn add_at(
+    async fn send_add_partitions(
         &self,
         client: &Client,
         node: i32,
-        identity: Identity,
+        identity: ProducerIdentity,
         partitions: &[Partition],
     ) -> Result<(ErrorCode, ()), ClientError> {
         let topics = partitions.iter().map(|(topic, index)| {
@@ -153,86 +156,86 @@ impl Transaction {
             .with_v3_and_below_producer_epoch(identity.epoch.0)
             .with_v3_and_below_topics(topics.collect());
         let response =
-            client.broker::<AddPartitionsToTxnRequest>(node, |_| request.clone()).await?;
+            client.send_to::<AddPartitionsToTxnRequest>(node, |_| request.clone()).await?;
         let results = response.results_by_topic_v3_and_below.iter();
         let codes = results.flat_map(|topic| &topic.results_by_partition);
         let mut codes = codes.map(|result| ErrorCode::from_code(result.partition_error_code));
-        // Where one is refused, the others were not attempted.
+        // If one partition is rejected, the others report OPERATION_NOT_ATTEMPTED.
         let is_cause =
             |code: &ErrorCode| !matches!(code, ErrorCode::None | ErrorCode::OperationNotAttempted);
         let code = codes.find(is_cause).unwrap_or_default();
-        moving(Coordinated::Transaction(&self.id), code).map_or(Ok((code, ())), Err)
+        coordinator_error(CoordinatorKey::Transaction(&self.id), code).map_or(Ok((code, ())), Err)
     }
 
-    /// Ends the transaction, if anything is in it. Answers who the producer is from now on.
+    /// Commits or aborts the transaction, unless it is empty. Returns the producer id and epoch to use next.
     pub(super) async fn end(
         &mut self,
         client: &Client,
-        identity: Identity,
+        identity: ProducerIdentity,
         committed: bool,
-    ) -> Result<Identity, ProduceError> {
+    ) -> Result<ProducerIdentity, ProduceError> {
         if self.partitions.is_empty() {
             return Ok(identity);
         }
         let next = self
-            .ask(client, async || {
-                let of = Coordinated::Transaction(&self.id);
+            .with_retries(client, async || {
+                let key = CoordinatorKey::Transaction(&self.id);
                 client
-                    .at_coordinator(of, async |node| {
-                        self.end_at(client, node, identity, committed).await
+                    .with_coordinator(key, async |node| {
+                        self.send_end_txn(client, node, identity, committed).await
                     })
                     .await
             })
             .await?;
         self.partitions.clear();
-        self.begun = None;
+        self.started_at = None;
         Ok(next)
     }
 
-    async fn end_at(
+    async fn send_end_txn(
         &self,
         client: &Client,
         node: i32,
-        identity: Identity,
+        identity: ProducerIdentity,
         committed: bool,
-    ) -> Result<(ErrorCode, Identity), ClientError> {
+    ) -> Result<(ErrorCode, ProducerIdentity), ClientError> {
         let request = EndTxnRequest::default()
             .with_transactional_id(TransactionalId(text(&self.id)))
             .with_producer_id(identity.id.0.into())
             .with_producer_epoch(identity.epoch.0)
             .with_committed(committed);
-        let shared = client.connection(Lane::Requests, node).await?;
+        let shared = client.connection(ConnectionKind::Requests, node).await?;
         let mut connection = shared.lock().await;
-        let version = connection.version_of::<EndTxnRequest>()?.min(self.protocol.end_max());
-        let response =
-            connection.call(version, &request, client.options().request_patience).await?;
+        let version =
+            connection.version_of::<EndTxnRequest>()?.min(self.protocol.max_end_txn_version());
+        let response = connection.call(version, &request, client.options().request_timeout).await?;
         let code = ErrorCode::from_code(response.error_code);
         let next = if version >= 5 && code.is_none() {
             let epoch = ProducerEpoch(response.producer_epoch);
-            Identity { id: ProducerId(response.producer_id.0), epoch }
+            ProducerIdentity { id: ProducerId(response.producer_id.0), epoch }
         } else {
             identity
         };
-        moving(Coordinated::Transaction(&self.id), code).map_or(Ok((code, next)), Err)
+        coordinator_error(CoordinatorKey::Transaction(&self.id), code).map_or(Ok((code, next)), Err)
     }
 
-    /// Asks until the coordinator is done with what it does; the answer comes with a code.
-    async fn ask<T>(
+    /// Retries `attempt` while it returns a retriable error code, as it does when the coordinator is busy.
+    async fn with_retries<T>(
         &self,
         client: &Client,
         attempt: impl AsyncFn() -> Result<(ErrorCode, T), ClientError>,
     ) -> Result<T, ProduceError> {
-        let mut deadline = Deadline::of_brief_pauses(client.options().endurance);
+        let mut deadline = Deadline::with_short_backoff(client.options().delivery_timeout);
         loop {
-            let (code, answer) = attempt().await?;
+            let (code, value) = attempt().await?;
             match code {
-                ErrorCode::None => return Ok(answer),
-                code if is_fence(code) => return Err(self.fenced()),
-                // The markers of the transaction before may still be on their way.
+                ErrorCode::None => return Ok(value),
+                code if is_fencing_error(code) => return Err(self.fenced_error()),
+                // The coordinator may still be writing the previous transaction's markers.
                 code if code.retriable() && deadline.pause().await => {}
                 code => {
                     let what = format!("transactional id {}", self.id);
-                    return Err(ClientError::refused(what, code).into());
+                    return Err(ClientError::rejected(what, code).into());
                 }
             }
         }

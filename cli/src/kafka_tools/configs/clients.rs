@@ -16,11 +16,11 @@ use ottla_client::{Client, text};
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::scram::ScramHash;
 
-use super::{Changes, Name};
-use crate::kafka_tools::error::{Outcome, ToolError, check};
+use super::{Changes, EntityName};
+use crate::kafka_tools::error::{ToolError, ToolResult, check};
 use crate::kafka_tools::options::number;
 use crate::kafka_tools::output::{joined, out};
-use crate::user::random;
+use crate::user::random_bytes;
 
 /// The entity type on the wire, and in the output.
 fn type_names(kind: &str) -> (&'static str, &'static str) {
@@ -31,16 +31,17 @@ fn type_names(kind: &str) -> (&'static str, &'static str) {
     }
 }
 
-pub(super) async fn describe(client: &Client, kind: &str, name: Name<'_>) -> Outcome {
+pub(super) async fn describe(client: &Client, kind: &str, name: EntityName<'_>) -> ToolResult {
     let (entity_type, title) = type_names(kind);
-    let is_wanted =
-        |found: Option<&str>| name == Name::Every || name == found.map_or(Name::Default, Name::One);
-    let quotas = client.any(|_| DescribeClientQuotasRequest::default()).await?;
+    let is_wanted = |found: Option<&str>| {
+        name == EntityName::All || name == found.map_or(EntityName::Default, EntityName::One)
+    };
+    let quotas = client.send_any(|_| DescribeClientQuotasRequest::default()).await?;
     check(quotas.error_code, quotas.error_message.as_deref())?;
     for entry in quotas.entries.unwrap_or_default() {
         let [entity] = &entry.entity[..] else { continue };
         if *entity.entity_type == *entity_type && is_wanted(entity.entity_name.as_deref()) {
-            let who = entity
+            let label = entity
                 .entity_name
                 .as_deref()
                 .map_or_else(|| format!("the default {title}"), |name| format!("{title} '{name}'"));
@@ -48,14 +49,15 @@ pub(super) async fn describe(client: &Client, kind: &str, name: Name<'_>) -> Out
                 .values
                 .iter()
                 .map(|quota| format!("{}={}", &*quota.key, java_double(quota.value)));
-            out(format!("Quota configs for {who} are {}", joined(values, ", ")));
+            out(format!("Quota configs for {label} are {}", joined(values, ", ")));
         }
     }
     if kind != "user" {
         return Ok(());
     }
-    let users =
-        client.any(|_| DescribeUserScramCredentialsRequest::default().with_users(None)).await?;
+    let users = client
+        .send_any(|_| DescribeUserScramCredentialsRequest::default().with_users(None))
+        .await?;
     check(users.error_code, users.error_message.as_deref())?;
     for user in users.results.iter().filter(|user| is_wanted(Some(&user.user))) {
         let credentials = user.credential_infos.iter().filter_map(|info| {
@@ -74,7 +76,7 @@ pub(super) async fn describe(client: &Client, kind: &str, name: Name<'_>) -> Out
     Ok(())
 }
 
-/// Java writes an exponent from ten million on.
+/// Formats a number as Java does, with an exponent from ten million on.
 fn java_double(value: f64) -> String {
     if value < 1e7 {
         return format!("{value:?}");
@@ -86,15 +88,15 @@ fn java_double(value: f64) -> String {
 pub(super) async fn alter(
     client: &Client,
     kind: &str,
-    name: Name<'_>,
+    name: EntityName<'_>,
     changes: &Changes,
-) -> Outcome {
-    let name = if let Name::One(name) = name { Some(name) } else { None };
+) -> ToolResult {
+    let name = if let EntityName::One(name) = name { Some(name) } else { None };
     let (mut credentials, mut quotas) = (Vec::new(), Vec::new());
     for (key, value) in changes {
-        match (Mechanism::of_name(key), name) {
+        match (Mechanism::from_name(key), name) {
             (Some(Mechanism::Scram(hash)), Some(user)) if kind == "user" => {
-                credentials.push(credential(user, hash, value.as_deref())?)
+                credentials.push(credential_request(user, hash, value.as_deref())?)
             }
             _ => {
                 let limit = value.as_deref().map(str::parse::<f64>).transpose();
@@ -115,7 +117,7 @@ pub(super) async fn alter(
             .with_entity_name(name.map(text));
         let entry = EntryData::default().with_entity(vec![entity]).with_ops(quotas);
         let response = client
-            .any(|_| AlterClientQuotasRequest::default().with_entries(vec![entry.clone()]))
+            .send_any(|_| AlterClientQuotasRequest::default().with_entries(vec![entry.clone()]))
             .await?;
         response
             .entries
@@ -124,7 +126,7 @@ pub(super) async fn alter(
     }
     // A request may change only one credential of a user.
     for request in credentials {
-        let response = client.any(|_| request.clone()).await?;
+        let response = client.send_any(|_| request.clone()).await?;
         response
             .results
             .iter()
@@ -134,11 +136,11 @@ pub(super) async fn alter(
 }
 
 /// `value` is `password=secret` or `iterations=8192,password=secret`; `None` deletes the credential.
-fn credential(
+fn credential_request(
     user: &str,
     hash: ScramHash,
     value: Option<&str>,
-) -> Outcome<AlterUserScramCredentialsRequest> {
+) -> ToolResult<AlterUserScramCredentialsRequest> {
     let request = AlterUserScramCredentialsRequest::default();
     let Some(value) = value else {
         return Ok(request.with_deletions(vec![
@@ -153,9 +155,12 @@ fn credential(
         ToolError::usage("write a SCRAM credential as [iterations=4096,password=SECRET]")
     })?;
     let iterations: u16 = number("add-config", iterations)?;
-    let salt: [u8; 24] = random()?;
-    let salted =
-        hash.salted(password, &salt, NonZeroU32::new(iterations.into()).unwrap_or(NonZeroU32::MIN));
+    let salt: [u8; 24] = random_bytes()?;
+    let salted = hash.salted_password(
+        password,
+        &salt,
+        NonZeroU32::new(iterations.into()).unwrap_or(NonZeroU32::MIN),
+    );
     let upsertion = ScramCredentialUpsertion::default()
         .with_name(text(user))
         .with_mechanism(hash.id())

@@ -1,11 +1,11 @@
-//! A record as Kafka's `DefaultMessageFormatter` prints it.
+//! Formats a record as Kafka's `DefaultMessageFormatter` does.
 
 use ottla_client::records::RecordView;
 
-use crate::kafka_tools::error::{Outcome, ToolError};
+use crate::kafka_tools::error::{ToolError, ToolResult};
 use crate::kafka_tools::options::{Options, Properties};
 
-/// In the order in which they are printed.
+/// The fields and their properties, in output order.
 const FIELDS: [(&str, Field); 8] = [
     ("print.timestamp", Field::Timestamp),
     ("print.partition", Field::Partition),
@@ -32,26 +32,28 @@ enum Field {
 #[derive(Debug)]
 pub(super) struct Formatter {
     fields: Vec<Field>,
-    between_fields: String,
-    between_headers: String,
-    line_end: String,
-    null: String,
+    field_separator: String,
+    header_separator: String,
+    line_separator: String,
+    null_literal: String,
 }
 
 impl Formatter {
-    pub(super) fn new(options: &Options) -> Outcome<Self> {
+    pub(super) fn new(options: &Options) -> ToolResult<Self> {
         let mut properties =
             Properties(options.properties("formatter-config", "formatter-property")?);
         if options
-            .one("formatter")?
+            .value("formatter")?
             .is_some_and(|class| !class.ends_with(".DefaultMessageFormatter"))
         {
             return Err(ToolError::usage("--formatter: only DefaultMessageFormatter is supported"));
         }
-        let of_properties = ["key", "value", "headers"]
+        let from_properties = ["key", "value", "headers"]
             .map(|part| properties.text(&format!("{part}.deserializer")));
-        let of_options = [options.one("key-deserializer")?, options.one("value-deserializer")?];
-        let mut classes = of_properties.iter().map(Option::as_deref).chain(of_options).flatten();
+        let from_options =
+            [options.value("key-deserializer")?, options.value("value-deserializer")?];
+        let mut classes =
+            from_properties.iter().map(Option::as_deref).chain(from_options).flatten();
         if let Some(class) = classes
             .find(|class| *class != "org.apache.kafka.common.serialization.StringDeserializer")
         {
@@ -65,16 +67,16 @@ impl Formatter {
         let fields = printed.map(|(_, field)| *field).collect();
         let formatter = Self {
             fields,
-            between_fields: properties.text_or("key.separator", "\t"),
-            between_headers: properties.text_or("headers.separator", ","),
-            line_end: properties.text_or("line.separator", "\n"),
-            null: properties.text_or("null.literal", "null"),
+            field_separator: properties.text_or("key.separator", "\t"),
+            header_separator: properties.text_or("headers.separator", ","),
+            line_separator: properties.text_or("line.separator", "\n"),
+            null_literal: properties.text_or("null.literal", "null"),
         };
         properties.finish().map(|()| formatter)
     }
 
     pub(super) fn write(&self, record: &RecordView<'_>, is_append_time: bool, out: &mut Vec<u8>) {
-        let null = self.null.as_bytes();
+        let null = self.null_literal.as_bytes();
         for (index, field) in self.fields.iter().enumerate() {
             match field {
                 Field::Timestamp if is_append_time => {
@@ -91,13 +93,13 @@ impl Formatter {
                         .headers
                         .iter()
                         .map(|(key, value)| [*key, b":", value.unwrap_or(null)].concat());
-                    out.extend(pairs.collect::<Vec<_>>().join(self.between_headers.as_bytes()));
+                    out.extend(pairs.collect::<Vec<_>>().join(self.header_separator.as_bytes()));
                 }
                 Field::Key => out.extend(record.key.unwrap_or(null)),
                 Field::Value => out.extend(record.value.unwrap_or(null)),
             }
             let is_last = index + 1 == self.fields.len();
-            out.extend(if is_last { &self.line_end } else { &self.between_fields }.bytes());
+            out.extend(if is_last { &self.line_separator } else { &self.field_separator }.bytes());
         }
     }
 }

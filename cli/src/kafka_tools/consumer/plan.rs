@@ -1,4 +1,4 @@
-//! What the options of `kafka-console-consumer` ask for, checked before it connects.
+//! Parses and validates the options of `kafka-console-consumer` before it connects.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use ottla_client::fetcher::{FetchSettings, OutOfRange};
 use ottla_client::member::MemberSettings;
 use ottla_client::offsets::{EARLIEST, Isolation, LATEST};
 
-use crate::kafka_tools::error::{Outcome, ToolError};
+use crate::kafka_tools::error::{ToolError, ToolResult};
 use crate::kafka_tools::options::{Options, number};
 use crate::kafka_tools::topic_filter::TopicFilter;
 use crate::settings::Settings;
@@ -17,7 +17,7 @@ pub(super) enum Topics {
     Matching(TopicFilter),
 }
 
-/// What the options ask for.
+/// The validated options.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) topics: Topics,
@@ -29,16 +29,16 @@ pub(super) struct Plan {
     pub(super) heartbeat: Duration,
     /// `None` without `enable.auto.commit`.
     pub(super) commit_interval: Option<Duration>,
-    /// Without its topics.
+    /// The group settings, with an empty topic list; `None` without a group.
     pub(super) member: Option<MemberSettings>,
 }
 
-pub(super) fn plan(options: &Options, settings: &Settings) -> Outcome<Plan> {
+pub(super) fn plan(options: &Options, settings: &Settings) -> ToolResult<Plan> {
     let topics = match options.one_of("topic include")? {
         "topic" => Topics::Named(options.required("topic")?.to_owned()),
         _ => Topics::Matching(TopicFilter::regex(options.required("include")?)?),
     };
-    let group = options.one("group")?.or_else(|| settings.get("group.id"));
+    let group = options.value("group")?.or_else(|| settings.get("group.id"));
     let partition = options.number("partition")?;
     if partition.is_some() && (group.is_some() || options.has("include")) {
         return Err(ToolError::usage("--partition needs --topic, and cannot be used with a group"));
@@ -61,7 +61,7 @@ pub(super) fn plan(options: &Options, settings: &Settings) -> Outcome<Plan> {
         settings.millis("max.poll.interval.ms", 60_000)?,
     );
     let instance = settings.get("group.instance.id").map(str::to_owned);
-    let commits = settings.switch("enable.auto.commit")?.unwrap_or(true);
+    let commits = settings.boolean("enable.auto.commit")?.unwrap_or(true);
     let commit_interval =
         settings.millis("auto.commit.interval.ms", 5_000)?.max(Duration::from_millis(1));
     Ok(Plan {
@@ -92,8 +92,8 @@ pub(super) fn plan(options: &Options, settings: &Settings) -> Outcome<Plan> {
     })
 }
 
-/// Where a partition without a committed offset is read from, and what happens beyond its log.
-fn start(options: &Options, settings: &Settings) -> Outcome<(Option<i64>, OutOfRange)> {
+/// The start position of a partition without a committed offset, and the policy for an offset out of range.
+fn start(options: &Options, settings: &Settings) -> ToolResult<(Option<i64>, OutOfRange)> {
     let (reset, on_out_of_range) =
         match (settings.get("auto.offset.reset"), options.has("from-beginning")) {
             (Some("earliest" | "smallest" | "beginning"), _) | (None, true) => {
@@ -112,7 +112,7 @@ fn start(options: &Options, settings: &Settings) -> Outcome<(Option<i64>, OutOfR
                 )));
             }
         };
-    let start = match options.one("offset")?.map(str::to_lowercase).as_deref() {
+    let start = match options.value("offset")?.map(str::to_lowercase).as_deref() {
         None => reset,
         Some("earliest") => Some(EARLIEST),
         Some("latest") => Some(LATEST),

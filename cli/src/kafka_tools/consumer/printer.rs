@@ -1,19 +1,19 @@
-//! Writes fetched records to stdout, and knows how far each partition is printed.
+//! Writes fetched records to stdout, and tracks the printed position of each partition.
 //!
-//! Invariants: a position moves only after stdout has taken the records before it, so a commit never skips a
-//! record; a slow reader blocks neither heartbeats nor signals.
+//! Invariants: a position advances only after stdout has accepted the records before it, so a commit never
+//! skips a record; a slow reader blocks neither heartbeats nor signals.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
 
-use ottla_client::fetcher::Place;
+use ottla_client::fetcher::FetchPosition;
 use ottla_client::offsets::Partition;
 use ottla_client::records::{Chunk, Step};
 use ottla_protocol::records::{BatchIter, TimestampType};
 use tokio::task::JoinHandle;
 
 use super::formatter::Formatter;
-use crate::kafka_tools::error::{Outcome, ToolError};
+use crate::kafka_tools::error::{ToolError, ToolResult};
 
 #[derive(Debug)]
 pub(super) struct Printer {
@@ -21,9 +21,9 @@ pub(super) struct Printer {
     /// `--max-messages`.
     limit: u64,
     pub(super) count: u64,
-    pub(super) positions: BTreeMap<Partition, Place>,
-    /// The write that is under way, with the position after it.
-    writing: Option<(JoinHandle<io::Result<()>>, Partition, Place)>,
+    pub(super) positions: BTreeMap<Partition, FetchPosition>,
+    /// The write in progress, with the position after it.
+    writing: Option<(JoinHandle<io::Result<()>>, Partition, FetchPosition)>,
     is_closed: bool,
 }
 
@@ -43,15 +43,16 @@ impl Printer {
         self.is_closed || self.count >= self.limit
     }
 
-    /// A caller that cancels this calls [`Self::flush`] before it reads the positions.
-    pub(super) async fn print(&mut self, chunk: &Chunk) -> Outcome {
+    /// Prints a chunk. A caller that cancels this future must call [`Self::flush`] before it reads the
+    /// positions.
+    pub(super) async fn print(&mut self, chunk: &Chunk) -> ToolResult {
         let headers =
             BatchIter::new(&chunk.records).map_while(Result::ok).map(|batch| *batch.header());
         let stamped = headers
             .filter(|header| header.attributes.timestamp_type() == TimestampType::LogAppendTime);
         let stamped: Vec<_> =
             stamped.map(|header| header.base_offset.0..header.next_offset().0).collect();
-        let (mut bytes, mut position) = (Vec::new(), Place::at(chunk.from));
+        let (mut bytes, mut position) = (Vec::new(), FetchPosition::at(chunk.from));
         let visited = chunk.visit(|record| {
             let batch = stamped.get(stamped.partition_point(|batch| batch.end <= record.offset));
             self.formatter.write(
@@ -59,12 +60,12 @@ impl Printer {
                 batch.is_some_and(|batch| batch.contains(&record.offset)),
                 &mut bytes,
             );
-            position = Place { offset: record.offset + 1, epoch: record.epoch };
+            position = FetchPosition { offset: record.offset + 1, epoch: record.epoch };
             self.count += 1;
             if self.count >= self.limit { Step::Stop } else { Step::Next }
         });
         if visited == Ok(Step::Next) {
-            position = chunk.next();
+            position = chunk.next_position();
         }
         let write = tokio::task::spawn_blocking(move || {
             let mut out = io::stdout().lock();
@@ -75,8 +76,8 @@ impl Printer {
         visited.map(|_| ()).map_err(ToolError::failed)
     }
 
-    /// Waits for the write that is under way.
-    pub(super) async fn flush(&mut self) -> Outcome {
+    /// Waits for the write in progress.
+    pub(super) async fn flush(&mut self) -> ToolResult {
         let Some((write, ..)) = &mut self.writing else { return Ok(()) };
         let written = write.await.unwrap_or_else(|panic| Err(io::Error::other(panic)));
         match (written, self.writing.take()) {

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::{ConsumerGroupDescribeRequest, GroupId};
-use ottla_client::groups::{self, GroupMemberView, GroupView, Pending};
+use ottla_client::groups::{self, GroupMemberView, GroupView, PendingOffsets};
 use ottla_client::offsets::{self, Isolation, LATEST, Partition};
 use ottla_client::{Client, text};
 
 use super::find;
-use crate::kafka_tools::error::Outcome;
+use crate::kafka_tools::error::ToolResult;
 use crate::kafka_tools::options::Options;
 use crate::kafka_tools::output::{Column, err, joined, or_dash, out, table};
 
-pub(super) async fn run(client: &Arc<Client>, options: &Options, ids: &[String]) -> Outcome {
+pub(super) async fn run(client: &Arc<Client>, options: &Options, ids: &[String]) -> ToolResult {
     let has_view = ["offsets", "members", "state"].iter().any(|view| options.has(view));
     let view = if has_view { options.one_of("offsets members state")? } else { "offsets" };
     let is_verbose = options.has("verbose");
@@ -41,14 +41,14 @@ pub(super) async fn run(client: &Arc<Client>, options: &Options, ids: &[String])
 }
 
 /// Only groups of the consumer protocol have epochs and target assignments.
-async fn epochs(client: &Client, group: &GroupView) -> Outcome<Option<DescribedGroup>> {
+async fn epochs(client: &Client, group: &GroupView) -> ToolResult<Option<DescribedGroup>> {
     if group.kind != "consumer" {
         return Ok(None);
     }
     let request =
         |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(&group.id))]);
     Ok(client
-        .broker(group.coordinator, request)
+        .send_to(group.coordinator, request)
         .await?
         .groups
         .pop()
@@ -75,8 +75,8 @@ fn print<const N: usize>(
     table(&columns.into_iter().filter(is_shown).collect::<Vec<_>>(), &rows, " ", end);
 }
 
-async fn print_offsets(client: &Arc<Client>, group: &GroupView, is_verbose: bool) -> Outcome {
-    let committed = groups::committed(client, &group.id, Pending::Ignore).await?;
+async fn print_offsets(client: &Arc<Client>, group: &GroupView, is_verbose: bool) -> ToolResult {
+    let committed = groups::committed(client, &group.id, PendingOffsets::Ignore).await?;
     let owners: BTreeMap<&Partition, &GroupMemberView> = group
         .members
         .iter()
@@ -86,8 +86,8 @@ async fn print_offsets(client: &Arc<Client>, group: &GroupView, is_verbose: bool
     if all.is_empty() {
         return Ok(());
     }
-    let asked = all.iter().map(|partition| ((*partition).clone(), LATEST)).collect();
-    let ends = offsets::list(client, &asked, Isolation::ReadUncommitted).await?;
+    let queries = all.iter().map(|partition| ((*partition).clone(), LATEST)).collect();
+    let ends = offsets::list(client, &queries, Isolation::ReadUncommitted).await?;
     let row = |partition: &Partition| {
         let (offset, owner) = (committed.get(partition), owners.get(partition));
         let end = ends.get(partition).and_then(|end| end.as_ref().ok()).map(|end| end.offset);
@@ -120,8 +120,8 @@ async fn print_offsets(client: &Arc<Client>, group: &GroupView, is_verbose: bool
     Ok(())
 }
 
-/// Such as `a:0,1;b:0`.
-fn assignment<'a>(partitions: impl Iterator<Item = (&'a str, i32)>) -> String {
+/// Formats an assignment, such as `a:0,1;b:0`.
+fn format_assignment<'a>(partitions: impl Iterator<Item = (&'a str, i32)>) -> String {
     let mut by_topic: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
     for (topic, index) in partitions {
         by_topic.entry(topic).or_default().insert(index);
@@ -135,10 +135,10 @@ fn assignment<'a>(partitions: impl Iterator<Item = (&'a str, i32)>) -> String {
 
 fn print_members(group: &GroupView, epochs: Option<&DescribedGroup>, is_verbose: bool) {
     let row = |member: &GroupMemberView| {
-        let more = epochs.and_then(|group| {
+        let details = epochs.and_then(|group| {
             group.members.iter().find(|found| *found.member_id == *member.member_id)
         });
-        let target = more.iter().flat_map(|more| &more.target_assignment.topic_partitions);
+        let target = details.iter().flat_map(|details| &details.target_assignment.topic_partitions);
         [
             group.id.clone(),
             member.member_id.clone(),
@@ -146,10 +146,10 @@ fn print_members(group: &GroupView, epochs: Option<&DescribedGroup>, is_verbose:
             member.host.clone(),
             member.client_id.clone(),
             member.partitions.len().to_string(),
-            or_dash(more.map(|more| more.member_epoch)),
-            assignment(member.partitions.iter().map(|(topic, index)| (&**topic, *index))),
+            or_dash(details.map(|details| details.member_epoch)),
+            format_assignment(member.partitions.iter().map(|(topic, index)| (&**topic, *index))),
             or_dash(epochs.map(|group| group.assignment_epoch)),
-            assignment(target.flat_map(|topic| {
+            format_assignment(target.flat_map(|topic| {
                 topic.partitions.iter().map(|index| (&*topic.topic_name.0, *index))
             })),
         ]
@@ -181,7 +181,7 @@ fn print_state(
     group: &GroupView,
     epochs: Option<&DescribedGroup>,
     is_verbose: bool,
-) -> Outcome {
+) -> ToolResult {
     let row = [
         group.id.clone(),
         format!("{}  ({})", client.address(group.coordinator)?, group.coordinator),

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use jiff::SpanRelativeTo;
 use ottla_client::Client;
-use ottla_client::groups::{self, Committed, Committer, Pending};
+use ottla_client::groups::{self, Committed, Committer, PendingOffsets};
 use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST, Partition};
 
 use super::{find, named_partitions};
 use crate::failure::Failure;
-use crate::kafka_tools::error::{Outcome, ToolError, check};
+use crate::kafka_tools::error::{ToolError, ToolResult, check};
 use crate::kafka_tools::options::{Options, number};
 use crate::kafka_tools::output::{err, out, table};
 
@@ -23,7 +23,7 @@ type Offsets = BTreeMap<Partition, i64>;
 
 #[derive(Debug)]
 enum Scenario {
-    /// Beyond the log's bounds for its beginning and its end.
+    /// An absolute offset. Earliest and latest are extreme values, which get clamped to the log's bounds.
     Offset(i64),
     Current,
     Shift(i64),
@@ -32,7 +32,7 @@ enum Scenario {
     File(String),
 }
 
-pub(super) async fn run(client: &Arc<Client>, options: &Options, ids: &[String]) -> Outcome {
+pub(super) async fn run(client: &Arc<Client>, options: &Options, ids: &[String]) -> ToolResult {
     let scenario = scenario(options)?;
     if !options.has("from-file") {
         options.one_of("topic all-topics")?;
@@ -65,7 +65,7 @@ pub(super) async fn run(client: &Arc<Client>, options: &Options, ids: &[String])
         }));
     }
     if options.has("export") {
-        let first = usize::from(options.all("group").len() == 1);
+        let first = usize::from(options.values("group").len() == 1);
         rows.iter().for_each(|row| out(row[first..].join(",")));
         out("");
     } else {
@@ -80,9 +80,9 @@ pub(super) async fn run(client: &Arc<Client>, options: &Options, ids: &[String])
     Ok(())
 }
 
-fn scenario(options: &Options) -> Outcome<Scenario> {
+fn scenario(options: &Options) -> ToolResult<Scenario> {
     let option = options.one_of(SCENARIOS)?;
-    let value = options.one(option)?.unwrap_or_default();
+    let value = options.value(option)?.unwrap_or_default();
     let invalid = |error: jiff::Error| ToolError::usage(format!("--{option} {value}: {error}"));
     Ok(match option {
         "to-earliest" => Scenario::Offset(i64::MIN),
@@ -91,7 +91,7 @@ fn scenario(options: &Options) -> Outcome<Scenario> {
         "to-offset" => Scenario::Offset(number(option, value)?),
         "shift-by" => Scenario::Shift(number(option, value)?),
         "to-datetime" => {
-            // Without an offset it is UTC, whatever the machine's time zone.
+            // A time without a UTC offset is UTC, whatever the machine's time zone.
             let time = value.parse::<jiff::Timestamp>().or_else(|_| format!("{value}Z").parse());
             Scenario::Time(time.map_err(invalid)?.as_millisecond().max(0))
         }
@@ -109,10 +109,10 @@ fn scenario(options: &Options) -> Outcome<Scenario> {
     })
 }
 
-fn offsets_in_file(text: &str, id: &str) -> Outcome<Offsets> {
+fn offsets_in_file(text: &str, id: &str) -> ToolResult<Offsets> {
     let mut offsets = Offsets::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
-        // From the right: only a group's name may hold a comma.
+        // Split from the right, because only the group name can contain a comma.
         let fields: Vec<&str> =
             line.rsplitn(4, ',').map(|field| field.trim().trim_matches('"')).collect();
         match fields[..] {
@@ -138,8 +138,8 @@ async fn new_offsets(
     options: &Options,
     id: &str,
     scenario: &Scenario,
-) -> Outcome<Offsets> {
-    let committed = groups::committed(client, id, Pending::Ignore).await?;
+) -> ToolResult<Offsets> {
+    let committed = groups::committed(client, id, PendingOffsets::Ignore).await?;
     let mut wanted = if let Scenario::File(text) = scenario {
         offsets_in_file(text, id)?
     } else {
@@ -151,11 +151,13 @@ async fn new_offsets(
         _ => named_partitions(client, options).await?,
     };
     if let Scenario::Time(time) = scenario {
-        wanted = list(client, &partitions, *time).await?;
+        wanted = list_offsets(client, &partitions, *time).await?;
         wanted.retain(|_, offset| *offset >= 0);
     }
-    let (starts, ends) =
-        (list(client, &partitions, EARLIEST).await?, list(client, &partitions, LATEST).await?);
+    let (starts, ends) = (
+        list_offsets(client, &partitions, EARLIEST).await?,
+        list_offsets(client, &partitions, LATEST).await?,
+    );
     let new = |(partition, end): (Partition, i64)| {
         let current = committed.get(&partition).map(|committed| committed.offset);
         let offset = match scenario {
@@ -177,12 +179,16 @@ async fn new_offsets(
     ends.into_iter().map(new).collect()
 }
 
-async fn list(client: &Arc<Client>, partitions: &[Partition], time: i64) -> Outcome<Offsets> {
-    let asked = partitions.iter().map(|partition| (partition.clone(), time)).collect();
-    let answers = offsets::list_explained(client, &asked, Isolation::ReadUncommitted).await?;
+async fn list_offsets(
+    client: &Arc<Client>,
+    partitions: &[Partition],
+    time: i64,
+) -> ToolResult<Offsets> {
+    let queries = partitions.iter().map(|partition| (partition.clone(), time)).collect();
+    let results = offsets::list_explained(client, &queries, Isolation::ReadUncommitted).await?;
     let mut offsets = Offsets::new();
-    for (partition, answer) in answers {
-        let found = answer.map_err(|error| Failure::partition(&partition, error))?;
+    for (partition, result) in results {
+        let found = result.map_err(|error| Failure::partition(&partition, error))?;
         offsets.insert(partition, found.offset);
     }
     Ok(offsets)

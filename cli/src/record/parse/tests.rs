@@ -1,4 +1,4 @@
-//! JSON records as Ottla, people and other tools write them.
+//! Tests of parsing JSON records written by Ottla, by hand and by other tools.
 
 use ottla_client::records::RecordView;
 
@@ -9,7 +9,7 @@ fn header(name: &str, value: Option<&[u8]>) -> Header {
     (name.to_owned(), value.map(<[u8]>::to_vec))
 }
 
-fn refusal(line: &str) -> String {
+fn parse_error(line: &str) -> String {
     parse(line.as_bytes()).expect_err("refused")
 }
 
@@ -66,7 +66,7 @@ fn hand_written_lines_are_read() {
 }
 
 #[test]
-fn mistakes_are_named() {
+fn errors_name_the_invalid_part() {
     for (wrong, part) in [
         ("{\0}\0", "UTF-16"),
         ("[", "one record a line"),
@@ -79,7 +79,7 @@ fn mistakes_are_named() {
         (r#"{"headers":[{"key":"h","stringValue":"x"}]}"#, "stringValue"),
         (r#"{"schema":1,"command":"consume","items":[],"errors":[]}"#, "error report"),
     ] {
-        assert!(refusal(wrong).contains(part), "{}", refusal(wrong));
+        assert!(parse_error(wrong).contains(part), "{}", parse_error(wrong));
     }
     assert!(parse(b"{\"value\":\"gr\xfcn\"}").expect_err("Latin-1").contains("not UTF-8"));
 }
@@ -95,18 +95,18 @@ fn kcat_output_keeps_its_raw_bytes() {
     assert_eq!(read.value.as_deref(), Some("ä\n".as_bytes()));
     assert_eq!(read.headers, [header("ü", Some(b"\0\xfe")), header("a", None)]);
     let avro = r#"{"topic":"t","offset":0,"key":null,"payload":{"a":1},"value_schema_id":4}"#;
-    assert!(refusal(avro).contains("without -s"));
+    assert!(parse_error(avro).contains("without -s"));
 }
 
 #[test]
-fn rpk_output_is_refused_where_bytes_are_lost() {
+fn rpk_output_is_rejected_if_bytes_are_lost() {
     let line = |fields: &str| {
         format!(r#"{{"topic":"t",{fields},"timestamp":7,"partition":0,"offset":1}}"#)
     };
     let read = parse(line(r#""value":"\\ufffd \u003c""#).as_bytes()).expect("text");
     assert_eq!((read.value.as_deref(), read.warning), (Some(&b"\\ufffd <"[..]), None));
-    assert!(refusal(&line(r#""value":"a\ufffd""#)).contains("rpk has replaced"));
-    assert!(refusal(&line(r#""value_size":3"#)).contains("--meta-only"));
+    assert!(parse_error(&line(r#""value":"a\ufffd""#)).contains("rpk has replaced"));
+    assert!(parse_error(&line(r#""value_size":3"#)).contains("--meta-only"));
     let read = parse(line(r#""key":"k""#).as_bytes()).expect("no value");
     assert_eq!((read.value, read.warning), (None, Some(RPK_NO_VALUE)));
 }
@@ -123,7 +123,10 @@ fn hex_is_binary_in_files_of_the_released_console() {
         (read.headers, read.warning),
         (vec![header("a", Some(b"\x01")), header("b", None)], None)
     );
-    assert_eq!(saved(&format!(r#"["trace","{}"]"#, "x".repeat(512))).warning, Some(CONSOLE_CUT));
+    assert_eq!(
+        saved(&format!(r#"["trace","{}"]"#, "x".repeat(512))).warning,
+        Some(CONSOLE_TRUNCATED)
+    );
     let colour = parse(br#"{"value":{"hex":"ff0000"}}"#).expect("a document");
     assert_eq!(colour.value.as_deref(), Some(&br#"{"hex":"ff0000"}"#[..]));
     assert_eq!(colour.warning, Some(HEX_DOCUMENT));

@@ -1,4 +1,4 @@
-//! Clusters that share an id or a store, and a store that is unmounted.
+//! Tests of clusters that share an id or an object store, and of a store that is unmounted.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use ottla_harness::Builder;
 use ottla_harness::blocking::TestCluster;
 use tempfile::TempDir;
 
-use super::{brokers, expected, files, notes, ok, refused, run, values};
+use super::{brokers, expect_failure, expected, files, ok, run, stderr_of, values};
 
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 
@@ -37,7 +37,7 @@ fn produce(cluster: &TestCluster, values: &[String]) {
     }
 }
 
-fn until(what: &str, mut is_done: impl FnMut() -> bool) {
+fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !is_done() {
         assert!(Instant::now() < deadline, "timed out waiting for {what}");
@@ -49,20 +49,20 @@ fn until(what: &str, mut is_done: impl FnMut() -> bool) {
 fn await_upload(cluster: &TestCluster) {
     let is_segment = |path: &PathBuf| {
         path.extension().is_some_and(|of| of == "log")
-            && path.parent().is_some_and(|folder| folder.ends_with("orders-0"))
+            && path.parent().is_some_and(|dir| dir.ends_with("orders-0"))
     };
     let local = || files(cluster.data_dir().unwrap()).into_iter().filter(is_segment).count();
-    until("closed segments to leave the disk", || local() == 1);
+    wait_until("closed segments to leave the disk", || local() == 1);
 }
 
-fn await_unhealthy(at: &str, finding: &str) {
-    until(finding, || {
-        let output = run(at, "cluster health", "");
+fn await_unhealthy(bootstrap: &str, finding: &str) {
+    wait_until(finding, || {
+        let output = run(bootstrap, "cluster health", "");
         output.status.code() == Some(3) && String::from_utf8_lossy(&output.stdout).contains(finding)
     });
 }
 
-fn named(store: &Path, prefix: &str) -> Vec<PathBuf> {
+fn files_with_prefix(store: &Path, prefix: &str) -> Vec<PathBuf> {
     let has_prefix =
         |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with(prefix);
     files(store).into_iter().filter(has_prefix).collect()
@@ -77,36 +77,45 @@ fn a_new_cluster_with_the_same_id_keeps_the_backup_and_restores_it() {
     ok(lost.bootstrap(), "consume orders -o start -n 5 --group readers");
     lost.stop();
     let lost_at = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis();
-    // Earlier releases named the folder by the cluster id alone, and wrote no marker.
-    let marker = named(store.path(), "store-").remove(0);
+    // Earlier releases named the directory by the cluster id alone, and wrote no store marker.
+    let marker = files_with_prefix(store.path(), "store-").remove(0);
     fs::remove_file(&marker).unwrap();
-    let folder = marker.parent().unwrap();
-    fs::rename(folder, folder.with_file_name(CLUSTER_ID)).unwrap();
+    let dir = marker.parent().unwrap();
+    fs::rename(dir, dir.with_file_name(CLUSTER_ID)).unwrap();
 
     // An orchestrator starts an empty broker, in which a client creates the topic again.
     let accident = same_id(store.path()).topic("orders", 1).start_blocking().unwrap();
-    until("a second backup", || {
-        let backups = named(store.path(), "backup-");
+    wait_until("a second backup", || {
+        let backups = files_with_prefix(store.path(), "backup-");
         backups.iter().any(|path| !path.parent().unwrap().ends_with(CLUSTER_ID))
     });
     accident.stop();
 
     let cluster = same_id(store.path()).start_blocking().unwrap();
-    let at = cluster.bootstrap();
-    assert!(refused(at, "cluster restore --yes").contains("several clusters"));
+    let bootstrap = cluster.bootstrap();
+    assert!(expect_failure(bootstrap, "cluster restore --yes").contains("several clusters"));
     assert!(
-        refused(at, "cluster restore --yes --as-of 2001-01-01").contains("no backup is as old")
+        expect_failure(bootstrap, "cluster restore --yes --as-of 2001-01-01")
+            .contains("no backup is as old")
     );
-    let lists = named(store.path(), "list-").len();
-    let restored = notes(at, &format!("cluster restore --yes --as-of {lost_at}"));
+    let lists = files_with_prefix(store.path(), "list-").len();
+    let restored = stderr_of(bootstrap, &format!("cluster restore --yes --as-of {lost_at}"));
     assert!(restored.contains("1 group"), "{restored}");
-    let there = values(&cluster);
-    assert!(there.len() >= 20 && there == expected(there.len()), "{} records", there.len());
-    assert_eq!(named(store.path(), "list-").len(), lists + 1, "it has a segment list of its own");
+    let recovered = values(&cluster);
+    assert!(
+        recovered.len() >= 20 && recovered == expected(recovered.len()),
+        "{} records",
+        recovered.len()
+    );
+    assert_eq!(
+        files_with_prefix(store.path(), "list-").len(),
+        lists + 1,
+        "it has a segment list of its own"
+    );
 }
 
 #[test]
-fn an_unmounted_folder_gets_no_records_and_a_replaced_cluster_says_so() {
+fn an_unmounted_store_gets_no_records_and_a_replaced_cluster_reports_it() {
     let root = TempDir::new().unwrap();
     let (store, hidden) = (root.path().join("store"), root.path().join("hidden"));
     fs::create_dir(&store).unwrap();
@@ -128,7 +137,7 @@ fn an_unmounted_folder_gets_no_records_and_a_replaced_cluster_says_so() {
     await_upload(&cluster);
     assert_eq!(values(&cluster), all);
 
-    let successor = named(&store, "store-").remove(0).with_file_name("successor");
+    let successor = files_with_prefix(&store, "store-").remove(0).with_file_name("successor");
     fs::write(successor, r#"{"cluster":"next","at":0}"#).unwrap();
     cluster.restart().unwrap();
     await_unhealthy(cluster.bootstrap(), "this cluster was replaced");

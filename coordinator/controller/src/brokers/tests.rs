@@ -19,7 +19,7 @@ fn register(incarnation: u128) -> RegisterBroker {
 
 #[test]
 fn a_cluster_is_formed_once() {
-    let mut cluster = Cluster::with(0, &[("min.insync.replicas", "2")]);
+    let mut cluster = Cluster::with_settings(0, &[("min.insync.replicas", "2")]);
     let id = cluster.image.cluster_id().to_owned();
     assert_eq!(id.len(), 22);
     let records = cluster.log.len();
@@ -33,7 +33,7 @@ fn a_cluster_is_formed_once() {
 
 #[test]
 fn features_of_a_newer_release_begin_when_one_of_its_brokers_starts() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::new(1);
     let group_version = |cluster: &Cluster| cluster.image.feature_level("group.version");
     let set = |level| MetadataRecord::Feature { name: "group.version".into(), level };
     cluster.image.apply_all(&[set(0)]).unwrap();
@@ -48,8 +48,8 @@ fn features_of_a_newer_release_begin_when_one_of_its_brokers_starts() {
 }
 
 #[test]
-fn a_broker_takes_part_in_its_newest_epoch_only() {
-    let mut cluster = Cluster::of(0);
+fn only_a_brokers_newest_epoch_is_accepted() {
+    let mut cluster = Cluster::new(0);
     let first = cluster.run(register(1)).unwrap();
     let activate = |epoch| ChangeBrokerState { id: NodeId(0), epoch, state: BrokerState::Active };
     assert!(!cluster.image.is_active(NodeId(0)));
@@ -73,9 +73,9 @@ fn a_broker_takes_part_in_its_newest_epoch_only() {
 }
 
 #[test]
-fn a_broker_that_stopped_is_told_from_one_that_died() {
+fn a_clean_shutdown_is_distinguished_from_a_crash() {
     use crate::{CreateTopics, NewTopic};
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::new(3);
     cluster.set_state(0, BrokerState::ControlledShutdown);
     cluster.set_state(0, BrokerState::Fenced);
     cluster.set_state(1, BrokerState::Fenced);
@@ -97,7 +97,7 @@ fn a_broker_that_stopped_is_told_from_one_that_died() {
 fn a_disk_that_came_back_empty_is_another_replica() {
     use crate::{CreateTopics, NewTopic};
     use ottla_protocol::model::PartitionId;
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::new(3);
     let lists = [vec![0, 1, 2], vec![0]];
     let assignments = (0..).map(PartitionId).zip(lists.iter().map(|of| crate::testing::nodes(of)));
     let topics = assignments
@@ -121,8 +121,8 @@ fn a_disk_that_came_back_empty_is_another_replica() {
 }
 
 #[test]
-fn a_broker_is_taken_out_once() {
-    let mut cluster = Cluster::of(1);
+fn a_broker_is_unregistered_once() {
+    let mut cluster = Cluster::new(1);
     cluster.run(UnregisterBroker { id: NodeId(0) }).unwrap();
     let error = cluster.run(UnregisterBroker { id: NodeId(0) }).unwrap_err();
     assert_eq!(error.to_string(), "Broker ID 0 is not currently registered");
@@ -131,7 +131,7 @@ fn a_broker_is_taken_out_once() {
 
 #[test]
 fn blocks_of_producer_ids_do_not_overlap() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::new(1);
     let firsts: Vec<i64> =
         (0..3).map(|_| cluster.run(AllocateProducerIds).unwrap().first.0).collect();
     assert_eq!(firsts, [0, 1_000, 2_000].map(|step| firsts[0] + step));
@@ -142,7 +142,7 @@ fn blocks_of_producer_ids_do_not_overlap() {
 fn each_cluster_starts_its_producer_ids_somewhere_else() {
     use crate::{Command as _, DecideContext};
 
-    let cluster = Cluster::of(1);
+    let cluster = Cluster::new(1);
     let mut firsts = [1_u128, 2, 3].map(|seed| {
         let mut context = DecideContext::new(&cluster.settings, seed);
         AllocateProducerIds.decide(&cluster.image, &mut context).reply.unwrap().first.0

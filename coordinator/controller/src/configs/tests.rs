@@ -1,9 +1,9 @@
-//! AlterConfigs and IncrementalAlterConfigs: what Kafka 4.3 answered, table by table.
+//! Tests AlterConfigs and IncrementalAlterConfigs against tables of Kafka 4.3's responses.
 
 use ottla_protocol::error_code::ErrorCode;
 
 use super::*;
-use crate::testing::{Cluster, seen};
+use crate::testing::{Cluster, code_and_message};
 use crate::{CreateTopics, NewTopic};
 
 const TOPIC: i8 = 2;
@@ -16,7 +16,7 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
 fn cluster() -> Cluster {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::new(1);
     let topics = vec![NewTopic::with_defaults("t")];
     cluster.run(CreateTopics { topics, ..CreateTopics::default() });
     cluster
@@ -32,21 +32,22 @@ fn change(key: &str, operation: i8, value: Option<&str>) -> ConfigChange {
 
 fn alter(
     cluster: &mut Cluster,
-    of: AlterTarget,
+    resource: AlterTarget,
     changes: Vec<ConfigChange>,
 ) -> (ErrorCode, String) {
-    let resources = vec![ResourceAlterations { target: of, changes }];
+    let resources = vec![ResourceAlterations { target: resource, changes }];
     let validation = Validation::AndApply;
-    let command = IncrementalAlterConfigs { through: NodeId(0), resources, validation };
+    let command = IncrementalAlterConfigs { receiver: NodeId(0), resources, validation };
     let mut reply = cluster.run(command);
-    seen(reply.pop().unwrap().1)
+    code_and_message(reply.pop().unwrap().1)
 }
 
 fn set(cluster: &mut Cluster, kind: i8, name: &str, key: &str, value: &str) -> (ErrorCode, String) {
     alter(cluster, target(kind, name), vec![change(key, SET, Some(value))])
 }
 
-/// Each row on the same cluster, after the one before: kind, name, key, operation, value; code and message.
+/// Kind, name, key, operation and value, then the expected code and message. Rows run in order on one
+/// cluster.
 type Row<'a> = (i8, &'a str, &'a str, i8, Option<&'a str>, ErrorCode, &'a str);
 
 fn check(cluster: &mut Cluster, rows: &[Row<'_>]) {
@@ -417,15 +418,15 @@ fn group_and_client_metrics_rules() {
 }
 
 #[test]
-fn a_resource_or_key_that_stands_twice_is_refused() {
+fn a_duplicate_resource_or_key_is_rejected() {
     let mut cluster = cluster();
     let five = || vec![change("retention.ms", SET, Some("5"))];
     let alterations =
         |name: &str| ResourceAlterations { target: target(TOPIC, name), changes: five() };
     let resources = vec![alterations("t"), alterations("t"), alterations("nope")];
     let validation = Validation::AndApply;
-    let reply = cluster.run(IncrementalAlterConfigs { through: NodeId(0), resources, validation });
-    let found: Vec<_> = reply.into_iter().map(|(_, result)| seen(result)).collect();
+    let reply = cluster.run(IncrementalAlterConfigs { receiver: NodeId(0), resources, validation });
+    let found: Vec<_> = reply.into_iter().map(|(_, result)| code_and_message(result)).collect();
     let twice = (ErrorCode::InvalidRequest, "Each resource must appear at most once.".to_owned());
     assert_eq!(found[..2], [twice.clone(), twice]);
     assert_eq!(found[2].0, ErrorCode::UnknownTopicOrPartition);
@@ -435,7 +436,7 @@ fn a_resource_or_key_that_stands_twice_is_refused() {
 }
 
 #[test]
-fn one_refused_key_stops_its_resource_only() {
+fn a_rejected_key_fails_only_its_resource() {
     let mut cluster = cluster();
     let changes =
         vec![change("retention.ms", SET, Some("5")), change("segment.ms", SET, Some("x"))];
@@ -454,18 +455,18 @@ fn one_refused_key_stops_its_resource_only() {
 
 fn replace(
     cluster: &mut Cluster,
-    of: AlterTarget,
+    resource: AlterTarget,
     values: &[(&str, Option<&str>)],
 ) -> (ErrorCode, String) {
     let values = values.iter().map(|(key, v)| ((*key).to_owned(), v.map(str::to_owned))).collect();
     let validation = Validation::AndApply;
-    let resources = vec![ResourceValues { target: of, values }];
-    let mut reply = cluster.run(AlterConfigs { through: NodeId(0), resources, validation });
-    seen(reply.pop().unwrap().1)
+    let resources = vec![ResourceValues { target: resource, values }];
+    let mut reply = cluster.run(AlterConfigs { receiver: NodeId(0), resources, validation });
+    code_and_message(reply.pop().unwrap().1)
 }
 
 #[test]
-fn the_old_request_replaces_everything() {
+fn alter_configs_replaces_all_values() {
     let mut cluster = cluster();
     let topic = || target(TOPIC, "t");
     replace(&mut cluster, topic(), &[("retention.ms", Some("5")), ("segment.ms", Some("100"))]);
@@ -499,15 +500,15 @@ fn validating_only_changes_nothing() {
         changes: vec![change("retention.ms", SET, Some("5"))],
     }];
     let validation = Validation::Only;
-    let reply = cluster.run(IncrementalAlterConfigs { through: NodeId(0), resources, validation });
+    let reply = cluster.run(IncrementalAlterConfigs { receiver: NodeId(0), resources, validation });
     assert_eq!(reply[0].1, Ok(()));
     assert!(cluster.image.topic_configs("t").is_none());
     assert_eq!(set(&mut cluster, TOPIC, "t", "retention.ms", "5").0, ErrorCode::None);
 }
 
-/// Java clients read no longer text: one such value would hide the whole resource from them.
+/// Java clients cannot read a longer string: one such value would hide the whole resource from them.
 #[test]
-fn a_value_that_no_client_could_read_back_is_refused() {
+fn a_value_that_no_client_could_read_back_is_rejected() {
     const KEY: &str = "leader.replication.throttled.replicas";
     let mut cluster = cluster();
     let replicas = |partitions: std::ops::Range<i32>| {
@@ -522,10 +523,10 @@ fn a_value_that_no_client_could_read_back_is_refused() {
 }
 
 #[test]
-fn dead_letter_topics_that_are_created_by_themselves_can_be_used() {
-    let mut cluster = Cluster::of(1);
+fn auto_created_dead_letter_topics_can_be_used() {
+    let mut cluster = Cluster::new(1);
     let configs = |cluster: &Cluster, name: &str| {
-        cluster.settings.automatic_topic(&cluster.image, name, 1).configs
+        cluster.settings.auto_created_topic(&cluster.image, name, 1).configs
     };
     assert!(configs(&cluster, "dlq.t").is_empty());
     let key = "errors.deadletterqueue.auto.create.topics.enable";

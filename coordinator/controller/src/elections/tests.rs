@@ -1,13 +1,13 @@
-//! Elections: preferred, unclean, and what brokers' comings and goings change.
+//! Tests of preferred and unclean elections, and of leader changes when a broker's state changes.
 
 use ottla_protocol::error_code::ErrorCode;
 
 use super::*;
-use crate::testing::{Cluster, nodes, seen};
+use crate::testing::{Cluster, code_and_message, nodes};
 use crate::{BrokerState, CreateTopics, NO_LEADER, NewTopic};
 
 fn cluster() -> Cluster {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::new(3);
     let topics = vec![NewTopic {
         assignments: vec![(PartitionId(0), nodes(&[0, 1])), (PartitionId(1), nodes(&[2, 0]))],
         ..NewTopic::with_defaults("t")
@@ -33,7 +33,7 @@ fn elect(
         .into_iter()
         .flat_map(|topic| topic.partitions)
         .map(|(partition, result)| {
-            let (code, message) = seen(result);
+            let (code, message) = code_and_message(result);
             (partition.0, code, message)
         })
         .collect()
@@ -59,13 +59,13 @@ fn on_one_node_nothing_needs_an_election() {
     });
     let mut reply = reply.unwrap();
     let result = reply.pop().unwrap().partitions.pop().unwrap().1;
-    assert_eq!(seen(result).1, "No such topic as nope");
+    assert_eq!(code_and_message(result).1, "No such topic as nope");
     let unknown = cluster.run(ElectLeaders { election: 5.into(), partitions: None });
     assert_eq!(unknown, Err(ControllerError::UnknownElectionType(5)));
 }
 
 #[test]
-fn of_partitions_with_several_replicas_a_failover_writes_nothing() {
+fn a_failover_writes_no_records_for_replicated_partitions() {
     let mut cluster = cluster();
     let before = cluster.log.len();
     cluster.set_state(0, BrokerState::Fenced);
@@ -75,7 +75,7 @@ fn of_partitions_with_several_replicas_a_failover_writes_nothing() {
 
 #[test]
 fn the_only_replica_leads_while_it_is_active() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = Cluster::new(2);
     let topics = vec![NewTopic {
         assignments: vec![(PartitionId(0), nodes(&[0]))],
         ..NewTopic::with_defaults("t")

@@ -1,16 +1,16 @@
-//! UpdateFeatures: every refusal of Kafka 4.3.
+//! Tests UpdateFeatures against every rejection of Kafka 4.3.
 
 use ottla_protocol::error_code::ErrorCode;
 
 use super::*;
-use crate::testing::{Cluster, seen};
+use crate::testing::{Cluster, code_and_message};
 
 fn check(feature: &str, level: i16, upgrade: i8, expected: &str) {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::new(1);
     let updates = vec![FeatureUpdate { feature: feature.into(), level, upgrade: upgrade.into() }];
     let from = cluster.log.len();
     let (code, message) =
-        seen(cluster.run(UpdateFeatures { updates, validation: Validation::AndApply }));
+        code_and_message(cluster.run(UpdateFeatures { updates, validation: Validation::AndApply }));
     let prefix = "The update failed for all features since the following feature had an error: ";
     if expected.is_empty() {
         assert_eq!((code, message.as_str()), (ErrorCode::None, ""), "{feature} {level} {upgrade}");
@@ -83,7 +83,7 @@ fn updates_are_checked_as_kafka_does() {
 
 #[test]
 fn one_bad_update_stops_all() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::new(1);
     let update =
         |feature: &str, level, upgrade| FeatureUpdate { feature: feature.into(), level, upgrade };
     let updates = vec![

@@ -3,29 +3,29 @@
 use ottla_protocol::error_code::ErrorCode;
 
 use super::*;
-use crate::testing::{Cluster, nodes, seen};
+use crate::testing::{Cluster, code_and_message, nodes};
 use crate::{CreateTopics, NewTopic};
 
 fn cluster() -> Cluster {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::new(1);
     let topics = vec![NewTopic::with_defaults("t")];
     cluster.run(CreateTopics { topics, ..CreateTopics::default() });
     cluster
 }
 
-fn grown(name: &str, count: i32, lists: Option<&[&[i32]]>) -> GrownTopic {
-    GrownTopic {
+fn grown(name: &str, count: i32, lists: Option<&[&[i32]]>) -> NewPartitions {
+    NewPartitions {
         name: name.to_owned(),
         count,
         assignments: lists.map(|lists| lists.iter().map(|list| nodes(list)).collect()),
     }
 }
 
-fn check(wanted: GrownTopic, code: ErrorCode, message: &str) {
+fn check(wanted: NewPartitions, code: ErrorCode, message: &str) {
     let mut cluster = cluster();
     let topics = vec![wanted.clone()];
     let mut reply = cluster.run(CreatePartitions { topics, ..CreatePartitions::default() });
-    assert_eq!(seen(reply.pop().unwrap().1), (code, message.to_owned()), "{wanted:?}");
+    assert_eq!(code_and_message(reply.pop().unwrap().1), (code, message.to_owned()), "{wanted:?}");
     let partitions = cluster.image.topic("t").unwrap().partitions.len();
     let expected = if code == ErrorCode::None { wanted.count as usize } else { 1 };
     assert_eq!(partitions, expected, "{wanted:?}");
@@ -74,7 +74,8 @@ fn duplicates_come_first_and_change_nothing() {
     let topics =
         vec![grown("zz", 1, None), grown("t", 2, None), grown("aa", 1, None), grown("aa", 2, None)];
     let reply = cluster.run(CreatePartitions { topics, validation: Validation::Only });
-    let found: Vec<_> = reply.into_iter().map(|(name, result)| (name, seen(result).0)).collect();
+    let found: Vec<_> =
+        reply.into_iter().map(|(name, result)| (name, code_and_message(result).0)).collect();
     assert_eq!(
         found,
         [

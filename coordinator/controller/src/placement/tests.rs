@@ -1,4 +1,4 @@
-//! Placement: the goals, for many shapes of clusters and seeds.
+//! Tests the placement goals for many cluster shapes and seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +71,7 @@ proptest! {
             prop_assert_eq!(used.len(), racks.len().min(factor as usize), "racks: {:?}", replicas);
             *leads.entry(replicas[0]).or_default() += 1;
         }
-        // Racks of one size lead evenly: nobody leads twice before everybody led once.
+        // With racks of equal size, no broker leads twice before every broker has led once.
         if racks.iter().all(|size| *size == racks[0]) {
             let rounds = partitions.div_ceil(brokers.len());
             let most = leads.values().copied().max().unwrap_or(0);

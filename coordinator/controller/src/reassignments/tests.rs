@@ -1,14 +1,14 @@
-//! Reassignments: starting, completing at once, cancelling, and refusals.
+//! Tests of reassignments: start, immediate completion, cancellation and rejections.
 
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::LeaderEpoch;
 
 use super::*;
-use crate::testing::{Cluster, nodes, seen};
+use crate::testing::{Cluster, code_and_message, nodes};
 use crate::{CreateTopics, NewTopic};
 
 fn cluster(replicas: &[i32]) -> Cluster {
-    let mut cluster = Cluster::of(4);
+    let mut cluster = Cluster::new(4);
     let topics = vec![NewTopic {
         assignments: vec![(PartitionId(0), nodes(replicas))],
         ..NewTopic::with_defaults("t")
@@ -28,7 +28,7 @@ fn alter(
     }];
     let factor_change = FactorChange::Allowed;
     let mut reply = cluster.run(AlterPartitionReassignments { topics, factor_change });
-    seen(reply.pop().unwrap().1.pop().unwrap().1)
+    code_and_message(reply.pop().unwrap().1.pop().unwrap().1)
 }
 
 fn partition(cluster: &Cluster) -> PartitionImage {
@@ -36,7 +36,7 @@ fn partition(cluster: &Cluster) -> PartitionImage {
 }
 
 #[test]
-fn refusals_are_kafkas() {
+fn rejections_match_kafka() {
     use ErrorCode::{InvalidReplicaAssignment, NoReassignmentInProgress, UnknownTopicOrPartition};
     let mut cluster = cluster(&[0]);
     for (at, target, code, message) in [
@@ -70,9 +70,9 @@ fn refusals_are_kafkas() {
         topic: "t".into(),
         partitions: vec![(PartitionId(0), Some(nodes(&[0, 1])))],
     }];
-    let factor_change = FactorChange::Refused;
+    let factor_change = FactorChange::Forbidden;
     let mut reply = cluster.run(AlterPartitionReassignments { topics, factor_change });
-    let (code, _) = seen(reply.pop().unwrap().1.pop().unwrap().1);
+    let (code, _) = code_and_message(reply.pop().unwrap().1.pop().unwrap().1);
     assert_eq!(code, ErrorCode::InvalidReplicationFactor);
 }
 
@@ -87,7 +87,7 @@ fn reordering_is_done_at_once_and_keeps_the_leader() {
 }
 
 #[test]
-fn replicas_leave_when_the_leader_says_so() {
+fn replicas_are_removed_when_the_leader_reports_completion() {
     let mut cluster = cluster(&[0, 1, 2]);
     alter(&mut cluster, ("t", 0), Some(&[1]));
     let during = partition(&cluster);

@@ -1,11 +1,11 @@
-//! Records as text: round trips, versions, damage.
+//! Tests of the record encoding: round trips, versions and corruption.
 
 use ottla_protocol::model::Offset;
 use ottla_security::acl::{Operation, PatternKind, Permission, ResourceKind};
 use ottla_security::quota::EntityName;
 use proptest::prelude::*;
 
-use super::super::beginnings::EpochBegan;
+use super::super::restore_point::RestoredEpoch;
 use super::*;
 
 fn id(value: u128) -> Uuid {
@@ -37,7 +37,7 @@ pub(crate) fn samples() -> Vec<MetadataRecord> {
             isr: Some(vec![NodeId(2)]),
             leader: Some(NodeId(2)),
             removing: Some(Vec::new()),
-            ..PartitionChange::of(id(7 << 64), PartitionId(0))
+            ..PartitionChange::new(id(7 << 64), PartitionId(0))
         }),
         MetadataRecord::TopicRemoved { id: id(u128::MAX) },
         MetadataRecord::Config {
@@ -112,11 +112,11 @@ pub(crate) fn samples() -> Vec<MetadataRecord> {
         MetadataRecord::PartitionBegins {
             topic_id: id(7 << 64),
             partition: PartitionId(1),
-            at: Beginning {
+            at: RestorePoint {
                 generation: 7,
                 start: Offset(3),
                 end: Offset(i64::MAX),
-                epochs: vec![EpochBegan { epoch: LeaderEpoch(2), start: Offset(3) }],
+                epochs: vec![RestoredEpoch { epoch: LeaderEpoch(2), start: Offset(3) }],
                 note: vec![0, 255].into(),
             },
         },
@@ -135,7 +135,7 @@ fn acl() -> Acl {
     }
 }
 
-/// A log without anything new is read by those who do not know it.
+/// Older releases can read a log that uses no new record type.
 #[test]
 fn a_record_has_the_oldest_version_that_knows_it() {
     for (at, record) in samples().iter().enumerate() {
@@ -146,7 +146,7 @@ fn a_record_has_the_oldest_version_that_knows_it() {
 }
 
 #[test]
-fn every_record_comes_back_as_it_was() {
+fn every_record_round_trips() {
     for record in samples() {
         let bytes = record.encode().unwrap();
         assert_eq!(MetadataRecord::decode(&bytes), Ok(record));
@@ -163,9 +163,9 @@ fn the_text_is_stable() {
 }
 
 #[test]
-fn what_is_not_a_record_is_refused_with_the_cause() {
-    let refused = |text: &str| MetadataRecord::decode(text.as_bytes()).unwrap_err();
-    assert_eq!(refused(r#"{"v":5,"type":"new"}"#), RecordError::NewerVersion { found: 5 });
+fn an_invalid_record_is_rejected_with_the_cause() {
+    let rejected = |text: &str| MetadataRecord::decode(text.as_bytes()).unwrap_err();
+    assert_eq!(rejected(r#"{"v":5,"type":"new"}"#), RecordError::NewerVersion { found: 5 });
     for text in [
         "",
         "{}",
@@ -178,7 +178,7 @@ fn what_is_not_a_record_is_refused_with_the_cause() {
         r#"{"v":1,"type":"cluster","id":"x","more":1}"#,
         r#"{"v":1,"type":"cluster","id":"x"} x"#,
     ] {
-        assert!(matches!(refused(text), RecordError::Malformed { .. }), "{text}");
+        assert!(matches!(rejected(text), RecordError::Malformed { .. }), "{text}");
     }
     let long = vec![b' '; RECORD_BYTES_MAX + 1];
     assert_eq!(

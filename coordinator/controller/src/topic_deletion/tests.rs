@@ -1,9 +1,9 @@
-//! DeleteTopics: by name, by id, and the odd requests.
+//! Tests of DeleteTopics: by name, by id, and invalid requests.
 
 use ottla_protocol::error_code::ErrorCode;
 
 use super::*;
-use crate::testing::{Cluster, seen};
+use crate::testing::{Cluster, code_and_message};
 use crate::{
     AlterTarget, ConfigChange, ConfigResource, CreateTopics, IncrementalAlterConfigs, NewTopic,
     ResourceAlterations, Validation,
@@ -11,7 +11,7 @@ use crate::{
 use ottla_protocol::model::NodeId;
 
 fn cluster_with(names: &[&str]) -> Cluster {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::new(1);
     let topics = names.iter().map(|name| NewTopic::with_defaults(*name)).collect();
     cluster.run(CreateTopics { topics, ..CreateTopics::default() });
     cluster
@@ -19,14 +19,14 @@ fn cluster_with(names: &[&str]) -> Cluster {
 
 fn check(
     cluster: &mut Cluster,
-    topics: Vec<DoomedTopic>,
+    topics: Vec<TopicToDelete>,
     expected: &[(Option<&str>, ErrorCode, &str)],
 ) {
     let reply = cluster.run(DeleteTopics { topics });
     let found: Vec<_> = reply
         .into_iter()
         .map(|topic| {
-            let (code, message) = seen(topic.result);
+            let (code, message) = code_and_message(topic.result);
             (topic.name, code, message)
         })
         .collect();
@@ -39,10 +39,10 @@ fn check(
 }
 
 #[test]
-fn topics_go_by_name_and_by_id() {
+fn topics_are_deleted_by_name_and_by_id() {
     let mut cluster = cluster_with(&["a", "b", "c"]);
     let id = cluster.image.topic("b").unwrap().id;
-    let topics = vec![DoomedTopic::by_name("a"), DoomedTopic::by_id(id)];
+    let topics = vec![TopicToDelete::by_name("a"), TopicToDelete::by_id(id)];
     let mut reply = cluster.run(DeleteTopics { topics });
     reply.sort_by(|one, other| one.name.cmp(&other.name));
     let names: Vec<_> = reply.iter().map(|topic| topic.name.as_deref()).collect();
@@ -54,7 +54,7 @@ fn topics_go_by_name_and_by_id() {
 }
 
 #[test]
-fn odd_requests_get_kafkas_answers() {
+fn invalid_requests_get_kafkas_errors() {
     use ErrorCode::{InvalidRequest, UnknownTopicId, UnknownTopicOrPartition};
     let mut cluster = cluster_with(&["a"]);
     let id = cluster.image.topic("a").unwrap().id;
@@ -62,38 +62,38 @@ fn odd_requests_get_kafkas_answers() {
     for name in ["nope", "", "a b", "__cluster_metadata"] {
         check(
             &mut cluster,
-            vec![DoomedTopic::by_name(name)],
+            vec![TopicToDelete::by_name(name)],
             &[(Some(name), UnknownTopicOrPartition, unknown)],
         );
     }
     check(
         &mut cluster,
-        vec![DoomedTopic::by_id(Uuid::from_u128(5))],
+        vec![TopicToDelete::by_id(Uuid::from_u128(5))],
         &[(None, UnknownTopicId, "This server does not host this topic ID.")],
     );
     check(
         &mut cluster,
-        vec![DoomedTopic { name: None, id: Uuid::nil() }],
+        vec![TopicToDelete { name: None, id: Uuid::nil() }],
         &[(None, InvalidRequest, "Neither topic name nor id were specified.")],
     );
     check(
         &mut cluster,
-        vec![DoomedTopic { name: Some("a".into()), id }],
+        vec![TopicToDelete { name: Some("a".into()), id }],
         &[(Some("a"), InvalidRequest, "You may not specify both topic name and topic id.")],
     );
     check(
         &mut cluster,
-        vec![DoomedTopic::by_name("a"), DoomedTopic::by_name("a")],
+        vec![TopicToDelete::by_name("a"), TopicToDelete::by_name("a")],
         &[(Some("a"), InvalidRequest, "Duplicate topic name.")],
     );
     check(
         &mut cluster,
-        vec![DoomedTopic::by_id(id), DoomedTopic::by_id(id)],
+        vec![TopicToDelete::by_id(id), TopicToDelete::by_id(id)],
         &[(None, InvalidRequest, "Duplicate topic id.")],
     );
     check(
         &mut cluster,
-        vec![DoomedTopic::by_id(id), DoomedTopic::by_name("a")],
+        vec![TopicToDelete::by_id(id), TopicToDelete::by_name("a")],
         &[(
             Some("a"),
             InvalidRequest,
@@ -104,10 +104,10 @@ fn odd_requests_get_kafkas_answers() {
 }
 
 #[test]
-fn a_deleted_topics_configs_go_with_it() {
+fn deleting_a_topic_deletes_its_configs() {
     let mut cluster = cluster_with(&["a"]);
     let reply = cluster.run(IncrementalAlterConfigs {
-        through: NodeId(0),
+        receiver: NodeId(0),
         resources: vec![ResourceAlterations {
             target: AlterTarget { kind: 2, name: "a".into() },
             changes: vec![ConfigChange {
@@ -120,7 +120,7 @@ fn a_deleted_topics_configs_go_with_it() {
     });
     assert!(reply[0].1.is_ok());
     assert!(cluster.delta.configs.contains(&ConfigResource::topic("a")));
-    cluster.run(DeleteTopics { topics: vec![DoomedTopic::by_name("a")] });
+    cluster.run(DeleteTopics { topics: vec![TopicToDelete::by_name("a")] });
     assert!(cluster.image.topic_configs("a").is_none());
     cluster.run(CreateTopics {
         topics: vec![NewTopic::with_defaults("a")],
@@ -132,14 +132,14 @@ fn a_deleted_topics_configs_go_with_it() {
 
 #[test]
 fn deletion_can_be_disabled() {
-    let mut cluster = Cluster::with(1, &[("delete.topic.enable", "false")]);
+    let mut cluster = Cluster::with_settings(1, &[("delete.topic.enable", "false")]);
     cluster.run(CreateTopics {
         topics: vec![NewTopic::with_defaults("a")],
         validation: Validation::AndApply,
     });
     check(
         &mut cluster,
-        vec![DoomedTopic::by_name("a")],
+        vec![TopicToDelete::by_name("a")],
         &[(Some("a"), ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.")],
     );
     assert!(cluster.image.topic("a").is_some());

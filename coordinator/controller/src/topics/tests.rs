@@ -1,4 +1,4 @@
-//! CreateTopics: tables of requests and what Kafka 4.3 answers.
+//! Tests CreateTopics against tables of Kafka 4.3's responses.
 
 use ottla_config::describe::ConfigSource;
 use ottla_protocol::error_code::ErrorCode;
@@ -6,7 +6,7 @@ use ottla_protocol::model::LeaderEpoch;
 
 use super::*;
 use crate::BrokerState;
-use crate::testing::{Cluster, nodes, seen};
+use crate::testing::{Cluster, code_and_message, nodes};
 
 fn topic(name: &str, partitions: i32, replication_factor: i16) -> NewTopic {
     NewTopic { partitions, replication_factor, ..NewTopic::with_defaults(name) }
@@ -33,20 +33,20 @@ fn create(cluster: &mut Cluster, topics: Vec<NewTopic>) -> CreateTopicsReply {
     cluster.run(CreateTopics { topics, validation: Validation::AndApply })
 }
 
-/// One topic on one node that has `taken` and `a.b`.
+/// Creates one topic on a single node that already has the topics "taken" and "a.b".
 fn check(wanted: NewTopic, code: ErrorCode, message: &str) {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::new(1);
     create(&mut cluster, vec![topic("taken", 1, 1), topic("a.b", 1, 1)]);
     let records = cluster.log.len();
     let mut reply = create(&mut cluster, vec![wanted]);
     let (name, result) = reply.topics.pop().unwrap();
-    assert_eq!(seen(result), (code, message.to_owned()), "{name}");
+    assert_eq!(code_and_message(result), (code, message.to_owned()), "{name}");
     assert_eq!(cluster.log.len() > records, code == ErrorCode::None, "{name}");
 }
 
 #[test]
 fn a_topic_gets_its_records_in_order() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::new(1);
     let from = cluster.log.len();
     let wanted = NewTopic { partitions: 2, ..configured("t", &[("retention.ms", Some("5"))]) };
     let reply = create(&mut cluster, vec![wanted]);
@@ -175,7 +175,7 @@ fn assignments_are_checked() {
 
 #[test]
 fn assignments_of_three_brokers_are_kept_and_compared() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::new(3);
     let wanted = assigned_topic("t", &[(1, &[2, 1]), (0, &[1, 0])]);
     create(&mut cluster, vec![wanted]);
     let topic = cluster.image.topic("t").unwrap();
@@ -184,7 +184,7 @@ fn assignments_of_three_brokers_are_kept_and_compared() {
     assert_eq!(topic.partitions[1].replicas, nodes(&[2, 1]));
     let mut reply = create(&mut cluster, vec![assigned_topic("u", &[(0, &[1, 0]), (1, &[2])])]);
     assert_eq!(
-        seen(reply.topics.pop().unwrap().1).1,
+        code_and_message(reply.topics.pop().unwrap().1).1,
         "The manual partition assignment includes a partition with 1 replica(s), but this is not consistent with previous partitions, which have 2 replica(s)."
     );
 }
@@ -228,9 +228,9 @@ fn configs_are_checked() {
 }
 
 #[test]
-fn what_holds_for_a_new_topic_names_its_source() {
+fn effective_configs_name_their_source() {
     let mut cluster =
-        Cluster::with(1, &[("log.segment.bytes", "2000000"), ("num.partitions", "3")]);
+        Cluster::with_settings(1, &[("log.segment.bytes", "2000000"), ("num.partitions", "3")]);
     let wanted = NewTopic {
         partitions: -1,
         replication_factor: -1,
@@ -251,13 +251,13 @@ fn what_holds_for_a_new_topic_names_its_source() {
 }
 
 #[test]
-fn a_name_that_stands_twice_gets_one_result_and_comes_last() {
-    let mut cluster = Cluster::of(1);
+fn a_duplicate_name_gets_one_result_and_comes_last() {
+    let mut cluster = Cluster::new(1);
     let topics =
         ["z", "b b", "dd", "dd", "__cluster_metadata", "m"].map(|name| topic(name, 1, 1)).to_vec();
     let reply = create(&mut cluster, topics);
     let results: Vec<(String, ErrorCode)> =
-        reply.topics.into_iter().map(|(name, result)| (name, seen(result).0)).collect();
+        reply.topics.into_iter().map(|(name, result)| (name, code_and_message(result).0)).collect();
     use ErrorCode::{InvalidRequest, InvalidTopicException, None};
     assert_eq!(
         results,
@@ -274,7 +274,7 @@ fn a_name_that_stands_twice_gets_one_result_and_comes_last() {
 
 #[test]
 fn validating_only_creates_nothing() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::new(1);
     let from = cluster.log.len();
     let reply =
         cluster.run(CreateTopics { topics: vec![topic("t", 1, 1)], validation: Validation::Only });
@@ -283,29 +283,29 @@ fn validating_only_creates_nothing() {
 }
 
 #[test]
-fn a_fenced_broker_is_not_in_sync_and_all_fenced_is_refused() {
-    let mut cluster = Cluster::of(2);
+fn a_fenced_broker_is_not_in_sync_and_all_fenced_is_rejected() {
+    let mut cluster = Cluster::new(2);
     cluster.set_state(1, BrokerState::Fenced);
     create(&mut cluster, vec![assigned_topic("t", &[(0, &[1, 0])])]);
     let partition = &cluster.image.topic("t").unwrap().partitions[0];
     assert_eq!((partition.isr.clone(), partition.leader), (nodes(&[0]), NodeId(0)));
     let mut reply = create(&mut cluster, vec![assigned_topic("u", &[(0, &[1])])]);
     assert_eq!(
-        seen(reply.topics.pop().unwrap().1).1,
+        code_and_message(reply.topics.pop().unwrap().1).1,
         "All brokers specified in the manual partition assignment for partition 0 are fenced or in controlled shutdown."
     );
     cluster.set_state(0, BrokerState::Fenced);
     let mut reply = create(&mut cluster, vec![topic("v", 1, 1)]);
     assert_eq!(
-        seen(reply.topics.pop().unwrap().1).1,
+        code_and_message(reply.topics.pop().unwrap().1).1,
         "Unable to replicate the partition 1 time(s): All brokers are currently fenced."
     );
 }
 
 #[test]
 fn internal_topics_get_what_their_coordinators_need() {
-    let mut cluster = Cluster::with(1, &[("offsets.topic.num.partitions", "8")]);
-    let wanted = cluster.settings.automatic_topic(&cluster.image, "__consumer_offsets", 1);
+    let mut cluster = Cluster::with_settings(1, &[("offsets.topic.num.partitions", "8")]);
+    let wanted = cluster.settings.auto_created_topic(&cluster.image, "__consumer_offsets", 1);
     create(&mut cluster, vec![wanted]);
     let topic = cluster.image.topic("__consumer_offsets").unwrap();
     assert_eq!((topic.partitions.len(), topic.replication_factor()), (8, 1));
@@ -313,7 +313,8 @@ fn internal_topics_get_what_their_coordinators_need() {
     assert_eq!(configs["cleanup.policy"], "compact");
     assert_eq!(configs["compression.type"], "producer");
     assert_eq!(configs["segment.bytes"], "104857600");
-    let of = |name: &str, brokers| cluster.settings.automatic_topic(&cluster.image, name, brokers);
+    let of =
+        |name: &str, brokers| cluster.settings.auto_created_topic(&cluster.image, name, brokers);
     assert_eq!(of("t", 1), NewTopic::with_defaults("t"));
     assert_eq!(of("__consumer_offsets", 5).replication_factor, 3);
 }

@@ -1,28 +1,28 @@
-//! The records of `__share_group_state`, as Kafka writes them.
+//! Encodes and decodes the records of `__share_group_state` in Kafka's format.
 //!
-//! Owns: `ShareSnapshotKey/Value` (key type 0) and `ShareUpdateKey/Value` (1). Never: interprets them.
-//! An update says what has changed since the snapshot whose epoch it has.
+//! These are `ShareSnapshotKey/Value` (key type 0) and `ShareUpdateKey/Value` (1). An update holds changes
+//! since the snapshot whose epoch it carries. This module does not apply them.
 
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_coordinator::fields::{Fields, put_text, put_varint};
+use ottla_coordinator::fields::{FieldReader, put_text, put_varint};
 use ottla_coordinator::shard::ShardRecord;
 use ottla_protocol::model::{Timestamp, Uuid};
 
 pub use ottla_coordinator::fields::RecordError;
 
-use super::{Kept, SharePartitionKey, UNKNOWN, Write};
-use crate::{Spans, StateBatch};
+use super::{SharePartitionKey, StateWrite, StoredState, UNKNOWN};
+use crate::{RangeMap, StateBatch};
 
 const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
 /// The only version of both values.
 const VERSION: i16 = 0;
 /// Bytes of a state batch.
-const BATCH: usize = 20;
+const BATCH_BYTES: usize = 20;
 
-/// What a record is about.
+/// A decoded record key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StateKey {
     pub is_snapshot: bool,
@@ -31,21 +31,21 @@ pub struct StateKey {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StateRecord {
-    /// `None` takes everything away.
-    Snapshot(SharePartitionKey, Option<Kept>),
+    /// `None` is a tombstone that deletes the whole state.
+    Snapshot(SharePartitionKey, Option<StoredState>),
     /// With the epoch of the snapshot that it changes.
-    Update(SharePartitionKey, i32, Write),
-    /// Of a later version.
+    Update(SharePartitionKey, i32, StateWrite),
+    /// A record type of a later version.
     Other,
 }
 
 impl StateKey {
-    /// Reads a key; `None` for one of another type.
+    /// Decodes a key; `None` for an unknown key type.
     ///
     /// # Errors
-    /// The bytes are no key.
+    /// The key is malformed.
     pub fn decode(bytes: &[u8]) -> Result<Option<Self>, RecordError> {
-        let mut input = Fields::plain(bytes);
+        let mut input = FieldReader::plain(bytes);
         let key_type = input.i16("key type")?;
         if !matches!(key_type, SNAPSHOT | UPDATE) {
             return Ok(None);
@@ -58,27 +58,27 @@ impl StateKey {
     }
 }
 
-fn key(key_type: i16, of: &SharePartitionKey) -> Bytes {
-    let mut out = BytesMut::with_capacity(24 + of.group.len());
+fn encode_key(key_type: i16, key: &SharePartitionKey) -> Bytes {
+    let mut out = BytesMut::with_capacity(24 + key.group.len());
     out.put_i16(key_type);
-    put_text(&mut out, &of.group);
-    out.put_slice(of.topic.as_bytes());
-    out.put_i32(of.partition);
+    put_text(&mut out, &key.group);
+    out.put_slice(key.topic.as_bytes());
+    out.put_i32(key.partition);
     out.freeze()
 }
 
 fn put_batches(out: &mut BytesMut, batches: &[StateBatch]) {
     put_varint(out, batches.len() + 1);
-    for of in batches {
-        out.put_i64(of.first);
-        out.put_i64(of.last);
-        out.put_i8(of.state);
-        out.put_i16(of.deliveries);
+    for batch in batches {
+        out.put_i64(batch.first);
+        out.put_i64(batch.last);
+        out.put_i8(batch.state);
+        out.put_i16(batch.deliveries);
         out.put_u8(0);
     }
 }
 
-/// The tagged field 0, where it says something.
+/// Writes the done count as tagged field 0, if it is known.
 fn put_done(out: &mut BytesMut, done: i32) {
     if done == UNKNOWN {
         out.put_u8(0);
@@ -88,8 +88,8 @@ fn put_done(out: &mut BytesMut, done: i32) {
     }
 }
 
-fn batches(input: &mut Fields<'_>) -> Result<Vec<StateBatch>, RecordError> {
-    let count = input.count_of("state batches", BATCH)?;
+fn read_batches(input: &mut FieldReader<'_>) -> Result<Vec<StateBatch>, RecordError> {
+    let count = input.count_of("state batches", BATCH_BYTES)?;
     let mut batches = Vec::with_capacity(count);
     for _ in 0..count {
         batches.push(StateBatch {
@@ -103,7 +103,7 @@ fn batches(input: &mut Fields<'_>) -> Result<Vec<StateBatch>, RecordError> {
     Ok(batches)
 }
 
-fn done(input: &mut Fields<'_>) -> Result<i32, RecordError> {
+fn read_done(input: &mut FieldReader<'_>) -> Result<i32, RecordError> {
     let mut done = UNKNOWN;
     input.tags(|tag, field| {
         if tag == 0
@@ -116,61 +116,61 @@ fn done(input: &mut Fields<'_>) -> Result<i32, RecordError> {
 }
 
 impl StateRecord {
-    pub(super) fn tombstone(of: &SharePartitionKey) -> ShardRecord {
-        ShardRecord { key: key(SNAPSHOT, of), value: None }
+    pub(super) fn tombstone(key: &SharePartitionKey) -> ShardRecord {
+        ShardRecord { key: encode_key(SNAPSHOT, key), value: None }
     }
 
-    pub(super) fn snapshot(of: &SharePartitionKey, kept: &Kept) -> ShardRecord {
-        let batches = kept.batches();
-        let mut out = BytesMut::with_capacity(64 + BATCH * batches.len());
+    pub(super) fn snapshot(key: &SharePartitionKey, state: &StoredState) -> ShardRecord {
+        let batches = state.batches();
+        let mut out = BytesMut::with_capacity(64 + BATCH_BYTES * batches.len());
         out.put_i16(VERSION);
-        out.put_i32(kept.snapshot_epoch);
-        out.put_i32(kept.state_epoch);
-        out.put_i32(kept.leader_epoch);
-        out.put_i64(kept.start);
-        out.put_i64(kept.created.get());
-        out.put_i64(kept.written.get());
+        out.put_i32(state.snapshot_epoch);
+        out.put_i32(state.state_epoch);
+        out.put_i32(state.leader_epoch);
+        out.put_i64(state.start);
+        out.put_i64(state.created.get());
+        out.put_i64(state.written.get());
         put_batches(&mut out, &batches);
-        put_done(&mut out, kept.done);
-        ShardRecord { key: key(SNAPSHOT, of), value: Some(out.freeze()) }
+        put_done(&mut out, state.done);
+        ShardRecord { key: encode_key(SNAPSHOT, key), value: Some(out.freeze()) }
     }
 
     pub(super) fn update(
-        of: &SharePartitionKey,
+        key: &SharePartitionKey,
         snapshot_epoch: i32,
-        write: &Write,
+        write: &StateWrite,
     ) -> ShardRecord {
-        let mut out = BytesMut::with_capacity(32 + BATCH * write.batches.len());
+        let mut out = BytesMut::with_capacity(32 + BATCH_BYTES * write.batches.len());
         out.put_i16(VERSION);
         out.put_i32(snapshot_epoch);
         out.put_i32(write.leader_epoch);
         out.put_i64(write.start);
         put_batches(&mut out, &write.batches);
         put_done(&mut out, write.done);
-        ShardRecord { key: key(UPDATE, of), value: Some(out.freeze()) }
+        ShardRecord { key: encode_key(UPDATE, key), value: Some(out.freeze()) }
     }
 
-    /// What a record says.
+    /// Decodes a record.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The record is malformed or has an unknown version.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, RecordError> {
         let Some(StateKey { is_snapshot, partition }) = StateKey::decode(key)? else {
             return Ok(Self::Other);
         };
         let Some(value) = value else {
-            let gone = Self::Snapshot(partition, None);
-            return Ok(if is_snapshot { gone } else { Self::Other });
+            let tombstone = Self::Snapshot(partition, None);
+            return Ok(if is_snapshot { tombstone } else { Self::Other });
         };
-        let mut input = Fields::versioned(value, "share group's state", VERSION, VERSION)?;
+        let mut input = FieldReader::versioned(value, "share group's state", VERSION, VERSION)?;
         let snapshot_epoch = input.i32("snapshot epoch")?;
         if !is_snapshot {
             let (leader_epoch, start) = (input.i32("leader epoch")?, input.i64("start offset")?);
-            let (batches, done) = (batches(&mut input)?, done(&mut input)?);
-            let write = Write { state_epoch: UNKNOWN, leader_epoch, start, done, batches };
+            let (batches, done) = (read_batches(&mut input)?, read_done(&mut input)?);
+            let write = StateWrite { state_epoch: UNKNOWN, leader_epoch, start, done, batches };
             return Ok(Self::Update(partition, snapshot_epoch, write));
         }
-        let mut kept = Kept {
+        let mut state = StoredState {
             snapshot_epoch,
             state_epoch: input.i32("state epoch")?,
             leader_epoch: input.i32("leader epoch")?,
@@ -178,12 +178,12 @@ impl StateRecord {
             done: UNKNOWN,
             created: Timestamp(input.i64("create timestamp")?),
             written: Timestamp(input.i64("write timestamp")?),
-            batches: Spans::default(),
+            batches: RangeMap::default(),
         };
-        for of in batches(&mut input)? {
-            kept.batches.set(of.first, of.last, (of.state, of.deliveries));
+        for batch in read_batches(&mut input)? {
+            state.batches.set(batch.first, batch.last, (batch.state, batch.deliveries));
         }
-        kept.done = done(&mut input)?;
-        Ok(Self::Snapshot(partition, Some(kept)))
+        state.done = read_done(&mut input)?;
+        Ok(Self::Snapshot(partition, Some(state)))
     }
 }

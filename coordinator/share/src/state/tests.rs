@@ -1,4 +1,4 @@
-//! The share coordinator: its records are Kafka's, and reading them gives what was written.
+//! Tests that the share coordinator writes Kafka's record format, and that a replay restores its state.
 
 use ottla_coordinator::shard::ShardRecord;
 
@@ -17,9 +17,9 @@ fn step(shard: &mut StateShard, log: &mut Vec<ShardRecord>, input: Input) -> Rep
     effects.replies.into_iter().next().unwrap().1
 }
 
-fn kept(reply: Reply) -> Result<Option<Kept>, StateError> {
-    let Reply::Kept(kept) = reply else { panic!("another reply") };
-    kept
+fn state_of(reply: Reply) -> Result<Option<StoredState>, StateError> {
+    let Reply::State(state) = reply else { panic!("another reply") };
+    state
 }
 
 fn write(leader_epoch: i32, start: i64, batches: &[(i64, i64, i8, i16)]) -> Input {
@@ -29,7 +29,8 @@ fn write(leader_epoch: i32, start: i64, batches: &[(i64, i64, i8, i16)]) -> Inpu
         state: *state,
         deliveries: *deliveries,
     });
-    let write = Write { state_epoch: 2, leader_epoch, start, done: 7, batches: batches.collect() };
+    let write =
+        StateWrite { state_epoch: 2, leader_epoch, start, done: 7, batches: batches.collect() };
     Input::Write { token: ReplyToken(1), key: key(), write }
 }
 
@@ -47,15 +48,15 @@ fn replayed(log: &[ShardRecord]) -> StateShard {
     shard
 }
 
-/// Of a real Kafka 4.4 (`__share_group_state-2`).
+/// Compares with records written by Kafka 4.4 (`__share_group_state-2`).
 #[test]
-fn records_are_kafkas() {
+fn records_match_kafkas_format() {
     let (mut shard, mut log) = (StateShard::new(500), Vec::new());
-    let begin = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch: 2, start: -1 };
-    kept(step(&mut shard, &mut log, begin)).unwrap();
-    kept(step(&mut shard, &mut Vec::new(), read(0))).unwrap();
+    let init = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch: 2, start: -1 };
+    state_of(step(&mut shard, &mut log, init)).unwrap();
+    state_of(step(&mut shard, &mut Vec::new(), read(0))).unwrap();
     let states = [(0, 0, 2, 1), (1, 1, 0, 1), (2, 3, 2, 1)];
-    kept(step(&mut shard, &mut log, write(0, 0, &states))).unwrap();
+    state_of(step(&mut shard, &mut log, write(0, 0, &states))).unwrap();
     let sizes: Vec<(usize, usize)> =
         log.iter().map(|of| (of.key.len(), of.value.as_ref().unwrap().len())).collect();
     // Four batches more in Kafka's second record, of 20 bytes each.
@@ -66,58 +67,62 @@ fn records_are_kafkas() {
 }
 
 #[test]
-fn what_was_written_is_read_back() {
+fn replay_restores_the_written_state() {
     let (mut shard, mut log) = (StateShard::new(3), Vec::new());
-    let begin = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch: 2, start: 0 };
-    kept(step(&mut shard, &mut log, begin)).unwrap();
-    kept(step(&mut shard, &mut log, read(0))).unwrap();
+    let init = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch: 2, start: 0 };
+    state_of(step(&mut shard, &mut log, init)).unwrap();
+    state_of(step(&mut shard, &mut log, read(0))).unwrap();
     for round in 0..10 {
         let states = [(round, round, 2, 1), (round + 3, round + 4, 0, 2)];
-        kept(step(&mut shard, &mut log, write(0, -1, &states))).unwrap();
-        assert_eq!(replayed(&log).kept, shard.kept, "after {round}");
+        state_of(step(&mut shard, &mut log, write(0, -1, &states))).unwrap();
+        assert_eq!(replayed(&log).partitions, shard.partitions, "after {round}");
     }
-    let all = shard.kept[&key()].kept.clone();
+    let all = shard.partitions[&key()].state.clone();
     assert_eq!((all.start, all.snapshot_epoch), (10, 2), "accepted ones are behind it");
-    let renew = Input::Renew { token: ReplyToken(1), round: 1 };
+    let renew = Input::SnapshotAll { token: ReplyToken(1), round: 1 };
     let before = log.len();
-    assert_eq!(step(&mut shard, &mut log, renew), Reply::Renewed { all: true });
+    assert_eq!(step(&mut shard, &mut log, renew), Reply::Snapshotted { all: true });
     let read = replayed(&log[before..]);
-    assert_eq!(read.kept[&key()].kept, shard.kept[&key()].kept, "older records are not needed");
+    assert_eq!(
+        read.partitions[&key()].state,
+        shard.partitions[&key()].state,
+        "older records are not needed"
+    );
     let delete = Input::Delete { token: ReplyToken(1), key: key() };
-    kept(step(&mut shard, &mut log, delete)).unwrap();
+    state_of(step(&mut shard, &mut log, delete)).unwrap();
     assert!(replayed(&log).is_empty());
 }
 
 #[test]
-fn old_leaders_and_old_beginnings_are_fenced() {
+fn old_leader_and_state_epochs_are_fenced() {
     let (mut shard, mut log) = (StateShard::new(3), Vec::new());
-    let unknown = kept(step(&mut shard, &mut log, write(0, 0, &[])));
+    let unknown = state_of(step(&mut shard, &mut log, write(0, 0, &[])));
     assert_eq!(unknown, Err(StateError::Uninitialized));
-    let begin =
+    let init =
         |state_epoch| Input::Initialize { token: ReplyToken(1), key: key(), state_epoch, start: 0 };
-    kept(step(&mut shard, &mut log, begin(2))).unwrap();
-    kept(step(&mut shard, &mut log, read(5))).unwrap();
-    let old = kept(step(&mut shard, &mut log, write(4, 0, &[])));
+    state_of(step(&mut shard, &mut log, init(2))).unwrap();
+    state_of(step(&mut shard, &mut log, read(5))).unwrap();
+    let old = state_of(step(&mut shard, &mut log, write(4, 0, &[])));
     assert_eq!(old, Err(StateError::FencedLeaderEpoch));
-    assert_eq!(kept(step(&mut shard, &mut log, read(4))), Err(StateError::FencedLeaderEpoch));
-    assert_eq!(replayed(&log).kept[&key()].kept.leader_epoch, 5, "also after a restart");
-    kept(step(&mut shard, &mut log, begin(3))).unwrap();
-    let before = kept(step(&mut shard, &mut log, write(5, 0, &[])));
+    assert_eq!(state_of(step(&mut shard, &mut log, read(4))), Err(StateError::FencedLeaderEpoch));
+    assert_eq!(replayed(&log).partitions[&key()].state.leader_epoch, 5, "also after a restart");
+    state_of(step(&mut shard, &mut log, init(3))).unwrap();
+    let before = state_of(step(&mut shard, &mut log, write(5, 0, &[])));
     assert_eq!(before, Err(StateError::FencedStateEpoch));
-    assert_eq!(kept(step(&mut shard, &mut log, begin(2))), Err(StateError::FencedStateEpoch));
+    assert_eq!(state_of(step(&mut shard, &mut log, init(2))), Err(StateError::FencedStateEpoch));
 }
 
 #[test]
-fn a_beginning_that_is_said_twice_undoes_nothing() {
+fn a_duplicate_initialization_loses_no_state() {
     let (mut shard, mut log) = (StateShard::new(3), Vec::new());
-    let begin = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch: 2, start: 0 };
-    kept(step(&mut shard, &mut log, begin.clone())).unwrap();
-    assert!(kept(step(&mut shard, &mut log, begin.clone())).is_ok(), "its answer was lost");
+    let init = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch: 2, start: 0 };
+    state_of(step(&mut shard, &mut log, init.clone())).unwrap();
+    assert!(state_of(step(&mut shard, &mut log, init.clone())).is_ok(), "its answer was lost");
     assert_eq!(log.len(), 1);
-    kept(step(&mut shard, &mut log, read(0))).unwrap();
-    kept(step(&mut shard, &mut log, write(0, 1, &[(2, 2, 2, 1)]))).unwrap();
-    assert_eq!(kept(step(&mut shard, &mut log, begin)), Err(StateError::FencedStateEpoch));
-    assert_eq!(shard.kept[&key()].kept.start, 1);
+    state_of(step(&mut shard, &mut log, read(0))).unwrap();
+    state_of(step(&mut shard, &mut log, write(0, 1, &[(2, 2, 2, 1)]))).unwrap();
+    assert_eq!(state_of(step(&mut shard, &mut log, init)), Err(StateError::FencedStateEpoch));
+    assert_eq!(shard.partitions[&key()].state.start, 1);
 }
 
 #[test]
@@ -125,13 +130,13 @@ fn the_leader_of_a_deleted_group_cannot_write_to_a_new_group_of_that_name() {
     // The old group's state epoch is 2: the new one's may be the same, or lower.
     for state_epoch in [2, 1] {
         let (mut shard, mut log) = (StateShard::new(3), Vec::new());
-        let begin = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch, start: -1 };
-        kept(step(&mut shard, &mut log, begin)).unwrap();
+        let init = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch, start: -1 };
+        state_of(step(&mut shard, &mut log, init)).unwrap();
         let mut shard = replayed(&log);
-        let stale = kept(step(&mut shard, &mut log, write(0, 10, &[])));
+        let stale = state_of(step(&mut shard, &mut log, write(0, 10, &[])));
         assert_eq!(stale, Err(StateError::FencedStateEpoch));
-        assert_eq!(kept(step(&mut shard, &mut log, read(0))).unwrap().unwrap().start, -1);
-        let after_read = kept(step(&mut shard, &mut log, write(0, 10, &[])));
+        assert_eq!(state_of(step(&mut shard, &mut log, read(0))).unwrap().unwrap().start, -1);
+        let after_read = state_of(step(&mut shard, &mut log, write(0, 10, &[])));
         assert_eq!(after_read.is_ok(), state_epoch == 2);
     }
 }

@@ -1,12 +1,11 @@
-//! Who of a group gets which partitions.
+//! The server-side assignors of consumer groups, under Kafka's names.
 //!
-//! Owns: the strategies that clients know by Kafka's names. Never: moves a partition; members go to what is
-//! decided here step by step.
+//! They compute only the target assignment; members reconcile towards it step by step.
 //!
-//! | name | topics | when somebody comes or goes |
+//! | name | topics | when a member joins or leaves |
 //! |---|---|---|
-//! | `uniform` | all alike: of two with the same topics none has two partitions more | what can stay stays |
-//! | `range` | each by itself, in runs, so that equal topics are split alike | may move everything |
+//! | `uniform` | together: members with the same topics differ by at most one partition | sticky |
+//! | `range` | separately, in ranges, so that equal-sized topics are split alike | any partition may move |
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,33 +15,32 @@ use ottla_protocol::model::Uuid;
 
 use super::partitions::{Partitions, TopicIdPartition};
 
-/// Rounds over all subscriptions until the last step of `uniform` gives up: those that overlap in part come
-/// to rest slowly.
+/// The limit of balancing rounds in `uniform`. Partly overlapping subscriptions converge slowly.
 const ROUNDS_MAX: usize = 16;
 
-/// A strategy.
+/// An assignment strategy.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Assignor {
     Uniform,
     Range,
 }
 
-/// A member as the strategies see it.
+/// A member, as input to an assignor.
 #[derive(Clone, Debug)]
 pub(super) struct Subscriber {
     pub(super) id: Arc<str>,
     pub(super) instance_id: Option<Arc<str>>,
-    /// Topics that exist. Members that subscribe alike share them.
+    /// The subscribed topics that exist. Members with equal subscriptions share the set.
     pub(super) topics: Arc<BTreeSet<Uuid>>,
-    /// What it was to have so far.
-    pub(super) before: Partitions,
+    /// The member's previous target assignment.
+    pub(super) previous: Partitions,
 }
 
 /// How many partitions each topic has.
-pub(super) type Counts = BTreeMap<Uuid, i32>;
+pub(super) type PartitionCounts = BTreeMap<Uuid, i32>;
 
 impl Assignor {
-    /// The strategy that Kafka calls so, whether by its short name or by its class.
+    /// Looks up an assignor by Kafka's short name or class name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
@@ -64,8 +62,12 @@ impl Assignor {
         }
     }
 
-    /// What each subscriber is to have, in their order.
-    pub(super) fn assign(self, members: &[Subscriber], counts: &Counts) -> Vec<Partitions> {
+    /// Computes each member's target assignment, in input order.
+    pub(super) fn assign(
+        self,
+        members: &[Subscriber],
+        counts: &PartitionCounts,
+    ) -> Vec<Partitions> {
         match self {
             Self::Uniform => uniform(members, counts),
             Self::Range => range(members, counts),
@@ -73,158 +75,162 @@ impl Assignor {
     }
 }
 
-/// Each subscription once, and who has it.
+/// The distinct subscriptions, and which member has which.
 struct Subscriptions<'a> {
     all: Vec<&'a BTreeSet<Uuid>>,
-    /// For each member the place of its own.
-    of: Vec<usize>,
+    /// For each member, the index of its subscription.
+    by_member: Vec<usize>,
 }
 
 impl<'a> Subscriptions<'a> {
     fn new(members: &'a [Subscriber]) -> Self {
-        let (mut all, mut places) = (Vec::new(), BTreeMap::new());
-        let place = |member: &'a Subscriber| {
-            *places.entry(Arc::as_ptr(&member.topics)).or_insert_with(|| {
+        let (mut all, mut positions) = (Vec::new(), BTreeMap::new());
+        let position = |member: &'a Subscriber| {
+            *positions.entry(Arc::as_ptr(&member.topics)).or_insert_with(|| {
                 all.push(&*member.topics);
                 all.len() - 1
             })
         };
-        let of = members.iter().map(place).collect();
-        Self { all, of }
+        let by_member = members.iter().map(position).collect();
+        Self { all, by_member }
     }
 
-    /// Which of them have a topic.
-    fn with(&self, topic: &Uuid) -> Vec<bool> {
+    /// For each subscription, whether it includes the topic.
+    fn containing(&self, topic: &Uuid) -> Vec<bool> {
         self.all.iter().map(|topics| topics.contains(topic)).collect()
     }
 }
 
-fn range(members: &[Subscriber], counts: &Counts) -> Vec<Partitions> {
+fn range(members: &[Subscriber], counts: &PartitionCounts) -> Vec<Partitions> {
     let subscriptions = Subscriptions::new(members);
     let mut order: Vec<usize> = (0..members.len()).collect();
-    // Static members first: their places stay theirs when they come back with another id.
-    order.sort_by_key(|at| {
-        let Subscriber { id, instance_id, .. } = &members[*at];
+    // Static members first, so that they keep their positions when they rejoin with a new member id.
+    order.sort_by_key(|index| {
+        let Subscriber { id, instance_id, .. } = &members[*index];
         (instance_id.is_none(), instance_id, id)
     });
-    let mut given = vec![Partitions::new(); members.len()];
+    let mut assigned = vec![Partitions::new(); members.len()];
     for (topic, count) in counts {
-        let has = subscriptions.with(topic);
+        let has = subscriptions.containing(topic);
         let subscribers: Vec<usize> =
-            order.iter().copied().filter(|at| has[subscriptions.of[*at]]).collect();
-        let Ok(among) = i32::try_from(subscribers.len()) else { continue };
+            order.iter().copied().filter(|index| has[subscriptions.by_member[*index]]).collect();
+        let Ok(member_count) = i32::try_from(subscribers.len()) else { continue };
         let mut next = 0;
-        for (place, at) in (0..among).zip(subscribers) {
-            let end = next + count / among + i32::from(place < count % among);
+        for (position, index) in (0..member_count).zip(subscribers) {
+            let end = next + count / member_count + i32::from(position < count % member_count);
             let run = (next..end).map(|partition| TopicIdPartition { topic: *topic, partition });
-            given[at].extend(run);
+            assigned[index].extend(run);
             next = end;
         }
     }
-    given
+    assigned
 }
 
-/// Topics with the same subscribers, which are one to `uniform`.
-struct Class {
+/// Topics with the same subscribers, which `uniform` treats as one.
+struct TopicClass {
     subscribers: Vec<usize>,
     topics: BTreeSet<Uuid>,
     partitions: usize,
 }
 
-fn classes(members: &[Subscriber], counts: &Counts) -> Vec<Class> {
+fn classes(members: &[Subscriber], counts: &PartitionCounts) -> Vec<TopicClass> {
     let subscriptions = Subscriptions::new(members);
     let mut topics: BTreeMap<Vec<bool>, BTreeSet<Uuid>> = BTreeMap::new();
     for topic in counts.keys() {
-        topics.entry(subscriptions.with(topic)).or_default().insert(*topic);
+        topics.entry(subscriptions.containing(topic)).or_default().insert(*topic);
     }
-    let class = |(has, topics): (Vec<bool>, BTreeSet<Uuid>)| Class {
+    let class = |(has, topics): (Vec<bool>, BTreeSet<Uuid>)| TopicClass {
         partitions: topics.iter().map(|topic| counts[topic].max(0) as usize).sum(),
-        subscribers: (0..members.len()).filter(|at| has[subscriptions.of[*at]]).collect(),
+        subscribers: (0..members.len())
+            .filter(|index| has[subscriptions.by_member[*index]])
+            .collect(),
         topics,
     };
-    let mut classes: Vec<Class> = topics.into_iter().map(class).collect();
+    let mut classes: Vec<TopicClass> = topics.into_iter().map(class).collect();
     classes.retain(|class| !class.subscribers.is_empty());
-    // Those with the least choice first: others can still make up for it.
+    // Assign the most constrained classes first; later ones can even out the load.
     classes.sort_by_key(|class| {
         (class.subscribers.len(), Reverse(class.partitions / class.subscribers.len()))
     });
     classes
 }
 
-fn uniform(members: &[Subscriber], counts: &Counts) -> Vec<Partitions> {
-    let exists = |of: &TopicIdPartition| {
-        counts.get(&of.topic).is_some_and(|count| (0..*count).contains(&of.partition))
+fn uniform(members: &[Subscriber], counts: &PartitionCounts) -> Vec<Partitions> {
+    let exists = |entry: &TopicIdPartition| {
+        counts.get(&entry.topic).is_some_and(|count| (0..*count).contains(&entry.partition))
     };
-    let mut given: Vec<Partitions> = Vec::with_capacity(members.len());
+    let mut assigned: Vec<Partitions> = Vec::with_capacity(members.len());
     let mut taken = Partitions::new();
     for member in members {
-        let stays = |of: &&TopicIdPartition| member.topics.contains(&of.topic) && exists(of);
-        // Only a damaged log gives one to two of them.
-        let kept = member.before.iter().filter(stays).filter(|of| taken.insert(**of));
-        given.push(kept.copied().collect());
+        let stays =
+            |entry: &&TopicIdPartition| member.topics.contains(&entry.topic) && exists(entry);
+        // Two members have the same partition only if the log is corrupt.
+        let kept = member.previous.iter().filter(stays).filter(|entry| taken.insert(**entry));
+        assigned.push(kept.copied().collect());
     }
     let classes = classes(members, counts);
     for class in &classes {
         let all = class.topics.iter().flat_map(|topic| {
             (0..counts[topic]).map(|partition| TopicIdPartition { topic: *topic, partition })
         });
-        let free: Vec<TopicIdPartition> = all.filter(|of| !taken.contains(of)).collect();
-        hand_out(&free, &class.subscribers, &mut given);
+        let free: Vec<TopicIdPartition> = all.filter(|entry| !taken.contains(entry)).collect();
+        assign_unowned(&free, &class.subscribers, &mut assigned);
     }
     for _ in 0..ROUNDS_MAX {
         let mut moved = false;
         for class in &classes {
-            moved |= level(class, &mut given);
+            moved |= balance(class, &mut assigned);
         }
         if !moved || classes.len() == 1 {
             break;
         }
     }
-    given
+    assigned
 }
 
-/// Gives what nobody has to those with the least, each a run of them.
-fn hand_out(free: &[TopicIdPartition], to: &[usize], given: &mut [Partitions]) {
-    let mut loads: BTreeSet<(usize, usize)> = to.iter().map(|at| (given[*at].len(), *at)).collect();
+/// Assigns unowned partitions to the least loaded members, a contiguous run to each.
+fn assign_unowned(free: &[TopicIdPartition], to: &[usize], assigned: &mut [Partitions]) {
+    let mut loads: BTreeSet<(usize, usize)> =
+        to.iter().map(|index| (assigned[*index].len(), *index)).collect();
     let mut shares: BTreeMap<usize, usize> = BTreeMap::new();
     for _ in free {
-        let Some((load, at)) = loads.pop_first() else { return };
-        *shares.entry(at).or_default() += 1;
-        loads.insert((load + 1, at));
+        let Some((load, index)) = loads.pop_first() else { return };
+        *shares.entry(index).or_default() += 1;
+        loads.insert((load + 1, index));
     }
     let mut rest = free.iter().copied();
-    for (at, share) in shares {
-        given[at].extend(rest.by_ref().take(share));
+    for (index, share) in shares {
+        assigned[index].extend(rest.by_ref().take(share));
     }
 }
 
-/// Moves partitions of a class from those with the most to those with the least, until nobody has two more
-/// than another. True when one was moved.
-fn level(class: &Class, given: &mut [Partitions]) -> bool {
+/// Moves a class's partitions from the most to the least loaded members until the loads differ by at most
+/// one. Returns true if any moved.
+fn balance(class: &TopicClass, assigned: &mut [Partitions]) -> bool {
     let mut loads: BTreeSet<(usize, usize)> =
-        class.subscribers.iter().map(|at| (given[*at].len(), *at)).collect();
+        class.subscribers.iter().map(|index| (assigned[*index].len(), *index)).collect();
     let mut moved = false;
-    // Whoever has none of these topics has nothing to give.
-    let mut givers = loads.clone();
-    while let (Some(&(least, to)), Some(&(most, from))) = (loads.first(), givers.last()) {
+    // Members without a partition of this class drop out as donors.
+    let mut donors = loads.clone();
+    while let (Some(&(least, to)), Some(&(most, from))) = (loads.first(), donors.last()) {
         if most <= least + 1 {
             break;
         }
-        let last = |of: &&TopicIdPartition| class.topics.contains(&of.topic);
-        let Some(partition) = given[from].iter().rfind(last).copied() else {
-            givers.remove(&(most, from));
+        let last = |entry: &&TopicIdPartition| class.topics.contains(&entry.topic);
+        let Some(partition) = assigned[from].iter().rfind(last).copied() else {
+            donors.remove(&(most, from));
             continue;
         };
-        given[from].remove(&partition);
-        given[to].insert(partition);
-        for of in [&mut loads, &mut givers] {
-            of.remove(&(most, from));
-            of.insert((most - 1, from));
+        assigned[from].remove(&partition);
+        assigned[to].insert(partition);
+        for entry in [&mut loads, &mut donors] {
+            entry.remove(&(most, from));
+            entry.insert((most - 1, from));
         }
         loads.remove(&(least, to));
         loads.insert((least + 1, to));
-        givers.remove(&(least, to));
-        givers.insert((least + 1, to));
+        donors.remove(&(least, to));
+        donors.insert((least + 1, to));
         moved = true;
     }
     moved

@@ -1,74 +1,74 @@
-//! Members of the classic protocol in a consumer group, while its consumers are moved from one to the other.
+//! Serves classic protocol members in a consumer group during an online migration.
 //!
-//! Owns: JoinGroup, SyncGroup, Heartbeat and LeaveGroup there: a member joins again for each step of its way
-//! to the target. Never: asks one to assign anything. Behaviour: Kafka's `classicGroup…ToConsumerGroup`.
+//! Handles JoinGroup, SyncGroup, Heartbeat and LeaveGroup. A classic member rejoins for each reconciliation
+//! step, and never computes an assignment. Follows Kafka's `classicGroup…ToConsumerGroup`.
 
 use std::sync::Arc;
 
 use super::heartbeat::{fenced, unknown_instance};
-use super::member::{ClassicSide, MemberMetadata, MemberState};
+use super::member::{ClassicMetadata, MemberMetadata, MemberState};
+use super::migration_policy::{MigrationPolicy, STREAMS_PROTOCOL};
 use super::partitions::{Partitions, TopicIdPartition, by_topic};
-use super::policy::{MigrationPolicy, STREAMS_PROTOCOL};
-use super::reconcile::Said;
+use super::reconcile::MemberReport;
 use super::{ConsumerGroup, ConsumerMember};
-use crate::group::classic::{CONSUMER_PROTOCOL_TYPE, Turn};
+use crate::group::classic::{CONSUMER_PROTOCOL_TYPE, StepContext};
+use crate::group::consumer_protocol::{NamedPartitions, Subscription, write_assignment};
 use crate::group::members::millis;
 use crate::group::reply::{GroupError, JoinReply, LeftMember, SyncReply};
 use crate::group::request::{
     HeartbeatRequest, JoinRequest, LeavingMember, MemberIdRule, Protocol, SyncRequest,
 };
-use crate::group::subscription::{Named, Subscription, write_assignment};
 use crate::group::timers::TimerKind;
 use crate::metadata::MetadataImage;
 
-/// Up to so many members a group has a new target assignment for each classic one that joins: with more of
-/// them it would take more time than all else.
-const MEMBERS_AT_ONCE: usize = 100;
+/// Up to this group size, each classic join computes a new target assignment. In larger groups that would
+/// dominate the run time.
+const EAGER_ASSIGNMENT_MEMBERS_MAX: usize = 100;
 
 impl ConsumerGroup {
-    /// The answer, for the member id that goes with it.
+    /// Handles JoinGroup. The reply carries the member's id.
     pub(crate) fn on_classic_join(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         request: &JoinRequest,
     ) -> JoinReply {
-        // Kafka names nobody here.
-        let refused = |error| JoinReply::refused("".into(), error);
-        if turn.settings.consumer.migration == MigrationPolicy::Disabled {
-            return refused(GroupError::InconsistentGroupProtocol);
+        // Kafka returns an empty member id with these errors.
+        let rejected = |error| JoinReply::rejected("".into(), error);
+        if ctx.settings.consumer.migration == MigrationPolicy::Disabled {
+            return rejected(GroupError::InconsistentGroupProtocol);
         }
         let (is_new, id) = match request.member_id.is_empty() {
             true => (true, request.fresh_member_id()),
             false => (false, Arc::clone(&request.member_id)),
         };
-        let is_full = self.members.len() >= turn.settings.consumer.max_size;
-        if is_full && !self.has_place(&id, request.instance_id.as_ref()) {
-            return refused(GroupError::GroupMaxSizeReached);
+        let is_full = self.members.len() >= ctx.settings.consumer.max_size;
+        if is_full && !self.is_known_member(&id, request.instance_id.as_ref()) {
+            return rejected(GroupError::GroupMaxSizeReached);
         }
-        let first = request.protocols.first().and_then(|of| Subscription::read(&of.metadata));
+        let first = request.protocols.first().and_then(|entry| Subscription::read(&entry.metadata));
         let subscription = match first {
-            Some(of) if self.supports(&request.protocol_type, &request.protocols) => of,
-            _ => return refused(GroupError::InconsistentGroupProtocol),
+            Some(entry) if self.supports(&request.protocol_type, &request.protocols) => entry,
+            _ => return rejected(GroupError::InconsistentGroupProtocol),
         };
         let is_dynamic = request.instance_id.is_none();
         if is_new && is_dynamic && request.member_id_rule == MemberIdRule::Required {
-            return JoinReply::refused(id, GroupError::MemberIdRequired);
+            return JoinReply::rejected(id, GroupError::MemberIdRequired);
         }
         let metadata = classic_metadata(request, &subscription);
-        if !self.fits(turn, &id, metadata.clone()) {
-            return refused(GroupError::RecordTooLarge);
+        if !self.fits_in_record(ctx, &id, metadata.clone()) {
+            return rejected(GroupError::RecordTooLarge);
         }
-        if let Err(error) = self.admit_classic(turn, request, &id, is_new) {
-            return refused(error);
+        if let Err(error) = self.admit_classic(ctx, request, &id, is_new) {
+            return rejected(error);
         }
-        self.settle_classic(turn, &id, metadata, &subscription);
+        self.reconcile_classic(ctx, &id, metadata, &subscription);
         let member = &self.members[&id];
         JoinReply {
             error: None,
             generation: member.current.epoch,
             protocol_type: Some(CONSUMER_PROTOCOL_TYPE.into()),
             protocol_name: member.protocol().map(|protocol| Arc::clone(&protocol.name)),
-            // Nobody who joins leads: there is nothing to assign.
+            // No member is the leader, because the coordinator assigns.
             leader: "".into(),
             skip_assignment: false,
             member_id: id,
@@ -76,106 +76,106 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member with these protocols can be understood by all others of the classic protocol, and
-    /// does with partitions alone.
+    /// Whether the member shares a protocol with all other classic members, and needs only partitions in its
+    /// assignment.
     fn supports(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
         protocol_type == CONSUMER_PROTOCOL_TYPE
-            && protocols.iter().all(|of| *of.name != *STREAMS_PROTOCOL)
-            && protocols.iter().any(|of| self.subscriptions.all_have_protocol(&of.name))
+            && protocols.iter().all(|entry| *entry.name != *STREAMS_PROTOCOL)
+            && protocols.iter().any(|entry| self.subscriptions.all_have_protocol(&entry.name))
     }
 
     fn admit_classic(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         request: &JoinRequest,
         id: &Arc<str>,
         is_new: bool,
     ) -> Result<(), GroupError> {
         let Some(instance) = &request.instance_id else {
-            // An id that was given out a moment ago is not known here yet.
+            // A member id that was just issued is not in the group yet.
             if !self.members.contains_key(id) {
-                self.begin(turn, id, None);
+                self.add_member(ctx, id, None);
             }
             return Ok(());
         };
-        match self.member_of_instance(instance) {
-            None if is_new => self.begin(turn, id, None),
+        match self.static_member(instance) {
+            None if is_new => self.add_member(ctx, id, None),
             None => return Err(unknown_instance(instance).error),
             Some((owner, _)) if owner == id => {}
             Some((owner, _)) if is_new => {
                 let owner = Arc::clone(owner);
-                self.begin(turn, id, Some(&owner));
+                self.add_member(ctx, id, Some(&owner));
             }
             Some((owner, _)) => return Err(fenced(id, instance, owner).error),
         }
         Ok(())
     }
 
-    /// Notes what a member has said, and takes it a step further.
-    fn settle_classic(
+    /// Updates the member's metadata and runs one reconciliation step.
+    fn reconcile_classic(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         id: &Arc<str>,
-        mut now: MemberMetadata,
+        mut metadata: MemberMetadata,
         subscription: &Subscription,
     ) {
-        now.rack_id = now.rack_id.or_else(|| self.members[id].metadata.rack_id.clone());
-        let rebalance_timeout = millis(now.rebalance_timeout_ms);
-        let subscribes_anew = self.note(turn, id, now);
-        self.follow_topics(turn, subscribes_anew, false);
-        if self.assigns_at_once() {
-            self.renew_target_now(turn);
+        metadata.rack_id = metadata.rack_id.or_else(|| self.members[id].metadata.rack_id.clone());
+        let rebalance_timeout = millis(metadata.rebalance_timeout_ms);
+        let resubscribed = self.update_metadata(ctx, id, metadata);
+        self.maybe_bump_epoch(ctx, resubscribed, false);
+        if self.assigns_eagerly() {
+            self.update_target_now(ctx);
         } else {
-            self.renew_target(turn);
+            self.update_target(ctx);
         }
-        let owned = partitions_of(&subscription.owned, turn.image);
+        let owned = with_topic_ids(&subscription.owned, ctx.image);
         let epoch = self.members[id].current.epoch;
-        self.reconcile(turn, id, &Said { epoch, owned: Some(&owned), subscribes_anew });
-        turn.timers.cancel(&self.id, TimerKind::JoinAgain(Arc::clone(id)));
-        self.renew_classic_session(turn, id);
-        let deadline = turn.now.mono.plus(rebalance_timeout);
-        turn.timers.schedule(&self.id, TimerKind::SyncAgain(Arc::clone(id)), deadline);
+        self.reconcile(ctx, id, &MemberReport { epoch, owned: Some(&owned), resubscribed });
+        ctx.timers.cancel(&self.id, TimerKind::ClassicJoin(Arc::clone(id)));
+        self.renew_classic_session(ctx, id);
+        let deadline = ctx.now.mono.plus(rebalance_timeout);
+        ctx.timers.schedule(&self.id, TimerKind::ClassicSync(Arc::clone(id)), deadline);
     }
 
-    /// Whether the group is small enough to make a target for everybody who joins. In a larger one members
-    /// take what there is for them, and join again once the next target is made.
-    fn assigns_at_once(&self) -> bool {
-        self.members.len() <= MEMBERS_AT_ONCE
+    /// Whether the group is small enough to compute a target assignment on every join. In a larger group,
+    /// members take their current target and rejoin when the next one is computed.
+    fn assigns_eagerly(&self) -> bool {
+        self.members.len() <= EAGER_ASSIGNMENT_MEMBERS_MAX
     }
 
-    /// Whether the member has to join again for what it is to have now.
+    /// Whether the member must rejoin to get its latest assignment.
     fn is_behind(&self, member: &ConsumerMember) -> bool {
-        let latest = if self.assigns_at_once() { self.epoch } else { self.target.epoch };
+        let latest = if self.assigns_eagerly() { self.epoch } else { self.target.epoch };
         member.current.epoch < latest
     }
 
     pub(crate) fn on_classic_sync(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         request: &SyncRequest,
     ) -> Result<SyncReply, GroupError> {
         let instance = request.instance_id.as_ref();
         let id = &request.member_id;
         let member = self.classic_member(id, instance, request.generation)?;
         let protocol = member.protocol().ok_or(GroupError::InconsistentGroupProtocol)?;
-        let differs = |given: &Option<Arc<str>>, ours: &str| {
-            given.as_ref().is_some_and(|given| **given != *ours)
+        let differs = |given: &Option<Arc<str>>, expected: &str| {
+            given.as_ref().is_some_and(|given| **given != *expected)
         };
         if differs(&request.protocol_type, CONSUMER_PROTOCOL_TYPE)
             || differs(&request.protocol_name, &protocol.name)
         {
             return Err(GroupError::InconsistentGroupProtocol);
         }
-        // A member that gives partitions back has joined already; it joins again once it has.
+        // A revoking member has already rejoined; it rejoins again after revoking.
         if self.is_behind(member) && member.current.state != MemberState::Unrevoked {
-            self.expect_join(turn, id);
+            self.expect_join(ctx, id);
             return Err(GroupError::RebalanceInProgress);
         }
-        let version = Subscription::read(&protocol.metadata).map_or(0, |of| of.version);
+        let version = Subscription::read(&protocol.metadata).map_or(0, |entry| entry.version);
         let assigned = member.current.assigned.keys().copied();
-        let assignment = write_assignment(version, &named(assigned, turn.image));
-        turn.timers.cancel(&self.id, TimerKind::SyncAgain(Arc::clone(id)));
-        self.renew_classic_session(turn, id);
+        let assignment = write_assignment(version, &with_topic_names(assigned, ctx.image));
+        ctx.timers.cancel(&self.id, TimerKind::ClassicSync(Arc::clone(id)));
+        self.renew_classic_session(ctx, id);
         Ok(SyncReply {
             error: None,
             protocol_type: request.protocol_type.clone(),
@@ -186,59 +186,59 @@ impl ConsumerGroup {
 
     pub(crate) fn on_classic_heartbeat(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         request: &HeartbeatRequest,
     ) -> Result<(), GroupError> {
         let id = &request.member_id;
         self.classic_member(id, request.instance_id.as_ref(), request.generation)?;
-        self.renew_classic_session(turn, id);
-        // There may be nobody else who would notice new partitions.
-        self.follow_topics(turn, false, false);
-        if !self.assigns_at_once() {
-            self.renew_target(turn);
+        self.renew_classic_session(ctx, id);
+        // The group may have no other member whose heartbeats would detect new partitions.
+        self.maybe_bump_epoch(ctx, false, false);
+        if !self.assigns_eagerly() {
+            self.update_target(ctx);
         }
         let member = &self.members[id];
-        let may_go_on = match member.current.state {
+        let can_progress = match member.current.state {
             MemberState::Unrevoked => true,
-            MemberState::Unreleased => !self.waits_for_others(id),
+            MemberState::Unreleased => !self.awaits_release(id),
             MemberState::Stable | MemberState::Unknown => false,
         };
-        if self.is_behind(member) || may_go_on {
-            self.expect_join(turn, id);
+        if self.is_behind(member) || can_progress {
+            self.expect_join(ctx, id);
             return Err(GroupError::RebalanceInProgress);
         }
         Ok(())
     }
 
-    /// Who of them is there to leave, each with the answer. Administrators take out members of either
-    /// protocol so.
-    pub(crate) fn leaving_by_request(
+    /// Resolves the members of a LeaveGroup request: the result for each, and its id if found. Administrators
+    /// use this request to remove members of either protocol.
+    pub(crate) fn resolve_leaving(
         &self,
         leaving: &[LeavingMember],
     ) -> Vec<(LeftMember, Option<Arc<str>>)> {
-        let one = |of: &LeavingMember| -> Result<Arc<str>, GroupError> {
-            let (id, _) = match &of.instance_id {
-                None => self.members.get_key_value(&of.member_id),
-                Some(instance) => self.member_of_instance(instance),
+        let resolve = |entry: &LeavingMember| -> Result<Arc<str>, GroupError> {
+            let (id, _) = match &entry.instance_id {
+                None => self.members.get_key_value(&entry.member_id),
+                Some(instance) => self.static_member(instance),
             }
             .ok_or(GroupError::UnknownMemberId)?;
-            // Static ones may go by their instance id alone.
-            if !of.member_id.is_empty() && of.member_id != *id {
+            // A static member may be identified by its instance id alone.
+            if !entry.member_id.is_empty() && entry.member_id != *id {
                 return Err(GroupError::FencedInstanceId);
             }
             Ok(Arc::clone(id))
         };
-        let answer = |of: &LeavingMember| {
-            let found = one(of);
-            let member_id = found.as_ref().unwrap_or(&of.member_id);
+        let result = |entry: &LeavingMember| {
+            let found = resolve(entry);
+            let member_id = found.as_ref().unwrap_or(&entry.member_id);
             let left = LeftMember {
                 member_id: Arc::clone(member_id),
-                instance_id: of.instance_id.clone(),
+                instance_id: entry.instance_id.clone(),
                 error: found.as_ref().err().copied(),
             };
             (left, found.ok())
         };
-        leaving.iter().map(answer).collect()
+        leaving.iter().map(result).collect()
     }
 
     fn classic_member(
@@ -249,7 +249,7 @@ impl ConsumerGroup {
     ) -> Result<&ConsumerMember, GroupError> {
         let member = match instance {
             None => self.members.get(id).ok_or(GroupError::UnknownMemberId)?,
-            Some(instance) => match self.member_of_instance(instance) {
+            Some(instance) => match self.static_member(instance) {
                 None => return Err(GroupError::UnknownMemberId),
                 Some((owner, _)) if owner != id => return Err(GroupError::FencedInstanceId),
                 Some((_, member)) => member,
@@ -264,28 +264,28 @@ impl ConsumerGroup {
         Ok(member)
     }
 
-    fn renew_classic_session(&self, turn: &mut Turn<'_>, id: &Arc<str>) {
+    fn renew_classic_session(&self, ctx: &mut StepContext<'_>, id: &Arc<str>) {
         let classic = self.members.get(id).and_then(|member| member.metadata.classic.as_ref());
         if let Some(classic) = classic {
-            let deadline = turn.now.mono.plus(millis(classic.session_timeout_ms));
-            turn.timers.schedule(&self.id, TimerKind::Session(Arc::clone(id)), deadline);
+            let deadline = ctx.now.mono.plus(millis(classic.session_timeout_ms));
+            ctx.timers.schedule(&self.id, TimerKind::Session(Arc::clone(id)), deadline);
         }
     }
 
-    /// The member has been told to join again, and has a rebalance timeout for it from the first time on.
-    fn expect_join(&self, turn: &mut Turn<'_>, id: &Arc<str>) {
-        let kind = TimerKind::JoinAgain(Arc::clone(id));
+    /// Starts the rebalance timeout the first time that the member is told to rejoin.
+    fn expect_join(&self, ctx: &mut StepContext<'_>, id: &Arc<str>) {
+        let kind = TimerKind::ClassicJoin(Arc::clone(id));
         if let Some(member) = self.members.get(id)
-            && !turn.timers.is_set(&self.id, kind.clone())
+            && !ctx.timers.is_set(&self.id, kind.clone())
         {
             let timeout = millis(member.metadata.rebalance_timeout_ms);
-            turn.timers.schedule(&self.id, kind, turn.now.mono.plus(timeout));
+            ctx.timers.schedule(&self.id, kind, ctx.now.mono.plus(timeout));
         }
     }
 }
 
 impl ConsumerMember {
-    /// Its first protocol, which every answer names.
+    /// The member's first protocol, which every reply names.
     fn protocol(&self) -> Option<&Protocol> {
         self.metadata.classic.as_ref()?.protocols.first()
     }
@@ -298,18 +298,18 @@ fn classic_metadata(request: &JoinRequest, subscription: &Subscription) -> Membe
         client_id: Arc::clone(&request.client_id),
         client_host: Arc::clone(&request.client_host),
         topics: subscription.topics.iter().cloned().collect(),
-        expression: "".into(),
+        regex: "".into(),
         rebalance_timeout_ms: request.rebalance_timeout_ms,
         assignor: None,
-        classic: Some(ClassicSide {
+        classic: Some(ClassicMetadata {
             session_timeout_ms: request.session_timeout_ms,
             protocols: request.protocols.clone(),
         }),
     }
 }
 
-/// Partitions by id; topics that are gone have none.
-pub(super) fn partitions_of(named: &Named, image: &MetadataImage) -> Partitions {
+/// Converts topic names to ids, omitting deleted topics.
+pub(super) fn with_topic_ids(named: &NamedPartitions, image: &MetadataImage) -> Partitions {
     let of_topic = |(name, partitions): &(Arc<str>, Vec<i32>)| {
         let id = image.topic(name).map(|topic| topic.id);
         let partition = |topic| {
@@ -321,11 +321,11 @@ pub(super) fn partitions_of(named: &Named, image: &MetadataImage) -> Partitions 
     named.iter().flat_map(of_topic).collect()
 }
 
-/// Partitions by name; topics that are gone are left out.
-pub(crate) fn named(
+/// Converts topic ids to names, omitting deleted topics.
+pub(crate) fn with_topic_names(
     partitions: impl Iterator<Item = TopicIdPartition>,
     image: &MetadataImage,
-) -> Named {
+) -> NamedPartitions {
     let name = |(id, partitions)| Some((Arc::clone(image.topic_name(id)?), partitions));
     by_topic(partitions).into_iter().filter_map(name).collect()
 }

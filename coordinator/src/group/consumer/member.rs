@@ -1,14 +1,12 @@
-//! A member of a consumer group: what it says of itself, and what it holds.
-//!
-//! Owns: both, as they are stored. Never: decides what it gets.
+//! A consumer group member's stored metadata and current assignment. Assignments are computed elsewhere.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::partitions::{Held, TopicIdPartition};
+use super::partitions::{OwnedPartitions, TopicIdPartition};
 use crate::group::request::Protocol;
 
-/// What a member says of itself.
+/// The metadata that a member sends in its heartbeats.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MemberMetadata {
     pub instance_id: Option<Arc<str>>,
@@ -17,29 +15,29 @@ pub struct MemberMetadata {
     pub client_host: Arc<str>,
     pub topics: BTreeSet<Arc<str>>,
     /// A regular expression for further topics; empty where there is none.
-    pub expression: Arc<str>,
+    pub regex: Arc<str>,
     pub rebalance_timeout_ms: i32,
     pub assignor: Option<Arc<str>>,
-    /// Set for a member that speaks the classic protocol.
-    pub classic: Option<ClassicSide>,
+    /// Set for a member that uses the classic protocol.
+    pub classic: Option<ClassicMetadata>,
 }
 
-/// What a member of the classic protocol has beyond others.
+/// The additional metadata of a classic protocol member.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ClassicSide {
+pub struct ClassicMetadata {
     pub session_timeout_ms: i32,
-    /// In its order of preference.
+    /// In the member's order of preference.
     pub protocols: Vec<Protocol>,
 }
 
-/// How far a member is on its way to its target.
+/// A member's reconciliation state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemberState {
-    /// It has what its epoch gives it.
+    /// The member has the full assignment of its epoch.
     Stable,
-    /// It has to give partitions back before anything else.
+    /// The member must revoke partitions before it can proceed.
     Unrevoked,
-    /// It waits for partitions that others have yet to give back.
+    /// The member waits for partitions that other members have not yet revoked.
     Unreleased,
     /// Written by a later version.
     Unknown,
@@ -65,17 +63,17 @@ impl MemberState {
     }
 }
 
-/// What a member holds in its epoch.
+/// A member's epoch and the partitions that it owns.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CurrentAssignment {
     pub epoch: i32,
-    /// The one that the member knew when it took its last step: it still comes with that if no answer has
-    /// reached it since.
+    /// The epoch that the member knew at its last reconciliation step. It still sends this epoch if the
+    /// responses since then were lost.
     pub previous_epoch: i32,
     pub state: MemberState,
-    pub assigned: Held,
-    /// It is to give these back, and holds them until it says that it has.
-    pub revoking: Held,
+    pub assigned: OwnedPartitions,
+    /// Partitions pending revocation. The member owns them until it confirms the revocation.
+    pub revoking: OwnedPartitions,
 }
 
 impl Default for CurrentAssignment {
@@ -84,8 +82,8 @@ impl Default for CurrentAssignment {
             epoch: 0,
             previous_epoch: 0,
             state: MemberState::Stable,
-            assigned: Held::new(),
-            revoking: Held::new(),
+            assigned: OwnedPartitions::new(),
+            revoking: OwnedPartitions::new(),
         }
     }
 }
@@ -105,13 +103,13 @@ impl ConsumerMember {
         self.metadata.classic.is_some()
     }
 
-    pub(crate) fn holds_one(&self, partition: &TopicIdPartition) -> bool {
+    pub(crate) fn owns(&self, partition: &TopicIdPartition) -> bool {
         let CurrentAssignment { assigned, revoking, .. } = &self.current;
         assigned.contains_key(partition) || revoking.contains_key(partition)
     }
 
-    /// Everything that nobody else may have while this member is there.
-    pub(crate) fn holds(&self) -> impl Iterator<Item = TopicIdPartition> {
+    /// The assigned partitions and those pending revocation. No other member may own them.
+    pub(crate) fn owned_partitions(&self) -> impl Iterator<Item = TopicIdPartition> {
         self.current.assigned.keys().chain(self.current.revoking.keys()).copied()
     }
 }

@@ -1,6 +1,6 @@
-//! Partitions by the ids of their topics, as the consumer protocol names them.
+//! Sets of partitions identified by topic id, as in the consumer protocol.
 //!
-//! Owns: sets of them, and how they are listed topic by topic. Never: knows whether one exists.
+//! This module does not check that the partitions exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,15 +14,15 @@ pub struct TopicIdPartition {
 
 pub type Partitions = BTreeSet<TopicIdPartition>;
 
-/// What a member holds, each with the epoch in which it got it.
-pub type Held = BTreeMap<TopicIdPartition, i32>;
+/// A member's partitions, each with the epoch in which it was assigned.
+pub type OwnedPartitions = BTreeMap<TopicIdPartition, i32>;
 
-/// In the order of topics, each with its partitions.
+/// Groups sorted partitions by topic.
 pub fn by_topic(partitions: impl IntoIterator<Item = TopicIdPartition>) -> Vec<(Uuid, Vec<i32>)> {
     let mut topics: Vec<(Uuid, Vec<i32>)> = Vec::new();
     for TopicIdPartition { topic, partition } in partitions {
         match topics.last_mut() {
-            Some((last, of_last)) if *last == topic => of_last.push(partition),
+            Some((last, indexes)) if *last == topic => indexes.push(partition),
             _ => topics.push((topic, vec![partition])),
         }
     }

@@ -1,12 +1,11 @@
-//! What is asked about a consumer group, and who may commit offsets to it.
+//! ConsumerGroupDescribe, and the validation of OffsetCommit and OffsetFetch for consumer groups.
 //!
-//! Owns: ConsumerGroupDescribe, and the checks of OffsetCommit and OffsetFetch. Never: hides a group from
-//! someone; authorisation is the broker's.
+//! The broker does the authorization; this module hides no group.
 
 use std::sync::Arc;
 
-use super::classic_members::named;
-use super::heartbeat::preferred;
+use super::classic_members::with_topic_names;
+use super::heartbeat::preferred_assignor;
 use super::{ConsumerGroup, ConsumerMember, TopicIdPartition};
 use crate::group::reply::{
     DescribedConsumer, DescribedConsumerGroup, DescribedPartitions, GroupError, ListedGroup,
@@ -15,7 +14,7 @@ use crate::group::request::{CommitTopic, FetchOffsetsRequest, MissingGroup, Offs
 use crate::group::settings::ConsumerSettings;
 use crate::metadata::MetadataImage;
 
-/// The type that filters and answers name this kind of group by.
+/// The name of this group type in filters and responses.
 pub(crate) const CONSUMER: &str = "consumer";
 
 impl ConsumerGroup {
@@ -28,36 +27,38 @@ impl ConsumerGroup {
         }
     }
 
-    pub(crate) fn described(
+    pub(crate) fn describe(
         &self,
         settings: &ConsumerSettings,
         image: &MetadataImage,
     ) -> DescribedConsumerGroup {
-        let partitions = |of: &mut dyn Iterator<Item = TopicIdPartition>| {
+        let partitions = |entry: &mut dyn Iterator<Item = TopicIdPartition>| {
             let mut topics = Vec::new();
-            for (name, partitions) in named(of, image) {
+            for (name, partitions) in with_topic_names(entry, image) {
                 let id = image.topic(&name).map(|topic| topic.id).unwrap_or_default();
                 topics.push(DescribedPartitions { id, name, partitions });
             }
             topics
         };
-        let member = |(id, of): (&Arc<str>, &ConsumerMember)| DescribedConsumer {
+        let member = |(id, entry): (&Arc<str>, &ConsumerMember)| DescribedConsumer {
             member_id: Arc::clone(id),
-            member_epoch: of.current.epoch,
-            metadata: of.metadata.clone(),
-            assigned: partitions(&mut of.holds().collect::<super::Partitions>().into_iter()),
+            member_epoch: entry.current.epoch,
+            metadata: entry.metadata.clone(),
+            assigned: partitions(
+                &mut entry.owned_partitions().collect::<super::Partitions>().into_iter(),
+            ),
             target: partitions(&mut self.targets.get(id).into_iter().flatten().copied()),
         };
         DescribedConsumerGroup {
             state: self.state(),
             epoch: self.epoch,
             target_epoch: self.target.epoch,
-            assignor: preferred(self.members.values(), settings),
+            assignor: preferred_assignor(self.members.values(), settings),
             members: self.members.iter().map(member).collect(),
         }
     }
 
-    /// Whether these words may commit offsets at all (`ConsumerGroup.validateOffsetCommit`).
+    /// Checks that the request may commit offsets (`ConsumerGroup.validateOffsetCommit`).
     pub(crate) fn check_commit(
         &self,
         request: &OffsetCommitRequest,
@@ -68,14 +69,15 @@ impl ConsumerGroup {
             return Ok(());
         }
         let member = self.members.get(&request.member_id).ok_or(GroupError::UnknownMemberId)?;
-        // Clients of the new protocol know the versions that have its errors.
+        // Consumer protocol members must use a request version that supports the protocol's errors.
         if !member.is_classic() && request.missing_group == MissingGroup::IllegalGeneration {
             return Err(GroupError::UnsupportedVersion);
         }
-        member.check_epoch_of_commit(request, image)
+        member.check_commit_epoch(request, image)
     }
 
-    /// The same in a transaction, whose clients know epochs from KIP-1319 on, and members from KIP-447 on.
+    /// Validates a transactional commit. Clients send member ids since KIP-447, and know member epochs since
+    /// KIP-1319.
     pub(crate) fn check_transactional_commit(
         &self,
         request: &OffsetCommitRequest,
@@ -86,50 +88,53 @@ impl ConsumerGroup {
             return Ok(());
         }
         let member = self.members.get(&request.member_id).ok_or(GroupError::UnknownMemberId)?;
-        let checked = member.check_epoch_of_commit(request, image);
+        let checked = member.check_commit_epoch(request, image);
         checked.map_err(|error| match request.missing_group {
             MissingGroup::GroupIdNotFound => error,
             MissingGroup::IllegalGeneration => GroupError::IllegalGeneration,
         })
     }
 
-    /// Whoever names no member may read offsets.
+    /// Validates OffsetFetch. A request without a member id is always allowed.
     pub(crate) fn check_fetch(&self, request: &FetchOffsetsRequest) -> Result<(), GroupError> {
         let (id, epoch) = match &request.member {
             Some((id, epoch)) => (id, *epoch),
             None => return Ok(()),
         };
         let member = self.members.get(id).ok_or(GroupError::UnknownMemberId)?;
-        member.check_epoch_of_offsets(epoch)
+        member.check_current_epoch(epoch)
     }
 }
 
 impl ConsumerMember {
-    /// A commit that was under way while the member's epoch grew counts if the member has had all of its
-    /// partitions since then (KIP-1251).
-    fn check_epoch_of_commit(
+    /// Accepts a commit that was in flight during an epoch bump, if the member has owned all its partitions
+    /// since the commit's epoch (KIP-1251).
+    fn check_commit_epoch(
         &self,
         request: &OffsetCommitRequest,
         image: &MetadataImage,
     ) -> Result<(), GroupError> {
         let epoch = request.generation;
-        let has_had = |topic: &CommitTopic| {
+        let was_owned = |topic: &CommitTopic| {
             let known = image.topic(&topic.topic).map(|topic| topic.id);
             let id = Some(topic.topic_id).filter(|id| !id.is_nil()).or(known).unwrap_or_default();
             let since = |partition| {
-                let of = TopicIdPartition { topic: id, partition };
-                self.current.assigned.get(&of).or_else(|| self.current.revoking.get(&of))
+                let entry = TopicIdPartition { topic: id, partition };
+                self.current.assigned.get(&entry).or_else(|| self.current.revoking.get(&entry))
             };
-            topic.partitions.iter().all(|of| since(of.partition).is_some_and(|at| *at <= epoch))
+            topic
+                .partitions
+                .iter()
+                .all(|entry| since(entry.partition).is_some_and(|at| *at <= epoch))
         };
         let is_late = (1..self.current.epoch).contains(&epoch);
-        if is_late && request.topics.iter().all(has_had) {
+        if is_late && request.topics.iter().all(was_owned) {
             return Ok(());
         }
-        self.check_epoch_of_offsets(epoch)
+        self.check_current_epoch(epoch)
     }
 
-    fn check_epoch_of_offsets(&self, epoch: i32) -> Result<(), GroupError> {
+    fn check_current_epoch(&self, epoch: i32) -> Result<(), GroupError> {
         match epoch == self.current.epoch {
             true => Ok(()),
             false if self.is_classic() => Err(GroupError::IllegalGeneration),

@@ -1,18 +1,18 @@
-//! The records of `__consumer_offsets` that consumer groups write (KIP-848).
+//! Encodes and decodes the `__consumer_offsets` records of consumer groups (KIP-848).
 //!
-//! Owns: [`Change`], the one way in which such a group changes: what a step decides is one, and so is what is
-//! read back. Never: carries one out.
+//! A consumer group changes only through a [`ConsumerChange`], both in a step and in a replay. This module
+//! does not apply changes.
 //!
 //! | key type | record | value |
 //! |---|---|---|
 //! | 3 | the group | its epoch, a hash of its topics |
-//! | 5 | a member | what it says of itself |
-//! | 6 | the target assignment | its epoch, when it was made |
+//! | 5 | a member | its metadata |
+//! | 6 | the target assignment | its epoch, when it was computed |
 //! | 7 | a member's target | partitions |
 //! | 8 | a member's current assignment | epochs, partitions |
 //! | 16 | a regular expression | the topics that it matches |
 //!
-//! Type 4, in which Kafka 4.0 kept numbers of partitions, says nothing that is needed.
+//! Type 4, in which Kafka 4.0 stored partition counts, is not needed and is ignored.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 use ottla_protocol::model::{Timestamp, Uuid};
 
-use super::member::{ClassicSide, CurrentAssignment, MemberMetadata, MemberState};
-use super::partitions::{Held, Partitions, TopicIdPartition, by_topic};
+use super::member::{ClassicMetadata, CurrentAssignment, MemberMetadata, MemberState};
+use super::partitions::{OwnedPartitions, Partitions, TopicIdPartition, by_topic};
 use crate::fields::{
-    Fields, RecordError, put_compact_optional_text, put_compact_text, put_text, put_varint,
+    FieldReader, RecordError, put_compact_optional_text, put_compact_text, put_text, put_varint,
 };
 use crate::group::request::Protocol;
 use crate::shard::ShardRecord;
@@ -34,16 +34,16 @@ const MEMBER: i16 = 5;
 const TARGET_EPOCH: i16 = 6;
 const TARGET: i16 = 7;
 const CURRENT: i16 = 8;
-const EXPRESSION: i16 = 16;
+const REGEX: i16 = 16;
 
 /// The only version of all values.
 const VERSION: i16 = 0;
 
-/// A group's epoch, and what its subscription came to then.
+/// A group's epoch, and the hash of its subscribed topics in that epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupEpoch {
     pub epoch: i32,
-    /// Of all topics that members subscribe to; 0 where there are none.
+    /// The hash of all subscribed topics; 0 if there are none.
     pub metadata_hash: i64,
 }
 
@@ -51,40 +51,40 @@ pub struct GroupEpoch {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TargetEpoch {
     pub epoch: i32,
-    /// 0 if that is not known. Of a group without members: when the last one left.
-    pub made_at: Timestamp,
+    /// 0 if unknown. For an empty group, the time at which the last member left.
+    pub computed_at: Timestamp,
 }
 
 /// The topics that a regular expression matched.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Matched {
+pub struct ResolvedRegex {
     pub topics: BTreeSet<Arc<str>>,
-    /// Where the metadata log stood.
+    /// The end offset of the metadata log when the expression was resolved.
     pub version: i64,
     pub at: Timestamp,
 }
 
 impl TargetEpoch {
-    /// Since when nobody has been there.
+    /// For an empty group, the time at which it became empty.
     pub(crate) fn emptied_at(self) -> Option<Timestamp> {
-        (self.made_at.get() > 0).then_some(self.made_at)
+        (self.computed_at.get() > 0).then_some(self.computed_at)
     }
 }
 
-/// One record about a consumer group; `None` takes away what was said.
+/// One record of a consumer group; `None` is a tombstone.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Change {
+pub enum ConsumerChange {
     Group(Option<GroupEpoch>),
     Member(Arc<str>, Option<MemberMetadata>),
     TargetEpoch(Option<TargetEpoch>),
     Target(Arc<str>, Option<Partitions>),
     Current(Arc<str>, Option<CurrentAssignment>),
-    Expression(Arc<str>, Option<Matched>),
-    /// Says nothing that is needed.
+    Regex(Arc<str>, Option<ResolvedRegex>),
+    /// An obsolete record type, which is ignored.
     PartitionMetadata,
 }
 
-/// What a record is about, within its group.
+/// A record key, without the group id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConsumerKey {
     Group,
@@ -93,17 +93,17 @@ pub enum ConsumerKey {
     TargetEpoch,
     Target(Arc<str>),
     Current(Arc<str>),
-    Expression(Arc<str>),
+    Regex(Arc<str>),
 }
 
 impl ConsumerKey {
-    /// The group and the rest of a key of this type; `None` for other types.
+    /// Decodes the group id and the rest of the key; `None` for other key types.
     pub(crate) fn decode(
         key_type: i16,
-        input: &mut Fields<'_>,
+        input: &mut FieldReader<'_>,
     ) -> Result<Option<(Arc<str>, Self)>, RecordError> {
-        let of_member = matches!(key_type, MEMBER | TARGET | CURRENT | EXPRESSION);
-        if !of_member && !matches!(key_type, GROUP | PARTITION_METADATA | TARGET_EPOCH) {
+        let has_name = matches!(key_type, MEMBER | TARGET | CURRENT | REGEX);
+        if !has_name && !matches!(key_type, GROUP | PARTITION_METADATA | TARGET_EPOCH) {
             return Ok(None);
         }
         let group = input.text("group")?;
@@ -115,30 +115,31 @@ impl ConsumerKey {
             MEMBER => Self::Member(name()?),
             TARGET => Self::Target(name()?),
             CURRENT => Self::Current(name()?),
-            _ => Self::Expression(name()?),
+            _ => Self::Regex(name()?),
         };
         Ok(Some((group, key)))
     }
 }
 
-impl Change {
-    /// What a record says.
+impl ConsumerChange {
+    /// Decodes a record's value.
     ///
     /// # Errors
-    /// If the value cannot be read.
+    /// The value is malformed or has an unknown version.
     pub fn decode(key: ConsumerKey, value: Option<&[u8]>) -> Result<Self, RecordError> {
-        let input = value.map(|value| Fields::versioned(value, "consumer group", VERSION, VERSION));
+        let input =
+            value.map(|value| FieldReader::versioned(value, "consumer group", VERSION, VERSION));
         let input = input.transpose()?;
         Ok(match key {
-            ConsumerKey::Group => Self::Group(input.map(group_epoch).transpose()?),
+            ConsumerKey::Group => Self::Group(input.map(read_group_epoch).transpose()?),
             ConsumerKey::PartitionMetadata => Self::PartitionMetadata,
-            ConsumerKey::Member(id) => Self::Member(id, input.map(member).transpose()?),
-            ConsumerKey::TargetEpoch => Self::TargetEpoch(input.map(target_epoch).transpose()?),
-            ConsumerKey::Target(id) => Self::Target(id, input.map(target).transpose()?),
-            ConsumerKey::Current(id) => Self::Current(id, input.map(current).transpose()?),
-            ConsumerKey::Expression(text) => {
-                Self::Expression(text, input.map(matched).transpose()?)
+            ConsumerKey::Member(id) => Self::Member(id, input.map(read_member).transpose()?),
+            ConsumerKey::TargetEpoch => {
+                Self::TargetEpoch(input.map(read_target_epoch).transpose()?)
             }
+            ConsumerKey::Target(id) => Self::Target(id, input.map(read_target).transpose()?),
+            ConsumerKey::Current(id) => Self::Current(id, input.map(read_current).transpose()?),
+            ConsumerKey::Regex(text) => Self::Regex(text, input.map(read_regex).transpose()?),
         })
     }
 
@@ -150,7 +151,7 @@ impl Change {
             Self::Member(id, _) => (MEMBER, Some(id)),
             Self::Target(id, _) => (TARGET, Some(id)),
             Self::Current(id, _) => (CURRENT, Some(id)),
-            Self::Expression(text, _) => (EXPRESSION, Some(text)),
+            Self::Regex(text, _) => (REGEX, Some(text)),
         };
         let mut key = BytesMut::with_capacity(8 + group.len() + name.map_or(0, |name| name.len()));
         key.put_i16(key_type);
@@ -160,20 +161,20 @@ impl Change {
         }
         let mut value = BytesMut::new();
         value.put_i16(VERSION);
-        let is_there = match self {
-            Self::Group(of) => of.map(|of| put_group_epoch(&mut value, of)),
+        let encoded = match self {
+            Self::Group(data) => data.map(|data| put_group_epoch(&mut value, data)),
             Self::PartitionMetadata => None,
-            Self::TargetEpoch(of) => of.map(|of| put_target_epoch(&mut value, of)),
-            Self::Member(_, of) => of.as_ref().map(|of| put_member(&mut value, of)),
-            Self::Target(_, of) => of.as_ref().map(|of| put_target(&mut value, of)),
-            Self::Current(_, of) => of.as_ref().map(|of| put_current(&mut value, of)),
-            Self::Expression(_, of) => of.as_ref().map(|of| put_matched(&mut value, of)),
+            Self::TargetEpoch(data) => data.map(|data| put_target_epoch(&mut value, data)),
+            Self::Member(_, data) => data.as_ref().map(|data| put_member(&mut value, data)),
+            Self::Target(_, data) => data.as_ref().map(|data| put_target(&mut value, data)),
+            Self::Current(_, data) => data.as_ref().map(|data| put_current(&mut value, data)),
+            Self::Regex(_, data) => data.as_ref().map(|data| put_regex(&mut value, data)),
         };
-        ShardRecord { key: key.freeze(), value: is_there.map(|()| value.freeze()) }
+        ShardRecord { key: key.freeze(), value: encoded.map(|()| value.freeze()) }
     }
 }
 
-/// One tagged field of eight bytes, where it says something.
+/// Writes an eight-byte tagged field, unless the value is 0.
 fn put_tagged_i64(out: &mut BytesMut, value: i64) {
     if value == 0 {
         out.put_u8(0);
@@ -183,7 +184,7 @@ fn put_tagged_i64(out: &mut BytesMut, value: i64) {
     }
 }
 
-fn tagged_i64(input: &mut Fields<'_>) -> Result<i64, RecordError> {
+fn read_tagged_i64(input: &mut FieldReader<'_>) -> Result<i64, RecordError> {
     let mut value = 0;
     input.tags(|tag, field| {
         if tag == 0
@@ -195,37 +196,37 @@ fn tagged_i64(input: &mut Fields<'_>) -> Result<i64, RecordError> {
     Ok(value)
 }
 
-fn put_group_epoch(out: &mut BytesMut, of: GroupEpoch) {
-    out.put_i32(of.epoch);
-    put_tagged_i64(out, of.metadata_hash);
+fn put_group_epoch(out: &mut BytesMut, value: GroupEpoch) {
+    out.put_i32(value.epoch);
+    put_tagged_i64(out, value.metadata_hash);
 }
 
-fn group_epoch(mut input: Fields<'_>) -> Result<GroupEpoch, RecordError> {
+fn read_group_epoch(mut input: FieldReader<'_>) -> Result<GroupEpoch, RecordError> {
     let epoch = input.i32("group epoch")?;
-    Ok(GroupEpoch { epoch, metadata_hash: tagged_i64(&mut input)? })
+    Ok(GroupEpoch { epoch, metadata_hash: read_tagged_i64(&mut input)? })
 }
 
-pub(crate) fn put_target_epoch(out: &mut BytesMut, of: TargetEpoch) {
-    out.put_i32(of.epoch);
-    put_tagged_i64(out, of.made_at.get());
+pub(crate) fn put_target_epoch(out: &mut BytesMut, value: TargetEpoch) {
+    out.put_i32(value.epoch);
+    put_tagged_i64(out, value.computed_at.get());
 }
 
-pub(crate) fn target_epoch(mut input: Fields<'_>) -> Result<TargetEpoch, RecordError> {
+pub(crate) fn read_target_epoch(mut input: FieldReader<'_>) -> Result<TargetEpoch, RecordError> {
     let epoch = input.i32("assignment epoch")?;
-    Ok(TargetEpoch { epoch, made_at: Timestamp(tagged_i64(&mut input)?) })
+    Ok(TargetEpoch { epoch, computed_at: Timestamp(read_tagged_i64(&mut input)?) })
 }
 
-fn put_member(out: &mut BytesMut, of: &MemberMetadata) {
-    put_compact_optional_text(out, of.instance_id.as_deref());
-    put_compact_optional_text(out, of.rack_id.as_deref());
-    put_compact_text(out, &of.client_id);
-    put_compact_text(out, &of.client_host);
-    put_texts(out, &of.topics);
-    put_compact_text(out, &of.expression);
-    out.put_i32(of.rebalance_timeout_ms);
-    put_compact_optional_text(out, of.assignor.as_deref());
-    // A structure that may be missing begins with whether it is there; Kafka writes the field in any case.
-    let Some(classic) = &of.classic else { return out.put_slice(&[1, 0, 1, 0]) };
+fn put_member(out: &mut BytesMut, value: &MemberMetadata) {
+    put_compact_optional_text(out, value.instance_id.as_deref());
+    put_compact_optional_text(out, value.rack_id.as_deref());
+    put_compact_text(out, &value.client_id);
+    put_compact_text(out, &value.client_host);
+    put_texts(out, &value.topics);
+    put_compact_text(out, &value.regex);
+    out.put_i32(value.rebalance_timeout_ms);
+    put_compact_optional_text(out, value.assignor.as_deref());
+    // A nullable struct starts with a presence byte. Kafka writes the field even if it is null.
+    let Some(classic) = &value.classic else { return out.put_slice(&[1, 0, 1, 0]) };
     let mut field = BytesMut::new();
     field.put_u8(1);
     field.put_i32(classic.session_timeout_ms);
@@ -242,14 +243,14 @@ fn put_member(out: &mut BytesMut, of: &MemberMetadata) {
     out.put_slice(&field);
 }
 
-fn member(mut input: Fields<'_>) -> Result<MemberMetadata, RecordError> {
+fn read_member(mut input: FieldReader<'_>) -> Result<MemberMetadata, RecordError> {
     let mut metadata = MemberMetadata {
         instance_id: input.optional_text("instance id")?,
         rack_id: input.optional_text("rack id")?,
         client_id: input.text("client id")?,
         client_host: input.text("client host")?,
-        topics: texts(&mut input, "subscribed topics")?,
-        expression: input.optional_text("subscribed expression")?.unwrap_or_default(),
+        topics: read_texts(&mut input, "subscribed topics")?,
+        regex: input.optional_text("subscribed expression")?.unwrap_or_default(),
         rebalance_timeout_ms: input.i32("rebalance timeout")?,
         assignor: input.optional_text("assignor")?,
         classic: None,
@@ -257,15 +258,15 @@ fn member(mut input: Fields<'_>) -> Result<MemberMetadata, RecordError> {
     let mut classic = Ok(None);
     input.tags(|tag, field| {
         if tag == 0 {
-            classic = classic_side(field);
+            classic = read_classic(field);
         }
     })?;
     metadata.classic = classic?;
     Ok(metadata)
 }
 
-fn classic_side(field: &[u8]) -> Result<Option<ClassicSide>, RecordError> {
-    let mut input = Fields::flexible(field);
+fn read_classic(field: &[u8]) -> Result<Option<ClassicMetadata>, RecordError> {
+    let mut input = FieldReader::flexible(field);
     if input.varint("classic member")? == 0 {
         return Ok(None);
     }
@@ -277,51 +278,51 @@ fn classic_side(field: &[u8]) -> Result<Option<ClassicSide>, RecordError> {
         protocols.push(Protocol { name, metadata: input.bytes("protocol metadata")? });
         input.tags(|_, _| {})?;
     }
-    Ok(Some(ClassicSide { session_timeout_ms, protocols }))
+    Ok(Some(ClassicMetadata { session_timeout_ms, protocols }))
 }
 
-/// Takes partitions away that no record of this many bytes holds beside the others. True if there were some.
-pub(super) fn keep_what_fits(partitions: &mut Partitions, mut room: usize) -> bool {
-    // With their epochs.
+/// Removes the partitions that do not fit into a record of this size. Returns true if any were removed.
+pub(super) fn truncate_to_fit(partitions: &mut Partitions, mut budget: usize) -> bool {
+    // Includes the assignment epoch.
     const PARTITION: usize = 8;
     const TOPIC: usize = 27;
-    if partitions.len() * (PARTITION + TOPIC) <= room {
+    if partitions.len() * (PARTITION + TOPIC) <= budget {
         return false;
     }
     let mut topic = None;
-    let first_beyond = partitions.iter().copied().find(|of| {
-        let is_new = topic.replace(of.topic) != Some(of.topic);
+    let first_beyond = partitions.iter().copied().find(|partition| {
+        let is_new = topic.replace(partition.topic) != Some(partition.topic);
         let size = PARTITION + if is_new { TOPIC } else { 0 };
-        let fits = size <= room;
-        room = room.saturating_sub(size);
+        let fits = size <= budget;
+        budget = budget.saturating_sub(size);
         !fits
     });
     first_beyond.is_some_and(|beyond| !partitions.split_off(&beyond).is_empty())
 }
 
-/// Members with more partitions have them without the epochs in which they got them: then the epoch of the
-/// record counts, and a commit that was under way while the coordinator changed is refused.
+/// With more partitions than this, a member's assignment epochs are not stored. After a reload the record's
+/// epoch applies, so a commit that was in flight during the coordinator change is rejected.
 const EPOCHS_MAX: usize = 20_000;
 
-fn put_current(out: &mut BytesMut, of: &CurrentAssignment) {
-    let has_epochs = of.assigned.len() + of.revoking.len() <= EPOCHS_MAX;
-    out.put_i32(of.epoch);
-    out.put_i32(of.previous_epoch);
-    out.put_i8(of.state.code());
-    for held in [&of.assigned, &of.revoking] {
+fn put_current(out: &mut BytesMut, value: &CurrentAssignment) {
+    let has_epochs = value.assigned.len() + value.revoking.len() <= EPOCHS_MAX;
+    out.put_i32(value.epoch);
+    out.put_i32(value.previous_epoch);
+    out.put_i8(value.state.code());
+    for held in [&value.assigned, &value.revoking] {
         let epoch = |epoch: &i32| has_epochs.then_some(*epoch);
-        put_partitions(out, held.iter().map(|(partition, of)| (*partition, epoch(of))));
+        put_partitions(out, held.iter().map(|(partition, value)| (*partition, epoch(value))));
     }
     out.put_u8(0);
 }
 
-fn current(mut input: Fields<'_>) -> Result<CurrentAssignment, RecordError> {
+fn read_current(mut input: FieldReader<'_>) -> Result<CurrentAssignment, RecordError> {
     let epoch = input.i32("member epoch")?;
     let previous_epoch = input.i32("previous member epoch")?;
     let state = MemberState::from_code(input.i8("member state")?);
-    // Before Kafka 4.3 there was no epoch for each of them.
-    let mut held = || -> Result<Held, RecordError> {
-        let all = partitions(&mut input)?.into_iter();
+    // Kafka before 4.3 stored no epoch per partition.
+    let mut held = || -> Result<OwnedPartitions, RecordError> {
+        let all = read_partitions(&mut input)?.into_iter();
         Ok(all.map(|(partition, since)| (partition, since.unwrap_or(epoch))).collect())
     };
     let (assigned, revoking) = (held()?, held()?);
@@ -329,14 +330,14 @@ fn current(mut input: Fields<'_>) -> Result<CurrentAssignment, RecordError> {
     Ok(CurrentAssignment { epoch, previous_epoch, state, assigned, revoking })
 }
 
-/// Partitions, and the end of a record.
-pub(crate) fn put_target(out: &mut BytesMut, of: &Partitions) {
-    put_partitions(out, of.iter().map(|partition| (*partition, None)));
+/// Writes the partitions, and the empty tagged fields that end the record.
+pub(crate) fn put_target(out: &mut BytesMut, value: &Partitions) {
+    put_partitions(out, value.iter().map(|partition| (*partition, None)));
     out.put_u8(0);
 }
 
-pub(crate) fn target(mut input: Fields<'_>) -> Result<Partitions, RecordError> {
-    let all = partitions(&mut input)?;
+pub(crate) fn read_target(mut input: FieldReader<'_>) -> Result<Partitions, RecordError> {
+    let all = read_partitions(&mut input)?;
     input.tags(|_, _| {})?;
     Ok(all.into_iter().map(|(partition, _)| partition).collect())
 }
@@ -366,17 +367,19 @@ fn put_partitions(
     }
 }
 
-fn partitions(input: &mut Fields<'_>) -> Result<Vec<(TopicIdPartition, Option<i32>)>, RecordError> {
+fn read_partitions(
+    input: &mut FieldReader<'_>,
+) -> Result<Vec<(TopicIdPartition, Option<i32>)>, RecordError> {
     const TOPIC_ID: usize = 16;
     let mut all = Vec::new();
     for _ in 0..input.count_of("topics", TOPIC_ID + 2)? {
         let id = input.take("topic id", TOPIC_ID as i64)?;
         let topic = Uuid::from_slice(id).map_err(|_| RecordError::Null { field: "topic id" })?;
-        let indexes = integers(input, "partitions")?;
+        let indexes = read_integers(input, "partitions")?;
         let mut epochs = Ok(Vec::new());
         input.tags(|tag, field| {
             if tag == 0 {
-                epochs = integers(&mut Fields::flexible(field), "assignment epochs");
+                epochs = read_integers(&mut FieldReader::flexible(field), "assignment epochs");
             }
         })?;
         let mut epochs = epochs?.into_iter();
@@ -389,7 +392,10 @@ fn partitions(input: &mut Fields<'_>) -> Result<Vec<(TopicIdPartition, Option<i3
     Ok(all)
 }
 
-fn integers(input: &mut Fields<'_>, field: &'static str) -> Result<Vec<i32>, RecordError> {
+fn read_integers(
+    input: &mut FieldReader<'_>,
+    field: &'static str,
+) -> Result<Vec<i32>, RecordError> {
     let count = input.optional_count_of(field, 4)?.unwrap_or(0);
     (0..count).map(|_| input.i32(field)).collect()
 }
@@ -399,22 +405,25 @@ fn put_texts(out: &mut BytesMut, texts: &BTreeSet<Arc<str>>) {
     texts.iter().for_each(|text| put_compact_text(out, text));
 }
 
-fn texts(input: &mut Fields<'_>, field: &'static str) -> Result<BTreeSet<Arc<str>>, RecordError> {
+fn read_texts(
+    input: &mut FieldReader<'_>,
+    field: &'static str,
+) -> Result<BTreeSet<Arc<str>>, RecordError> {
     (0..input.count_of(field, 1)?).map(|_| input.text(field)).collect()
 }
 
-fn put_matched(out: &mut BytesMut, of: &Matched) {
-    put_texts(out, &of.topics);
-    out.put_i64(of.version);
-    out.put_i64(of.at.get());
+fn put_regex(out: &mut BytesMut, value: &ResolvedRegex) {
+    put_texts(out, &value.topics);
+    out.put_i64(value.version);
+    out.put_i64(value.at.get());
     out.put_u8(0);
 }
 
-fn matched(mut input: Fields<'_>) -> Result<Matched, RecordError> {
-    let topics = texts(&mut input, "matched topics")?;
+fn read_regex(mut input: FieldReader<'_>) -> Result<ResolvedRegex, RecordError> {
+    let topics = read_texts(&mut input, "matched topics")?;
     let (version, at) = (input.i64("version")?, Timestamp(input.i64("timestamp")?));
     input.tags(|_, _| {})?;
-    Ok(Matched { topics, version, at })
+    Ok(ResolvedRegex { topics, version, at })
 }
 
 #[cfg(test)]

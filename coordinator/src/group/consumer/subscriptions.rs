@@ -1,7 +1,7 @@
-//! What the members of a group subscribe to, counted.
+//! Reference counts of a group's subscribed topic names, regular expressions and classic protocols.
 //!
-//! Owns: how many have each topic's name, each expression and each classic protocol, so that a change of one
-//! member costs no look at all others. Never: knows which topics an expression matches.
+//! With these counts, a change of one member needs no scan of the others. This module does not resolve
+//! expressions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,28 +11,28 @@ use super::member::MemberMetadata;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Subscriptions {
     topics: BTreeMap<Arc<str>, usize>,
-    expressions: BTreeMap<Arc<str>, usize>,
-    /// Members of the classic protocol, and how many of them have each of their protocols.
+    regexes: BTreeMap<Arc<str>, usize>,
+    /// The number of classic members, and how many of them support each protocol.
     classic: usize,
     protocols: BTreeMap<Arc<str>, usize>,
 }
 
 impl Subscriptions {
-    /// Takes over what a member says now.
-    pub(super) fn replace(&mut self, before: &MemberMetadata, now: &MemberMetadata) {
-        if before.topics != now.topics {
-            before.topics.iter().for_each(|topic| lower(&mut self.topics, topic));
-            now.topics.iter().for_each(|topic| raise(&mut self.topics, topic));
+    /// Updates the counts after a member's metadata changed.
+    pub(super) fn replace(&mut self, before: &MemberMetadata, after: &MemberMetadata) {
+        if before.topics != after.topics {
+            before.topics.iter().for_each(|topic| decrement(&mut self.topics, topic));
+            after.topics.iter().for_each(|topic| increment(&mut self.topics, topic));
         }
-        if before.expression != now.expression {
-            lower(&mut self.expressions, &before.expression);
-            raise(&mut self.expressions, &now.expression);
+        if before.regex != after.regex {
+            decrement(&mut self.regexes, &before.regex);
+            increment(&mut self.regexes, &after.regex);
         }
-        if before.classic != now.classic {
-            protocols(before).iter().for_each(|name| lower(&mut self.protocols, name));
-            protocols(now).iter().for_each(|name| raise(&mut self.protocols, name));
+        if before.classic != after.classic {
+            protocols(before).iter().for_each(|name| decrement(&mut self.protocols, name));
+            protocols(after).iter().for_each(|name| increment(&mut self.protocols, name));
             self.classic -= usize::from(before.classic.is_some());
-            self.classic += usize::from(now.classic.is_some());
+            self.classic += usize::from(after.classic.is_some());
         }
     }
 
@@ -41,30 +41,30 @@ impl Subscriptions {
         self.topics.keys().map(|topic| &**topic)
     }
 
-    pub(super) fn has_expression(&self, text: &str) -> bool {
-        self.expressions.contains_key(text)
+    pub(super) fn has_regex(&self, text: &str) -> bool {
+        self.regexes.contains_key(text)
     }
 
-    /// Whether every member of the classic protocol has this one of its protocols.
+    /// Whether every classic member supports this protocol.
     pub(super) fn all_have_protocol(&self, name: &str) -> bool {
         self.classic == self.protocols.get(name).copied().unwrap_or_default()
     }
 }
 
 /// The names of a classic member's protocols, each once.
-fn protocols(of: &MemberMetadata) -> BTreeSet<&Arc<str>> {
-    let protocols = of.classic.iter().flat_map(|classic| &classic.protocols);
+fn protocols(metadata: &MemberMetadata) -> BTreeSet<&Arc<str>> {
+    let protocols = metadata.classic.iter().flat_map(|classic| &classic.protocols);
     protocols.map(|protocol| &protocol.name).collect()
 }
 
-fn raise(counts: &mut BTreeMap<Arc<str>, usize>, name: &Arc<str>) {
-    // Empty is an expression that is not there.
+fn increment(counts: &mut BTreeMap<Arc<str>, usize>, name: &Arc<str>) {
+    // An empty string means that there is no expression.
     if !name.is_empty() {
         *counts.entry(Arc::clone(name)).or_default() += 1;
     }
 }
 
-fn lower(counts: &mut BTreeMap<Arc<str>, usize>, name: &Arc<str>) {
+fn decrement(counts: &mut BTreeMap<Arc<str>, usize>, name: &Arc<str>) {
     if let Some(count) = counts.get_mut(name) {
         *count -= 1;
         if *count == 0 {

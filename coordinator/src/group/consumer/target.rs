@@ -1,75 +1,78 @@
-//! What the members of a group are to have.
+//! Bumps a consumer group's epoch when its topics change, and computes the target assignment.
 //!
-//! Owns: when a group's epoch grows, which topics it has, and the target assignment that follows. Never:
-//! gives a member anything; that is in `reconcile`.
+//! Members get their partitions in `reconcile`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::assignors::{Counts, Subscriber};
-use super::heartbeat::preferred;
+use super::assignors::{PartitionCounts, Subscriber};
+use super::heartbeat::preferred_assignor;
+use super::interval::has_elapsed;
 use super::member::MemberMetadata;
-use super::pace::is_over;
-use super::record::{Change, GroupEpoch, TargetEpoch, keep_what_fits};
+use super::record::{ConsumerChange, GroupEpoch, TargetEpoch, truncate_to_fit};
 use super::{ConsumerGroup, ConsumerMember};
-use crate::group::classic::Turn;
+use crate::group::classic::StepContext;
 use crate::metadata::MetadataImage;
 
 impl ConsumerGroup {
-    /// Begins a new epoch when the subscription has changed, or topics in it have.
-    pub(super) fn follow_topics(
+    /// Bumps the group epoch if the subscriptions or the subscribed topics have changed.
+    pub(super) fn maybe_bump_epoch(
         &mut self,
-        turn: &mut Turn<'_>,
-        subscribes_anew: bool,
-        matches_anew: bool,
+        ctx: &mut StepContext<'_>,
+        resubscribed: bool,
+        regex_changed: bool,
     ) {
-        let has_seen = self.seen.as_ref().is_some_and(|seen| turn.image.has_topics_of(seen));
-        if !subscribes_anew && !matches_anew && has_seen {
+        let has_seen =
+            self.topics_seen.as_ref().is_some_and(|seen| ctx.image.has_topics_version(seen));
+        if !resubscribed && !regex_changed && has_seen {
             return;
         }
-        if subscribes_anew {
-            self.drop_unused_expressions(turn);
+        if resubscribed {
+            self.drop_unused_regexes(ctx);
         }
-        let is_new = self.seen.is_none() && self.target.epoch == 0;
-        let hash = metadata_hash(&self.subscribed(), turn.image);
-        // With the same topics, one may be matched for one member more.
-        let grows = subscribes_anew || matches_anew || hash != self.metadata_hash;
-        self.seen = Some(turn.image.topics_mark());
-        if grows || is_new {
-            let epoch = self.epoch.saturating_add(i32::from(grows));
-            self.changed_at = Some(turn.now.mono);
-            turn.rebalances.consumer.add();
-            self.change(turn, Change::Group(Some(GroupEpoch { epoch, metadata_hash: hash })));
+        let is_new = self.topics_seen.is_none() && self.target.epoch == 0;
+        let hash = metadata_hash(&self.subscribed(), ctx.image);
+        // Even if the group's topics are the same, a topic may now match for an additional member.
+        let bump = resubscribed || regex_changed || hash != self.metadata_hash;
+        self.topics_seen = Some(ctx.image.topics_version());
+        if bump || is_new {
+            let epoch = self.epoch.saturating_add(i32::from(bump));
+            self.changed_at = Some(ctx.now.mono);
+            ctx.rebalances.consumer.increment();
+            self.write_change(
+                ctx,
+                ConsumerChange::Group(Some(GroupEpoch { epoch, metadata_hash: hash })),
+            );
         }
     }
 
-    /// Makes a target assignment for the group's epoch, unless the last one is too young.
-    pub(super) fn renew_target(&mut self, turn: &mut Turn<'_>) {
-        // As with nearly every heartbeat.
+    /// Computes the target assignment for the group's epoch, unless the last one is too recent.
+    pub(super) fn update_target(&mut self, ctx: &mut StepContext<'_>) {
+        // The common case for a heartbeat.
         if self.epoch <= self.target.epoch {
             return;
         }
-        let settings = turn.settings.consumer.of_group(&self.id, turn.image);
+        let settings = ctx.settings.consumer.for_group(&self.id, ctx.image);
         let is_first = self.targets.is_empty();
-        if is_first || is_over(self.target.made_at, settings.assignment_interval, turn.now) {
-            self.renew_target_now(turn);
+        if is_first || has_elapsed(self.target.computed_at, settings.assignment_interval, ctx.now) {
+            self.update_target_now(ctx);
         }
     }
 
-    /// As [`Self::renew_target`], however young the last one is.
-    pub(super) fn renew_target_now(&mut self, turn: &mut Turn<'_>) {
+    /// Like [`Self::update_target`], ignoring the assignment interval.
+    pub(super) fn update_target_now(&mut self, ctx: &mut StepContext<'_>) {
         if self.epoch <= self.target.epoch {
             return;
         }
-        let (subscribers, counts) = self.subscribers(turn.image);
-        let assignor = preferred(self.members.values(), &turn.settings.consumer);
+        let (subscribers, counts) = self.subscribers(ctx.image);
+        let assignor = preferred_assignor(self.members.values(), &ctx.settings.consumer);
         let mut targets = assignor.assign(&subscribers, &counts);
         for (Subscriber { id: member, .. }, target) in subscribers.iter().zip(&mut targets) {
-            // Beside the names stand a few numbers.
+            // The record also holds both ids and a few numbers.
             let names = self.id.len() + member.len() + 64;
-            let room = turn.settings.record_bytes_max.saturating_sub(names);
+            let budget = ctx.settings.record_bytes_max.saturating_sub(names);
             let wanted = target.len();
-            if keep_what_fits(target, room) {
+            if truncate_to_fit(target, budget) {
                 let unread = wanted - target.len();
                 tracing::error!(
                     group = %self.id, %member, wanted, unread,
@@ -80,16 +83,17 @@ impl ConsumerGroup {
         }
         for (Subscriber { id, .. }, target) in subscribers.into_iter().zip(targets) {
             if self.targets.get(&id) != Some(&target) {
-                self.change(turn, Change::Target(id, Some(target)));
+                self.write_change(ctx, ConsumerChange::Target(id, Some(target)));
             }
         }
-        let made = TargetEpoch { epoch: self.epoch, made_at: turn.now.wall };
-        self.change(turn, Change::TargetEpoch(Some(made)));
+        let target_epoch = TargetEpoch { epoch: self.epoch, computed_at: ctx.now.wall };
+        self.write_change(ctx, ConsumerChange::TargetEpoch(Some(target_epoch)));
     }
 
-    /// The members as strategies see them. Most subscribe alike: each subscription is looked up once.
-    fn subscribers(&self, image: &MetadataImage) -> (Vec<Subscriber>, Counts) {
-        let mut counts = Counts::new();
+    /// Builds the assignor's input. Most members have equal subscriptions, so each distinct one is resolved
+    /// once.
+    fn subscribers(&self, image: &MetadataImage) -> (Vec<Subscriber>, PartitionCounts) {
+        let mut counts = PartitionCounts::new();
         let mut known = BTreeMap::new();
         let mut topics_of = |member: &ConsumerMember| {
             let mut ids = BTreeSet::new();
@@ -102,21 +106,21 @@ impl ConsumerGroup {
         };
         let mut subscribers = Vec::with_capacity(self.members.len());
         for (id, member) in &self.members {
-            let MemberMetadata { topics, expression, instance_id, .. } = &member.metadata;
-            let topics = known.entry((expression, topics)).or_insert_with(|| topics_of(member));
+            let MemberMetadata { topics, regex, instance_id, .. } = &member.metadata;
+            let topics = known.entry((regex, topics)).or_insert_with(|| topics_of(member));
             subscribers.push(Subscriber {
                 id: Arc::clone(id),
                 instance_id: instance_id.clone(),
                 topics: Arc::clone(topics),
-                before: self.targets.get(id).cloned().unwrap_or_default(),
+                previous: self.targets.get(id).cloned().unwrap_or_default(),
             });
         }
         (subscribers, counts)
     }
 }
 
-/// Two subscriptions with the same hash have the same topics with as many partitions (FNV-1a, never 0 but for
-/// none). It is compared with stored ones, so that it has to stay as it is.
+/// Hashes the topics' ids and partition counts (FNV-1a; 0 only for no topics). The hash is compared with
+/// stored values, so the algorithm must not change.
 pub(crate) fn metadata_hash(topics: &BTreeSet<&str>, image: &MetadataImage) -> i64 {
     const START: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0100_0000_01b3;

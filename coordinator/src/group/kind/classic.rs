@@ -1,14 +1,12 @@
-//! A classic group as one among other kinds.
-//!
-//! Owns: which of its functions answers what the shard asks of every kind. Never: decides.
+//! Implements `GroupKind` for classic groups by delegation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Group, GroupKind, Subscribed};
-use crate::group::classic::{ClassicGroup, GroupState, Turn};
-use crate::group::cleanup::Since;
+use crate::group::classic::{ClassicGroup, GroupState, StepContext};
 use crate::group::effects::Effects;
+use crate::group::expiry::RetentionStart;
 use crate::group::record::group_tombstone;
 use crate::group::reply::{GroupError, JoinReply, ListedGroup, Reply, SyncReply};
 use crate::group::request::OffsetCommitRequest;
@@ -18,13 +16,13 @@ use crate::metadata::MetadataImage;
 impl GroupKind for ClassicGroup {
     as_variant!(Classic);
 
-    fn resume(&mut self, turn: &mut Turn<'_>) {
+    fn resume(&mut self, ctx: &mut StepContext<'_>) {
         let members: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for member_id in &members {
-            self.renew_session(turn, member_id);
+            self.renew_session(ctx, member_id);
         }
-        if self.members.len() > turn.settings.max_size {
-            self.prepare_rebalance(turn);
+        if self.members.len() > ctx.settings.max_size {
+            self.prepare_rebalance(ctx);
         }
     }
 
@@ -32,19 +30,19 @@ impl GroupKind for ClassicGroup {
         for member in self.members.values_mut() {
             if let Some(token) = member.awaiting_join.take() {
                 let member_id = Arc::clone(&member.id);
-                let refused = JoinReply::refused(member_id, GroupError::NotCoordinator);
-                effects.reply(token, Reply::Join(refused));
+                let rejected = JoinReply::rejected(member_id, GroupError::NotCoordinator);
+                effects.reply(token, Reply::Join(rejected));
             }
             if let Some(token) = member.awaiting_sync.take() {
-                let refused = SyncReply::refused(GroupError::NotCoordinator);
-                effects.reply(token, Reply::Sync(refused));
+                let rejected = SyncReply::rejected(GroupError::NotCoordinator);
+                effects.reply(token, Reply::Sync(rejected));
             }
         }
     }
 
-    fn bury(&mut self, turn: &mut Turn<'_>) {
-        turn.effects.records.push(group_tombstone(&self.id));
-        turn.timers.cancel_group(&self.id);
+    fn write_tombstones(&mut self, ctx: &mut StepContext<'_>) {
+        ctx.effects.records.push(group_tombstone(&self.id));
+        ctx.timers.cancel_group(&self.id);
     }
 
     fn check_delete(&self) -> Result<(), GroupError> {
@@ -53,12 +51,12 @@ impl GroupKind for ClassicGroup {
 
     fn on_commit(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         request: &OffsetCommitRequest,
     ) -> Result<(), GroupError> {
         self.check_commit(request)?;
         if matches!(self.state, GroupState::Stable | GroupState::PreparingRebalance) {
-            self.renew_session(turn, &request.member_id);
+            self.renew_session(ctx, &request.member_id);
         }
         Ok(())
     }
@@ -75,7 +73,7 @@ impl GroupKind for ClassicGroup {
         Self::check_delete_offsets(self)
     }
 
-    /// Of a consumer group whose subscription could not be read, everything is in use.
+    /// If the consumers' subscriptions could not be parsed, all topics count as used.
     fn subscribed(&self) -> Subscribed<'_> {
         match &self.subscribed {
             Some(topics) => Subscribed::Topics(topics.iter().map(|topic| &**topic).collect()),
@@ -84,8 +82,8 @@ impl GroupKind for ClassicGroup {
         }
     }
 
-    fn retention_since(&self) -> Option<Since> {
-        Since::of_classic(self)
+    fn retention_since(&self) -> Option<RetentionStart> {
+        RetentionStart::for_classic(self)
     }
 
     fn validate(&self, timers: &Timers) -> Result<(), String> {

@@ -1,11 +1,9 @@
-//! A consumer group as one among other kinds.
-//!
-//! Owns: which of its functions answers what the shard asks of every kind. Never: decides.
+//! Implements `GroupKind` for consumer groups by delegation.
 
 use super::{Group, GroupKind, Subscribed};
-use crate::group::classic::Turn;
-use crate::group::cleanup::Since;
+use crate::group::classic::StepContext;
 use crate::group::consumer::ConsumerGroup;
+use crate::group::expiry::RetentionStart;
 use crate::group::reply::{GroupError, ListedGroup};
 use crate::group::request::{FetchOffsetsRequest, OffsetCommitRequest};
 use crate::group::timers::Timers;
@@ -13,15 +11,15 @@ use crate::metadata::MetadataImage;
 
 impl GroupKind for ConsumerGroup {
     as_variant!(Consumer);
-    made_of_changes!();
-    with_offsets!();
+    delegate_lifecycle!();
+    delegate_offsets!();
 
     fn on_commit(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         request: &OffsetCommitRequest,
     ) -> Result<(), GroupError> {
-        self.check_commit(request, turn.image)
+        self.check_commit(request, ctx.image)
     }
 
     fn check_transactional_commit(

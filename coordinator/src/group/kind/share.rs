@@ -1,13 +1,12 @@
-//! A share group as one among other kinds.
+//! Implements `GroupKind` for share groups by delegation.
 //!
-//! Owns: which of its functions answers what the shard asks of every kind. Never: decides. It has no offsets
-//! of its own: share coordinators keep where it is.
+//! A share group has no committed offsets: share coordinators store its position.
 
 use std::collections::BTreeSet;
 
 use super::{Group, GroupKind, Subscribed};
-use crate::group::classic::Turn;
-use crate::group::cleanup::Since;
+use crate::group::classic::StepContext;
+use crate::group::expiry::RetentionStart;
 use crate::group::reply::{GroupError, ListedGroup};
 use crate::group::request::OffsetCommitRequest;
 use crate::group::share::ShareGroup;
@@ -16,16 +15,16 @@ use crate::metadata::MetadataImage;
 
 impl GroupKind for ShareGroup {
     as_variant!(Share);
-    made_of_changes!();
+    delegate_lifecycle!();
 
-    /// It knows where it has begun, also while nobody reads.
-    fn is_spent(&self) -> bool {
+    /// Never: even an empty share group must remember its initialized partitions.
+    fn can_expire(&self) -> bool {
         false
     }
 
     fn on_commit(
         &mut self,
-        _turn: &mut Turn<'_>,
+        _turn: &mut StepContext<'_>,
         _request: &OffsetCommitRequest,
     ) -> Result<(), GroupError> {
         Err(GroupError::GroupIdNotFound)
@@ -47,7 +46,7 @@ impl GroupKind for ShareGroup {
         Subscribed::Topics(BTreeSet::new())
     }
 
-    fn retention_since(&self) -> Option<Since> {
+    fn retention_since(&self) -> Option<RetentionStart> {
         None
     }
 }

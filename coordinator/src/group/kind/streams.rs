@@ -1,10 +1,8 @@
-//! A streams group as one among other kinds.
-//!
-//! Owns: which of its functions answers what the shard asks of every kind. Never: decides.
+//! Implements `GroupKind` for streams groups by delegation.
 
 use super::{Group, GroupKind, Subscribed};
-use crate::group::classic::Turn;
-use crate::group::cleanup::Since;
+use crate::group::classic::StepContext;
+use crate::group::expiry::RetentionStart;
 use crate::group::reply::{GroupError, ListedGroup};
 use crate::group::request::{FetchOffsetsRequest, OffsetCommitRequest};
 use crate::group::streams::StreamsGroup;
@@ -13,12 +11,12 @@ use crate::metadata::MetadataImage;
 
 impl GroupKind for StreamsGroup {
     as_variant!(Streams);
-    made_of_changes!();
-    with_offsets!();
+    delegate_lifecycle!();
+    delegate_offsets!();
 
     fn on_commit(
         &mut self,
-        _turn: &mut Turn<'_>,
+        _turn: &mut StepContext<'_>,
         request: &OffsetCommitRequest,
     ) -> Result<(), GroupError> {
         self.check_commit(request)

@@ -1,4 +1,4 @@
-//! Group records: the bytes that a real Kafka wrote, old versions, and what cannot be read.
+//! Tests group records: bytes written by Kafka, old versions and malformed input.
 
 use proptest::prelude::*;
 
@@ -47,7 +47,7 @@ fn kafkas_records_are_read_and_written_back_byte_for_byte() {
 }
 
 #[test]
-fn kafkas_records_mean_what_its_dump_says() {
+fn decoded_records_match_kafkas_dump() {
     let group = GroupValue::decode(&hex(STABLE_GROUP_HEX)).unwrap();
     assert_eq!(&*group.protocol_type, "consumer");
     assert_eq!((group.generation, group.protocol.as_deref()), (1, Some("range")));
@@ -95,7 +95,7 @@ fn old_versions_are_read() {
 }
 
 #[test]
-fn what_cannot_be_read_is_an_error() {
+fn malformed_records_are_errors() {
     let whole = hex(STABLE_GROUP_HEX);
     for length in 0..whole.len() {
         assert!(GroupValue::decode(&whole[..length]).is_err(), "cut at {length}");
@@ -169,17 +169,17 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn offsets_survive(value in offset_values()) {
+    fn offsets_round_trip(value in offset_values()) {
         prop_assert_eq!(OffsetValue::decode(&value.encode()), Ok(value));
     }
 
     #[test]
-    fn groups_survive(value in group_values()) {
+    fn groups_round_trip(value in group_values()) {
         prop_assert_eq!(GroupValue::decode(&value.encode()), Ok(value));
     }
 
     #[test]
-    fn any_bytes_are_refused_or_read(version in -1i16..6, rest: Vec<u8>) {
+    fn arbitrary_bytes_do_not_panic(version in -1i16..6, rest: Vec<u8>) {
         let mut bytes = version.to_be_bytes().to_vec();
         bytes.extend(rest);
         let _ = RecordKey::decode(&bytes);

@@ -1,8 +1,8 @@
-//! Groups of the consumer protocol within a shard.
+//! Creates, deletes, upgrades and downgrades a shard's consumer groups, and routes requests to them.
 //!
-//! Owns: how one begins, ends, and becomes a classic group or comes from one. Never: decides what a member
-//! gets.
-//! Invariant: no id has a group of both kinds.
+//! Assignments are computed elsewhere.
+//!
+//! Invariant: no group id has both a classic and a consumer group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,15 +10,15 @@ use std::time::Duration;
 use ottla_protocol::model::Now;
 
 use super::GroupShard;
-use crate::group::classic::{GroupState, Turn};
-use crate::group::consumer::{Change, ConsumerGroup, LEAVES_FOR_A_WHILE};
+use crate::group::classic::{GroupState, StepContext};
+use crate::group::consumer::{ConsumerChange, ConsumerGroup, STATIC_LEAVE_EPOCH};
 use crate::group::effects::Effects;
 use crate::group::events;
 use crate::group::kind::Group;
 use crate::group::record::{GroupValue, group_record, group_tombstone};
 use crate::group::reply::{
-    ConsumerBeat, DescribedConsumerGroup, GroupError, JoinReply, LeftMember, Refusal, Reply,
-    SyncReply,
+    ConsumerReply, DescribedConsumerGroup, GroupError, GroupRejection, JoinReply, LeftMember,
+    Reply, SyncReply,
 };
 use crate::group::request::{
     ConsumerHeartbeat, HeartbeatRequest, JoinRequest, LeaveRequest, SyncRequest,
@@ -26,15 +26,15 @@ use crate::group::request::{
 use crate::group::timers::TimerKind;
 use crate::shard::ReplyToken;
 
-pub(super) fn not_found(message: String) -> Refusal {
-    Refusal::new(GroupError::GroupIdNotFound, message)
+pub(super) fn not_found(message: String) -> GroupRejection {
+    GroupRejection::new(GroupError::GroupIdNotFound, message)
 }
 
 /// The error for a member whose group no longer exists, as after a restore. Kafka answers
 /// GROUP_ID_NOT_FOUND, which is fatal to clients; on UNKNOWN_MEMBER_ID they join again.
-pub(super) fn must_rejoin(group: &str, member: &str) -> Refusal {
+pub(super) fn must_rejoin(group: &str, member: &str) -> GroupRejection {
     let message = format!("Member {member} is not a member of group {group}.");
-    Refusal::new(GroupError::UnknownMemberId, message)
+    GroupRejection::new(GroupError::UnknownMemberId, message)
 }
 
 impl GroupShard {
@@ -43,67 +43,68 @@ impl GroupShard {
         now: Now,
         request: &ConsumerHeartbeat,
         effects: &mut Effects,
-    ) -> Result<ConsumerBeat, Refusal> {
+    ) -> Result<ConsumerReply, GroupRejection> {
         request.check(&self.settings.consumer)?;
-        if request.leaves() {
+        if request.is_leave() {
             return self.on_consumer_leave(now, request, effects);
         }
         let is_new = !self.groups.has::<ConsumerGroup>(&request.group_id);
         if is_new {
-            self.open(now, request, effects)?;
+            self.create_consumer_group(now, request, effects)?;
         }
-        let Some((group, mut turn)) = self.turn::<ConsumerGroup>(now, &request.group_id, effects)
+        let Some((group, mut ctx)) =
+            self.group_ctx::<ConsumerGroup>(now, &request.group_id, effects)
         else {
             return Err(not_found(format!("Consumer group {} not found.", request.group_id)));
         };
-        let beat = group.on_heartbeat(&mut turn, request);
-        if beat.is_err() && is_new && group.members.is_empty() {
+        let reply = group.on_heartbeat(&mut ctx, request);
+        if reply.is_err() && is_new && group.members.is_empty() {
             self.groups.remove(&request.group_id);
-            self.keep_offsets(&request.group_id);
+            self.ensure_group_for_offsets(&request.group_id);
         }
-        beat
+        reply
     }
 
-    /// Makes the group that somebody joins, of nothing or of a classic one.
-    fn open(
+    /// Creates the consumer group for a joining member, from scratch or from a classic group.
+    fn create_consumer_group(
         &mut self,
         now: Now,
         request: &ConsumerHeartbeat,
         effects: &mut Effects,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupRejection> {
         let id = &request.group_id;
         let other_kind = || not_found(format!("Group {id} is not a consumer group."));
         let Self { settings, image, timers, groups, rebalances, .. } = self;
         let classic = match groups.any_mut(id) {
             Some(Group::Classic(classic)) => classic,
             Some(_) => return Err(other_kind()),
-            None if request.joins() => {
+            None if request.is_join() => {
                 groups.insert(id, ConsumerGroup::new(Arc::clone(id)));
                 return Ok(());
             }
             None => return Err(must_rejoin(id, &request.member_id)),
         };
-        if !request.joins() {
-            // It may have been silent while its group became a classic one. Kafka says the same as to a
-            // member of no group, by which clients end; so they join again.
+        if !request.is_join() {
+            // The member may have timed out while its group was downgraded. Kafka returns the error for a
+            // missing group, which is fatal to clients; on this one they rejoin.
             let message = format!("Group {id} is a classic group now: join it again.");
-            return Err(Refusal::new(GroupError::UnknownMemberId, message));
+            return Err(GroupRejection::new(GroupError::UnknownMemberId, message));
         }
         let group = if classic.state == GroupState::Empty {
             effects.records.push(group_tombstone(id));
             ConsumerGroup::new(Arc::clone(id))
         } else {
-            // What the classic group had to wait for is over in any case that is served.
-            let mut turn = Turn { now, settings, image, timers, effects, rebalances };
-            let records = turn.effects.records.len();
-            let group = ConsumerGroup::from_classic(classic, &mut turn).ok_or_else(other_kind)?;
-            turn.effects.records.insert(records, group_tombstone(id));
+            // A successful upgrade ends all of the classic group's waits.
+            let mut ctx = StepContext { now, settings, image, timers, effects, rebalances };
+            let records = ctx.effects.records.len();
+            let group = ConsumerGroup::from_classic(classic, &mut ctx).ok_or_else(other_kind)?;
+            ctx.effects.records.insert(records, group_tombstone(id));
             group
         };
         self.timers.cancel_group(id);
         self.groups.insert(id, group);
-        if let Some((group, mut turn)) = self.turn::<ConsumerGroup>(now, id, effects) {
-            group.resume(&mut turn);
+        if let Some((group, mut ctx)) = self.group_ctx::<ConsumerGroup>(now, id, effects) {
+            group.resume(&mut ctx);
         }
         Ok(())
     }
@@ -113,23 +114,23 @@ impl GroupShard {
         now: Now,
         request: &ConsumerHeartbeat,
         effects: &mut Effects,
-    ) -> Result<ConsumerBeat, Refusal> {
+    ) -> Result<ConsumerReply, GroupRejection> {
         let id = &request.group_id;
-        let is_there = self.groups.contains(id);
-        let Some((group, mut turn)) = self.turn::<ConsumerGroup>(now, id, effects) else {
-            return Err(not_found(match is_there {
+        let exists = self.groups.contains(id);
+        let Some((group, mut ctx)) = self.group_ctx::<ConsumerGroup>(now, id, effects) else {
+            return Err(not_found(match exists {
                 true => format!("Group {id} is not a consumer group."),
                 false => format!("Group {id} not found."),
             }));
         };
-        let member_id = group.leaving(request)?;
+        let member_id = group.leaving_member(request)?;
         events::member_left(id, &member_id);
-        if request.member_epoch == LEAVES_FOR_A_WHILE {
-            group.pause(&mut turn, &member_id);
+        if request.member_epoch == STATIC_LEAVE_EPOCH {
+            group.leave_temporarily(&mut ctx, &member_id);
         } else {
-            self.dismiss(now, id, &[Arc::clone(&member_id)], effects);
+            self.fence_members(now, id, &[Arc::clone(&member_id)], effects);
         }
-        Ok(ConsumerBeat {
+        Ok(ConsumerReply {
             member_id,
             member_epoch: request.member_epoch,
             heartbeat_interval: Duration::ZERO,
@@ -137,18 +138,24 @@ impl GroupShard {
         })
     }
 
-    /// Takes members out of a consumer group.
-    fn dismiss(&mut self, now: Now, id: &Arc<str>, members: &[Arc<str>], effects: &mut Effects) {
-        if !self.become_classic(now, id, members, effects)
-            && let Some((group, mut turn)) = self.turn::<ConsumerGroup>(now, id, effects)
+    /// Removes members from a consumer group, and downgrades it if possible.
+    fn fence_members(
+        &mut self,
+        now: Now,
+        id: &Arc<str>,
+        members: &[Arc<str>],
+        effects: &mut Effects,
+    ) {
+        if !self.maybe_downgrade(now, id, members, effects)
+            && let Some((group, mut ctx)) = self.group_ctx::<ConsumerGroup>(now, id, effects)
         {
-            group.dismiss(&mut turn, members);
+            group.fence_members(&mut ctx, members);
         }
     }
 
-    /// Where only classic members are left without these, they have a classic group again. False where they
-    /// go on as they are.
-    fn become_classic(
+    /// Downgrades to a classic group if only classic members remain without these. Returns false if the group
+    /// is unchanged.
+    fn maybe_downgrade(
         &mut self,
         now: Now,
         id: &Arc<str>,
@@ -156,28 +163,28 @@ impl GroupShard {
         effects: &mut Effects,
     ) -> bool {
         let Self { settings, image, timers, groups, rebalances, .. } = self;
-        let mut turn = Turn { now, settings, image, timers, effects, rebalances };
+        let mut ctx = StepContext { now, settings, image, timers, effects, rebalances };
         let Some(group) = groups.get_mut::<ConsumerGroup>(id) else { return false };
-        if !group.is_classic_without(without, settings) {
+        if !group.can_downgrade_without(without, settings) {
             return false;
         }
-        let mut classic = group.to_classic(&turn, without);
+        let mut classic = group.to_classic(&ctx, without);
         let value = classic.to_value();
         if group_record(id, &value).size() > settings.record_bytes_max {
-            // A classic group has all of its members in one record, which these do not fit in.
+            // A classic group stores all members in one record, and these do not fit.
             return false;
         }
-        group.bury(&mut turn);
-        // Its members are written with their next assignment. A coordinator that takes over before that has
-        // them join again; otherwise they would go on without what the others had.
-        let nobody = GroupValue { members: Vec::new(), leader: None, protocol: None, ..value };
-        turn.effects.records.push(group_record(id, &nobody));
+        group.write_tombstones(&mut ctx);
+        // The members are stored with their next assignment. After a failover before that, they must rejoin;
+        // otherwise the removed members' partitions would stay unassigned.
+        let empty = GroupValue { members: Vec::new(), leader: None, protocol: None, ..value };
+        ctx.effects.records.push(group_record(id, &empty));
         let members: Vec<Arc<str>> = classic.members.keys().cloned().collect();
         for member in &members {
-            classic.renew_session(&mut turn, member);
+            classic.renew_session(&mut ctx, member);
         }
-        // From now on one of them assigns, and what those who left had is for the others.
-        classic.prepare_rebalance(&mut turn);
+        // Rebalance, so that a group leader reassigns the removed members' partitions.
+        classic.prepare_rebalance(&mut ctx);
         groups.insert(id, classic);
         true
     }
@@ -189,19 +196,20 @@ impl GroupShard {
         kind: &TimerKind,
         effects: &mut Effects,
     ) {
-        let expired = self.groups.get::<ConsumerGroup>(id).and_then(|group| group.expires(kind));
+        let expired =
+            self.groups.get::<ConsumerGroup>(id).and_then(|group| group.expired_member(kind));
         if let Some(member) = expired {
             events::member_timed_out(id, &member, kind);
-            self.dismiss(now, id, &[member], effects);
+            self.fence_members(now, id, &[member], effects);
         }
     }
 
     pub(super) fn describe_consumers(
         &self,
         id: &Arc<str>,
-    ) -> Result<DescribedConsumerGroup, Refusal> {
+    ) -> Result<DescribedConsumerGroup, GroupRejection> {
         match self.groups.get::<ConsumerGroup>(id) {
-            Some(group) => Ok(group.described(&self.settings.consumer, &self.image)),
+            Some(group) => Ok(group.describe(&self.settings.consumer, &self.image)),
             None if self.groups.contains(id) => {
                 Err(not_found(format!("Group {id} is not a consumer group.")))
             }
@@ -209,45 +217,45 @@ impl GroupShard {
         }
     }
 
-    /// An empty group of another kind makes room for a classic one of its name; its offsets stay.
-    pub(super) fn make_room(&mut self, now: Now, id: &Arc<str>, effects: &mut Effects) {
-        let makes_room = match self.groups.any(id) {
+    /// Drops an empty consumer or streams group so that a classic group can use its id. The offsets are kept.
+    pub(super) fn drop_if_replaceable(&mut self, now: Now, id: &Arc<str>, effects: &mut Effects) {
+        let is_replaceable = match self.groups.any(id) {
             Some(Group::Consumer(group)) => group.members.is_empty(),
             Some(Group::Streams(group)) => group.members.is_empty(),
             Some(Group::Classic(_) | Group::Share(_)) | None => false,
         };
-        if makes_room {
+        if is_replaceable {
             self.drop_group(now, id, effects);
-            self.keep_offsets(id);
+            self.ensure_group_for_offsets(id);
         }
     }
 
-    pub(super) fn replay_change(&mut self, id: &Arc<str>, change: Change) {
-        let is_gone = matches!(change, Change::Group(None));
-        // A tombstone that outlived its group says nothing.
-        let takes_away = match &change {
-            Change::Group(of) => of.is_none(),
-            Change::TargetEpoch(of) => of.is_none(),
-            Change::Member(_, of) => of.is_none(),
-            Change::Target(_, of) => of.is_none(),
-            Change::Current(_, of) => of.is_none(),
-            Change::Expression(_, of) => of.is_none(),
-            Change::PartitionMetadata => true,
+    pub(super) fn replay_consumer_change(&mut self, id: &Arc<str>, change: ConsumerChange) {
+        let is_deleted = matches!(change, ConsumerChange::Group(None));
+        // A tombstone must not recreate a deleted group.
+        let is_tombstone = match &change {
+            ConsumerChange::Group(value) => value.is_none(),
+            ConsumerChange::TargetEpoch(value) => value.is_none(),
+            ConsumerChange::Member(_, value) => value.is_none(),
+            ConsumerChange::Target(_, value) => value.is_none(),
+            ConsumerChange::Current(_, value) => value.is_none(),
+            ConsumerChange::Regex(_, value) => value.is_none(),
+            ConsumerChange::PartitionMetadata => true,
         };
-        if is_gone {
+        if is_deleted {
             self.groups.remove_kind::<ConsumerGroup>(id);
-            self.keep_offsets(id);
+            self.ensure_group_for_offsets(id);
         } else if let Some(group) = self.groups.get_mut::<ConsumerGroup>(id) {
             group.apply(change);
-        } else if !takes_away {
-            // What is there only held offsets, which were read before this.
+        } else if !is_tombstone {
+            // Any existing group is only a placeholder for offsets that were replayed earlier.
             let mut group = ConsumerGroup::new(Arc::clone(id));
             group.apply(change);
             self.groups.insert(id, group);
         }
     }
 
-    // Members of the classic protocol; `None` where the group is no consumer group.
+    // Classic protocol requests. Each returns `None` if the group is not a consumer group.
 
     pub(super) fn classic_join(
         &mut self,
@@ -256,20 +264,22 @@ impl GroupShard {
         request: &JoinRequest,
         effects: &mut Effects,
     ) -> Option<()> {
-        // Whoever comes with an id was a member of another group.
+        // A client with a member id belonged to an earlier group of this name.
         if request.member_id.is_empty() {
-            self.make_room(now, &request.group_id, effects);
+            self.drop_if_replaceable(now, &request.group_id, effects);
         }
-        let (group, mut turn) = self.turn::<ConsumerGroup>(now, &request.group_id, effects)?;
+        let (group, mut ctx) = self.group_ctx::<ConsumerGroup>(now, &request.group_id, effects)?;
         let reply = match group.members.is_empty() {
-            true => JoinReply::refused(Arc::clone(&request.member_id), GroupError::UnknownMemberId),
-            false => group.on_classic_join(&mut turn, request),
+            true => {
+                JoinReply::rejected(Arc::clone(&request.member_id), GroupError::UnknownMemberId)
+            }
+            false => group.on_classic_join(&mut ctx, request),
         };
         let has_joined = reply.error.is_none();
         effects.reply(token, Reply::Join(reply));
         if has_joined {
-            // It may have taken the place of the last static member that spoke the new protocol.
-            self.become_classic(now, &request.group_id, &[], effects);
+            // The member may have replaced the last static member that used the consumer protocol.
+            self.maybe_downgrade(now, &request.group_id, &[], effects);
         }
         Some(())
     }
@@ -280,8 +290,8 @@ impl GroupShard {
         request: &SyncRequest,
         effects: &mut Effects,
     ) -> Option<SyncReply> {
-        let (group, mut turn) = self.turn::<ConsumerGroup>(now, &request.group_id, effects)?;
-        Some(group.on_classic_sync(&mut turn, request).unwrap_or_else(SyncReply::refused))
+        let (group, mut ctx) = self.group_ctx::<ConsumerGroup>(now, &request.group_id, effects)?;
+        Some(group.on_classic_sync(&mut ctx, request).unwrap_or_else(SyncReply::rejected))
     }
 
     pub(super) fn classic_heartbeat(
@@ -290,8 +300,8 @@ impl GroupShard {
         request: &HeartbeatRequest,
         effects: &mut Effects,
     ) -> Option<Result<(), GroupError>> {
-        let (group, mut turn) = self.turn::<ConsumerGroup>(now, &request.group_id, effects)?;
-        Some(group.on_classic_heartbeat(&mut turn, request))
+        let (group, mut ctx) = self.group_ctx::<ConsumerGroup>(now, &request.group_id, effects)?;
+        Some(group.on_classic_heartbeat(&mut ctx, request))
     }
 
     pub(super) fn classic_leave(
@@ -300,18 +310,16 @@ impl GroupShard {
         request: &LeaveRequest,
         effects: &mut Effects,
     ) -> Option<Vec<LeftMember>> {
-        let leaving = self
-            .groups
-            .get::<ConsumerGroup>(&request.group_id)?
-            .leaving_by_request(&request.members);
-        let (answers, ids): (Vec<LeftMember>, Vec<Option<Arc<str>>>) = leaving.into_iter().unzip();
+        let leaving =
+            self.groups.get::<ConsumerGroup>(&request.group_id)?.resolve_leaving(&request.members);
+        let (results, ids): (Vec<LeftMember>, Vec<Option<Arc<str>>>) = leaving.into_iter().unzip();
         let mut ids: Vec<Arc<str>> = ids.into_iter().flatten().collect();
         ids.sort();
         ids.dedup();
         if !ids.is_empty() {
             ids.iter().for_each(|member| events::member_left(&request.group_id, member));
-            self.dismiss(now, &request.group_id, &ids, effects);
+            self.fence_members(now, &request.group_id, &ids, effects);
         }
-        Some(answers)
+        Some(results)
     }
 }

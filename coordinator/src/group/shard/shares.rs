@@ -1,6 +1,5 @@
-//! Share groups within a shard.
-//!
-//! Owns: how one begins and ends, and the way of requests to it. Never: decides what a member reads.
+//! Creates and deletes a shard's share groups, and routes requests to them. Assignments are computed
+//! elsewhere.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,21 +8,21 @@ use ottla_protocol::model::Now;
 
 use super::GroupShard;
 use super::consumers::must_rejoin;
-use crate::group::classic::Turn;
+use crate::group::classic::StepContext;
 use crate::group::effects::Effects;
 use crate::group::events;
-use crate::group::reply::{DescribedShareGroup, GroupError, Refusal, Reply, ShareBeat};
+use crate::group::reply::{DescribedShareGroup, GroupError, GroupRejection, Reply, ShareReply};
 use crate::group::request::{ShareHeartbeat, ShareInput};
-use crate::group::share::{ShareBeginning, ShareChange, ShareGroup, SharePartitions};
+use crate::group::share::{ShareChange, ShareGroup, ShareStartOffsets, ShareStateInit};
 use crate::group::timers::TimerKind;
 
-fn not_found(message: String) -> Refusal {
-    Refusal::new(GroupError::GroupIdNotFound, message)
+fn not_found(message: String) -> GroupRejection {
+    GroupRejection::new(GroupError::GroupIdNotFound, message)
 }
 
 impl GroupShard {
-    /// Whether the id is a group's of another kind.
-    fn is_of_others(&self, id: &str) -> bool {
+    /// Whether the id belongs to a group of another type.
+    fn is_non_share_group(&self, id: &str) -> bool {
         self.groups.contains(id) && !self.groups.has::<ShareGroup>(id)
     }
 
@@ -36,46 +35,48 @@ impl GroupShard {
                 let described = ids.iter().map(|id| self.describe_shares(id)).collect();
                 (token, Reply::DescribeShareGroups(described))
             }
-            ShareInput::Begun(token, id) => {
+            ShareInput::ListInitialized(token, id) => {
                 let group = self.groups.get::<ShareGroup>(&id).ok_or(GroupError::GroupIdNotFound);
-                let begun = group.map(|group| group.beginning(group.begun(&self.image)));
-                (token, Reply::SharePartitions(begun))
+                let initialized =
+                    group.map(|group| group.state_init(group.initialized_partitions(&self.image)));
+                (token, Reply::SharePartitions(initialized))
             }
-            ShareInput::Began(token, id, beginning) => {
-                let of_group = |group: &mut ShareGroup, turn: &mut Turn<'_>| {
-                    group.began(turn, &beginning);
-                    Ok(beginning)
+            ShareInput::Initialized(token, id, init) => {
+                let apply = |group: &mut ShareGroup, ctx: &mut StepContext<'_>| {
+                    group.on_initialized(ctx, &init);
+                    Ok(init)
                 };
-                (token, self.with_share_group(now, &id, effects, of_group))
+                (token, self.with_share_group(now, &id, effects, apply))
             }
-            ShareInput::Outgrow(token, id, beginning, known) => {
-                let of_group = |group: &mut ShareGroup, turn: &mut Turn<'_>| {
-                    Ok(group.outgrow(turn, beginning, known))
+            ShareInput::BumpStateEpoch(token, id, init, known) => {
+                let apply = |group: &mut ShareGroup, ctx: &mut StepContext<'_>| {
+                    Ok(group.bump_state_epoch(ctx, init, known))
                 };
-                (token, self.with_share_group(now, &id, effects, of_group))
+                (token, self.with_share_group(now, &id, effects, apply))
             }
-            ShareInput::Move(token, id, partitions) => {
-                if !self.is_of_others(&id) && !id.is_empty() {
-                    // It may be told where to begin before its first member comes.
+            ShareInput::AlterOffsets(token, id, partitions) => {
+                if !self.is_non_share_group(&id) && !id.is_empty() {
+                    // Offsets may be set before the first member joins.
                     self.ensure_share_group(&id);
                 }
-                let of_group =
-                    |group: &mut ShareGroup, turn: &mut Turn<'_>| group.move_to(turn, partitions);
-                (token, self.with_share_group(now, &id, effects, of_group))
-            }
-            ShareInput::Forget(token, id, topics) => {
-                let of_group = |group: &mut ShareGroup, turn: &mut Turn<'_>| {
-                    let gone = group.forget(turn, topics.as_deref())?;
-                    Ok(group.beginning(gone))
+                let apply = |group: &mut ShareGroup, ctx: &mut StepContext<'_>| {
+                    group.alter_offsets(ctx, partitions)
                 };
-                (token, self.with_share_group(now, &id, effects, of_group))
+                (token, self.with_share_group(now, &id, effects, apply))
             }
-            ShareInput::Forgot(token, id, topics) => {
-                let of_group = |group: &mut ShareGroup, turn: &mut Turn<'_>| {
-                    group.forgot(turn, &topics);
-                    Ok(group.beginning(SharePartitions::new()))
+            ShareInput::DeleteOffsets(token, id, topics) => {
+                let apply = |group: &mut ShareGroup, ctx: &mut StepContext<'_>| {
+                    let deleting = group.delete_offsets(ctx, topics.as_deref())?;
+                    Ok(group.state_init(deleting))
                 };
-                (token, self.with_share_group(now, &id, effects, of_group))
+                (token, self.with_share_group(now, &id, effects, apply))
+            }
+            ShareInput::OffsetsDeleted(token, id, topics) => {
+                let apply = |group: &mut ShareGroup, ctx: &mut StepContext<'_>| {
+                    group.on_offsets_deleted(ctx, &topics);
+                    Ok(group.state_init(ShareStartOffsets::new()))
+                };
+                (token, self.with_share_group(now, &id, effects, apply))
             }
         };
         effects.reply(token, reply);
@@ -86,10 +87,11 @@ impl GroupShard {
         now: Now,
         id: &str,
         effects: &mut Effects,
-        then: impl FnOnce(&mut ShareGroup, &mut Turn<'_>) -> Result<ShareBeginning, GroupError>,
+        apply: impl FnOnce(&mut ShareGroup, &mut StepContext<'_>) -> Result<ShareStateInit, GroupError>,
     ) -> Reply {
-        let found = self.turn::<ShareGroup>(now, id, effects).ok_or(GroupError::GroupIdNotFound);
-        Reply::SharePartitions(found.and_then(|(group, mut turn)| then(group, &mut turn)))
+        let found =
+            self.group_ctx::<ShareGroup>(now, id, effects).ok_or(GroupError::GroupIdNotFound);
+        Reply::SharePartitions(found.and_then(|(group, mut ctx)| apply(group, &mut ctx)))
     }
 
     fn ensure_share_group(&mut self, id: &Arc<str>) {
@@ -103,43 +105,43 @@ impl GroupShard {
         now: Now,
         request: &ShareHeartbeat,
         effects: &mut Effects,
-    ) -> Result<ShareBeat, Refusal> {
+    ) -> Result<ShareReply, GroupRejection> {
         request.check()?;
         let id = &request.group_id;
-        if self.is_of_others(id) {
+        if self.is_non_share_group(id) {
             return Err(not_found(format!("Group {id} is not a share group.")));
         }
         let is_new = !self.groups.contains(id);
-        if is_new && request.leaves() {
+        if is_new && request.is_leave() {
             return Err(not_found(format!("Share group {id} not found.")));
         }
-        if is_new && !request.joins() {
+        if is_new && !request.is_join() {
             return Err(must_rejoin(id, &request.member_id));
         }
         self.ensure_share_group(id);
-        let Some((group, mut turn)) = self.turn::<ShareGroup>(now, id, effects) else {
+        let Some((group, mut ctx)) = self.group_ctx::<ShareGroup>(now, id, effects) else {
             return Err(not_found(format!("Share group {id} not found.")));
         };
-        if request.leaves() {
+        if request.is_leave() {
             let member = &request.member_id;
             if !group.members.contains_key(member) {
                 return Err(group.unknown_member(member));
             }
             events::member_left(id, member);
-            group.dismiss(&mut turn, member);
-            return Ok(ShareBeat {
+            group.fence_member(&mut ctx, member);
+            return Ok(ShareReply {
                 member_id: Arc::clone(member),
                 member_epoch: request.member_epoch,
                 heartbeat_interval: Duration::ZERO,
                 assignment: None,
-                begins: None,
+                to_initialize: None,
             });
         }
-        let beat = group.on_heartbeat(&mut turn, request);
-        if beat.is_err() && is_new {
+        let reply = group.on_heartbeat(&mut ctx, request);
+        if reply.is_err() && is_new {
             self.groups.remove_kind::<ShareGroup>(id);
         }
-        beat
+        reply
     }
 
     pub(super) fn on_share_deadline(
@@ -149,18 +151,18 @@ impl GroupShard {
         kind: &TimerKind,
         effects: &mut Effects,
     ) {
-        if let Some((group, mut turn)) = self.turn::<ShareGroup>(now, id, effects)
-            && let Some(member) = group.expires(kind)
+        if let Some((group, mut ctx)) = self.group_ctx::<ShareGroup>(now, id, effects)
+            && let Some(member) = group.expired_member(kind)
         {
             events::member_timed_out(id, &member, kind);
-            group.dismiss(&mut turn, &member);
+            group.fence_member(&mut ctx, &member);
         }
     }
 
-    fn describe_shares(&self, id: &Arc<str>) -> Result<DescribedShareGroup, Refusal> {
+    fn describe_shares(&self, id: &Arc<str>) -> Result<DescribedShareGroup, GroupRejection> {
         match self.groups.get::<ShareGroup>(id) {
-            Some(group) => Ok(group.described(&self.image)),
-            None if self.is_of_others(id) => {
+            Some(group) => Ok(group.describe(&self.image)),
+            None if self.is_non_share_group(id) => {
                 Err(not_found(format!("Group {id} is not a share group.")))
             }
             None => Err(not_found(format!("Group {id} not found."))),
@@ -172,7 +174,7 @@ impl GroupShard {
             self.groups.remove_kind::<ShareGroup>(id);
         } else if let Some(group) = self.groups.get_mut::<ShareGroup>(id) {
             group.apply(change);
-        } else if !change.takes_away() {
+        } else if !change.is_tombstone() {
             self.ensure_share_group(id);
             self.replay_share_change(id, change);
         }

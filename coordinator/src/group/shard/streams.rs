@@ -1,8 +1,8 @@
-//! Streams groups within a shard.
+//! Creates and deletes a shard's streams groups, and routes requests to them. Assignments are computed
+//! elsewhere.
 //!
-//! Owns: how one begins and ends. Never: decides what a member gets. An application moves from the classic
-//! protocol, and back, while none of its threads run: then one kind of group takes the place of the other,
-//! and the offsets stay.
+//! An application migrates from or to the classic protocol only while none of its threads run. One group type
+//! then replaces the other, and the offsets are kept.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use ottla_protocol::model::Now;
 
 use super::GroupShard;
 use super::consumers::{must_rejoin, not_found};
-use crate::group::classic::{ClassicGroup, Turn};
+use crate::group::classic::{ClassicGroup, StepContext};
 use crate::group::effects::Effects;
 use crate::group::kind::GroupKind as _;
 use crate::group::record::group_tombstone;
-use crate::group::reply::Refusal;
+use crate::group::reply::GroupRejection;
 use crate::group::streams::{
-    DescribedStreamsGroup, StreamsBeat, StreamsChange, StreamsGroup, StreamsHeartbeat,
+    DescribedStreamsGroup, StreamsChange, StreamsGroup, StreamsHeartbeat, StreamsReply,
 };
 use crate::group::timers::TimerKind;
 
@@ -26,45 +26,45 @@ impl GroupShard {
         now: Now,
         request: &StreamsHeartbeat,
         effects: &mut Effects,
-    ) -> Result<StreamsBeat, Refusal> {
+    ) -> Result<StreamsReply, GroupRejection> {
         request.check()?;
         let id = &request.group_id;
         if !self.groups.has::<StreamsGroup>(id) {
-            if request.joins() {
+            if request.is_join() {
                 return self.on_first_heartbeat(now, request, effects);
             }
-            if !request.leaves() && self.is_free_for_streams(id) {
+            if !request.is_leave() && self.is_free_for_streams(id) {
                 return Err(must_rejoin(id, &request.member_id));
             }
-            let is_there = self.groups.contains(id);
-            return Err(not_found(match is_there {
+            let exists = self.groups.contains(id);
+            return Err(not_found(match exists {
                 true => format!("Group {id} is not a streams group."),
                 false => format!("Group {id} not found."),
             }));
         }
-        let Some((group, mut turn)) = self.turn::<StreamsGroup>(now, id, effects) else {
+        let Some((group, mut ctx)) = self.group_ctx::<StreamsGroup>(now, id, effects) else {
             return Err(not_found(format!("Streams group {id} not found.")));
         };
-        match request.leaves() {
-            true => group.on_leave(&mut turn, request),
-            false => group.on_heartbeat(&mut turn, request),
+        match request.is_leave() {
+            true => group.on_leave(&mut ctx, request),
+            false => group.on_heartbeat(&mut ctx, request),
         }
     }
 
     /// Whether the id is unused, or belongs to an empty classic group, which is what restored offsets have.
     fn is_free_for_streams(&self, id: &str) -> bool {
-        self.groups
-            .any(id)
-            .is_none_or(|group| ClassicGroup::of(group).is_some_and(|of| of.check_delete().is_ok()))
+        self.groups.any(id).is_none_or(|group| {
+            ClassicGroup::downcast(group).is_some_and(|classic| classic.check_delete().is_ok())
+        })
     }
 
-    /// Makes the group that somebody joins, of nothing or of an empty classic one.
+    /// Creates the streams group for a joining member, replacing an empty classic group if there is one.
     fn on_first_heartbeat(
         &mut self,
         now: Now,
         request: &StreamsHeartbeat,
         effects: &mut Effects,
-    ) -> Result<StreamsBeat, Refusal> {
+    ) -> Result<StreamsReply, GroupRejection> {
         let id = &request.group_id;
         if !self.is_free_for_streams(id) {
             return Err(not_found(format!("Group {id} is not a streams group.")));
@@ -75,13 +75,13 @@ impl GroupShard {
         }
         let mut group = StreamsGroup::new(Arc::clone(id));
         let Self { settings, image, timers, rebalances, .. } = self;
-        let mut turn = Turn { now, settings, image, timers, effects, rebalances };
-        let beat = group.on_heartbeat(&mut turn, request);
-        match &beat {
+        let mut ctx = StepContext { now, settings, image, timers, effects, rebalances };
+        let reply = group.on_heartbeat(&mut ctx, request);
+        match &reply {
             Ok(_) => self.groups.insert(id, group),
             Err(_) => effects.records.truncate(written),
         }
-        beat
+        reply
     }
 
     pub(super) fn on_streams_deadline(
@@ -91,14 +91,17 @@ impl GroupShard {
         kind: &TimerKind,
         effects: &mut Effects,
     ) {
-        if let Some((group, mut turn)) = self.turn::<StreamsGroup>(now, id, effects) {
-            group.on_deadline(&mut turn, kind);
+        if let Some((group, mut ctx)) = self.group_ctx::<StreamsGroup>(now, id, effects) {
+            group.on_deadline(&mut ctx, kind);
         }
     }
 
-    pub(super) fn describe_streams(&self, id: &Arc<str>) -> Result<DescribedStreamsGroup, Refusal> {
+    pub(super) fn describe_streams(
+        &self,
+        id: &Arc<str>,
+    ) -> Result<DescribedStreamsGroup, GroupRejection> {
         match self.groups.get::<StreamsGroup>(id) {
-            Some(group) => Ok(group.described(&self.settings.streams, &self.image)),
+            Some(group) => Ok(group.describe(&self.settings.streams, &self.image)),
             None if self.groups.contains(id) => {
                 Err(not_found(format!("Group {id} is not a streams group.")))
             }
@@ -109,11 +112,11 @@ impl GroupShard {
     pub(super) fn replay_streams(&mut self, id: &Arc<str>, change: StreamsChange) {
         if matches!(change, StreamsChange::Group(None)) {
             self.groups.remove_kind::<StreamsGroup>(id);
-            self.keep_offsets(id);
+            self.ensure_group_for_offsets(id);
         } else if let Some(group) = self.groups.get_mut::<StreamsGroup>(id) {
             group.apply(change);
-        } else if !change.is_removal() {
-            // What is there only held offsets, which were read before this.
+        } else if !change.is_tombstone() {
+            // Any existing group is only a placeholder for offsets that were replayed earlier.
             let mut group = StreamsGroup::new(Arc::clone(id));
             group.apply(change);
             self.groups.insert(id, group);

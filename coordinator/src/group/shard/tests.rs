@@ -1,17 +1,17 @@
-//! Exact effects of the group coordinator, case by case.
+//! Tests the exact records and replies of the group coordinator.
 
 mod admin;
-mod bench;
-mod consumer_lives;
 mod consumers;
+mod fixture;
 mod joining;
-mod matching;
 mod migration;
 mod offsets;
+mod random_consumers;
+mod random_shares;
+mod random_streams;
 mod rebalancing;
-mod share_lives;
+mod regex;
 mod shares;
 mod simulation;
-mod statics;
+mod static_members;
 mod streams;
-mod streams_lives;

@@ -1,39 +1,39 @@
-//! ShareGroupHeartbeat: what a member says, and what it is told.
+//! Handles ShareGroupHeartbeat, like `GroupMetadataManager.shareGroupHeartbeat`.
 //!
-//! Owns: `GroupMetadataManager.shareGroupHeartbeat`: what is wrong with a request, who may speak, and the
-//! steps that follow. Never: creates or deletes the group; the shard does.
+//! Validates the request, admits the member, updates the group and builds the reply. The shard creates and
+//! deletes the group.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{ShareAssignment, ShareBeginning, ShareChange, ShareGroup, ShareMemberMetadata};
-use crate::group::classic::Turn;
+use super::{ShareAssignment, ShareChange, ShareGroup, ShareMemberMetadata, ShareStateInit};
+use crate::group::classic::StepContext;
 use crate::group::join::NAME_MAX;
-use crate::group::reply::{GroupError, Refusal, ShareBeat};
+use crate::group::reply::{GroupError, GroupRejection, ShareReply};
 use crate::group::request::ShareHeartbeat;
 use crate::group::timers::TimerKind;
 
-const JOINS: i32 = 0;
-const LEAVES: i32 = -1;
-/// How long after its last change members of a group speak more often, and how often.
-const SETTLING: Duration = Duration::from_secs(10);
-const SETTLING_BEAT: Duration = Duration::from_secs(1);
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
+/// How long heartbeats stay fast after the group's last change, and their interval in that period.
+const FAST_PERIOD: Duration = Duration::from_secs(10);
+const FAST_INTERVAL: Duration = Duration::from_secs(1);
 
-fn invalid(message: &str) -> Refusal {
-    Refusal::new(GroupError::InvalidRequest, message)
+fn invalid(message: &str) -> GroupRejection {
+    GroupRejection::new(GroupError::InvalidRequest, message)
 }
 
 impl ShareHeartbeat {
-    pub(crate) const fn joins(&self) -> bool {
-        self.member_epoch == JOINS
+    pub(crate) const fn is_join(&self) -> bool {
+        self.member_epoch == JOIN_EPOCH
     }
 
-    pub(crate) const fn leaves(&self) -> bool {
-        self.member_epoch == LEAVES
+    pub(crate) const fn is_leave(&self) -> bool {
+        self.member_epoch == LEAVE_EPOCH
     }
 
-    /// What is wrong with the request whatever the group's state.
-    pub(crate) fn check(&self) -> Result<(), Refusal> {
+    /// Validates the request, independently of the group's state.
+    pub(crate) fn check(&self) -> Result<(), GroupRejection> {
         if self.group_id.is_empty() {
             return Err(invalid("GroupId can't be empty."));
         }
@@ -46,16 +46,16 @@ impl ShareHeartbeat {
         if self.group_id.len() > NAME_MAX || self.member_id.len() > NAME_MAX {
             return Err(invalid("The group's or member's id is too long."));
         }
-        if self.member_epoch < LEAVES {
+        if self.member_epoch < LEAVE_EPOCH {
             return Err(invalid("MemberEpoch is invalid."));
         }
-        if self.joins() && self.topics.as_ref().is_none_or(|topics| topics.is_empty()) {
+        if self.is_join() && self.topics.as_ref().is_none_or(|topics| topics.is_empty()) {
             return Err(invalid("SubscribedTopicNames must be set in first request."));
         }
         Ok(())
     }
 
-    fn merged(&self, before: &ShareMemberMetadata) -> ShareMemberMetadata {
+    fn merged_metadata(&self, before: &ShareMemberMetadata) -> ShareMemberMetadata {
         ShareMemberMetadata {
             rack_id: self.rack_id.clone().or_else(|| before.rack_id.clone()),
             client_id: Arc::clone(&self.client_id),
@@ -70,69 +70,69 @@ impl ShareHeartbeat {
 
 impl ShareGroup {
     /// # Errors
-    /// Nothing has changed then.
+    /// On error, the group is unchanged.
     pub(crate) fn on_heartbeat(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         request: &ShareHeartbeat,
-    ) -> Result<ShareBeat, Refusal> {
+    ) -> Result<ShareReply, GroupRejection> {
         let id = &request.member_id;
-        self.admit(turn, request)?;
-        let before = self.members.get(id).map(|of| of.metadata.clone()).unwrap_or_default();
-        let now = request.merged(&before);
-        let metadata = ShareChange::Member(Arc::clone(id), Some(now.clone()));
-        if metadata.record(&self.id).size() > turn.settings.record_bytes_max {
+        self.admit(ctx, request)?;
+        let before = self.members.get(id).map(|member| member.metadata.clone()).unwrap_or_default();
+        let updated = request.merged_metadata(&before);
+        let metadata = ShareChange::Member(Arc::clone(id), Some(updated.clone()));
+        if metadata.record(&self.id).size() > ctx.settings.record_bytes_max {
             let message = "What the member says of itself takes more than max.message.bytes of \
                            __consumer_offsets.";
-            return Err(Refusal::new(GroupError::RecordTooLarge, message));
+            return Err(GroupRejection::new(GroupError::RecordTooLarge, message));
         }
-        let subscribes_anew = now.topics != before.topics || !self.members.contains_key(id);
-        if now != before || subscribes_anew {
-            self.change(turn, metadata);
+        let resubscribed = updated.topics != before.topics || !self.members.contains_key(id);
+        if updated != before || resubscribed {
+            self.write_change(ctx, metadata);
         }
-        if subscribes_anew {
-            self.seen = None;
+        if resubscribed {
+            self.topics_seen = None;
         }
-        let times = turn.settings.share.of_group(&self.id, turn.image);
-        // Whoever speaks in the epoch before has not heard the last answer.
+        let timings = ctx.settings.share.for_group(&self.id, ctx.image);
+        // A member that sends its previous epoch has missed the last response.
         let has_missed =
-            self.members.get(id).is_some_and(|of| of.current.epoch != request.member_epoch);
-        let begins = self.begin_partitions(turn);
-        self.follow_topics(turn, subscribes_anew || begins.is_some());
-        self.renew_target(turn, times.assignment_interval);
-        let got_others = self.reconcile(turn, id);
-        let deadline = turn.now.mono.plus(times.session_timeout);
-        turn.timers.schedule(&self.id, TimerKind::Session(Arc::clone(id)), deadline);
+            self.members.get(id).is_some_and(|member| member.current.epoch != request.member_epoch);
+        let to_initialize = self.maybe_initialize(ctx);
+        self.maybe_bump_epoch(ctx, resubscribed || to_initialize.is_some());
+        self.update_target(ctx, timings.assignment_interval);
+        let reassigned = self.reconcile(ctx, id);
+        let deadline = ctx.now.mono.plus(timings.session_timeout);
+        ctx.timers.schedule(&self.id, TimerKind::Session(Arc::clone(id)), deadline);
         let current = &self.members[id].current;
-        let is_full = request.joins() || request.topics.is_some() || has_missed;
-        let settles = self.changed_at.is_some_and(|at| turn.now.mono.since(at) < SETTLING);
-        let interval = times.heartbeat_interval;
-        Ok(ShareBeat {
+        let is_full = request.is_join() || request.topics.is_some() || has_missed;
+        let is_changing = self.changed_at.is_some_and(|at| ctx.now.mono.since(at) < FAST_PERIOD);
+        let interval = timings.heartbeat_interval;
+        Ok(ShareReply {
             member_id: Arc::clone(id),
             member_epoch: current.epoch,
-            heartbeat_interval: if settles { interval.min(SETTLING_BEAT) } else { interval },
-            assignment: (is_full || got_others).then(|| current.assigned.clone()),
-            begins,
+            heartbeat_interval: if is_changing { interval.min(FAST_INTERVAL) } else { interval },
+            assignment: (is_full || reassigned).then(|| current.assigned.clone()),
+            to_initialize,
         })
     }
 
-    /// Whether a member may speak, or join.
-    fn admit(&self, turn: &Turn<'_>, request: &ShareHeartbeat) -> Result<(), Refusal> {
+    /// Checks the member's epoch, or that a new member may join.
+    fn admit(&self, ctx: &StepContext<'_>, request: &ShareHeartbeat) -> Result<(), GroupRejection> {
         let id = &request.member_id;
         let Some(member) = self.members.get(id) else {
-            if !request.joins() {
+            if !request.is_join() {
                 return Err(self.unknown_member(id));
             }
-            let max = turn.settings.share.max_size;
+            let max = ctx.settings.share.max_size;
             if self.members.len() >= max {
                 let message =
                     format!("The share group has reached its maximum capacity of {max} members.");
-                return Err(Refusal::new(GroupError::GroupMaxSizeReached, message));
+                return Err(GroupRejection::new(GroupError::GroupMaxSizeReached, message));
             }
             return Ok(());
         };
         let (given, known) = (request.member_epoch, member.current.epoch);
-        if request.joins() || given == known || given == member.current.previous_epoch {
+        if request.is_join() || given == known || given == member.current.previous_epoch {
             return Ok(());
         }
         let previous = member.current.previous_epoch;
@@ -148,40 +148,41 @@ impl ShareGroup {
             "The share group member has a {side} member epoch ({given}) than the one known by the \
              group coordinator ({known}){also}. The member must abandon all its partitions and rejoin."
         );
-        Err(Refusal::new(GroupError::FencedMemberEpoch, message))
+        Err(GroupRejection::new(GroupError::FencedMemberEpoch, message))
     }
 
-    pub(crate) fn unknown_member(&self, id: &str) -> Refusal {
+    pub(crate) fn unknown_member(&self, id: &str) -> GroupRejection {
         let message = format!("Member {id} is not a member of group {}.", self.id);
-        Refusal::new(GroupError::UnknownMemberId, message)
+        GroupRejection::new(GroupError::UnknownMemberId, message)
     }
 
-    /// Gives a member what its target says: nobody has to give anything back first. True if that is new.
-    fn reconcile(&mut self, turn: &mut Turn<'_>, id: &Arc<str>) -> bool {
+    /// Gives the member its target at once, because no revocation is needed. Returns true if its assignment
+    /// changed.
+    fn reconcile(&mut self, ctx: &mut StepContext<'_>, id: &Arc<str>) -> bool {
         let target = self.targets.get(id).cloned().unwrap_or_default();
         let current = &self.members[id].current;
         if current.epoch == self.target.epoch && current.assigned == target {
             return false;
         }
-        let got_others = current.assigned != target;
-        let now = ShareAssignment {
+        let reassigned = current.assigned != target;
+        let updated = ShareAssignment {
             epoch: self.target.epoch,
             previous_epoch: current.epoch,
             assigned: target,
         };
-        self.change(turn, ShareChange::Current(Arc::clone(id), Some(now)));
-        got_others
+        self.write_change(ctx, ShareChange::Current(Arc::clone(id), Some(updated)));
+        reassigned
     }
 
-    /// The partitions whose state is to be kept from now on.
-    fn begin_partitions(&mut self, turn: &mut Turn<'_>) -> Option<ShareBeginning> {
-        let retry = turn.settings.share.initialize_retry;
-        let waits = self.initializing_since.is_some_and(|at| turn.now.mono.since(at) < retry);
-        let looked = self.seen == Some(turn.image.end()) && !self.is_search_deferred;
-        self.is_search_deferred = waits && !looked;
-        if waits || (looked && self.states.initializing.is_empty()) {
+    /// Returns the partitions to initialize now, if any.
+    fn maybe_initialize(&mut self, ctx: &mut StepContext<'_>) -> Option<ShareStateInit> {
+        let retry = ctx.settings.share.initialize_retry;
+        let waits = self.initializing_since.is_some_and(|at| ctx.now.mono.since(at) < retry);
+        let is_checked = self.topics_seen == Some(ctx.image.end()) && !self.is_search_deferred;
+        self.is_search_deferred = waits && !is_checked;
+        if waits || (is_checked && self.states.initializing.is_empty()) {
             return None;
         }
-        self.begin_where_new(turn)
+        self.initialize_new_partitions(ctx)
     }
 }

@@ -1,53 +1,58 @@
-//! In which partitions a share group has begun, and where it begins.
+//! Initializes, resets and deletes a share group's per-partition state.
 //!
-//! Owns: record 15: partitions whose state is being kept, is kept, or is to go. Never: asks a share
-//! coordinator; the broker does, and says when that is done.
-//! Invariant: what a share coordinator keeps of a later beginning is never undone by an earlier one: each has
-//! an epoch of its own, which grows.
+//! Maintains record type 15: the partitions that are initializing, initialized or being deleted. The broker
+//! sends the requests to the share coordinators and reports their completion.
+//!
+//! Invariant: an earlier initialization never overwrites a later one, because each has its own, increasing
+//! state epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_protocol::model::{TopicName, Uuid};
 
-use super::record::BY_SETTINGS;
-use super::{ShareChange, ShareGroup, StartTopics, StatePartitions, StateTopics};
-use crate::group::classic::Turn;
+use super::record::AUTO_RESET_OFFSET;
+use super::{InitializedTopics, InitializingTopics, ShareChange, ShareGroup, StatePartitions};
+use crate::group::classic::StepContext;
 use crate::group::reply::GroupError;
 use crate::metadata::MetadataImage;
 
-/// Partitions by topic, with the offset at which the group begins; -1 where its settings say it.
-pub type SharePartitions = Vec<(Uuid, TopicName, Vec<(i32, i64)>)>;
+/// Partitions by topic, each with its start offset; -1 to use `share.auto.offset.reset`.
+pub type ShareStartOffsets = Vec<(Uuid, TopicName, Vec<(i32, i64)>)>;
 
-/// Where a share group begins, to be told to the share coordinators.
+/// A state initialization to send to the share coordinators.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ShareBeginning {
+pub struct ShareStateInit {
     pub state_epoch: i32,
-    pub partitions: SharePartitions,
+    pub partitions: ShareStartOffsets,
 }
 
-/// The group is to begin there.
-fn open(topics: &mut StartTopics, (id, name): (Uuid, &TopicName), (partition, start): (i32, i64)) {
-    let of = topics.entry(id).or_insert_with(|| (Arc::clone(name), BTreeMap::new()));
-    of.1.insert(partition, start);
+/// Marks a partition as initializing at a start offset.
+fn add_initializing(
+    topics: &mut InitializingTopics,
+    (id, name): (Uuid, &TopicName),
+    (partition, start): (i32, i64),
+) {
+    let entry = topics.entry(id).or_insert_with(|| (Arc::clone(name), BTreeMap::new()));
+    entry.1.insert(partition, start);
 }
 
-/// True if it was to begin there.
-fn close(topics: &mut StartTopics, id: Uuid, partition: i32) -> bool {
+/// Returns true if the partition was initializing.
+fn remove_initializing(topics: &mut InitializingTopics, id: Uuid, partition: i32) -> bool {
     let Some((_, partitions)) = topics.get_mut(&id) else { return false };
-    let was_open = partitions.remove(&partition).is_some();
+    let was_pending = partitions.remove(&partition).is_some();
     if partitions.is_empty() {
         topics.remove(&id);
     }
-    was_open
+    was_pending
 }
 
-fn put(topics: &mut StateTopics, id: Uuid, name: &TopicName, partition: i32) {
-    let of = topics.entry(id).or_insert_with(|| (Arc::clone(name), BTreeSet::new()));
-    of.1.insert(partition);
+fn add_initialized(topics: &mut InitializedTopics, id: Uuid, name: &TopicName, partition: i32) {
+    let entry = topics.entry(id).or_insert_with(|| (Arc::clone(name), BTreeSet::new()));
+    entry.1.insert(partition);
 }
 
-fn take(topics: &mut StateTopics, id: Uuid, partition: i32) {
+fn remove_initialized(topics: &mut InitializedTopics, id: Uuid, partition: i32) {
     let Some((_, partitions)) = topics.get_mut(&id) else { return };
     partitions.remove(&partition);
     if partitions.is_empty() {
@@ -56,24 +61,28 @@ fn take(topics: &mut StateTopics, id: Uuid, partition: i32) {
 }
 
 impl ShareGroup {
-    /// Has the state of partitions kept that members subscribe to, and that have none. What was to begin
-    /// before, and is not known to have, begins where it was to.
-    pub(super) fn begin_where_new(&mut self, turn: &mut Turn<'_>) -> Option<ShareBeginning> {
+    /// Starts to initialize the subscribed partitions that have no state. A partition with an unconfirmed
+    /// initialization keeps its start offset.
+    pub(super) fn initialize_new_partitions(
+        &mut self,
+        ctx: &mut StepContext<'_>,
+    ) -> Option<ShareStateInit> {
         let mut states = self.states.clone();
-        let mut partitions = SharePartitions::new();
-        for topic in self.subscribed().into_iter().filter_map(|name| turn.image.topic(name)) {
-            let kept = states.initialized.get(&topic.id).map(|(_, partitions)| partitions);
-            let (usual, open_before) =
-                (states.usual_start(topic.id), states.initializing.get(&topic.id));
-            let start = |index| open_before.and_then(|(_, of)| of.get(&index)).copied();
+        let mut partitions = ShareStartOffsets::new();
+        for topic in self.subscribed().into_iter().filter_map(|name| ctx.image.topic(name)) {
+            let initialized = states.initialized.get(&topic.id).map(|(_, partitions)| partitions);
+            let (default, pending) =
+                (states.default_start(topic.id), states.initializing.get(&topic.id));
+            let start = |index| pending.and_then(|(_, entry)| entry.get(&index)).copied();
             let new = topic.iter().map(|(index, _)| index.get());
-            let new = new.filter(|index| kept.is_none_or(|kept| !kept.contains(index)));
-            let new = new.map(|index| (index, start(index).unwrap_or(usual)));
+            let new = new
+                .filter(|index| initialized.is_none_or(|initialized| !initialized.contains(index)));
+            let new = new.map(|index| (index, start(index).unwrap_or(default)));
             let new: Vec<(i32, i64)> = new.collect();
-            for of in &new {
-                open(&mut states.initializing, (topic.id, &topic.name), *of);
+            for entry in &new {
+                add_initializing(&mut states.initializing, (topic.id, &topic.name), *entry);
             }
-            // Its old state goes where a new one begins.
+            // The new state replaces the state that was being deleted.
             states.deleting.remove(&topic.id);
             if !new.is_empty() {
                 partitions.push((topic.id, Arc::clone(&topic.name), new));
@@ -82,157 +91,161 @@ impl ShareGroup {
         if partitions.is_empty() {
             return None;
         }
-        self.initializing_since = Some(turn.now.mono);
-        self.keep(turn, states);
-        // The epoch that begins with it.
-        self.newest_beginning = self.epoch.saturating_add(1);
-        Some(ShareBeginning { state_epoch: self.newest_beginning, partitions })
+        self.initializing_since = Some(ctx.now.mono);
+        self.write_states(ctx, states);
+        // The group epoch is bumped to this value in the same step.
+        self.latest_init_epoch = self.epoch.saturating_add(1);
+        Some(ShareStateInit { state_epoch: self.latest_init_epoch, partitions })
     }
 
-    /// Begins once more where share coordinators know a later epoch: that of a group of this name that is
-    /// gone. If the group has begun anew since, that epoch is its own, and there is nothing left to begin.
-    pub(crate) fn outgrow(
+    /// Retries an initialization above the epoch that share coordinators have from a deleted group of the
+    /// same name. If this group has started a newer initialization since, that epoch is its own and the
+    /// result is empty.
+    pub(crate) fn bump_state_epoch(
         &mut self,
-        turn: &mut Turn<'_>,
-        mut beginning: ShareBeginning,
+        ctx: &mut StepContext<'_>,
+        mut init: ShareStateInit,
         known: i32,
-    ) -> ShareBeginning {
-        beginning.partitions.retain_mut(|(id, _, of_topic)| {
-            let open = self.states.initializing.get(id).map(|(_, partitions)| partitions);
-            of_topic.retain(|(index, _)| open.is_some_and(|open| open.contains_key(index)));
-            !of_topic.is_empty()
+    ) -> ShareStateInit {
+        init.partitions.retain_mut(|(id, _, starts)| {
+            let pending = self.states.initializing.get(id).map(|(_, partitions)| partitions);
+            starts.retain(|(index, _)| pending.is_some_and(|pending| pending.contains_key(index)));
+            !starts.is_empty()
         });
-        if beginning.state_epoch != self.newest_beginning || beginning.partitions.is_empty() {
-            return self.beginning(SharePartitions::new());
+        if init.state_epoch != self.latest_init_epoch || init.partitions.is_empty() {
+            return self.state_init(ShareStartOffsets::new());
         }
-        self.begin_epoch_after(turn, known.max(self.epoch));
-        self.newest_beginning = self.epoch;
-        self.beginning(beginning.partitions)
+        self.bump_epoch_past(ctx, known.max(self.epoch));
+        self.latest_init_epoch = self.epoch;
+        self.state_init(init.partitions)
     }
 
-    /// Has an empty group begin anew at these offsets.
+    /// Resets an empty group to these offsets.
     ///
     /// # Errors
-    /// Somebody reads.
-    pub(crate) fn move_to(
+    /// The group has members.
+    pub(crate) fn alter_offsets(
         &mut self,
-        turn: &mut Turn<'_>,
-        partitions: SharePartitions,
-    ) -> Result<ShareBeginning, GroupError> {
+        ctx: &mut StepContext<'_>,
+        partitions: ShareStartOffsets,
+    ) -> Result<ShareStateInit, GroupError> {
         if !self.members.is_empty() {
             return Err(GroupError::NonEmptyGroup);
         }
-        self.begin_epoch(turn);
+        self.bump_epoch(ctx);
         if partitions.is_empty() {
             // No share coordinator is asked, so members have no response to wait for.
-            return Ok(self.beginning(partitions));
+            return Ok(self.state_init(partitions));
         }
         let mut states = self.states.clone();
-        for (id, name, of_topic) in &partitions {
-            for of in of_topic {
-                take(&mut states.initialized, *id, of.0);
-                open(&mut states.initializing, (*id, name), *of);
+        for (id, name, starts) in &partitions {
+            for entry in starts {
+                remove_initialized(&mut states.initialized, *id, entry.0);
+                add_initializing(&mut states.initializing, (*id, name), *entry);
             }
         }
-        // Whoever joins waits for that, or it would begin elsewhere.
-        self.initializing_since = Some(turn.now.mono);
-        self.keep(turn, states);
-        self.newest_beginning = self.epoch;
-        Ok(self.beginning(partitions))
+        // Joining members must wait for the reset, or they would start at other offsets.
+        self.initializing_since = Some(ctx.now.mono);
+        self.write_states(ctx, states);
+        self.latest_init_epoch = self.epoch;
+        Ok(self.state_init(partitions))
     }
 
-    /// The state of these partitions is kept: members may read them. Not so if another beginning is under
-    /// way: it would undo what they do. And what the group has forgotten meanwhile stays forgotten.
-    pub(crate) fn began(&mut self, turn: &mut Turn<'_>, beginning: &ShareBeginning) {
-        if beginning.state_epoch != self.newest_beginning {
+    /// Marks these partitions as initialized, so that they can be assigned. Does nothing if a newer
+    /// initialization is in flight, because that would undo the members' progress. Partitions that were
+    /// deleted meanwhile stay deleted.
+    pub(crate) fn on_initialized(&mut self, ctx: &mut StepContext<'_>, init: &ShareStateInit) {
+        if init.state_epoch != self.latest_init_epoch {
             return;
         }
         let mut states = self.states.clone();
-        for (id, name, of_topic) in &beginning.partitions {
-            for (index, _) in of_topic {
-                if close(&mut states.initializing, *id, *index) {
-                    put(&mut states.initialized, *id, name, *index);
+        for (id, name, starts) in &init.partitions {
+            for (index, _) in starts {
+                if remove_initializing(&mut states.initializing, *id, *index) {
+                    add_initialized(&mut states.initialized, *id, name, *index);
                 }
             }
         }
         if states.initializing.is_empty() {
             self.initializing_since = None;
         }
-        self.keep(turn, states);
+        self.write_states(ctx, states);
     }
 
-    /// An empty group forgets these topics, or all; gives the partitions whose state is to go. Until it is
-    /// [gone](Self::forgot) the group knows of that, so that it can be asked for once more.
+    /// Starts to delete an empty group's state for these topics, or for all, and returns the affected
+    /// partitions. The group remembers the deletion until it is [confirmed](Self::on_offsets_deleted), so
+    /// that it can be retried.
     ///
     /// # Errors
-    /// Somebody reads.
-    pub(crate) fn forget(
+    /// The group has members.
+    pub(crate) fn delete_offsets(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         topics: Option<&[TopicName]>,
-    ) -> Result<SharePartitions, GroupError> {
+    ) -> Result<ShareStartOffsets, GroupError> {
         if !self.members.is_empty() {
             return Err(GroupError::NonEmptyGroup);
         }
         let mut states = self.states.clone();
-        let mut gone = SharePartitions::new();
-        let is_meant = |name: &TopicName| topics.is_none_or(|topics| topics.contains(name));
-        // What was to go before may be there yet; nobody has written down which partitions.
-        for (id, name) in states.deleting.iter().filter(|(_, name)| is_meant(name)) {
-            let partitions = turn.image.topic_by_id(*id).into_iter().flat_map(|of| of.iter());
-            let all = partitions.map(|(index, _)| (index.get(), BY_SETTINGS)).collect();
-            gone.push((*id, Arc::clone(name), all));
+        let mut deleting = ShareStartOffsets::new();
+        let is_selected = |name: &TopicName| topics.is_none_or(|topics| topics.contains(name));
+        // An earlier deletion may be incomplete. Its partitions are not recorded, so include all of them.
+        for (id, name) in states.deleting.iter().filter(|(_, name)| is_selected(name)) {
+            let partitions = ctx.image.topic_by_id(*id).into_iter().flat_map(|entry| entry.iter());
+            let all = partitions.map(|(index, _)| (index.get(), AUTO_RESET_OFFSET)).collect();
+            deleting.push((*id, Arc::clone(name), all));
         }
-        let begun = states.initialized.extract_if(.., |_, (name, _)| is_meant(name));
-        let begun = begun.map(|(id, (name, of))| (id, name, of.into_iter().collect::<Vec<i32>>()));
-        let open = states.initializing.extract_if(.., |_, (name, _)| is_meant(name));
-        let open = open.map(|(id, (name, of))| (id, name, of.into_keys().collect()));
-        for (id, name, partitions) in open.chain(begun) {
-            let all = partitions.into_iter().map(|index| (index, BY_SETTINGS)).collect();
-            gone.push((id, Arc::clone(&name), all));
+        let initialized = states.initialized.extract_if(.., |_, (name, _)| is_selected(name));
+        let initialized = initialized
+            .map(|(id, (name, entry))| (id, name, entry.into_iter().collect::<Vec<i32>>()));
+        let pending = states.initializing.extract_if(.., |_, (name, _)| is_selected(name));
+        let pending = pending.map(|(id, (name, entry))| (id, name, entry.into_keys().collect()));
+        for (id, name, partitions) in pending.chain(initialized) {
+            let all = partitions.into_iter().map(|index| (index, AUTO_RESET_OFFSET)).collect();
+            deleting.push((id, Arc::clone(&name), all));
             states.deleting.insert(id, name);
         }
-        // Whoever joins waits for that, or what it begins might go, too.
-        self.initializing_since = (!gone.is_empty()).then_some(turn.now.mono);
-        self.keep(turn, states);
-        Ok(gone)
+        // Joining members must wait for the deletion, or it could delete their new state.
+        self.initializing_since = (!deleting.is_empty()).then_some(ctx.now.mono);
+        self.write_states(ctx, states);
+        Ok(deleting)
     }
 
-    /// No share coordinator keeps anything of these topics any more.
-    pub(crate) fn forgot(&mut self, turn: &mut Turn<'_>, topics: &[Uuid]) {
+    /// Records that the share coordinators have deleted the state of these topics.
+    pub(crate) fn on_offsets_deleted(&mut self, ctx: &mut StepContext<'_>, topics: &[Uuid]) {
         self.initializing_since = None;
         let mut states = self.states.clone();
         states.deleting.retain(|id, _| !topics.contains(id));
-        self.keep(turn, states);
+        self.write_states(ctx, states);
     }
 
-    /// These topics are gone from the cluster.
-    pub(crate) fn topics_deleted(&mut self, turn: &mut Turn<'_>, topics: &[Uuid]) {
+    /// Removes topics that were deleted from the cluster.
+    pub(crate) fn topics_deleted(&mut self, ctx: &mut StepContext<'_>, topics: &[Uuid]) {
         let mut states = self.states.clone();
         states.initializing.retain(|id, _| !topics.contains(id));
         states.initialized.retain(|id, _| !topics.contains(id));
         states.deleting.retain(|id, _| !topics.contains(id));
-        self.keep(turn, states);
+        self.write_states(ctx, states);
     }
 
-    pub(crate) const fn beginning(&self, partitions: SharePartitions) -> ShareBeginning {
-        ShareBeginning { state_epoch: self.epoch, partitions }
+    pub(crate) const fn state_init(&self, partitions: ShareStartOffsets) -> ShareStateInit {
+        ShareStateInit { state_epoch: self.epoch, partitions }
     }
 
-    /// The partitions in which the group has begun.
-    pub(crate) fn begun(&self, image: &MetadataImage) -> SharePartitions {
+    /// The initialized partitions of existing topics.
+    pub(crate) fn initialized_partitions(&self, image: &MetadataImage) -> ShareStartOffsets {
         let known =
             self.states.initialized.iter().filter(|(id, _)| image.topic_name(**id).is_some());
-        let of_topic = known.map(|(id, (name, partitions))| {
-            let partitions = partitions.iter().map(|index| (*index, BY_SETTINGS)).collect();
+        let starts = known.map(|(id, (name, partitions))| {
+            let partitions = partitions.iter().map(|index| (*index, AUTO_RESET_OFFSET)).collect();
             (*id, Arc::clone(name), partitions)
         });
-        of_topic.collect()
+        starts.collect()
     }
 
-    fn keep(&mut self, turn: &mut Turn<'_>, states: StatePartitions) {
+    fn write_states(&mut self, ctx: &mut StepContext<'_>, states: StatePartitions) {
         if states != self.states {
-            self.change(turn, ShareChange::States(Some(states)));
+            self.write_change(ctx, ShareChange::States(Some(states)));
         }
     }
 }

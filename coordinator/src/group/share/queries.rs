@@ -1,17 +1,17 @@
-//! What is asked about a share group.
+//! ListGroups and ShareGroupDescribe for share groups.
 //!
-//! Owns: lists and ShareGroupDescribe. Never: hides a group from someone; authorisation is the broker's.
+//! The broker does the authorization; this module hides no group.
 
 use std::sync::Arc;
 
 use super::{ShareGroup, ShareMember};
-use crate::group::consumer::named;
+use crate::group::consumer::with_topic_names;
 use crate::group::reply::{
     DescribedPartitions, DescribedShareGroup, DescribedShareMember, ListedGroup,
 };
 use crate::metadata::MetadataImage;
 
-/// The type that filters and answers name this kind of group by.
+/// The name of this group type in filters and responses.
 const SHARE: &str = "share";
 
 impl ShareGroup {
@@ -29,17 +29,18 @@ impl ShareGroup {
         }
     }
 
-    pub(crate) fn described(&self, image: &MetadataImage) -> DescribedShareGroup {
-        let member = |(id, of): (&Arc<str>, &ShareMember)| {
-            let topics = named(&mut of.current.assigned.iter().copied(), image).into_iter();
+    pub(crate) fn describe(&self, image: &MetadataImage) -> DescribedShareGroup {
+        let member = |(id, entry): (&Arc<str>, &ShareMember)| {
+            let topics =
+                with_topic_names(&mut entry.current.assigned.iter().copied(), image).into_iter();
             let topics = topics.map(|(name, partitions)| {
                 let id = image.topic(&name).map(|topic| topic.id).unwrap_or_default();
                 DescribedPartitions { id, name, partitions }
             });
             DescribedShareMember {
                 member_id: Arc::clone(id),
-                member_epoch: of.current.epoch,
-                metadata: of.metadata.clone(),
+                member_epoch: entry.current.epoch,
+                metadata: entry.metadata.clone(),
                 assigned: topics.collect(),
             }
         };

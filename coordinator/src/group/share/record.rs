@@ -1,15 +1,15 @@
-//! The records of `__consumer_offsets` that share groups write.
+//! Encodes and decodes the `__consumer_offsets` records of share groups.
 //!
-//! Owns: [`ShareChange`], the one way in which such a group changes. Never: carries one out.
+//! A share group changes only through a [`ShareChange`]. This module does not apply changes.
 //!
 //! | key type | record | value |
 //! |---|---|---|
-//! | 10 | a member | what it says of itself |
+//! | 10 | a member | its metadata |
 //! | 11 | the group | its epoch, a hash of its topics |
-//! | 12 | the target assignment | its epoch, when it was made |
+//! | 12 | the target assignment | its epoch, when it was computed |
 //! | 13 | a member's target | partitions |
 //! | 14 | a member's current assignment | epochs, partitions |
-//! | 15 | the partitions whose state is kept, is to be, or is to go | by topic |
+//! | 15 | initializing, initialized and deleting partitions | by topic |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use ottla_protocol::model::{TopicName, Uuid};
 
 use crate::fields::{
-    Fields, RecordError, put_compact_optional_text, put_compact_text, put_text, put_varint,
+    FieldReader, RecordError, put_compact_optional_text, put_compact_text, put_text, put_varint,
 };
 use crate::group::consumer::{Partitions, TargetEpoch, wire};
 use crate::shard::ShardRecord;
@@ -31,13 +31,13 @@ const CURRENT: i16 = 14;
 const STATES: i16 = 15;
 /// The only version of all values.
 const VERSION: i16 = 0;
-/// Ours, in record 15: the offsets of partitions in which the group is to begin elsewhere than usual. Whoever
-/// coordinates it next may have to see to it. Kafka skips tags that it does not know.
+/// An Ottla-specific tag in record 15: the non-default start offsets of initializing partitions, which the
+/// next coordinator may need. Kafka skips unknown tags.
 const STARTS_TAG: usize = 10_000;
 /// Topic id, partition, offset.
 const START_SIZE: usize = 16 + 4 + 8;
 
-/// What a member says of itself.
+/// The metadata that a member sends in its heartbeats.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ShareMemberMetadata {
     pub rack_id: Option<Arc<str>>,
@@ -47,7 +47,7 @@ pub struct ShareMemberMetadata {
     pub topics: BTreeSet<Arc<str>>,
 }
 
-/// What a member reads.
+/// A member's epochs and assigned partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ShareAssignment {
     pub epoch: i32,
@@ -56,32 +56,32 @@ pub struct ShareAssignment {
 }
 
 /// Partitions by topic, with the topic's name.
-pub type StateTopics = BTreeMap<Uuid, (TopicName, BTreeSet<i32>)>;
+pub type InitializedTopics = BTreeMap<Uuid, (TopicName, BTreeSet<i32>)>;
 
-/// The same with the offset at which the group is to begin in each; -1 where its settings say it.
-pub type StartTopics = BTreeMap<Uuid, (TopicName, BTreeMap<i32, i64>)>;
+/// Partitions by topic, each with its start offset; -1 to use `share.auto.offset.reset`.
+pub type InitializingTopics = BTreeMap<Uuid, (TopicName, BTreeMap<i32, i64>)>;
 
 /// Stands for the offset that `share.auto.offset.reset` gives.
-pub(super) const BY_SETTINGS: i64 = -1;
+pub(super) const AUTO_RESET_OFFSET: i64 = -1;
 
-/// In which partitions the group has begun.
+/// The initialization status of the group's partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StatePartitions {
-    pub initializing: StartTopics,
-    pub initialized: StateTopics,
+    pub initializing: InitializingTopics,
+    pub initialized: InitializedTopics,
     pub deleting: BTreeMap<Uuid, TopicName>,
 }
 
 impl StatePartitions {
-    /// Where a group begins in a partition of which nothing else is known: in a new topic as its settings
-    /// say, in a partition that came later with the first record.
+    /// The default start offset: `share.auto.offset.reset` for a new topic, and the first record for a
+    /// partition that was added later.
     #[must_use]
-    pub fn usual_start(&self, topic: Uuid) -> i64 {
-        if self.initialized.contains_key(&topic) { 0 } else { BY_SETTINGS }
+    pub fn default_start(&self, topic: Uuid) -> i64 {
+        if self.initialized.contains_key(&topic) { 0 } else { AUTO_RESET_OFFSET }
     }
 }
 
-/// One record about a share group; `None` takes away what was said.
+/// One record of a share group; `None` is a tombstone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ShareChange {
     /// Epoch, and a hash of the topics.
@@ -93,7 +93,7 @@ pub enum ShareChange {
     States(Option<StatePartitions>),
 }
 
-/// What a record is about, within its group.
+/// A record key, without the group id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ShareKey {
     Group,
@@ -105,10 +105,10 @@ pub enum ShareKey {
 }
 
 impl ShareKey {
-    /// The group and the rest of a key of this type; `None` for other types.
+    /// Decodes the group id and the rest of the key; `None` for other key types.
     pub(crate) fn decode(
         key_type: i16,
-        input: &mut Fields<'_>,
+        input: &mut FieldReader<'_>,
     ) -> Result<Option<(Arc<str>, Self)>, RecordError> {
         if !(MEMBER..=STATES).contains(&key_type) {
             return Ok(None);
@@ -127,25 +127,28 @@ impl ShareKey {
 }
 
 impl ShareChange {
-    /// What a record says.
+    /// Decodes a record's value.
     ///
     /// # Errors
-    /// If the value cannot be read.
+    /// The value is malformed or has an unknown version.
     pub fn decode(key: ShareKey, value: Option<&[u8]>) -> Result<Self, RecordError> {
-        let input = value.map(|value| Fields::versioned(value, "share group", VERSION, VERSION));
+        let input =
+            value.map(|value| FieldReader::versioned(value, "share group", VERSION, VERSION));
         let input = input.transpose()?;
         Ok(match key {
-            ShareKey::Group => Self::Group(input.map(group).transpose()?),
-            ShareKey::Member(id) => Self::Member(id, input.map(member).transpose()?),
-            ShareKey::TargetEpoch => Self::TargetEpoch(input.map(wire::target_epoch).transpose()?),
-            ShareKey::Target(id) => Self::Target(id, input.map(wire::target).transpose()?),
-            ShareKey::Current(id) => Self::Current(id, input.map(current).transpose()?),
-            ShareKey::States => Self::States(input.map(states).transpose()?),
+            ShareKey::Group => Self::Group(input.map(read_group).transpose()?),
+            ShareKey::Member(id) => Self::Member(id, input.map(read_member).transpose()?),
+            ShareKey::TargetEpoch => {
+                Self::TargetEpoch(input.map(wire::read_target_epoch).transpose()?)
+            }
+            ShareKey::Target(id) => Self::Target(id, input.map(wire::read_target).transpose()?),
+            ShareKey::Current(id) => Self::Current(id, input.map(read_current).transpose()?),
+            ShareKey::States => Self::States(input.map(read_states).transpose()?),
         })
     }
 
-    /// Whether it takes something away, so that it says nothing where no group is.
-    pub(crate) const fn takes_away(&self) -> bool {
+    /// Whether this is a tombstone, which is ignored if the group does not exist.
+    pub(crate) const fn is_tombstone(&self) -> bool {
         matches!(
             self,
             Self::Group(None)
@@ -174,44 +177,44 @@ impl ShareChange {
         }
         let mut value = BytesMut::new();
         value.put_i16(VERSION);
-        let is_there = match self {
-            Self::Group(of) => of.map(|(epoch, metadata_hash)| {
+        let encoded = match self {
+            Self::Group(data) => data.map(|(epoch, metadata_hash)| {
                 value.put_i32(epoch);
                 value.put_i64(metadata_hash);
                 value.put_u8(0);
             }),
-            Self::Member(_, of) => of.as_ref().map(|of| put_member(&mut value, of)),
-            Self::TargetEpoch(of) => of.map(|of| wire::put_target_epoch(&mut value, of)),
-            Self::Target(_, of) => of.as_ref().map(|of| wire::put_target(&mut value, of)),
-            Self::Current(_, of) => of.as_ref().map(|of| {
-                value.put_i32(of.epoch);
-                value.put_i32(of.previous_epoch);
+            Self::Member(_, data) => data.as_ref().map(|data| put_member(&mut value, data)),
+            Self::TargetEpoch(data) => data.map(|data| wire::put_target_epoch(&mut value, data)),
+            Self::Target(_, data) => data.as_ref().map(|data| wire::put_target(&mut value, data)),
+            Self::Current(_, data) => data.as_ref().map(|data| {
+                value.put_i32(data.epoch);
+                value.put_i32(data.previous_epoch);
                 // Members of share groups have one state: stable.
                 value.put_i8(0);
-                wire::put_target(&mut value, &of.assigned);
+                wire::put_target(&mut value, &data.assigned);
             }),
-            Self::States(of) => of.as_ref().map(|of| put_states(&mut value, of)),
+            Self::States(data) => data.as_ref().map(|data| put_states(&mut value, data)),
         };
-        ShardRecord { key: key.freeze(), value: is_there.map(|()| value.freeze()) }
+        ShardRecord { key: key.freeze(), value: encoded.map(|()| value.freeze()) }
     }
 }
 
-fn group(mut input: Fields<'_>) -> Result<(i32, i64), RecordError> {
-    let of = (input.i32("group epoch")?, input.i64("metadata hash")?);
+fn read_group(mut input: FieldReader<'_>) -> Result<(i32, i64), RecordError> {
+    let value = (input.i32("group epoch")?, input.i64("metadata hash")?);
     input.tags(|_, _| {})?;
-    Ok(of)
+    Ok(value)
 }
 
-fn put_member(out: &mut BytesMut, of: &ShareMemberMetadata) {
-    put_compact_optional_text(out, of.rack_id.as_deref());
-    put_compact_text(out, &of.client_id);
-    put_compact_text(out, &of.client_host);
-    put_varint(out, of.topics.len() + 1);
-    of.topics.iter().for_each(|topic| put_compact_text(out, topic));
+fn put_member(out: &mut BytesMut, value: &ShareMemberMetadata) {
+    put_compact_optional_text(out, value.rack_id.as_deref());
+    put_compact_text(out, &value.client_id);
+    put_compact_text(out, &value.client_host);
+    put_varint(out, value.topics.len() + 1);
+    value.topics.iter().for_each(|topic| put_compact_text(out, topic));
     out.put_u8(0);
 }
 
-fn member(mut input: Fields<'_>) -> Result<ShareMemberMetadata, RecordError> {
+fn read_member(mut input: FieldReader<'_>) -> Result<ShareMemberMetadata, RecordError> {
     let (rack_id, client_id) = (input.optional_text("rack id")?, input.text("client id")?);
     let client_host = input.text("client host")?;
     let topics = 0..input.count_of("subscribed topics", 1)?;
@@ -220,29 +223,29 @@ fn member(mut input: Fields<'_>) -> Result<ShareMemberMetadata, RecordError> {
     Ok(ShareMemberMetadata { rack_id, client_id, client_host, topics })
 }
 
-fn current(mut input: Fields<'_>) -> Result<ShareAssignment, RecordError> {
+fn read_current(mut input: FieldReader<'_>) -> Result<ShareAssignment, RecordError> {
     let epoch = input.i32("member epoch")?;
     let previous_epoch = input.i32("previous member epoch")?;
     input.i8("member state")?;
-    Ok(ShareAssignment { epoch, previous_epoch, assigned: wire::target(input)? })
+    Ok(ShareAssignment { epoch, previous_epoch, assigned: wire::read_target(input)? })
 }
 
-fn put_states(out: &mut BytesMut, of: &StatePartitions) {
-    put_varint(out, of.initializing.len() + 1);
-    for (id, (name, partitions)) in &of.initializing {
+fn put_states(out: &mut BytesMut, value: &StatePartitions) {
+    put_varint(out, value.initializing.len() + 1);
+    for (id, (name, partitions)) in &value.initializing {
         put_partitions(out, *id, name, partitions.keys());
     }
-    put_varint(out, of.initialized.len() + 1);
-    for (id, (name, partitions)) in &of.initialized {
+    put_varint(out, value.initialized.len() + 1);
+    for (id, (name, partitions)) in &value.initialized {
         put_partitions(out, *id, name, partitions.iter());
     }
-    put_varint(out, of.deleting.len() + 1);
-    for (id, name) in &of.deleting {
+    put_varint(out, value.deleting.len() + 1);
+    for (id, name) in &value.deleting {
         out.put_slice(id.as_bytes());
         put_compact_text(out, name);
         out.put_u8(0);
     }
-    put_starts(out, of);
+    put_starts(out, value);
 }
 
 fn put_partitions<'a>(
@@ -258,12 +261,13 @@ fn put_partitions<'a>(
     out.put_u8(0);
 }
 
-/// The tagged fields: none where every start is the usual one, so that the record is Kafka's to the byte.
-fn put_starts(out: &mut BytesMut, of: &StatePartitions) {
+/// Writes the tagged fields. If all start offsets are the default there are none, and the record is
+/// byte-identical to Kafka's.
+fn put_starts(out: &mut BytesMut, value: &StatePartitions) {
     let mut starts = BytesMut::new();
-    for (id, (_, partitions)) in &of.initializing {
-        let usual = of.usual_start(*id);
-        for (partition, start) in partitions.iter().filter(|(_, start)| **start != usual) {
+    for (id, (_, partitions)) in &value.initializing {
+        let default = value.default_start(*id);
+        for (partition, start) in partitions.iter().filter(|(_, start)| **start != default) {
             starts.put_slice(id.as_bytes());
             starts.put_i32(*partition);
             starts.put_i64(*start);
@@ -278,15 +282,15 @@ fn put_starts(out: &mut BytesMut, of: &StatePartitions) {
     out.put_slice(&starts);
 }
 
-fn topic_id(input: &mut Fields<'_>) -> Result<Uuid, RecordError> {
+fn read_topic_id(input: &mut FieldReader<'_>) -> Result<Uuid, RecordError> {
     let id = input.take("topic id", 16)?;
     Uuid::from_slice(id).map_err(|_| RecordError::Null { field: "topic id" })
 }
 
-fn state_topics(input: &mut Fields<'_>) -> Result<StateTopics, RecordError> {
-    let mut topics = StateTopics::new();
+fn read_topics(input: &mut FieldReader<'_>) -> Result<InitializedTopics, RecordError> {
+    let mut topics = InitializedTopics::new();
     for _ in 0..input.count_of("topics", 19)? {
-        let (id, name) = (topic_id(input)?, input.text("topic")?);
+        let (id, name) = (read_topic_id(input)?, input.text("topic")?);
         let partitions = 0..input.count_of("partitions", 4)?;
         let partitions = partitions.map(|_| input.i32("partition")).collect::<Result<_, _>>()?;
         input.tags(|_, _| {})?;
@@ -295,16 +299,16 @@ fn state_topics(input: &mut Fields<'_>) -> Result<StateTopics, RecordError> {
     Ok(topics)
 }
 
-fn states(mut input: Fields<'_>) -> Result<StatePartitions, RecordError> {
-    let (initializing, initialized) = (state_topics(&mut input)?, state_topics(&mut input)?);
+fn read_states(mut input: FieldReader<'_>) -> Result<StatePartitions, RecordError> {
+    let (initializing, initialized) = (read_topics(&mut input)?, read_topics(&mut input)?);
     let mut states = StatePartitions { initialized, ..StatePartitions::default() };
     for _ in 0..input.count_of("topics", 18)? {
-        states.deleting.insert(topic_id(&mut input)?, input.text("topic")?);
+        states.deleting.insert(read_topic_id(&mut input)?, input.text("topic")?);
         input.tags(|_, _| {})?;
     }
     for (id, (name, partitions)) in initializing {
-        let usual = states.usual_start(id);
-        let starts = partitions.into_iter().map(|partition| (partition, usual)).collect();
+        let default = states.default_start(id);
+        let starts = partitions.into_iter().map(|partition| (partition, default)).collect();
         states.initializing.insert(id, (name, starts));
     }
     input.tags(|tag, field| {
@@ -319,9 +323,9 @@ fn read_start(states: &mut StatePartitions, mut field: &[u8]) {
     let id = Uuid::from_u128(field.get_u128());
     let (partition, start) = (field.get_i32(), field.get_i64());
     if let Some((_, partitions)) = states.initializing.get_mut(&id)
-        && let Some(usual) = partitions.get_mut(&partition)
+        && let Some(default) = partitions.get_mut(&partition)
     {
-        *usual = start;
+        *default = start;
     }
 }
 
@@ -330,12 +334,14 @@ mod tests {
     use super::*;
     use crate::group::record::RecordKey;
 
-    /// Of a real Kafka 4.4 (`__consumer_offsets-4`).
+    /// Compares with records written by Kafka 4.4 (`__consumer_offsets-4`).
     #[test]
-    fn records_are_kafkas() {
+    fn records_match_kafkas_format() {
         let topic = Uuid::from_u128(0x32c8_e3ce_cbac_4c99_9278_6e75_d0aa_d245);
-        let topics =
-            StartTopics::from([(topic, ("codec-none".into(), BTreeMap::from([(0, BY_SETTINGS)])))]);
+        let topics = InitializingTopics::from([(
+            topic,
+            ("codec-none".into(), BTreeMap::from([(0, AUTO_RESET_OFFSET)])),
+        )]);
         let states = StatePartitions { initializing: topics, ..StatePartitions::default() };
         let sizes = [
             (ShareChange::Group(Some((2, -3))), 15),
@@ -356,12 +362,12 @@ mod tests {
     }
 
     #[test]
-    fn where_a_group_is_to_begin_is_read_back() {
+    fn start_offsets_round_trip() {
         let (old, new) = (Uuid::from_u128(1), Uuid::from_u128(2));
-        let starts = BTreeMap::from([(1, 0), (2, 70), (3, BY_SETTINGS)]);
+        let starts = BTreeMap::from([(1, 0), (2, 70), (3, AUTO_RESET_OFFSET)]);
         let of = |id: Uuid| (id, (TopicName::from(format!("t{id}")), starts.clone()));
-        let initialized = StateTopics::from([(old, ("t".into(), BTreeSet::from([0])))]);
-        let initializing = StartTopics::from([of(old), of(new)]);
+        let initialized = InitializedTopics::from([(old, ("t".into(), BTreeSet::from([0])))]);
+        let initializing = InitializingTopics::from([of(old), of(new)]);
         let states = StatePartitions { initializing, initialized, deleting: BTreeMap::new() };
         let change = ShareChange::States(Some(states));
         let value = change.record("g").value;

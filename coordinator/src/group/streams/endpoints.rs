@@ -1,6 +1,6 @@
-//! Which instance answers interactive queries for which partitions.
+//! Maps interactive query endpoints to the partitions that they serve.
 //!
-//! Owns: what every member is told of the others' endpoints. Never: connects to one.
+//! Every member receives this mapping. The coordinator never connects to an endpoint.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::tasks::{TaskId, by_subtopology};
 use super::{StreamsGroup, Topology};
 use crate::metadata::MetadataImage;
 
-/// What one member has, by the topics that its tasks read. Members of one instance have the same endpoint.
+/// One member's endpoint and its tasks' source partitions. Members of one instance have the same endpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EndpointTasks {
     pub endpoint: UserEndpoint,
@@ -19,24 +19,24 @@ pub struct EndpointTasks {
 }
 
 impl StreamsGroup {
-    /// Of all members that have an endpoint.
+    /// The entries of all members that have an endpoint.
     pub(super) fn endpoints(&self, image: &MetadataImage) -> Vec<EndpointTasks> {
         let Some(topology) = &self.topology else { return Vec::new() };
-        let of_member = |member: &StreamsMember| {
+        let describe = |member: &StreamsMember| {
             let assigned = &member.current.assigned;
-            let copies = assigned.standby.union(&assigned.warmup);
+            let standbys = assigned.standby.union(&assigned.warmup);
             Some(EndpointTasks {
                 endpoint: member.metadata.user_endpoint.clone()?,
-                active: read_by(assigned.active.keys(), topology, image),
-                standby: read_by(copies, topology, image),
+                active: source_partitions(assigned.active.keys(), topology, image),
+                standby: source_partitions(standbys, topology, image),
             })
         };
-        self.members.values().filter_map(of_member).collect()
+        self.members.values().filter_map(describe).collect()
     }
 }
 
 /// The partitions that tasks read.
-fn read_by<'a>(
+fn source_partitions<'a>(
     tasks: impl IntoIterator<Item = &'a TaskId>,
     topology: &Topology,
     image: &MetadataImage,
@@ -46,11 +46,12 @@ fn read_by<'a>(
         let Some(subtopology) = topology.subtopologies.get(id) else { continue };
         for name in subtopology.sources() {
             let Some(topic) = image.topic(name) else { continue };
-            let exists =
-                |at: &i32| usize::try_from(*at).is_ok_and(|at| at < topic.partitions.len());
-            let there: Vec<i32> = partitions.iter().copied().filter(exists).collect();
-            if !there.is_empty() {
-                read.insert(Arc::clone(name), there);
+            let exists = |index: &i32| {
+                usize::try_from(*index).is_ok_and(|index| index < topic.partitions.len())
+            };
+            let existing: Vec<i32> = partitions.iter().copied().filter(exists).collect();
+            if !existing.is_empty() {
+                read.insert(Arc::clone(name), existing);
             }
         }
     }

@@ -1,8 +1,9 @@
-//! StreamsGroupHeartbeat: everything that a member says, and all that it is told.
+//! Handles StreamsGroupHeartbeat, like `GroupMetadataManager.streamsGroupHeartbeat`.
 //!
-//! Owns: `GroupMetadataManager.streamsGroupHeartbeat`: what is wrong with a request, who may speak, and the
-//! steps that follow. Never: creates or deletes the group; the shard does. Invariant: a request that is
-//! refused changes nothing.
+//! Validates the request, admits the member, updates the group and builds the reply. The shard creates and
+//! deletes the group.
+//!
+//! Invariant: a rejected request changes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,89 +13,89 @@ use super::member::{CurrentTasks, StreamsMetadata, TaskOffsets, UserEndpoint};
 use super::record::{Pairs, StreamsChange, StreamsEpoch};
 use super::settings::StreamsGroupSettings;
 use super::tasks::{TaskAssignment, TaskId, Tasks};
-use super::topics::{Configured, Status, StatusCode, configure};
+use super::topics::{ConfiguredTopology, Status, StatusCode, configure};
 use super::topology::{InternalTopic, Topology};
 use super::{EndpointTasks, StreamsGroup, StreamsMember};
-use crate::group::classic::Turn;
+use crate::group::classic::StepContext;
 use crate::group::consumer::metadata_hash;
+use crate::group::heartbeat_interval::next_interval;
 use crate::group::join::NAME_MAX;
-use crate::group::pace::pace;
-use crate::group::reply::{GroupError, Refusal};
+use crate::group::reply::{GroupError, GroupRejection};
 use crate::group::timers::TimerKind;
 
-/// The epoch of somebody who joins.
-const JOINS: i32 = 0;
-/// The epoch of somebody who leaves, and of a static member that will be back.
-const LEAVES: i32 = -1;
-pub(super) const LEAVES_FOR_A_WHILE: i32 = -2;
+/// The member epoch in a request to join.
+const JOIN_EPOCH: i32 = 0;
+/// The member epochs in a request to leave: for good, or temporarily as a static member.
+const LEAVE_EPOCH: i32 = -1;
+pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// A thread of an application speaks; `None` is for what has not changed since it last did.
+/// A StreamsGroupHeartbeat request. `None` means unchanged since the last heartbeat.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct StreamsHeartbeat {
     pub group_id: Arc<str>,
     pub member_id: Arc<str>,
-    /// 0 joins, -1 leaves, and -2 leaves a place that a static member comes back to.
+    /// 0 joins, -1 leaves, and -2 is a static member's temporary leave.
     pub member_epoch: i32,
-    /// Of the endpoints that it was last told.
+    /// The epoch of the endpoint mapping that the member last received.
     pub endpoint_epoch: i32,
     pub instance_id: Option<Arc<str>>,
     pub rack_id: Option<Arc<str>>,
     /// -1 if it has not changed.
     pub rebalance_timeout_ms: i32,
     pub topology: Option<Arc<Topology>>,
-    /// What the member has, all or nothing.
+    /// The member's tasks. Either all three lists are set, or none.
     pub active: Option<Tasks>,
     pub standby: Option<Tasks>,
     pub warmup: Option<Tasks>,
     pub process_id: Option<Arc<str>>,
     pub user_endpoint: Option<UserEndpoint>,
     pub client_tags: Option<BTreeMap<Arc<str>, Arc<str>>>,
-    /// How far the state of tasks is, and how far it could be.
+    /// The current offsets and end offsets of the tasks' state.
     pub offsets: Option<Vec<(TaskId, i64)>>,
     pub end_offsets: Option<Vec<(TaskId, i64)>>,
-    /// The whole application is to end.
+    /// Requests the shutdown of the whole application.
     pub shutdown_application: bool,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
     /// Whether the client understands the status for missing tags (v1).
-    pub knows_missing_tags: bool,
+    pub supports_missing_tags: bool,
 }
 
-/// What a member of a streams group is told.
+/// The reply to a StreamsGroupHeartbeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StreamsBeat {
+pub struct StreamsReply {
     pub member_id: Arc<str>,
     pub member_epoch: i32,
-    /// Zero for somebody who leaves.
+    /// Zero for a leaving member.
     pub heartbeat_interval: Duration,
     pub task_offset_interval: Duration,
-    /// `None` for somebody who leaves.
+    /// `None` for a leaving member.
     pub acceptable_recovery_lag: Option<i64>,
     pub status: Vec<Status>,
-    /// All that it is to run; `None` if that has not changed.
+    /// The member's full assignment; `None` if unchanged.
     pub tasks: Option<TaskAssignment>,
     pub endpoint_epoch: i32,
-    /// `None` if the member knows them.
+    /// `None` if the member has the current mapping.
     pub endpoints: Option<Vec<EndpointTasks>>,
-    /// Topics that are to be created with the client's rights.
+    /// Topics that the broker must create with the client's permissions.
     pub missing_topics: Vec<InternalTopic>,
 }
 
-fn invalid(message: impl Into<String>) -> Refusal {
-    Refusal::new(GroupError::InvalidRequest, message)
+fn invalid(message: impl Into<String>) -> GroupRejection {
+    GroupRejection::new(GroupError::InvalidRequest, message)
 }
 
 impl StreamsHeartbeat {
-    pub(crate) const fn joins(&self) -> bool {
-        self.member_epoch == JOINS
+    pub(crate) const fn is_join(&self) -> bool {
+        self.member_epoch == JOIN_EPOCH
     }
 
-    pub(crate) const fn leaves(&self) -> bool {
-        matches!(self.member_epoch, LEAVES | LEAVES_FOR_A_WHILE)
+    pub(crate) const fn is_leave(&self) -> bool {
+        matches!(self.member_epoch, LEAVE_EPOCH | STATIC_LEAVE_EPOCH)
     }
 
-    /// What is wrong with the request whatever the group's state.
-    pub(crate) fn check(&self) -> Result<(), Refusal> {
+    /// Validates the request, independently of the group's state.
+    pub(crate) fn check(&self) -> Result<(), GroupRejection> {
         let is_empty = |text: &Option<Arc<str>>| text.as_ref().is_some_and(|text| text.is_empty());
         let texts = [
             (self.member_id.is_empty(), "MemberId"),
@@ -110,22 +111,22 @@ impl StreamsHeartbeat {
             return Err(invalid("The group's, member's or instance's id is too long."));
         }
         match self.member_epoch {
-            JOINS => self.check_first()?,
-            LEAVES_FOR_A_WHILE if self.instance_id.is_none() => {
+            JOIN_EPOCH => self.check_join()?,
+            STATIC_LEAVE_EPOCH if self.instance_id.is_none() => {
                 return Err(invalid("InstanceId can't be null."));
             }
-            LEAVES_FOR_A_WHILE.. if self.topology.is_some() => {
+            STATIC_LEAVE_EPOCH.. if self.topology.is_some() => {
                 return Err(invalid("Topology can only be provided when (re-)joining."));
             }
-            LEAVES_FOR_A_WHILE.. => {}
+            STATIC_LEAVE_EPOCH.. => {}
             epoch => {
                 let message =
                     format!("MemberEpoch is {epoch}, but must be greater than or equal to -2.");
                 return Err(invalid(message));
             }
         }
-        let told = [self.active.is_some(), self.standby.is_some(), self.warmup.is_some()];
-        if told.contains(&true) && told.contains(&false) {
+        let reported = [self.active.is_some(), self.standby.is_some(), self.warmup.is_some()];
+        if reported.contains(&true) && reported.contains(&false) {
             return Err(invalid("If one task-type is non-null, all must be non-null."));
         }
         for offsets in [&self.offsets, &self.end_offsets].into_iter().flatten() {
@@ -140,14 +141,15 @@ impl StreamsHeartbeat {
         Ok(())
     }
 
-    fn check_first(&self) -> Result<(), Refusal> {
+    fn check_join(&self) -> Result<(), GroupRejection> {
         if self.rebalance_timeout_ms == -1 {
             return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
         }
         let owned =
             [("Active", &self.active), ("Standby", &self.standby), ("Warmup", &self.warmup)];
-        let has_some =
-            |of: &&(&str, &Option<Tasks>)| of.1.as_ref().is_some_and(|of| !of.is_empty());
+        let has_some = |entry: &&(&str, &Option<Tasks>)| {
+            entry.1.as_ref().is_some_and(|entry| !entry.is_empty())
+        };
         if let Some((kind, _)) = owned.iter().find(has_some) {
             return Err(invalid(format!("{kind}Tasks must be empty when (re-)joining.")));
         }
@@ -165,12 +167,12 @@ impl StreamsHeartbeat {
         })
     }
 
-    fn merged(&self, before: &StreamsMetadata) -> StreamsMetadata {
+    fn merged_metadata(&self, before: &StreamsMetadata) -> StreamsMetadata {
         let or = |new: &Option<Arc<str>>, old: &Option<Arc<str>>| {
             new.as_ref().or(old.as_ref()).map(Arc::clone)
         };
-        // Whoever joins says so if it has one.
-        let endpoint_before = before.user_endpoint.as_ref().filter(|_| !self.joins());
+        // A joining member always sends its endpoint if it has one.
+        let endpoint_before = before.user_endpoint.as_ref().filter(|_| !self.is_join());
         StreamsMetadata {
             instance_id: or(&self.instance_id, &before.instance_id),
             rack_id: or(&self.rack_id, &before.rack_id),
@@ -180,7 +182,10 @@ impl StreamsHeartbeat {
                 -1 => before.rebalance_timeout_ms,
                 given => given,
             },
-            topology_epoch: self.topology.as_ref().map_or(before.topology_epoch, |of| of.epoch),
+            topology_epoch: self
+                .topology
+                .as_ref()
+                .map_or(before.topology_epoch, |entry| entry.epoch),
             process_id: Arc::clone(self.process_id.as_ref().unwrap_or(&before.process_id)),
             user_endpoint: self.user_endpoint.as_ref().or(endpoint_before).cloned(),
             client_tags: self.client_tags.as_ref().unwrap_or(&before.client_tags).clone(),
@@ -188,64 +193,65 @@ impl StreamsHeartbeat {
     }
 }
 
-/// What a request comes to, before anything has changed.
-struct Heard {
-    /// The static member whose place it takes.
-    in_place_of: Option<Arc<str>>,
+/// The changes from a validated request, before they are applied.
+struct MemberUpdate {
+    /// The static member that this member replaces.
+    replaces: Option<Arc<str>>,
     metadata: StreamsMetadata,
-    /// Where the group has none yet.
+    /// Set if the group has no topology yet.
     topology: Option<Arc<Topology>>,
     metadata_hash: i64,
-    /// `None` if it is as it was.
-    configured: Option<Configured>,
+    /// `None` if unchanged.
+    configured: Option<ConfiguredTopology>,
 }
 
 impl StreamsGroup {
     /// # Errors
-    /// Nothing has changed then.
+    /// On error, the group is unchanged.
     pub(crate) fn on_heartbeat(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         request: &StreamsHeartbeat,
-    ) -> Result<StreamsBeat, Refusal> {
+    ) -> Result<StreamsReply, GroupRejection> {
         let id = &request.member_id;
-        let owned = request.owned().or_else(|| request.joins().then(TaskAssignment::default));
-        let settings = turn.settings.streams.of_group(&self.id, turn.image);
-        let heard = self.hear(turn, request, owned.as_ref())?;
+        let owned = request.owned().or_else(|| request.is_join().then(TaskAssignment::default));
+        let settings = ctx.settings.streams.for_group(&self.id, ctx.image);
+        let update = self.prepare_update(ctx, request, owned.as_ref())?;
         let is_first = self.members.is_empty();
-        let before = self.members.get(heard.in_place_of.as_ref().unwrap_or(id)).cloned();
-        self.note(turn, request, heard, &settings);
+        let before = self.members.get(update.replaces.as_ref().unwrap_or(id)).cloned();
+        self.apply_update(ctx, request, update, &settings);
         if is_first && !settings.initial_delay.is_zero() {
-            let deadline = turn.now.mono.plus(settings.initial_delay);
-            turn.timers.schedule(&self.id, TimerKind::Join, deadline);
+            let deadline = ctx.now.mono.plus(settings.initial_delay);
+            ctx.timers.schedule(&self.id, TimerKind::Join, deadline);
         }
-        let delay = self.renew_target(turn, &settings);
-        self.reconcile(turn, id, (request.member_epoch, owned.as_ref()));
-        let session = turn.now.mono.plus(settings.session_timeout);
-        turn.timers.schedule(&self.id, TimerKind::Session(Arc::clone(id)), session);
+        let delay = self.update_target(ctx, &settings);
+        self.reconcile(ctx, id, (request.member_epoch, owned.as_ref()));
+        let session = ctx.now.mono.plus(settings.session_timeout);
+        ctx.timers.schedule(&self.id, TimerKind::Session(Arc::clone(id)), session);
         if request.shutdown_application {
-            self.ended_by.get_or_insert_with(|| Arc::clone(id));
+            self.shutdown_by.get_or_insert_with(|| Arc::clone(id));
         }
         let before = before.unwrap_or_default();
         let member = &self.members[id];
-        let got_others = member.current.assigned != before.current.assigned;
+        let reassigned = member.current.assigned != before.current.assigned;
         let moved = member.metadata.user_endpoint != before.metadata.user_endpoint;
-        if moved || (got_others && member.metadata.user_endpoint.is_some()) {
+        if moved || (reassigned && member.metadata.user_endpoint.is_some()) {
             self.endpoint_epoch = self.endpoint_epoch.wrapping_add(1);
         }
-        // After an answer that got lost the member says what it has, and is told again what it is to have.
-        let has_missed = owned.is_some_and(|of| of != member.current.assigned.to_assignment());
-        let is_told = request.joins() || got_others || has_missed;
-        Ok(self.answer(turn, request, &settings, (is_told, delay)))
+        // After a lost response the member reports its tasks, and gets its assignment again.
+        let has_missed =
+            owned.is_some_and(|entry| entry != member.current.assigned.to_assignment());
+        let send_tasks = request.is_join() || reassigned || has_missed;
+        Ok(self.build_reply(ctx, request, &settings, (send_tasks, delay)))
     }
 
-    fn answer(
+    fn build_reply(
         &self,
-        turn: &Turn<'_>,
+        ctx: &StepContext<'_>,
         request: &StreamsHeartbeat,
         settings: &StreamsGroupSettings,
-        (is_told, delay): (bool, Option<Status>),
-    ) -> StreamsBeat {
+        (send_tasks, delay): (bool, Option<Status>),
+    ) -> StreamsReply {
         let member = &self.members[&request.member_id];
         let configured = self.configured.as_ref().map(|(_, configured)| configured);
         let knows_endpoints = self.endpoint_epoch == request.endpoint_epoch;
@@ -253,22 +259,22 @@ impl StreamsGroup {
         let regular = settings.heartbeat_interval;
         // Kafka Streams waits two heartbeat intervals for a missing source topic, and then shuts down.
         let heartbeat_interval =
-            if status.iter().any(|of| of.code == StatusCode::MissingSourceTopics) {
+            if status.iter().any(|entry| entry.code == StatusCode::MissingSourceTopics) {
                 regular
             } else {
-                pace(self.changed_at, turn.now, self.members.len(), regular)
+                next_interval(self.changed_at, ctx.now, self.members.len(), regular)
             };
-        StreamsBeat {
+        StreamsReply {
             member_id: Arc::clone(&request.member_id),
             member_epoch: member.current.epoch,
             heartbeat_interval,
             task_offset_interval: settings.task_offset_interval,
             acceptable_recovery_lag: Some(settings.acceptable_recovery_lag),
             status,
-            tasks: is_told.then(|| member.current.assigned.to_assignment()),
+            tasks: send_tasks.then(|| member.current.assigned.to_assignment()),
             endpoint_epoch: self.endpoint_epoch,
-            endpoints: (!knows_endpoints).then(|| self.endpoints(turn.image)),
-            missing_topics: configured.map(|of| of.missing.clone()).unwrap_or_default(),
+            endpoints: (!knows_endpoints).then(|| self.endpoints(ctx.image)),
+            missing_topics: configured.map(|entry| entry.missing.clone()).unwrap_or_default(),
         }
     }
 
@@ -281,15 +287,15 @@ impl StreamsGroup {
         let metadata = &self.members[&request.member_id].metadata;
         let newest = self.topology_epoch().unwrap_or_default();
         let stale = (metadata.topology_epoch < newest).then(|| {
-            let own = metadata.topology_epoch;
+            let epoch = metadata.topology_epoch;
             let detail = format!(
-                "The member's topology epoch {own} is behind the group's topology epoch {newest}."
+                "The member's topology epoch {epoch} is behind the group's topology epoch {newest}."
             );
             Status::new(StatusCode::StaleTopology, detail)
         });
         let configured = self.configured.as_ref().map(|(_, configured)| configured);
-        let problem = configured.and_then(|of| of.problem.clone());
-        let end = self.ended_by.as_ref().map(|by| {
+        let problem = configured.and_then(|entry| entry.problem.clone());
+        let shutdown = self.shutdown_by.as_ref().map(|by| {
             let detail = format!(
                 "Streams group member {by} encountered a fatal error and requested a shutdown for the \
                  entire application."
@@ -298,7 +304,7 @@ impl StreamsGroup {
         });
         let missing: Vec<&str> =
             settings.tags().filter(|tag| !metadata.client_tags.contains_key(*tag)).collect();
-        let tags = (request.knows_missing_tags && !missing.is_empty()).then(|| {
+        let tags = (request.supports_missing_tags && !missing.is_empty()).then(|| {
             let detail = format!(
                 "Missing required client tags for rack-aware standby assignment: [{}]. Configure them \
                  via 'client.tag.<tagKey>' in your Streams config.",
@@ -306,211 +312,218 @@ impl StreamsGroup {
             );
             Status::new(StatusCode::MissingClientTags, detail)
         });
-        [stale, delay, problem, end, tags].into_iter().flatten().collect()
+        [stale, delay, problem, shutdown, tags].into_iter().flatten().collect()
     }
 
-    /// Finds out who speaks and what follows from it.
-    fn hear(
+    /// Validates the request against the group and computes its changes, without applying them.
+    fn prepare_update(
         &self,
-        turn: &Turn<'_>,
+        ctx: &StepContext<'_>,
         request: &StreamsHeartbeat,
         owned: Option<&TaskAssignment>,
-    ) -> Result<Heard, Refusal> {
+    ) -> Result<MemberUpdate, GroupRejection> {
         let id = &request.member_id;
-        let max = turn.settings.streams.max_size;
-        let has_place = self.members.contains_key(id)
-            || request.instance_id.as_ref().is_some_and(|of| self.static_members.contains_key(of));
-        if request.joins() && self.members.len() >= max && !has_place {
+        let max = ctx.settings.streams.max_size;
+        let is_known = self.members.contains_key(id)
+            || request
+                .instance_id
+                .as_ref()
+                .is_some_and(|entry| self.static_members.contains_key(entry));
+        if request.is_join() && self.members.len() >= max && !is_known {
             let message =
                 format!("The streams group has reached its maximum capacity of {max} members.");
-            return Err(Refusal::new(GroupError::GroupMaxSizeReached, message));
+            return Err(GroupRejection::new(GroupError::GroupMaxSizeReached, message));
         }
-        let in_place_of = self.admit(request, owned)?;
-        let before = self.members.get(in_place_of.as_ref().unwrap_or(id));
+        let replaces = self.admit(request, owned)?;
+        let before = self.members.get(replaces.as_ref().unwrap_or(id));
         let none = StreamsMetadata::default();
-        let metadata = request.merged(before.map_or(&none, |member| &member.metadata));
+        let metadata = request.merged_metadata(before.map_or(&none, |member| &member.metadata));
         let topology = self.new_topology(request)?;
         let known = topology.as_ref().or(self.topology.as_ref());
         let known = known.ok_or_else(|| invalid("The group has no topology."))?;
         let member = StreamsChange::Member(Arc::clone(id), Some(metadata.clone()));
-        let topology_record = topology.clone().map(|of| StreamsChange::Topology(Some(of)));
+        let topology_record = topology.clone().map(|entry| StreamsChange::Topology(Some(entry)));
         let mut records = [Some(member), topology_record].into_iter().flatten();
-        if records.any(|of| of.record(&self.id).size() > turn.settings.record_bytes_max) {
+        if records.any(|entry| entry.record(&self.id).size() > ctx.settings.record_bytes_max) {
             let message = "What the member says of itself, or of its topology, takes more than \
                            max.message.bytes of __consumer_offsets.";
-            return Err(Refusal::new(GroupError::RecordTooLarge, message));
+            return Err(GroupRejection::new(GroupError::RecordTooLarge, message));
         }
-        let (metadata_hash, configured) = self.look_at_topics(turn, known, topology.is_some())?;
-        let now = configured.as_ref().or_else(|| self.configured.as_ref().map(|(_, of)| of));
-        if let (Some(now), Some(owned)) = (now.filter(|of| of.is_ready()), owned) {
-            check_tasks(now, owned)?;
+        let (metadata_hash, configured) = self.refresh_topology(ctx, known, topology.is_some())?;
+        let current =
+            configured.as_ref().or_else(|| self.configured.as_ref().map(|(_, entry)| entry));
+        if let (Some(current), Some(owned)) = (current.filter(|entry| entry.is_ready()), owned) {
+            check_tasks(current, owned)?;
         }
-        Ok(Heard { in_place_of, metadata, topology, metadata_hash, configured })
+        Ok(MemberUpdate { replaces, metadata, topology, metadata_hash, configured })
     }
 
-    /// Whether the one who speaks may; the static member whose place it takes, if it does.
+    /// Checks the member's identity and epoch. Returns the static member that it replaces, if any.
     fn admit(
         &self,
         request: &StreamsHeartbeat,
         owned: Option<&TaskAssignment>,
-    ) -> Result<Option<Arc<str>>, Refusal> {
+    ) -> Result<Option<Arc<str>>, GroupRejection> {
         let id = &request.member_id;
         if let Some(instance) = &request.instance_id {
-            match self.member_of_instance(instance) {
+            match self.static_member(instance) {
                 Some((owner, _)) if owner == id => {}
-                Some((owner, member)) if request.joins() => {
-                    if member.current.epoch != LEAVES_FOR_A_WHILE {
+                Some((owner, member)) if request.is_join() => {
+                    if member.current.epoch != STATIC_LEAVE_EPOCH {
                         return Err(unreleased(id, instance, owner));
                     }
                     return Ok(Some(Arc::clone(owner)));
                 }
-                None if request.joins() => {}
+                None if request.is_join() => {}
                 _ => self.check_instance(id, instance)?,
             }
         }
         match self.members.get(id) {
-            Some(member) if !request.joins() => {
+            Some(member) if !request.is_join() => {
                 member.check_epoch(request.member_epoch, owned)?;
                 self.check_state(id, owned)?;
             }
-            None if !request.joins() => return Err(self.unknown_member(id)),
+            None if !request.is_join() => return Err(self.unknown_member(id)),
             _ => {}
         }
         Ok(None)
     }
 
     /// The topology that the group gets with this request.
-    fn new_topology(&self, request: &StreamsHeartbeat) -> Result<Option<Arc<Topology>>, Refusal> {
+    fn new_topology(
+        &self,
+        request: &StreamsHeartbeat,
+    ) -> Result<Option<Arc<Topology>>, GroupRejection> {
         let Some(given) = &request.topology else { return Ok(None) };
         match &self.topology {
             None => Ok(Some(Arc::clone(given))),
-            // Its member is told that it is behind.
+            // A member with an older topology gets the stale topology status.
             Some(known) if known.epoch > given.epoch || known == given => Ok(None),
             Some(_) => Err(invalid("Topology updates are not supported yet.")),
         }
     }
 
-    /// The topics' hash, and what they make of the topology where that may be new.
-    fn look_at_topics(
+    /// Returns the topics' hash, and the newly resolved topology if it may have changed.
+    fn refresh_topology(
         &self,
-        turn: &Turn<'_>,
+        ctx: &StepContext<'_>,
         topology: &Topology,
         is_new: bool,
-    ) -> Result<(i64, Option<Configured>), Refusal> {
+    ) -> Result<(i64, Option<ConfiguredTopology>), GroupRejection> {
         let seen = self.configured.as_ref().filter(|_| !is_new).map(|(seen, _)| *seen);
-        if seen == Some(turn.image.end()) {
+        if seen == Some(ctx.image.end()) {
             return Ok((self.epoch.metadata_hash, None));
         }
-        let hash = metadata_hash(&topology.required_topics(), turn.image);
+        let hash = metadata_hash(&topology.required_topics(), ctx.image);
         if seen.is_some() && hash == self.epoch.metadata_hash {
             return Ok((hash, None));
         }
-        let configured = configure(topology, turn.image)?;
-        if configured.record_bytes() > turn.settings.record_bytes_max {
+        let configured = configure(topology, ctx.image)?;
+        if configured.record_bytes() > ctx.settings.record_bytes_max {
             let message = "The application has more tasks than a record of __consumer_offsets holds. \
                            Raise its max.message.bytes, or read topics with fewer partitions.";
-            return Err(Refusal::new(GroupError::StreamsInvalidTopology, message));
+            return Err(GroupRejection::new(GroupError::StreamsInvalidTopology, message));
         }
         Ok((hash, Some(configured)))
     }
 
-    /// Carries out what was heard; a new epoch begins where it matters to the others.
-    fn note(
+    /// Applies the update, and bumps the group epoch if other members are affected.
+    fn apply_update(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         request: &StreamsHeartbeat,
-        heard: Heard,
+        update: MemberUpdate,
         settings: &StreamsGroupSettings,
     ) {
         let id = &request.member_id;
-        if let Some(owner) = &heard.in_place_of {
-            self.replace(turn, owner, id);
+        if let Some(owner) = &update.replaces {
+            self.replace_static(ctx, owner, id);
         }
         let before = self.members.get(id).map(|member| member.metadata.clone());
-        let mut grows = match &before {
+        let mut bump = match &before {
             None => true,
-            Some(before) if *before == heard.metadata => false,
+            Some(before) if *before == update.metadata => false,
             Some(_) if request.instance_id.is_none() => true,
-            Some(before) => matters_to_others(before, &heard.metadata),
+            Some(before) => affects_assignment(before, &update.metadata),
         };
-        if before.as_ref() != Some(&heard.metadata) {
-            let change = StreamsChange::Member(Arc::clone(id), Some(heard.metadata));
-            self.change(turn, change);
+        if before.as_ref() != Some(&update.metadata) {
+            let change = StreamsChange::Member(Arc::clone(id), Some(update.metadata));
+            self.write_change(ctx, change);
         }
-        if let Some(topology) = heard.topology {
-            self.change(turn, StreamsChange::Topology(Some(topology)));
+        if let Some(topology) = update.topology {
+            self.write_change(ctx, StreamsChange::Topology(Some(topology)));
         }
         let known = self.configured.take().map(|(_, configured)| configured);
-        let configured = heard.configured.or(known).unwrap_or_default();
+        let configured = update.configured.or(known).unwrap_or_default();
         let is_ready = configured.is_ready();
-        self.configured = Some((turn.image.end(), configured));
-        self.note_offsets(request);
+        self.configured = Some((ctx.image.end(), configured));
+        self.record_offsets(request);
         let validated_topology = self.topology_epoch().filter(|_| is_ready).unwrap_or(-1);
         let assignment_configs: Pairs = settings.assignment_configs();
-        grows |= heard.metadata_hash != self.epoch.metadata_hash
+        bump |= update.metadata_hash != self.epoch.metadata_hash
             || validated_topology != self.epoch.validated_topology
             || assignment_configs != self.epoch.assignment_configs;
-        if grows {
+        if bump {
             let next = StreamsEpoch {
                 epoch: self.epoch.epoch.saturating_add(1),
-                metadata_hash: heard.metadata_hash,
+                metadata_hash: update.metadata_hash,
                 validated_topology,
                 assignment_configs,
                 ..self.epoch.clone()
             };
-            self.changed_at = Some(turn.now.mono);
-            turn.rebalances.streams.add();
-            self.change(turn, StreamsChange::Group(Some(next)));
+            self.changed_at = Some(ctx.now.mono);
+            ctx.rebalances.streams.increment();
+            self.write_change(ctx, StreamsChange::Group(Some(next)));
         }
     }
 
-    /// Keeps how far a member has copied the state of tasks; of those that there are, since it may name any.
-    fn note_offsets(&mut self, request: &StreamsHeartbeat) {
+    /// Stores the member's task offsets. Unknown tasks are dropped, because a member can send arbitrary ids.
+    fn record_offsets(&mut self, request: &StreamsHeartbeat) {
         let Some((_, configured)) = &self.configured else { return };
         if request.offsets.is_none() && request.end_offsets.is_none() {
             return;
         }
-        let known = |of: &Vec<(TaskId, i64)>| {
-            of.iter().filter(|(task, _)| configured.has(task)).cloned().collect()
+        let known = |entry: &Vec<(TaskId, i64)>| {
+            entry.iter().filter(|(task, _)| configured.has(task)).cloned().collect()
         };
         let TaskOffsets { offsets, end_offsets } =
             self.offsets.entry(Arc::clone(&request.member_id)).or_default();
-        if let Some(told) = &request.offsets {
-            *offsets = known(told);
+        if let Some(reported) = &request.offsets {
+            *offsets = known(reported);
         }
-        if let Some(told) = &request.end_offsets {
-            *end_offsets = known(told);
+        if let Some(reported) = &request.end_offsets {
+            *end_offsets = known(reported);
         }
     }
 
-    /// A static member comes back under another id.
-    fn replace(&mut self, turn: &mut Turn<'_>, owner: &Arc<str>, id: &Arc<str>) {
+    /// Replaces a static member that rejoins with a new member id.
+    fn replace_static(&mut self, ctx: &mut StepContext<'_>, owner: &Arc<str>, id: &Arc<str>) {
         let StreamsMember { metadata, current } =
             self.members.get(owner).cloned().unwrap_or_default();
         let target = self.target_of(owner);
-        self.remove(turn, owner);
-        self.change(turn, StreamsChange::Member(Arc::clone(id), Some(metadata)));
-        self.change(turn, StreamsChange::Target(Arc::clone(id), Some(target)));
-        let current = CurrentTasks { epoch: JOINS, previous_epoch: JOINS, ..current };
-        self.change(turn, StreamsChange::Current(Arc::clone(id), Some(current)));
+        self.remove(ctx, owner);
+        self.write_change(ctx, StreamsChange::Member(Arc::clone(id), Some(metadata)));
+        self.write_change(ctx, StreamsChange::Target(Arc::clone(id), Some(target)));
+        let current = CurrentTasks { epoch: JOIN_EPOCH, previous_epoch: JOIN_EPOCH, ..current };
+        self.write_change(ctx, StreamsChange::Current(Arc::clone(id), Some(current)));
     }
 
-    pub(super) fn unknown_member(&self, id: &str) -> Refusal {
+    pub(super) fn unknown_member(&self, id: &str) -> GroupRejection {
         let message = format!("Member {id} is not a member of group {}.", self.id);
-        Refusal::new(GroupError::UnknownMemberId, message)
+        GroupRejection::new(GroupError::UnknownMemberId, message)
     }
 
-    /// Whether a static member is who it says it is.
-    pub(super) fn check_instance(&self, id: &str, instance: &str) -> Result<(), Refusal> {
-        match self.member_of_instance(instance) {
+    /// Checks that the instance id belongs to this member.
+    pub(super) fn check_instance(&self, id: &str, instance: &str) -> Result<(), GroupRejection> {
+        match self.static_member(instance) {
             Some((owner, _)) if **owner == *id => Ok(()),
-            Some((owner, _)) => Err(Refusal::new(
+            Some((owner, _)) => Err(GroupRejection::new(
                 GroupError::FencedInstanceId,
                 format!(
                     "Static member {id} with instance id {instance} was fenced by member {owner}."
                 ),
             )),
-            None => Err(Refusal::new(
+            None => Err(GroupRejection::new(
                 GroupError::UnknownMemberId,
                 format!("Instance id {instance} is unknown."),
             )),
@@ -518,23 +531,26 @@ impl StreamsGroup {
     }
 }
 
-fn unreleased(id: &str, instance: &str, owner: &str) -> Refusal {
+fn unreleased(id: &str, instance: &str, owner: &str) -> GroupRejection {
     let message = format!(
         "Static member {id} with instance id {instance} cannot join the group because the instance \
          id is owned by {owner} member."
     );
-    Refusal::new(GroupError::UnreleasedInstanceId, message)
+    GroupRejection::new(GroupError::UnreleasedInstanceId, message)
 }
 
-/// Of a static member, who may come back with another client id or host and nobody has to notice.
-fn matters_to_others(before: &StreamsMetadata, now: &StreamsMetadata) -> bool {
-    before.topology_epoch != now.topology_epoch
-        || before.rack_id != now.rack_id
-        || before.client_tags != now.client_tags
-        || before.process_id != now.process_id
+/// Whether a static member's metadata change needs a new epoch. A new client id or host does not.
+fn affects_assignment(before: &StreamsMetadata, current: &StreamsMetadata) -> bool {
+    before.topology_epoch != current.topology_epoch
+        || before.rack_id != current.rack_id
+        || before.client_tags != current.client_tags
+        || before.process_id != current.process_id
 }
 
-fn check_tasks(configured: &Configured, owned: &TaskAssignment) -> Result<(), Refusal> {
+fn check_tasks(
+    configured: &ConfiguredTopology,
+    owned: &TaskAssignment,
+) -> Result<(), GroupRejection> {
     for TaskId { subtopology, partition } in owned.all() {
         let Some(count) = configured.tasks.get(subtopology) else {
             return Err(invalid(format!(
@@ -552,9 +568,12 @@ fn check_tasks(configured: &Configured, owned: &TaskAssignment) -> Result<(), Re
 }
 
 impl StreamsMember {
-    /// Whether the member speaks in its epoch, or in the one that it knew last if no answer has reached it
-    /// since.
-    fn check_epoch(&self, given: i32, owned: Option<&TaskAssignment>) -> Result<(), Refusal> {
+    /// Accepts the member's current epoch, or the last epoch that it knew if responses were lost since.
+    fn check_epoch(
+        &self,
+        given: i32,
+        owned: Option<&TaskAssignment>,
+    ) -> Result<(), GroupRejection> {
         let known = self.current.epoch;
         let may_have_missed = given == self.current.previous_epoch
             && owned.is_some_and(|owned| self.still_holds(owned));
@@ -566,6 +585,6 @@ impl StreamsMember {
             "The streams group member has a {side} member epoch ({given}) than the one known by the \
              group coordinator ({known}). The member must abandon all its partitions and rejoin."
         );
-        Err(Refusal::new(GroupError::FencedMemberEpoch, message))
+        Err(GroupRejection::new(GroupError::FencedMemberEpoch, message))
     }
 }

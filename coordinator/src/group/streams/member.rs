@@ -1,20 +1,20 @@
-//! A member of a streams group, which is one thread of an application.
+//! A streams group member's metadata and current tasks. A member is one thread of an application.
 //!
-//! Owns: what it says of itself, and what it holds. Never: decides.
+//! Assignments are computed elsewhere.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::tasks::{HeldTasks, TaskAssignment, TaskId};
 
-/// Where an instance answers interactive queries.
+/// The address at which an instance serves interactive queries.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UserEndpoint {
     pub host: Arc<str>,
     pub port: u16,
 }
 
-/// What a member says of itself.
+/// The metadata that a member sends in its heartbeats.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamsMetadata {
     pub instance_id: Option<Arc<str>>,
@@ -23,7 +23,7 @@ pub struct StreamsMetadata {
     pub client_host: Arc<str>,
     pub rebalance_timeout_ms: i32,
     pub topology_epoch: i32,
-    /// Threads with the same one share a disk.
+    /// Threads with the same process id share a disk.
     pub process_id: Arc<str>,
     pub user_endpoint: Option<UserEndpoint>,
     pub client_tags: BTreeMap<Arc<str>, Arc<str>>,
@@ -45,16 +45,16 @@ impl Default for StreamsMetadata {
     }
 }
 
-/// Where a member is on its way to its target.
+/// A member's reconciliation state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum StreamsMemberState {
     #[default]
     Stable,
-    /// It has not given back what it is to give back.
+    /// The member must revoke tasks before it can proceed.
     Unrevoked,
-    /// It waits for tasks that others have.
+    /// The member waits for tasks that other members still hold.
     Unreleased,
-    /// Of a later version of Kafka.
+    /// Written by a later version of Kafka.
     Unknown,
 }
 
@@ -78,18 +78,18 @@ impl StreamsMemberState {
     }
 }
 
-/// What a member holds, and since when.
+/// A member's epochs and the tasks that it holds.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CurrentTasks {
     pub epoch: i32,
     pub previous_epoch: i32,
     pub state: StreamsMemberState,
     pub assigned: HeldTasks,
-    /// Still held, to be given back.
+    /// Tasks pending revocation.
     pub revoking: HeldTasks,
 }
 
-/// How far the state of tasks is, as a member last said.
+/// The offsets of the tasks' state, as the member last reported them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TaskOffsets {
     pub offsets: BTreeMap<TaskId, i64>,
@@ -107,19 +107,20 @@ impl StreamsMember {
         self.current.state == StreamsMemberState::Stable && self.current.epoch == epoch
     }
 
-    /// Every task that it has in some role, be it to give it back; more than once where it has several.
-    pub(super) fn holds(&self) -> impl Iterator<Item = &TaskId> {
+    /// The member's tasks, including those pending revocation. A task appears once per role.
+    pub(super) fn held_tasks(&self) -> impl Iterator<Item = &TaskId> {
         self.current.assigned.all().chain(self.current.revoking.all())
     }
 
-    /// Whether all that it says it has is still held for it. A copy may be active by now.
+    /// Whether all reported tasks are still reserved for the member. A standby or warm-up task may be active
+    /// by now.
     pub(super) fn still_holds(&self, owned: &TaskAssignment) -> bool {
         let CurrentTasks { assigned, revoking, .. } = &self.current;
-        let is_run = |task: &TaskId| {
+        let is_active = |task: &TaskId| {
             assigned.active.contains_key(task) || revoking.active.contains_key(task)
         };
-        let mut copies = owned.standby.iter().chain(&owned.warmup);
-        owned.active.iter().all(is_run)
-            && copies.all(|task| assigned.has(task) || revoking.has(task))
+        let mut standbys = owned.standby.iter().chain(&owned.warmup);
+        owned.active.iter().all(is_active)
+            && standbys.all(|task| assigned.has(task) || revoking.has(task))
     }
 }

@@ -1,7 +1,6 @@
-//! What is asked about a streams group, and who may commit offsets to it.
+//! StreamsGroupDescribe, and the validation of OffsetCommit and OffsetFetch for streams groups.
 //!
-//! Owns: StreamsGroupDescribe, and the checks of OffsetCommit and OffsetFetch. Never: hides a group from
-//! someone; authorisation is the broker's.
+//! The broker does the authorization; this module hides no group.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,14 +19,14 @@ pub struct DescribedStreamsGroup {
     pub state: StreamsGroupState,
     pub epoch: i32,
     pub target_epoch: i32,
-    /// Makes the next assignment.
+    /// The assignor that will compute the next assignment.
     pub assignor: TaskAssignor,
     pub topology_epoch: i32,
     pub subtopologies: Vec<DescribedSubtopology>,
     pub members: Vec<DescribedStreamsMember>,
 }
 
-/// A part of the topology; internal topics have as many partitions as they are to have, once that is known.
+/// A subtopology. Internal topics show their required partition counts, once those are known.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedSubtopology {
     pub id: Arc<str>,
@@ -57,39 +56,41 @@ impl StreamsGroup {
         }
     }
 
-    pub(crate) fn described(
+    pub(crate) fn describe(
         &self,
         settings: &StreamsSettings,
         image: &MetadataImage,
     ) -> DescribedStreamsGroup {
         let none = Topology::default();
         let topology = self.topology.as_deref().unwrap_or(&none);
-        let member = |(id, of): (&Arc<str>, &StreamsMember)| DescribedStreamsMember {
+        let member = |(id, entry): (&Arc<str>, &StreamsMember)| DescribedStreamsMember {
             member_id: Arc::clone(id),
-            member_epoch: of.current.epoch,
-            metadata: of.metadata.clone(),
+            member_epoch: entry.current.epoch,
+            metadata: entry.metadata.clone(),
             offsets: self.offsets.get(id).cloned().unwrap_or_default(),
-            assigned: of.current.assigned.to_assignment(),
+            assigned: entry.current.assigned.to_assignment(),
             target: self.target_of(id),
         };
-        let subtopology = |(id, of): (&Arc<str>, &Subtopology)| self.described_part(id, of);
+        let subtopology =
+            |(id, entry): (&Arc<str>, &Subtopology)| self.describe_subtopology(id, entry);
         DescribedStreamsGroup {
             state: self.state(),
             epoch: self.epoch.epoch,
             target_epoch: self.target.epoch,
-            assignor: settings.of_group(&self.id, image).assignor,
+            assignor: settings.for_group(&self.id, image).assignor,
             topology_epoch: topology.epoch,
             subtopologies: topology.subtopologies.iter().map(subtopology).collect(),
             members: self.members.iter().map(member).collect(),
         }
     }
 
-    fn described_part(&self, id: &Arc<str>, of: &Subtopology) -> DescribedSubtopology {
-        let ready = self.configured.as_ref().map(|(_, of)| of).filter(|of| of.is_ready());
+    fn describe_subtopology(&self, id: &Arc<str>, entry: &Subtopology) -> DescribedSubtopology {
+        let ready =
+            self.configured.as_ref().map(|(_, entry)| entry).filter(|entry| entry.is_ready());
         let topics = |topics: &[InternalTopic]| {
             let mut topics = topics.to_vec();
             for topic in &mut topics {
-                let count = ready.and_then(|of| of.partitions.get(&topic.name));
+                let count = ready.and_then(|entry| entry.partitions.get(&topic.name));
                 topic.partitions = count.copied().unwrap_or(topic.partitions);
             }
             topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -102,21 +103,21 @@ impl StreamsGroup {
         };
         DescribedSubtopology {
             id: Arc::clone(id),
-            source_topics: sorted(&of.source_topics),
-            repartition_sinks: sorted(&of.repartition_sinks),
-            repartition_sources: topics(&of.repartition_sources),
-            changelog_topics: topics(&of.changelog_topics),
+            source_topics: sorted(&entry.source_topics),
+            repartition_sinks: sorted(&entry.repartition_sinks),
+            repartition_sources: topics(&entry.repartition_sources),
+            changelog_topics: topics(&entry.changelog_topics),
         }
     }
 
-    /// The topics that its tasks read, while there are any.
+    /// The topics that the tasks read; empty if the group has no members.
     pub(crate) fn subscribed(&self) -> BTreeSet<&str> {
         let topology = self.topology.iter().filter(|_| !self.members.is_empty());
         let parts = topology.flat_map(|topology| topology.subtopologies.values());
         parts.flat_map(Subtopology::sources).map(|name| &**name).collect()
     }
 
-    /// Whether these words may commit offsets (`StreamsGroup.validateOffsetCommit`).
+    /// Checks that the request may commit offsets (`StreamsGroup.validateOffsetCommit`).
     pub(crate) fn check_commit(&self, request: &OffsetCommitRequest) -> Result<(), GroupError> {
         if request.generation < 0 && self.members.is_empty() {
             // Consumers without membership, and administrators.
@@ -126,10 +127,10 @@ impl StreamsGroup {
         if request.missing_group == MissingGroup::IllegalGeneration {
             return Err(GroupError::UnsupportedVersion);
         }
-        self.check_epoch_of_commit(member, request)
+        self.check_commit_epoch(member, request)
     }
 
-    /// The same in a transaction, whose clients may name no member.
+    /// Validates a transactional commit, which may omit the member id.
     pub(crate) fn check_transactional_commit(
         &self,
         request: &OffsetCommitRequest,
@@ -139,12 +140,12 @@ impl StreamsGroup {
             return Ok(());
         }
         let member = self.members.get(&request.member_id).ok_or(GroupError::UnknownMemberId)?;
-        self.check_epoch_of_commit(member, request).map_err(|_| GroupError::IllegalGeneration)
+        self.check_commit_epoch(member, request).map_err(|_| GroupError::IllegalGeneration)
     }
 
-    /// A commit that was under way while the member's epoch grew counts if the member has had the tasks since
-    /// then.
-    fn check_epoch_of_commit(
+    /// Accepts a commit that was in flight during an epoch bump, if the member has owned the tasks since the
+    /// commit's epoch.
+    fn check_commit_epoch(
         &self,
         member: &StreamsMember,
         request: &OffsetCommitRequest,
@@ -153,23 +154,26 @@ impl StreamsGroup {
         if given == known {
             return Ok(());
         }
-        let has_had = |topic: &CommitTopic| {
-            let reader = self.topology.as_ref().and_then(|of| of.reader_of(&topic.topic));
+        let was_owned = |topic: &CommitTopic| {
+            let reader = self.topology.as_ref().and_then(|entry| entry.reader_of(&topic.topic));
             let since = |partition: i32| {
                 let task = TaskId::new(reader?, partition);
                 let current = &member.current;
                 let held = current.assigned.active.get(&task);
                 held.or_else(|| current.revoking.active.get(&task)).copied()
             };
-            topic.partitions.iter().all(|of| since(of.partition).is_some_and(|at| at <= given))
+            topic
+                .partitions
+                .iter()
+                .all(|entry| since(entry.partition).is_some_and(|at| at <= given))
         };
-        match given < known && request.topics.iter().all(has_had) {
+        match given < known && request.topics.iter().all(was_owned) {
             true => Ok(()),
             false => Err(GroupError::StaleMemberEpoch),
         }
     }
 
-    /// Whoever names no member may read offsets.
+    /// Validates OffsetFetch. A request without a member id is always allowed.
     pub(crate) fn check_fetch(&self, request: &FetchOffsetsRequest) -> Result<(), GroupError> {
         let Some((id, epoch)) = &request.member else { return Ok(()) };
         let member = self.members.get(id).ok_or(GroupError::UnknownMemberId)?;

@@ -1,11 +1,12 @@
-//! A member's way from the tasks that it holds to its target.
+//! Reconciles a member's current tasks with its target (Kafka's `CurrentAssignmentBuilder`).
 //!
-//! Owns: the steps, of which a heartbeat takes at most one (Kafka's `CurrentAssignmentBuilder`). Never:
-//! changes the target. Invariants: no active task is given to anybody before whoever had it says that it has
-//! it no more; no two members of a process have the same task, since they share its state on disk.
+//! Each heartbeat takes at most one step, and never changes the target.
 //!
-//! What a member has in another role it changes at once: a copy that becomes active keeps its state, and an
-//! active task that becomes a copy is closed and opened again by the member itself.
+//! Invariants: an active task is assigned to a new member only after its previous owner has confirmed the
+//! revocation. No two members of a process hold the same task, because they share its state on disk.
+//!
+//! A role change within one member is immediate: a standby that becomes active keeps its state, and the
+//! member itself closes and reopens an active task that becomes a standby.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,26 +15,26 @@ use super::StreamsGroup;
 use super::member::{CurrentTasks, StreamsMember, StreamsMemberState};
 use super::record::StreamsChange;
 use super::tasks::{HeldTasks, TaskAssignment, TaskId, Tasks};
-use crate::group::classic::Turn;
+use crate::group::classic::StepContext;
 use crate::group::members::millis;
-use crate::group::reply::{GroupError, Refusal};
+use crate::group::reply::{GroupError, GroupRejection};
 use crate::group::timers::TimerKind;
 
-/// One step of a member, in the making.
+/// A reconciliation step under construction.
 struct Step<'a> {
     assigned: HeldTasks,
     revoking: HeldTasks,
-    /// What it gets if it has nothing to give back first.
+    /// The tasks that the member gets if it has nothing to revoke first.
     granted: TaskAssignment,
     target: &'a TaskAssignment,
     waits: bool,
 }
 
 impl StreamsGroup {
-    /// Takes the next step. The member says which epoch it knows, and what it has, if it says so.
+    /// Runs one reconciliation step, given the epoch and, optionally, the tasks that the member reports.
     pub(super) fn reconcile(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         id: &Arc<str>,
         (epoch, owned): (i32, Option<&TaskAssignment>),
     ) {
@@ -44,22 +45,22 @@ impl StreamsGroup {
         }
         if member.current.state == StreamsMemberState::Unrevoked {
             let kind = TimerKind::Revocation(Arc::clone(id), member.current.epoch);
-            turn.timers.cancel(&self.id, kind);
+            ctx.timers.cancel(&self.id, kind);
         }
         if next.state == StreamsMemberState::Unrevoked {
             let timeout = millis(member.metadata.rebalance_timeout_ms);
             let kind = TimerKind::Revocation(Arc::clone(id), next.epoch);
-            turn.timers.schedule(&self.id, kind, turn.now.mono.plus(timeout));
+            ctx.timers.schedule(&self.id, kind, ctx.now.mono.plus(timeout));
         }
-        self.change(turn, StreamsChange::Current(Arc::clone(id), Some(next)));
+        self.write_change(ctx, StreamsChange::Current(Arc::clone(id), Some(next)));
     }
 
-    /// A member in a state that only later versions know has to begin anew.
+    /// A member in a state written by a later version must rejoin.
     pub(super) fn check_state(
         &self,
         id: &str,
         owned: Option<&TaskAssignment>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupRejection> {
         let state = self.members.get(id).map(|member| member.current.state);
         let has_nothing = owned.is_some_and(TaskAssignment::is_empty);
         if state != Some(StreamsMemberState::Unknown) || has_nothing {
@@ -67,7 +68,7 @@ impl StreamsGroup {
         }
         let message = "The streams group member is in a unknown state. The member must abandon all its \
                        tasks and rejoin.";
-        Err(Refusal::new(GroupError::FencedMemberEpoch, message))
+        Err(GroupRejection::new(GroupError::FencedMemberEpoch, message))
     }
 
     fn next_tasks(
@@ -79,13 +80,13 @@ impl StreamsGroup {
         let current = &self.members.get(id)?.current;
         let stays = match current.state {
             StreamsMemberState::Stable => current.epoch == self.target.epoch,
-            StreamsMemberState::Unrevoked => still_has(&current.revoking, owned),
+            StreamsMemberState::Unrevoked => still_owns(&current.revoking, owned),
             StreamsMemberState::Unreleased | StreamsMemberState::Unknown => false,
         };
         (!stays).then(|| self.towards_target(id, known_epoch, owned))
     }
 
-    /// The member stays in its epoch until it has given back what it is no longer to have.
+    /// The member stays in its epoch until it has revoked everything that is not in its target.
     fn towards_target(
         &self,
         id: &Arc<str>,
@@ -98,7 +99,7 @@ impl StreamsGroup {
         let current = &member.current;
         let mut step = self.differences(id, member, target);
         step.change_roles(&current.assigned);
-        let has_to_revoke = !step.revoking.is_empty() && still_has(&step.revoking, owned);
+        let has_to_revoke = !step.revoking.is_empty() && still_owns(&step.revoking, owned);
         step.keep_until_active(&current.assigned, has_to_revoke);
         let Step { mut assigned, revoking, granted, waits, .. } = step;
         if has_to_revoke {
@@ -114,7 +115,7 @@ impl StreamsGroup {
         CurrentTasks { epoch: since, previous_epoch, state, assigned, revoking }
     }
 
-    /// What stays, goes and comes in each role.
+    /// Computes the tasks to keep, revoke and grant in each role.
     fn differences<'a>(
         &self,
         id: &Arc<str>,
@@ -137,15 +138,16 @@ impl StreamsGroup {
         let active_wanted = target.active.iter().filter(|task| !held.active.contains_key(*task));
         let granted = TaskAssignment {
             active: free(active_wanted.cloned().collect(), &|task| {
-                !self.is_run(task, id) && !self.is_copied_beside(task, id, member)
+                !self.is_active_elsewhere(task, id) && !self.is_standby_in_process(task, id, member)
             }),
             standby: free(&target.standby - &held.standby, &|task| {
-                !self.is_run_beside(task, id, member) && !self.is_copied_beside(task, id, member)
+                !self.is_active_in_process(task, id, member)
+                    && !self.is_standby_in_process(task, id, member)
             }),
             warmup: free(&target.warmup - &held.warmup, &|task| {
                 !held.active.contains_key(task)
-                    && !self.is_run_beside(task, id, member)
-                    && !self.is_copied_beside(task, id, member)
+                    && !self.is_active_in_process(task, id, member)
+                    && !self.is_standby_in_process(task, id, member)
             }),
         };
         let assigned = HeldTasks {
@@ -161,35 +163,35 @@ impl StreamsGroup {
         Step { assigned, revoking, granted, target, waits }
     }
 
-    /// The other members that have a task in some role, and this one where it is to give it back.
-    fn holders_beside(&self, task: &TaskId, id: &Arc<str>) -> impl Iterator<Item = &StreamsMember> {
+    /// The other members that hold the task in any role, including pending revocation.
+    fn other_holders(&self, task: &TaskId, id: &Arc<str>) -> impl Iterator<Item = &StreamsMember> {
         let all = self.holders.get(task).into_iter().flatten();
         let others = all.filter(move |holder| *holder != id);
         others.filter_map(move |holder| self.members.get(holder))
     }
 
-    /// Whether anybody else has the task active.
-    fn is_run(&self, task: &TaskId, id: &Arc<str>) -> bool {
-        self.holders_beside(task, id).any(|of| is_active(of, task))
+    /// Whether another member holds the task as active.
+    fn is_active_elsewhere(&self, task: &TaskId, id: &Arc<str>) -> bool {
+        self.other_holders(task, id).any(|other| is_active(other, task))
     }
 
     /// Whether another member of the same process has the task active.
-    fn is_run_beside(&self, task: &TaskId, id: &Arc<str>, member: &StreamsMember) -> bool {
+    fn is_active_in_process(&self, task: &TaskId, id: &Arc<str>, member: &StreamsMember) -> bool {
         let process = &member.metadata.process_id;
-        self.holders_beside(task, id)
-            .any(|of| of.metadata.process_id == *process && is_active(of, task))
+        self.other_holders(task, id)
+            .any(|other| other.metadata.process_id == *process && is_active(other, task))
     }
 
-    /// Whether another member of the same process has a copy of the task's state.
-    fn is_copied_beside(&self, task: &TaskId, id: &Arc<str>, member: &StreamsMember) -> bool {
+    /// Whether another member of the same process holds the task as standby or warm-up.
+    fn is_standby_in_process(&self, task: &TaskId, id: &Arc<str>, member: &StreamsMember) -> bool {
         let process = &member.metadata.process_id;
-        self.holders_beside(task, id)
-            .any(|of| of.metadata.process_id == *process && !is_active(of, task))
+        self.other_holders(task, id)
+            .any(|other| other.metadata.process_id == *process && !is_active(other, task))
     }
 }
 
 impl Step<'_> {
-    /// A member that has a task in one role and is to have it in another takes that at once.
+    /// Immediately changes the role of tasks that stay with the member.
     fn change_roles(&mut self, held: &HeldTasks) {
         for task in held.active.keys() {
             if let Some(task) = self.granted.standby.take(task) {
@@ -208,12 +210,12 @@ impl Step<'_> {
                 self.assigned.standby.insert(task);
             }
         }
-        // A copy that is to become active is not given back on the way.
+        // Do not revoke a standby or warm-up task that will become active.
         self.revoking.standby.retain(|task| !self.target.active.contains(task));
         self.revoking.warmup.retain(|task| !self.target.active.contains(task));
     }
 
-    /// A copy is kept until the task is active.
+    /// Keeps a standby or warm-up task until the active task is granted.
     fn keep_until_active(&mut self, held: &HeldTasks, has_to_revoke: bool) {
         let becomes_active = |task: &&TaskId| {
             let is_granted = !has_to_revoke && self.granted.active.contains(*task);
@@ -229,7 +231,7 @@ fn is_active(member: &StreamsMember, task: &TaskId) -> bool {
     assigned.active.contains_key(task) || revoking.active.contains_key(task)
 }
 
-/// Whether the member has what it is to give back; one that does not say counts as if it did.
-fn still_has(revoking: &HeldTasks, owned: Option<&TaskAssignment>) -> bool {
+/// Whether the member still holds a task that it must revoke. True if it does not report its tasks.
+fn still_owns(revoking: &HeldTasks, owned: Option<&TaskAssignment>) -> bool {
     owned.is_none_or(|owned| revoking.overlaps(owned))
 }

@@ -1,13 +1,13 @@
-//! The records of `__consumer_offsets` that streams groups write (KIP-1071).
+//! Encodes and decodes the `__consumer_offsets` records of streams groups (KIP-1071).
 //!
-//! Owns: [`StreamsChange`], the one way in which such a group changes: what a step decides is one, and so is
-//! what is read back. Never: carries one out.
+//! A streams group changes only through a [`StreamsChange`], both in a step and in a replay. This module does
+//! not apply changes.
 //!
 //! | key type | record | value |
 //! |---|---|---|
-//! | 17 | the group | its epoch, a hash of its topics, what the last assignment was made with |
-//! | 19 | a member | what it says of itself |
-//! | 20 | the target assignment | its epoch, when it was made |
+//! | 17 | the group | its epoch, a hash of its topics, the configs of the last assignment |
+//! | 19 | a member | its metadata |
+//! | 20 | the target assignment | its epoch, when it was computed |
 //! | 21 | a member's target | tasks |
 //! | 22 | a member's current assignment | epochs, tasks |
 //! | 23 | the topology | subtopologies and their topics |
@@ -22,7 +22,7 @@ use super::member::{CurrentTasks, StreamsMemberState, StreamsMetadata, UserEndpo
 use super::tasks::{HeldTasks, TaskAssignment, TaskId, Tasks, by_subtopology};
 use super::topology::{CopartitionGroup, InternalTopic, Subtopology, Topology};
 use crate::fields::{
-    Fields, RecordError, put_compact_optional_text, put_compact_text, put_text, put_varint,
+    FieldReader, RecordError, put_compact_optional_text, put_compact_text, put_text, put_varint,
 };
 use crate::group::consumer::TargetEpoch;
 use crate::shard::ShardRecord;
@@ -37,22 +37,22 @@ const TOPOLOGY: i16 = 23;
 /// The only version of all values.
 const VERSION: i16 = 0;
 
-/// None, of an epoch that is in a tagged field.
+/// The default of an epoch in a tagged field.
 const NO_EPOCH: i32 = -1;
 
 pub(crate) type Pairs = BTreeMap<Arc<str>, Arc<str>>;
 
-/// A group's epoch, and what holds since then.
+/// A group's epoch, and the metadata that applies in that epoch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamsEpoch {
     pub epoch: i32,
-    /// Of all topics of the topology.
+    /// The hash of all topics of the topology.
     pub metadata_hash: i64,
-    /// Of the topology whose topics were all there; -1 if they are not.
+    /// The epoch of the topology whose topics all exist; -1 if some do not.
     pub validated_topology: i32,
     /// The settings that the last assignment was made with.
     pub assignment_configs: BTreeMap<Arc<str>, Arc<str>>,
-    /// Of the topology whose description a plugin of Kafka's has, and of the one that it refused.
+    /// The topology epochs whose descriptions a Kafka plugin has stored and rejected, respectively.
     pub described_topology: i32,
     pub undescribed_topology: i32,
 }
@@ -70,7 +70,7 @@ impl Default for StreamsEpoch {
     }
 }
 
-/// One record about a streams group; `None` takes away what was said.
+/// One record of a streams group; `None` is a tombstone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StreamsChange {
     Group(Option<StreamsEpoch>),
@@ -81,7 +81,7 @@ pub enum StreamsChange {
     Topology(Option<Arc<Topology>>),
 }
 
-/// What a record is about, within its group.
+/// A record key, without the group id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StreamsKey {
     Group,
@@ -93,10 +93,10 @@ pub enum StreamsKey {
 }
 
 impl StreamsKey {
-    /// The group and the rest of a key of this type; `None` for other types.
+    /// Decodes the group id and the rest of the key; `None` for other key types.
     pub(crate) fn decode(
         key_type: i16,
-        input: &mut Fields<'_>,
+        input: &mut FieldReader<'_>,
     ) -> Result<Option<(Arc<str>, Self)>, RecordError> {
         if !matches!(key_type, GROUP | MEMBER..=TOPOLOGY) {
             return Ok(None);
@@ -116,32 +116,35 @@ impl StreamsKey {
 }
 
 impl StreamsChange {
-    /// Whether it only takes something away.
-    pub(crate) const fn is_removal(&self) -> bool {
+    /// Whether this is a tombstone.
+    pub(crate) const fn is_tombstone(&self) -> bool {
         match self {
-            Self::Group(of) => of.is_none(),
-            Self::Member(_, of) => of.is_none(),
-            Self::TargetEpoch(of) => of.is_none(),
-            Self::Target(_, of) => of.is_none(),
-            Self::Current(_, of) => of.is_none(),
-            Self::Topology(of) => of.is_none(),
+            Self::Group(value) => value.is_none(),
+            Self::Member(_, value) => value.is_none(),
+            Self::TargetEpoch(value) => value.is_none(),
+            Self::Target(_, value) => value.is_none(),
+            Self::Current(_, value) => value.is_none(),
+            Self::Topology(value) => value.is_none(),
         }
     }
 
-    /// What a record says.
+    /// Decodes a record's value.
     ///
     /// # Errors
-    /// If the value cannot be read.
+    /// The value is malformed or has an unknown version.
     pub fn decode(key: StreamsKey, value: Option<&[u8]>) -> Result<Self, RecordError> {
-        let input = value.map(|value| Fields::versioned(value, "streams group", VERSION, VERSION));
+        let input =
+            value.map(|value| FieldReader::versioned(value, "streams group", VERSION, VERSION));
         let input = input.transpose()?;
         Ok(match key {
-            StreamsKey::Group => Self::Group(input.map(group_epoch).transpose()?),
-            StreamsKey::Member(id) => Self::Member(id, input.map(member).transpose()?),
-            StreamsKey::TargetEpoch => Self::TargetEpoch(input.map(target_epoch).transpose()?),
-            StreamsKey::Target(id) => Self::Target(id, input.map(target).transpose()?),
-            StreamsKey::Current(id) => Self::Current(id, input.map(current).transpose()?),
-            StreamsKey::Topology => Self::Topology(input.map(topology).transpose()?.map(Arc::new)),
+            StreamsKey::Group => Self::Group(input.map(read_group_epoch).transpose()?),
+            StreamsKey::Member(id) => Self::Member(id, input.map(read_member).transpose()?),
+            StreamsKey::TargetEpoch => Self::TargetEpoch(input.map(read_target_epoch).transpose()?),
+            StreamsKey::Target(id) => Self::Target(id, input.map(read_target).transpose()?),
+            StreamsKey::Current(id) => Self::Current(id, input.map(read_current).transpose()?),
+            StreamsKey::Topology => {
+                Self::Topology(input.map(read_topology).transpose()?.map(Arc::new))
+            }
         })
     }
 
@@ -163,28 +166,28 @@ impl StreamsChange {
         let mut value = BytesMut::new();
         value.put_i16(VERSION);
         let out = &mut value;
-        let is_there = match self {
-            Self::Group(of) => of.as_ref().map(|of| put_group_epoch(out, of)),
-            Self::TargetEpoch(of) => of.as_ref().map(|of| put_target_epoch(out, *of)),
-            Self::Topology(of) => of.as_ref().map(|of| put_topology(out, of)),
-            Self::Member(_, of) => of.as_ref().map(|of| put_member(out, of)),
-            Self::Target(_, of) => of.as_ref().map(|of| {
-                for tasks in [&of.active, &of.standby, &of.warmup] {
+        let encoded = match self {
+            Self::Group(data) => data.as_ref().map(|data| put_group_epoch(out, data)),
+            Self::TargetEpoch(data) => data.as_ref().map(|data| put_target_epoch(out, *data)),
+            Self::Topology(data) => data.as_ref().map(|data| put_topology(out, data)),
+            Self::Member(_, data) => data.as_ref().map(|data| put_member(out, data)),
+            Self::Target(_, data) => data.as_ref().map(|data| {
+                for tasks in [&data.active, &data.standby, &data.warmup] {
                     put_tasks(out, tasks);
                 }
                 out.put_u8(0);
             }),
-            Self::Current(_, of) => of.as_ref().map(|of| put_current(out, of)),
+            Self::Current(_, data) => data.as_ref().map(|data| put_current(out, data)),
         };
-        ShardRecord { key: key.freeze(), value: is_there.map(|()| value.freeze()) }
+        ShardRecord { key: key.freeze(), value: encoded.map(|()| value.freeze()) }
     }
 }
 
-/// Tagged fields in the order of their tags, those that say nothing new left out.
+/// Collects tagged fields in tag order. Fields with default values are omitted.
 #[derive(Default)]
-struct Tagged(Vec<(u8, BytesMut)>);
+struct TaggedFields(Vec<(u8, BytesMut)>);
 
-impl Tagged {
+impl TaggedFields {
     fn add(&mut self, tag: u8, put: impl FnOnce(&mut BytesMut)) {
         let mut field = BytesMut::new();
         put(&mut field);
@@ -216,7 +219,7 @@ fn put_pairs(out: &mut BytesMut, pairs: &Pairs) {
     }
 }
 
-fn pairs(input: &mut Fields<'_>, field: &'static str) -> Result<Pairs, RecordError> {
+fn read_pairs(input: &mut FieldReader<'_>, field: &'static str) -> Result<Pairs, RecordError> {
     let count = input.optional_count_of(field, 3)?.unwrap_or(0);
     let mut pairs = Pairs::new();
     for _ in 0..count {
@@ -227,51 +230,52 @@ fn pairs(input: &mut Fields<'_>, field: &'static str) -> Result<Pairs, RecordErr
     Ok(pairs)
 }
 
-fn put_group_epoch(out: &mut BytesMut, of: &StreamsEpoch) {
-    out.put_i32(of.epoch);
-    out.put_i64(of.metadata_hash);
-    let mut tagged = Tagged::default();
-    tagged.add_epoch(0, of.validated_topology);
-    if !of.assignment_configs.is_empty() {
-        tagged.add(1, |out| put_pairs(out, &of.assignment_configs));
+fn put_group_epoch(out: &mut BytesMut, value: &StreamsEpoch) {
+    out.put_i32(value.epoch);
+    out.put_i64(value.metadata_hash);
+    let mut tagged = TaggedFields::default();
+    tagged.add_epoch(0, value.validated_topology);
+    if !value.assignment_configs.is_empty() {
+        tagged.add(1, |out| put_pairs(out, &value.assignment_configs));
     }
-    tagged.add_epoch(2, of.described_topology);
-    tagged.add_epoch(3, of.undescribed_topology);
+    tagged.add_epoch(2, value.described_topology);
+    tagged.add_epoch(3, value.undescribed_topology);
     tagged.put(out);
 }
 
-fn group_epoch(mut input: Fields<'_>) -> Result<StreamsEpoch, RecordError> {
-    let mut of = StreamsEpoch {
+fn read_group_epoch(mut input: FieldReader<'_>) -> Result<StreamsEpoch, RecordError> {
+    let mut value = StreamsEpoch {
         epoch: input.i32("group epoch")?,
         metadata_hash: input.i64("metadata hash")?,
         ..StreamsEpoch::default()
     };
     let mut read = Ok(());
     input.tags(|tag, field| {
-        let mut field = Fields::flexible(field);
+        let mut field = FieldReader::flexible(field);
         let mut epoch = |to: &mut i32| field.i32("topology epoch").map(|epoch| *to = epoch);
         let result = match tag {
-            0 => epoch(&mut of.validated_topology),
-            2 => epoch(&mut of.described_topology),
-            3 => epoch(&mut of.undescribed_topology),
-            1 => pairs(&mut field, "assignment configs").map(|all| of.assignment_configs = all),
+            0 => epoch(&mut value.validated_topology),
+            2 => epoch(&mut value.described_topology),
+            3 => epoch(&mut value.undescribed_topology),
+            1 => read_pairs(&mut field, "assignment configs")
+                .map(|all| value.assignment_configs = all),
             _ => Ok(()),
         };
         read = std::mem::replace(&mut read, Ok(())).and(result);
     })?;
-    read.map(|()| of)
+    read.map(|()| value)
 }
 
-fn put_target_epoch(out: &mut BytesMut, of: TargetEpoch) {
-    out.put_i32(of.epoch);
-    let mut tagged = Tagged::default();
-    if of.made_at.get() != 0 {
-        tagged.add(0, |out| out.put_i64(of.made_at.get()));
+fn put_target_epoch(out: &mut BytesMut, value: TargetEpoch) {
+    out.put_i32(value.epoch);
+    let mut tagged = TaggedFields::default();
+    if value.computed_at.get() != 0 {
+        tagged.add(0, |out| out.put_i64(value.computed_at.get()));
     }
     tagged.put(out);
 }
 
-fn target_epoch(mut input: Fields<'_>) -> Result<TargetEpoch, RecordError> {
+fn read_target_epoch(mut input: FieldReader<'_>) -> Result<TargetEpoch, RecordError> {
     let epoch = input.i32("assignment epoch")?;
     let mut made_at = 0;
     input.tags(|tag, field| {
@@ -281,18 +285,18 @@ fn target_epoch(mut input: Fields<'_>) -> Result<TargetEpoch, RecordError> {
             made_at = i64::from_be_bytes(bytes);
         }
     })?;
-    Ok(TargetEpoch { epoch, made_at: Timestamp(made_at) })
+    Ok(TargetEpoch { epoch, computed_at: Timestamp(made_at) })
 }
 
-fn put_member(out: &mut BytesMut, of: &StreamsMetadata) {
-    put_compact_optional_text(out, of.instance_id.as_deref());
-    put_compact_optional_text(out, of.rack_id.as_deref());
-    put_compact_text(out, &of.client_id);
-    put_compact_text(out, &of.client_host);
-    out.put_i32(of.rebalance_timeout_ms);
-    out.put_i32(of.topology_epoch);
-    put_compact_text(out, &of.process_id);
-    match &of.user_endpoint {
+fn put_member(out: &mut BytesMut, value: &StreamsMetadata) {
+    put_compact_optional_text(out, value.instance_id.as_deref());
+    put_compact_optional_text(out, value.rack_id.as_deref());
+    put_compact_text(out, &value.client_id);
+    put_compact_text(out, &value.client_host);
+    out.put_i32(value.rebalance_timeout_ms);
+    out.put_i32(value.topology_epoch);
+    put_compact_text(out, &value.process_id);
+    match &value.user_endpoint {
         None => out.put_i8(-1),
         Some(endpoint) => {
             out.put_i8(1);
@@ -301,12 +305,12 @@ fn put_member(out: &mut BytesMut, of: &StreamsMetadata) {
             out.put_u8(0);
         }
     }
-    put_pairs(out, &of.client_tags);
+    put_pairs(out, &value.client_tags);
     out.put_u8(0);
 }
 
-fn member(mut input: Fields<'_>) -> Result<StreamsMetadata, RecordError> {
-    let mut of = StreamsMetadata {
+fn read_member(mut input: FieldReader<'_>) -> Result<StreamsMetadata, RecordError> {
+    let mut value = StreamsMetadata {
         instance_id: input.optional_text("instance id")?,
         rack_id: input.optional_text("rack id")?,
         client_id: input.text("client id")?,
@@ -318,12 +322,12 @@ fn member(mut input: Fields<'_>) -> Result<StreamsMetadata, RecordError> {
     };
     if input.i8("user endpoint")? >= 0 {
         let host = input.text("endpoint's host")?;
-        of.user_endpoint = Some(UserEndpoint { host, port: input.i16("port")?.cast_unsigned() });
+        value.user_endpoint = Some(UserEndpoint { host, port: input.i16("port")?.cast_unsigned() });
         input.tags(|_, _| {})?;
     }
-    of.client_tags = pairs(&mut input, "client tags")?;
+    value.client_tags = read_pairs(&mut input, "client tags")?;
     input.tags(|_, _| {})?;
-    Ok(of)
+    Ok(value)
 }
 
 fn put_tasks(out: &mut BytesMut, tasks: &Tasks) {
@@ -341,47 +345,50 @@ fn put_partitions(out: &mut BytesMut, subtopology: &str, partitions: &[i32]) {
     partitions.iter().for_each(|partition| out.put_i32(*partition));
 }
 
-fn put_held(out: &mut BytesMut, of: &HeldTasks) {
-    let parts = by_subtopology(of.active.keys());
-    let mut epochs = of.active.values();
+fn put_held(out: &mut BytesMut, value: &HeldTasks) {
+    let parts = by_subtopology(value.active.keys());
+    let mut epochs = value.active.values();
     put_varint(out, parts.len() + 1);
     for (subtopology, partitions) in parts {
         put_partitions(out, subtopology, &partitions);
-        let mut tagged = Tagged::default();
+        let mut tagged = TaggedFields::default();
         tagged.add(0, |out| {
             put_varint(out, partitions.len() + 1);
             epochs.by_ref().take(partitions.len()).for_each(|epoch| out.put_i32(*epoch));
         });
         tagged.put(out);
     }
-    put_tasks(out, &of.standby);
-    put_tasks(out, &of.warmup);
+    put_tasks(out, &value.standby);
+    put_tasks(out, &value.warmup);
 }
 
-fn put_current(out: &mut BytesMut, of: &CurrentTasks) {
-    out.put_i32(of.epoch);
-    out.put_i32(of.previous_epoch);
-    out.put_i8(of.state.code());
-    put_held(out, &of.assigned);
-    put_held(out, &of.revoking);
+fn put_current(out: &mut BytesMut, value: &CurrentTasks) {
+    out.put_i32(value.epoch);
+    out.put_i32(value.previous_epoch);
+    out.put_i8(value.state.code());
+    put_held(out, &value.assigned);
+    put_held(out, &value.revoking);
     out.put_u8(0);
 }
 
-fn integers(input: &mut Fields<'_>, field: &'static str) -> Result<Vec<i32>, RecordError> {
+fn read_integers(
+    input: &mut FieldReader<'_>,
+    field: &'static str,
+) -> Result<Vec<i32>, RecordError> {
     let count = input.optional_count_of(field, 4)?.unwrap_or(0);
     (0..count).map(|_| input.i32(field)).collect()
 }
 
-/// Tasks with the epochs that stand beside them.
-fn tasks(input: &mut Fields<'_>) -> Result<Vec<(TaskId, Option<i32>)>, RecordError> {
+/// Reads tasks with their assignment epochs, if present.
+fn read_tasks(input: &mut FieldReader<'_>) -> Result<Vec<(TaskId, Option<i32>)>, RecordError> {
     let mut all = Vec::new();
     for _ in 0..input.count_of("tasks", 3)? {
         let subtopology = input.text("subtopology")?;
-        let partitions = integers(input, "partitions")?;
+        let partitions = read_integers(input, "partitions")?;
         let mut epochs = Ok(Vec::new());
         input.tags(|tag, field| {
             if tag == 0 {
-                epochs = integers(&mut Fields::flexible(field), "assignment epochs");
+                epochs = read_integers(&mut FieldReader::flexible(field), "assignment epochs");
             }
         })?;
         let mut epochs = epochs?.into_iter();
@@ -391,27 +398,27 @@ fn tasks(input: &mut Fields<'_>) -> Result<Vec<(TaskId, Option<i32>)>, RecordErr
     Ok(all)
 }
 
-fn plain_tasks(input: &mut Fields<'_>) -> Result<Tasks, RecordError> {
-    Ok(tasks(input)?.into_iter().map(|(task, _)| task).collect())
+fn read_task_ids(input: &mut FieldReader<'_>) -> Result<Tasks, RecordError> {
+    Ok(read_tasks(input)?.into_iter().map(|(task, _)| task).collect())
 }
 
-fn target(mut input: Fields<'_>) -> Result<TaskAssignment, RecordError> {
-    let (active, standby) = (plain_tasks(&mut input)?, plain_tasks(&mut input)?);
-    let warmup = plain_tasks(&mut input)?;
+fn read_target(mut input: FieldReader<'_>) -> Result<TaskAssignment, RecordError> {
+    let (active, standby) = (read_task_ids(&mut input)?, read_task_ids(&mut input)?);
+    let warmup = read_task_ids(&mut input)?;
     input.tags(|_, _| {})?;
     Ok(TaskAssignment { active, standby, warmup })
 }
 
-fn current(mut input: Fields<'_>) -> Result<CurrentTasks, RecordError> {
+fn read_current(mut input: FieldReader<'_>) -> Result<CurrentTasks, RecordError> {
     let epoch = input.i32("member epoch")?;
     let previous_epoch = input.i32("previous member epoch")?;
     let state = StreamsMemberState::from_code(input.i8("member state")?);
     let mut held = || -> Result<HeldTasks, RecordError> {
-        let active = tasks(&mut input)?.into_iter();
+        let active = read_tasks(&mut input)?.into_iter();
         Ok(HeldTasks {
             active: active.map(|(task, since)| (task, since.unwrap_or(epoch))).collect(),
-            standby: plain_tasks(&mut input)?,
-            warmup: plain_tasks(&mut input)?,
+            standby: read_task_ids(&mut input)?,
+            warmup: read_task_ids(&mut input)?,
         })
     };
     let (assigned, revoking) = (held()?, held()?);
@@ -440,26 +447,26 @@ fn put_topics(out: &mut BytesMut, topics: &[InternalTopic]) {
     }
 }
 
-fn put_places(out: &mut BytesMut, places: &[i16]) {
-    put_varint(out, places.len() + 1);
-    places.iter().for_each(|place| out.put_i16(*place));
+fn put_indexes(out: &mut BytesMut, indexes: &[i16]) {
+    put_varint(out, indexes.len() + 1);
+    indexes.iter().for_each(|index| out.put_i16(*index));
 }
 
-fn put_topology(out: &mut BytesMut, of: &Topology) {
-    out.put_i32(of.epoch);
-    put_varint(out, of.subtopologies.len() + 1);
-    for (id, of) in &of.subtopologies {
+fn put_topology(out: &mut BytesMut, value: &Topology) {
+    out.put_i32(value.epoch);
+    put_varint(out, value.subtopologies.len() + 1);
+    for (id, value) in &value.subtopologies {
         put_compact_text(out, id);
-        put_texts(out, &of.source_topics);
-        put_texts(out, &of.source_expressions);
-        put_topics(out, &of.changelog_topics);
-        put_texts(out, &of.repartition_sinks);
-        put_topics(out, &of.repartition_sources);
-        put_varint(out, of.copartition_groups.len() + 1);
-        for group in &of.copartition_groups {
-            put_places(out, &group.source_topics);
-            put_places(out, &group.source_expressions);
-            put_places(out, &group.repartition_sources);
+        put_texts(out, &value.source_topics);
+        put_texts(out, &value.source_regexes);
+        put_topics(out, &value.changelog_topics);
+        put_texts(out, &value.repartition_sinks);
+        put_topics(out, &value.repartition_sources);
+        put_varint(out, value.copartition_groups.len() + 1);
+        for group in &value.copartition_groups {
+            put_indexes(out, &group.source_topics);
+            put_indexes(out, &group.source_regexes);
+            put_indexes(out, &group.repartition_sources);
             out.put_u8(0);
         }
         out.put_u8(0);
@@ -467,31 +474,31 @@ fn put_topology(out: &mut BytesMut, of: &Topology) {
     out.put_u8(0);
 }
 
-/// An array whose items take `size` bytes at least.
-fn array<T>(
-    input: &mut Fields<'_>,
+/// Reads an array whose elements take at least `size` bytes each.
+fn read_array<T>(
+    input: &mut FieldReader<'_>,
     (field, size): (&'static str, usize),
-    mut item: impl FnMut(&mut Fields<'_>) -> Result<T, RecordError>,
+    mut item: impl FnMut(&mut FieldReader<'_>) -> Result<T, RecordError>,
 ) -> Result<Vec<T>, RecordError> {
     let count = input.count_of(field, size)?;
     (0..count).map(|_| item(input)).collect()
 }
 
-fn texts(input: &mut Fields<'_>) -> Result<Vec<Arc<str>>, RecordError> {
-    array(input, ("names", 1), |input| input.text("name"))
+fn read_texts(input: &mut FieldReader<'_>) -> Result<Vec<Arc<str>>, RecordError> {
+    read_array(input, ("names", 1), |input| input.text("name"))
 }
 
-fn places(input: &mut Fields<'_>) -> Result<Vec<i16>, RecordError> {
-    array(input, ("places", 2), |input| input.i16("place"))
+fn read_indexes(input: &mut FieldReader<'_>) -> Result<Vec<i16>, RecordError> {
+    read_array(input, ("places", 2), |input| input.i16("place"))
 }
 
-fn topics(input: &mut Fields<'_>) -> Result<Vec<InternalTopic>, RecordError> {
-    array(input, ("internal topics", 9), |input| {
+fn read_topics(input: &mut FieldReader<'_>) -> Result<Vec<InternalTopic>, RecordError> {
+    read_array(input, ("internal topics", 9), |input| {
         let topic = InternalTopic {
             name: input.text("topic")?,
             partitions: input.i32("number of partitions")?,
             replication_factor: input.i16("replication factor")?,
-            configs: array(input, ("topic configs", 3), |input| {
+            configs: read_array(input, ("topic configs", 3), |input| {
                 let pair = (input.text("config")?, input.text("value")?);
                 input.tags(|_, _| {})?;
                 Ok(pair)
@@ -502,28 +509,28 @@ fn topics(input: &mut Fields<'_>) -> Result<Vec<InternalTopic>, RecordError> {
     })
 }
 
-fn topology(mut input: Fields<'_>) -> Result<Topology, RecordError> {
+fn read_topology(mut input: FieldReader<'_>) -> Result<Topology, RecordError> {
     let epoch = input.i32("topology epoch")?;
-    let subtopologies = array(&mut input, ("subtopologies", 8), |input| {
+    let subtopologies = read_array(&mut input, ("subtopologies", 8), |input| {
         let id = input.text("subtopology")?;
-        let of = Subtopology {
-            source_topics: texts(input)?,
-            source_expressions: texts(input)?,
-            changelog_topics: topics(input)?,
-            repartition_sinks: texts(input)?,
-            repartition_sources: topics(input)?,
-            copartition_groups: array(input, ("copartition groups", 4), |input| {
+        let value = Subtopology {
+            source_topics: read_texts(input)?,
+            source_regexes: read_texts(input)?,
+            changelog_topics: read_topics(input)?,
+            repartition_sinks: read_texts(input)?,
+            repartition_sources: read_topics(input)?,
+            copartition_groups: read_array(input, ("copartition groups", 4), |input| {
                 let group = CopartitionGroup {
-                    source_topics: places(input)?,
-                    source_expressions: places(input)?,
-                    repartition_sources: places(input)?,
+                    source_topics: read_indexes(input)?,
+                    source_regexes: read_indexes(input)?,
+                    repartition_sources: read_indexes(input)?,
                 };
                 input.tags(|_, _| {})?;
                 Ok(group)
             })?,
         };
         input.tags(|_, _| {})?;
-        Ok((id, of))
+        Ok((id, value))
     })?;
     input.tags(|_, _| {})?;
     Ok(Topology { epoch, subtopologies: subtopologies.into_iter().collect() })

@@ -1,6 +1,5 @@
-//! What `group.streams.*` say, for all groups and for single ones.
-//!
-//! Owns: the values, with Kafka's defaults. Never: reads them from a file.
+//! The `group.streams.*` settings with Kafka's defaults, and their per-group overrides. The broker parses the
+//! configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,27 +11,27 @@ use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamsSettings {
     pub max_size: usize,
-    /// The first is for groups that don't say.
+    /// The first is the default for groups that do not set one.
     pub assignors: Vec<TaskAssignor>,
-    pub of_groups: StreamsGroupSettings,
+    pub defaults: StreamsGroupSettings,
 }
 
-/// What single groups may have otherwise.
+/// The settings that each group can override.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamsGroupSettings {
     pub session_timeout: Duration,
     pub heartbeat_interval: Duration,
-    /// How much time lies between two target assignments of a group, at least.
+    /// The minimum interval between two target assignments of a group.
     pub assignment_interval: Duration,
     /// How long the first assignment waits for more members.
     pub initial_delay: Duration,
     pub standby_replicas: u32,
-    /// Tags that members have to have, comma-separated.
+    /// The client tags that members must have, comma-separated.
     pub rack_aware_tags: Arc<str>,
     pub assignor: TaskAssignor,
-    /// How often members tell how far they have copied the state of tasks.
+    /// The interval at which members report their task offsets.
     pub task_offset_interval: Duration,
-    /// How many records a copy may lack to count as caught up.
+    /// The lag in records up to which a task's state counts as caught up.
     pub acceptable_recovery_lag: i64,
 }
 
@@ -57,54 +56,57 @@ impl Default for StreamsSettings {
         Self {
             max_size: i32::MAX as usize,
             assignors: vec![TaskAssignor::default()],
-            of_groups: StreamsGroupSettings::default(),
+            defaults: StreamsGroupSettings::default(),
         }
     }
 }
 
 impl StreamsSettings {
-    /// The settings of a group, with what is set for it alone.
-    pub(crate) fn of_group(&self, group: &str, image: &MetadataImage) -> StreamsGroupSettings {
-        let own = ConfigResource::new(ResourceType::Group, group);
-        let everybody = ConfigResource::cluster_default();
-        let millis = |of: &ConfigResource, key: &str| {
-            let millis = image.config(of, key).and_then(|value| value.trim().parse().ok());
+    /// The settings for a group, with its overrides applied.
+    pub(crate) fn for_group(&self, group: &str, image: &MetadataImage) -> StreamsGroupSettings {
+        let resource = ConfigResource::new(ResourceType::Group, group);
+        let cluster = ConfigResource::cluster_default();
+        let millis = |scope: &ConfigResource, key: &str| {
+            let millis = image.config(scope, key).and_then(|value| value.trim().parse().ok());
             millis.map(Duration::from_millis)
         };
-        let all = &self.of_groups;
-        let or = |key: &str, default: Duration| millis(&own, key).unwrap_or(default);
-        let text = |key: &str| image.config(&own, key).map(str::trim);
-        // The only one that may change for all groups while brokers run.
-        let assignment_interval = millis(&everybody, "group.streams.assignment.interval.ms")
-            .unwrap_or(all.assignment_interval);
+        let defaults = &self.defaults;
+        let or = |key: &str, default: Duration| millis(&resource, key).unwrap_or(default);
+        let text = |key: &str| image.config(&resource, key).map(str::trim);
+        // The only setting that can be changed cluster-wide at runtime.
+        let assignment_interval = millis(&cluster, "group.streams.assignment.interval.ms")
+            .unwrap_or(defaults.assignment_interval);
         let standby = text("streams.num.standby.replicas").and_then(|value| value.parse().ok());
         StreamsGroupSettings {
-            session_timeout: or("streams.session.timeout.ms", all.session_timeout),
-            heartbeat_interval: or("streams.heartbeat.interval.ms", all.heartbeat_interval),
+            session_timeout: or("streams.session.timeout.ms", defaults.session_timeout),
+            heartbeat_interval: or("streams.heartbeat.interval.ms", defaults.heartbeat_interval),
             assignment_interval: or("streams.assignment.interval.ms", assignment_interval),
-            initial_delay: or("streams.initial.rebalance.delay.ms", all.initial_delay),
-            standby_replicas: standby.unwrap_or(all.standby_replicas),
+            initial_delay: or("streams.initial.rebalance.delay.ms", defaults.initial_delay),
+            standby_replicas: standby.unwrap_or(defaults.standby_replicas),
             rack_aware_tags: text("streams.rack.aware.assignment.tags")
-                .map_or_else(|| Arc::clone(&all.rack_aware_tags), Arc::from),
+                .map_or_else(|| Arc::clone(&defaults.rack_aware_tags), Arc::from),
             assignor: text("streams.assignor.name")
                 .and_then(TaskAssignor::from_name)
                 .or_else(|| self.assignors.first().copied())
-                .unwrap_or(all.assignor),
-            task_offset_interval: or("streams.task.offset.interval.ms", all.task_offset_interval),
+                .unwrap_or(defaults.assignor),
+            task_offset_interval: or(
+                "streams.task.offset.interval.ms",
+                defaults.task_offset_interval,
+            ),
             acceptable_recovery_lag: text("streams.acceptable.recovery.lag")
                 .and_then(|value| value.parse().ok())
-                .unwrap_or(all.acceptable_recovery_lag),
+                .unwrap_or(defaults.acceptable_recovery_lag),
         }
     }
 }
 
 impl StreamsGroupSettings {
-    /// The tags, each by itself.
+    /// The rack-aware tags, split at commas.
     pub(super) fn tags(&self) -> impl Iterator<Item = &str> {
         self.rack_aware_tags.split(',').map(str::trim).filter(|tag| !tag.is_empty())
     }
 
-    /// What the group's record says of the settings that an assignment was made with.
+    /// The settings that affect an assignment, as stored in the group's record.
     pub(super) fn assignment_configs(&self) -> Pairs {
         let standby = self.standby_replicas.to_string();
         let mut configs = Pairs::from([("num.standby.replicas".into(), standby.into())]);

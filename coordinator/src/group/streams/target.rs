@@ -1,86 +1,87 @@
-//! What the members of a streams group are to have.
+//! Decides when to compute a streams group's target assignment, and builds the assignor's input.
 //!
-//! Owns: when a target assignment is made, and for what. Never: gives a member anything; that is in
-//! `reconcile`.
+//! Members get their tasks in `reconcile`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::assignor::{Work, Worker};
+use super::assignor::{MemberSpec, TaskSpec};
 use super::member::TaskOffsets;
 use super::record::StreamsChange;
 use super::settings::StreamsGroupSettings;
 use super::topics::{Status, StatusCode};
 use super::{StreamsGroup, TaskAssignment};
-use crate::group::classic::Turn;
+use crate::group::classic::StepContext;
 use crate::group::consumer::TargetEpoch;
 use crate::group::timers::TimerKind;
 
 impl StreamsGroup {
-    /// Makes a target assignment for the group's epoch, unless it is too early: then the member is told so.
-    pub(super) fn renew_target(
+    /// Computes the target assignment for the group's epoch. If it is too early, returns a status for the
+    /// member instead.
+    pub(super) fn update_target(
         &mut self,
-        turn: &mut Turn<'_>,
+        ctx: &mut StepContext<'_>,
         settings: &StreamsGroupSettings,
     ) -> Option<Status> {
         let delayed = |detail: &str| Some(Status::new(StatusCode::AssignmentDelayed, detail));
-        if turn.timers.is_set(&self.id, TimerKind::Join) {
+        if ctx.timers.is_set(&self.id, TimerKind::Join) {
             return delayed("Assignment delayed due to the configured initial rebalance delay.");
         }
         if self.epoch.epoch <= self.target.epoch {
             return None;
         }
-        let passed = turn.now.wall.millis_since(self.target.made_at);
-        // A clock that went back holds nothing up.
+        let passed = ctx.now.wall.millis_since(self.target.computed_at);
+        // If the clock went backwards, treat the interval as elapsed.
         let is_early = u128::try_from(passed)
             .is_ok_and(|passed| passed < settings.assignment_interval.as_millis());
         if is_early && !self.targets.is_empty() {
             return delayed("Assignment delayed due to the configured assignment interval.");
         }
-        self.assign(turn, settings);
+        self.assign(ctx, settings);
         None
     }
 
-    /// The first members have had time to come.
-    pub(crate) fn on_initial_deadline(&mut self, turn: &mut Turn<'_>) {
+    /// Handles the end of the initial rebalance delay.
+    pub(crate) fn on_initial_deadline(&mut self, ctx: &mut StepContext<'_>) {
         if !self.members.is_empty() && self.configured.is_some() {
-            let settings = turn.settings.streams.of_group(&self.id, turn.image);
-            self.renew_target(turn, &settings);
+            let settings = ctx.settings.streams.for_group(&self.id, ctx.image);
+            self.update_target(ctx, &settings);
         }
     }
 
-    fn assign(&mut self, turn: &mut Turn<'_>, settings: &StreamsGroupSettings) {
-        let ready = self.configured.as_ref().map(|(_, of)| of).filter(|of| of.is_ready());
-        let mut work = Work {
+    fn assign(&mut self, ctx: &mut StepContext<'_>, settings: &StreamsGroupSettings) {
+        let ready =
+            self.configured.as_ref().map(|(_, entry)| entry).filter(|entry| entry.is_ready());
+        let mut spec = TaskSpec {
             standby_replicas: usize::try_from(settings.standby_replicas).unwrap_or(usize::MAX),
             subtopologies: BTreeMap::new(),
         };
         if let (Some(configured), Some(topology)) = (ready, &self.topology) {
             for (id, count) in &configured.tasks {
-                let of = topology.subtopologies.get(id);
-                let has_state = of.is_some_and(|of| !of.changelog_topics.is_empty());
-                work.subtopologies.insert(Arc::clone(id), (*count, has_state));
+                let entry = topology.subtopologies.get(id);
+                let has_state = entry.is_some_and(|entry| !entry.changelog_topics.is_empty());
+                spec.subtopologies.insert(Arc::clone(id), (*count, has_state));
             }
         }
         let unknown = TaskOffsets::default();
-        let workers: Vec<Worker<'_>> = self
+        let members: Vec<MemberSpec<'_>> = self
             .members
             .iter()
-            .map(|(id, member)| Worker {
+            .map(|(id, member)| MemberSpec {
                 process: &member.metadata.process_id,
-                before: &member.current.assigned,
+                previous: &member.current.assigned,
                 offsets: &self.offsets.get(id).unwrap_or(&unknown).offsets,
             })
             .collect();
-        let targets = settings.assignor.assign(&work, &workers);
+        let targets = settings.assignor.assign(&spec, &members);
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for (id, target) in ids.into_iter().zip(targets) {
             if self.targets.get(&id) != Some(&target) {
-                self.change(turn, StreamsChange::Target(id, Some(target)));
+                self.write_change(ctx, StreamsChange::Target(id, Some(target)));
             }
         }
-        let made = TargetEpoch { epoch: self.epoch.epoch, made_at: turn.now.wall };
-        self.change(turn, StreamsChange::TargetEpoch(Some(made)));
+        let target_epoch = TargetEpoch { epoch: self.epoch.epoch, computed_at: ctx.now.wall };
+        self.write_change(ctx, StreamsChange::TargetEpoch(Some(target_epoch)));
     }
 
     pub(super) fn target_of(&self, id: &str) -> TaskAssignment {

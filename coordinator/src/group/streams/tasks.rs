@@ -1,12 +1,9 @@
-//! Tasks: a partition of a subtopology each, and who has them.
-//!
-//! Owns: sets of tasks in their three roles, as targets and as members hold them. Never: decides who gets
-//! one.
+//! Task ids, and sets of active, standby and warm-up tasks. Assignments are computed elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// One part of the work of an application.
+/// A task: one partition of a subtopology.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TaskId {
     pub subtopology: Arc<str>,
@@ -22,13 +19,13 @@ impl TaskId {
 
 pub type Tasks = BTreeSet<TaskId>;
 
-/// What a member is to have, or says that it has.
+/// A member's target tasks, or the tasks that it reports.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TaskAssignment {
     pub active: Tasks,
-    /// Copies of the state of active tasks elsewhere.
+    /// Tasks that replicate the state of active tasks on other members.
     pub standby: Tasks,
-    /// Copies that are to become active once they have caught up.
+    /// Tasks that become active once their state has caught up.
     pub warmup: Tasks,
 }
 
@@ -43,10 +40,10 @@ impl TaskAssignment {
     }
 }
 
-/// What a member holds.
+/// The tasks that a member holds.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HeldTasks {
-    /// With the epoch in which it got each of them.
+    /// Each task with the epoch in which it was assigned.
     pub active: BTreeMap<TaskId, i32>,
     pub standby: Tasks,
     pub warmup: Tasks,
@@ -71,7 +68,7 @@ impl HeldTasks {
         }
     }
 
-    /// Whether somebody who has these tasks has one of those, in the same role.
+    /// Whether both sets have a task in common, in the same role.
     pub(super) fn overlaps(&self, owned: &TaskAssignment) -> bool {
         owned.active.iter().any(|task| self.active.contains_key(task))
             || !owned.standby.is_disjoint(&self.standby)
@@ -84,7 +81,7 @@ impl HeldTasks {
     }
 }
 
-/// Partitions by their subtopologies, as they stand in records and on the wire.
+/// Groups partitions by subtopology, as in records and on the wire.
 #[must_use]
 pub fn by_subtopology<'a>(
     tasks: impl IntoIterator<Item = &'a TaskId>,

@@ -1,30 +1,29 @@
-//! How a topology fits the topics that there are.
+//! Resolves a topology against the cluster's topics, like Kafka's `InternalTopicManager`.
 //!
-//! Owns: how many tasks each subtopology has, how many partitions each internal topic needs, and which are
-//! missing. Never: creates one; the handler does, with its client's rights. Behaviour: Kafka's
-//! `InternalTopicManager`.
+//! Computes the task count of each subtopology, the partition count of each internal topic, and the missing
+//! topics. The request handler creates those, with the client's permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::tasks::TaskId;
 use super::topology::{InternalTopic, Subtopology, Topology};
-use crate::group::reply::{GroupError, Refusal};
+use crate::group::reply::{GroupError, GroupRejection};
 use crate::metadata::MetadataImage;
 
 /// How many names a message lists.
 const NAMES_MAX: usize = 3;
 
-/// How many topics are looked at until all repartition topics have their numbers: enough for a chain of
-/// hundreds of subtopologies in the worst order. Other groups wait meanwhile.
-const LOOKS_MAX: usize = 2_000_000;
+/// The limit of topic visits while resolving repartition topics, which blocks other groups. It allows a chain
+/// of hundreds of subtopologies in the worst order.
+const TOPIC_VISITS_MAX: usize = 2_000_000;
 
-/// What a task takes in the record of a member that has it: active since an epoch, and in another role.
+/// The size of a task in a member's record: as an active task with its epoch, and in one other role.
 const TASK_BYTES: usize = 12;
-/// What a subtopology takes there beside its name, in each of six lists.
+/// The size of a subtopology without its name, in each of that record's six lists.
 const SUBTOPOLOGY_BYTES: usize = 20;
 
-/// What a member is told beside its tasks; the codes are the wire's.
+/// A status in a heartbeat response. The values are the wire codes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i8)]
 pub enum StatusCode {
@@ -49,20 +48,20 @@ impl Status {
     }
 }
 
-/// A topology with the cluster's topics, as it was last looked at.
+/// A topology resolved against the cluster's topics.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Configured {
+pub(crate) struct ConfiguredTopology {
     /// How many tasks each subtopology has; empty where that cannot be known.
     pub(super) tasks: BTreeMap<Arc<str>, i32>,
-    /// How many partitions internal topics are to have.
+    /// The required partition count of each internal topic.
     pub(super) partitions: BTreeMap<Arc<str>, i32>,
     /// Internal topics that are to be created.
     pub(super) missing: Vec<InternalTopic>,
-    /// Why no tasks are given out.
+    /// The reason why no tasks can be assigned.
     pub(super) problem: Option<Status>,
 }
 
-impl Configured {
+impl ConfiguredTopology {
     pub(super) const fn is_ready(&self) -> bool {
         self.problem.is_none()
     }
@@ -72,61 +71,67 @@ impl Configured {
         self.tasks.get(&task.subtopology).is_some_and(|count| (0..*count).contains(&task.partition))
     }
 
-    /// How large the record of a member is at most that has all tasks, as the first one may.
+    /// The maximum record size of a member with all tasks, which the first member may get.
     pub(super) fn record_bytes(&self) -> usize {
-        let of = |(id, count): (&Arc<str>, &i32)| {
+        let size = |(id, count): (&Arc<str>, &i32)| {
             let tasks = usize::try_from(*count).unwrap_or(0).saturating_mul(TASK_BYTES);
             tasks.saturating_add(6 * (id.len() + SUBTOPOLOGY_BYTES))
         };
-        self.tasks.iter().map(of).fold(0, usize::saturating_add)
+        self.tasks.iter().map(size).fold(0, usize::saturating_add)
     }
 }
 
-/// Why a topology gets no tasks: the member is told with its answer, or refused.
-enum Trouble {
+/// The reason why a topology has no tasks: a status for the reply, or an error that rejects the request.
+enum TopologyError {
     Status(Status),
-    Invalid(Refusal),
+    Invalid(GroupRejection),
 }
 
-fn badly_partitioned(detail: String) -> Trouble {
-    Trouble::Status(Status::new(StatusCode::IncorrectlyPartitionedTopics, detail))
+fn badly_partitioned(detail: String) -> TopologyError {
+    TopologyError::Status(Status::new(StatusCode::IncorrectlyPartitionedTopics, detail))
 }
 
-fn invalid(message: &str) -> Trouble {
-    Trouble::Invalid(Refusal::new(GroupError::StreamsInvalidTopology, message))
+fn invalid(message: &str) -> TopologyError {
+    TopologyError::Invalid(GroupRejection::new(GroupError::StreamsInvalidTopology, message))
 }
 
-/// Fits a topology to the topics that there are.
+/// Resolves a topology against the existing topics.
 ///
 /// # Errors
-/// If no topics could make it fit.
-pub(super) fn configure(topology: &Topology, image: &MetadataImage) -> Result<Configured, Refusal> {
+/// The topology is invalid regardless of which topics exist.
+pub(super) fn configure(
+    topology: &Topology,
+    image: &MetadataImage,
+) -> Result<ConfiguredTopology, GroupRejection> {
     match try_configure(topology, image) {
         Ok(configured) => Ok(configured),
-        Err(Trouble::Status(problem)) => {
-            Ok(Configured { problem: Some(problem), ..Configured::default() })
+        Err(TopologyError::Status(problem)) => {
+            Ok(ConfiguredTopology { problem: Some(problem), ..ConfiguredTopology::default() })
         }
-        Err(Trouble::Invalid(refusal)) => Err(refusal),
+        Err(TopologyError::Invalid(rejection)) => Err(rejection),
     }
 }
 
-fn try_configure(topology: &Topology, image: &MetadataImage) -> Result<Configured, Trouble> {
-    let sources = topology.subtopologies.values().flat_map(|of| &of.source_topics);
+fn try_configure(
+    topology: &Topology,
+    image: &MetadataImage,
+) -> Result<ConfiguredTopology, TopologyError> {
+    let sources = topology.subtopologies.values().flat_map(|entry| &entry.source_topics);
     let missing: BTreeSet<&str> =
         sources.map(|name| &**name).filter(|name| image.topic(name).is_none()).collect();
     if !missing.is_empty() {
         let detail = format!("Source topics {} are missing.", summary(&missing));
-        return Err(Trouble::Status(Status::new(StatusCode::MissingSourceTopics, detail)));
+        return Err(TopologyError::Status(Status::new(StatusCode::MissingSourceTopics, detail)));
     }
-    let mut counts = Counts { image, decided: BTreeMap::new() };
+    let mut counts = PartitionCounts { image, decided: BTreeMap::new() };
     counts.decide_repartition_topics(topology)?;
     counts.match_copartitioned(topology)?;
     let mut tasks = BTreeMap::new();
-    for (id, of) in &topology.subtopologies {
-        let most = of.sources().filter_map(|name| counts.of(name)).max();
+    for (id, entry) in &topology.subtopologies {
+        let most = entry.sources().filter_map(|name| counts.get(name)).max();
         let most = most.ok_or_else(|| invalid("A subtopology has no source topics."))?;
         tasks.insert(Arc::clone(id), most);
-        for topic in &of.changelog_topics {
+        for topic in &entry.changelog_topics {
             counts.decided.insert(Arc::clone(&topic.name), most);
         }
     }
@@ -136,21 +141,21 @@ fn try_configure(topology: &Topology, image: &MetadataImage) -> Result<Configure
         let detail = format!("Internal topics are missing: {}", summary(&names));
         Status::new(StatusCode::MissingInternalTopics, detail)
     });
-    Ok(Configured { tasks, partitions: counts.decided, missing, problem })
+    Ok(ConfiguredTopology { tasks, partitions: counts.decided, missing, problem })
 }
 
 fn missing_topics(
     topology: &Topology,
     image: &MetadataImage,
     decided: &BTreeMap<Arc<str>, i32>,
-) -> Result<Vec<InternalTopic>, Trouble> {
+) -> Result<Vec<InternalTopic>, TopologyError> {
     let mut missing = BTreeMap::new();
-    let internal = |of: &'_ Subtopology| -> Vec<InternalTopic> {
-        of.repartition_sources.iter().chain(&of.changelog_topics).cloned().collect()
+    let internal = |entry: &'_ Subtopology| -> Vec<InternalTopic> {
+        entry.repartition_sources.iter().chain(&entry.changelog_topics).cloned().collect()
     };
     for topic in topology.subtopologies.values().flat_map(internal) {
         let expected = decided.get(&topic.name).copied().unwrap_or(topic.partitions);
-        match image.topic(&topic.name).map(|of| of.partitions.len()) {
+        match image.topic(&topic.name).map(|entry| entry.partitions.len()) {
             Some(found) if usize::try_from(expected) != Ok(found) => {
                 return Err(badly_partitioned(format!(
                     "Existing topic {} has different number of partitions: expected {expected}, found \
@@ -169,61 +174,62 @@ fn missing_topics(
 }
 
 /// How many partitions topics have, or are going to have.
-struct Counts<'a> {
+struct PartitionCounts<'a> {
     image: &'a MetadataImage,
     decided: BTreeMap<Arc<str>, i32>,
 }
 
-impl Counts<'_> {
-    fn of(&self, topic: &str) -> Option<i32> {
+impl PartitionCounts<'_> {
+    fn get(&self, topic: &str) -> Option<i32> {
         let found = self.image.topic(topic).map(|topic| topic.partitions.len());
         found
             .map(|count| i32::try_from(count).unwrap_or(i32::MAX))
             .or_else(|| self.decided.get(topic).copied())
     }
 
-    /// A repartition topic has as many partitions as the widest source of whoever writes it, which may be
-    /// another one.
-    fn decide_repartition_topics(&mut self, topology: &Topology) -> Result<(), Trouble> {
+    /// A repartition topic gets the largest partition count among its writer's sources, which may be
+    /// repartition topics themselves.
+    fn decide_repartition_topics(&mut self, topology: &Topology) -> Result<(), TopologyError> {
         let all = || topology.subtopologies.values();
-        for topic in all().flat_map(|of| &of.repartition_sources) {
+        for topic in all().flat_map(|entry| &entry.repartition_sources) {
             if topic.partitions != 0 {
                 self.decided.insert(Arc::clone(&topic.name), topic.partitions);
             }
         }
-        let size = |of: &Subtopology| 1 + of.repartition_sinks.len() + of.sources().count();
-        let looks: usize = all().map(size).sum();
-        let mut left = LOOKS_MAX;
+        let size =
+            |entry: &Subtopology| 1 + entry.repartition_sinks.len() + entry.sources().count();
+        let visits: usize = all().map(size).sum();
+        let mut left = TOPIC_VISITS_MAX;
         loop {
-            left = left.checked_sub(looks).ok_or_else(|| {
+            left = left.checked_sub(visits).ok_or_else(|| {
                 invalid(
                     "The topology's repartition topics depend on each other in too long a chain.",
                 )
             })?;
-            let (mut is_open, mut moved) = (false, false);
-            for of in all() {
-                let repartition = of.repartition_sources.iter();
+            let (mut is_unresolved, mut progressed) = (false, false);
+            for entry in all() {
+                let repartition = entry.repartition_sources.iter();
                 let widest = repartition
                     .filter_map(|topic| self.decided.get(&topic.name).copied())
-                    .chain(of.source_topics.iter().filter_map(|topic| self.of(topic)))
+                    .chain(entry.source_topics.iter().filter_map(|topic| self.get(topic)))
                     .max();
-                for sink in &of.repartition_sinks {
+                for sink in &entry.repartition_sinks {
                     if self.decided.contains_key(sink) {
                         continue;
                     }
                     match widest {
                         Some(count) => {
                             self.decided.insert(Arc::clone(sink), count);
-                            moved = true;
+                            progressed = true;
                         }
-                        None => is_open = true,
+                        None => is_unresolved = true,
                     }
                 }
             }
-            if !is_open {
+            if !is_unresolved {
                 break;
             }
-            if !moved {
+            if !progressed {
                 return Err(invalid(
                     "Failed to compute number of partitions for all repartition topics. There may be \
                      loops in the topology that cannot be resolved.",
@@ -231,7 +237,7 @@ impl Counts<'_> {
             }
         }
         let is_known = |topic: &InternalTopic| self.decided.contains_key(&topic.name);
-        if all().flat_map(|of| &of.repartition_sources).all(is_known) {
+        if all().flat_map(|entry| &entry.repartition_sources).all(is_known) {
             return Ok(());
         }
         Err(invalid(
@@ -240,17 +246,18 @@ impl Counts<'_> {
         ))
     }
 
-    /// Topics that are read together need as many partitions as each other.
-    fn match_copartitioned(&mut self, topology: &Topology) -> Result<(), Trouble> {
-        let repartition = topology.subtopologies.values().flat_map(|of| &of.repartition_sources);
+    /// Enforces equal partition counts for copartitioned topics.
+    fn match_copartitioned(&mut self, topology: &Topology) -> Result<(), TopologyError> {
+        let repartition =
+            topology.subtopologies.values().flat_map(|entry| &entry.repartition_sources);
         let (mut fixed, mut flexible) = (BTreeSet::new(), BTreeSet::new());
         for topic in repartition {
             let kind = if topic.partitions == 0 { &mut flexible } else { &mut fixed };
             kind.insert(&*topic.name);
         }
-        for of in topology.subtopologies.values() {
-            for group in &of.copartition_groups {
-                let names = of.copartitioned(group).unwrap_or_default();
+        for entry in topology.subtopologies.values() {
+            for group in &entry.copartition_groups {
+                let names = entry.copartitioned(group).unwrap_or_default();
                 self.match_group(&names, &fixed, &flexible)?;
             }
         }
@@ -262,10 +269,10 @@ impl Counts<'_> {
         names: &BTreeSet<Arc<str>>,
         fixed: &BTreeSet<&str>,
         flexible: &BTreeSet<&str>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), TopologyError> {
         let counts = |chosen: &dyn Fn(&str) -> bool| -> BTreeMap<Arc<str>, i32> {
             let chosen = names.iter().filter(|name| chosen(name));
-            chosen.map(|name| (Arc::clone(name), self.of(name).unwrap_or(0))).collect()
+            chosen.map(|name| (Arc::clone(name), self.get(name).unwrap_or(0))).collect()
         };
         let is_internal = |name: &str| fixed.contains(name) || flexible.contains(name);
         let external = counts(&|name| !is_internal(name));

@@ -1,12 +1,11 @@
-//! What an application consists of, as its members say.
+//! The [`Topology`] of a Kafka Streams application as its members send it, and its validation.
 //!
-//! Owns: [`Topology`] and what can be wrong with one by itself. Never: looks at the cluster's topics; that is
-//! in `topics`.
+//! Checks against the cluster's topics are in `topics`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::group::reply::{GroupError, Refusal};
+use crate::group::reply::{GroupError, GroupRejection};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
@@ -18,8 +17,8 @@ pub struct Topology {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Subtopology {
     pub source_topics: Vec<Arc<str>>,
-    /// Not served by Kafka 4.4, either.
-    pub source_expressions: Vec<Arc<str>>,
+    /// Not supported, as in Kafka 4.4.
+    pub source_regexes: Vec<Arc<str>>,
     pub changelog_topics: Vec<InternalTopic>,
     pub repartition_sinks: Vec<Arc<str>>,
     pub repartition_sources: Vec<InternalTopic>,
@@ -37,74 +36,81 @@ pub struct InternalTopic {
     pub configs: Vec<(Arc<str>, Arc<str>)>,
 }
 
-/// Topics that need the same number of partitions, by their places in the lists of the subtopology.
+/// Topics that need the same partition count, as indexes into the subtopology's lists.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CopartitionGroup {
     pub source_topics: Vec<i16>,
-    pub source_expressions: Vec<i16>,
+    pub source_regexes: Vec<i16>,
     pub repartition_sources: Vec<i16>,
 }
 
-fn invalid(message: impl Into<String>) -> Refusal {
-    Refusal::new(GroupError::StreamsInvalidTopology, message)
+fn invalid(message: impl Into<String>) -> GroupRejection {
+    GroupRejection::new(GroupError::StreamsInvalidTopology, message)
 }
 
 impl Subtopology {
     /// Every topic that its tasks read.
     pub(super) fn sources(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.source_topics.iter().chain(self.repartition_sources.iter().map(|of| &of.name))
+        self.source_topics.iter().chain(self.repartition_sources.iter().map(|topic| &topic.name))
     }
 
-    /// The names behind the places of a group.
+    /// Resolves a copartition group's indexes to topic names.
     pub(super) fn copartitioned(&self, group: &CopartitionGroup) -> Option<BTreeSet<Arc<str>>> {
-        let place = |at: &i16| usize::try_from(*at).ok();
-        let sources = group.source_topics.iter().map(|at| self.source_topics.get(place(at)?));
+        let to_index = |at: &i16| usize::try_from(*at).ok();
+        let sources = group.source_topics.iter().map(|at| self.source_topics.get(to_index(at)?));
         let repartition = group
             .repartition_sources
             .iter()
-            .map(|at| self.repartition_sources.get(place(at)?).map(|topic| &topic.name));
+            .map(|at| self.repartition_sources.get(to_index(at)?).map(|topic| &topic.name));
         sources.chain(repartition).map(|name| name.cloned()).collect()
     }
 }
 
 impl Topology {
-    /// Every topic that has to be there.
+    /// All topics that must exist.
     #[must_use]
     pub fn required_topics(&self) -> BTreeSet<&str> {
         let all = || self.subtopologies.values();
-        let changelogs = all().flat_map(|of| &of.changelog_topics).map(|topic| &topic.name);
+        let changelogs =
+            all().flat_map(|subtopology| &subtopology.changelog_topics).map(|topic| &topic.name);
         all().flat_map(Subtopology::sources).chain(changelogs).map(|name| &**name).collect()
     }
 
     /// The subtopology that reads a topic.
     pub(super) fn reader_of(&self, topic: &str) -> Option<&Arc<str>> {
-        let reads = |of: &Subtopology| of.sources().any(|name| **name == *topic);
-        self.subtopologies.iter().find(|(_, of)| reads(of)).map(|(id, _)| id)
+        let reads = |subtopology: &Subtopology| subtopology.sources().any(|name| **name == *topic);
+        self.subtopologies.iter().find(|(_, subtopology)| reads(subtopology)).map(|(id, _)| id)
     }
 
-    /// What is wrong with a topology whatever topics there are.
-    pub(crate) fn check(&self) -> Result<(), Refusal> {
+    /// Validates the topology, independently of the cluster's topics.
+    pub(crate) fn check(&self) -> Result<(), GroupRejection> {
         if self.epoch < 0 {
             return Err(invalid("The topology's epoch is negative."));
         }
-        for (id, of) in &self.subtopologies {
-            if !of.source_expressions.is_empty() {
+        for (id, subtopology) in &self.subtopologies {
+            if !subtopology.source_regexes.is_empty() {
                 let message = "Regular expressions for source topics are not supported yet.";
-                return Err(Refusal::new(GroupError::InvalidRequest, message));
+                return Err(GroupRejection::new(GroupError::InvalidRequest, message));
             }
-            if let Some(topic) = of.changelog_topics.iter().find(|topic| topic.partitions != 0) {
+            if let Some(topic) =
+                subtopology.changelog_topics.iter().find(|topic| topic.partitions != 0)
+            {
                 return Err(invalid(format!(
                     "Changelog topic {} must have an undefined partition count, but it is set to {}.",
                     topic.name, topic.partitions
                 )));
             }
-            if of.repartition_sources.iter().any(|topic| topic.partitions < 0) {
+            if subtopology.repartition_sources.iter().any(|topic| topic.partitions < 0) {
                 return Err(invalid("A repartition topic has a negative number of partitions."));
             }
-            if of.sources().next().is_none() {
+            if subtopology.sources().next().is_none() {
                 return Err(invalid(format!("No source topics found for subtopology {id}")));
             }
-            if of.copartition_groups.iter().any(|group| of.copartitioned(group).is_none()) {
+            if subtopology
+                .copartition_groups
+                .iter()
+                .any(|group| subtopology.copartitioned(group).is_none())
+            {
                 return Err(invalid(format!(
                     "A copartition group of subtopology {id} names a topic that is not there."
                 )));

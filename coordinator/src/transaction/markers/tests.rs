@@ -1,4 +1,4 @@
-//! Markers on their way, step by step.
+//! Tests the routing, batching and retrying of markers.
 
 use ottla_protocol::model::ProducerEpoch;
 
@@ -6,12 +6,12 @@ use super::*;
 use crate::shard::{Producer, TransactionResult};
 use crate::transaction::EndVersion;
 
-const PLACE: Place = (3, LeaderEpoch(7));
-const HERE: NodeId = NodeId(1);
-const THERE: NodeId = NodeId(2);
+const SHARD: ShardEpoch = (3, LeaderEpoch(7));
+const NODE_A: NodeId = NodeId(1);
+const NODE_B: NodeId = NodeId(2);
 
-fn order(id: i64, partitions: &[i32]) -> MarkersOrder {
-    MarkersOrder {
+fn action(id: i64, partitions: &[i32]) -> MarkersAction {
+    MarkersAction {
         transactional_id: "id".into(),
         producer: Producer { id: ProducerId(id), epoch: ProducerEpoch(1) },
         result: TransactionResult::Commit,
@@ -20,16 +20,16 @@ fn order(id: i64, partitions: &[i32]) -> MarkersOrder {
     }
 }
 
-fn by_index(partition: &TopicPartition) -> Whereabouts {
+fn by_index(partition: &TopicPartition) -> MarkerDestination {
     match partition.partition.get() {
-        0 => Whereabouts::LedBy(HERE),
-        1 => Whereabouts::LedBy(THERE),
-        2 => Whereabouts::Leaderless,
-        _ => Whereabouts::Gone,
+        0 => MarkerDestination::LedBy(NODE_A),
+        1 => MarkerDestination::LedBy(NODE_B),
+        2 => MarkerDestination::Leaderless,
+        _ => MarkerDestination::Missing,
     }
 }
 
-fn answer(
+fn response(
     id: i64,
     at: i32,
     outcome: MarkerOutcome,
@@ -37,113 +37,113 @@ fn answer(
     [(ProducerId(id), TopicPartition::new("t", at), outcome)]
 }
 
-/// The letter of this number, counted from 1.
-const fn nth(number: u64, node: NodeId) -> LetterId {
-    LetterId { node, number }
+/// The id of the nth batch, counted from 1.
+const fn nth(number: u64, node: NodeId) -> MarkerBatchId {
+    MarkerBatchId { node, number }
 }
 
 #[test]
-fn an_end_is_complete_once_all_partitions_have_heard() {
-    let mut ledger = MarkerLedger::default();
+fn a_transaction_completes_once_all_markers_are_written() {
+    let mut tracker = MarkerTracker::default();
     let now = MonoTime::default();
-    ledger.add(PLACE, order(5, &[0, 1]));
-    ledger.address(by_index, now);
-    let first = vec![(PLACE.1, order(5, &[0]))];
-    let second = vec![(PLACE.1, order(5, &[1]))];
-    assert_eq!(ledger.letters(), [(nth(1, HERE), first), (nth(2, THERE), second)]);
-    ledger.on_answer(nth(1, HERE), answer(5, 0, MarkerOutcome::Settled));
-    assert!(ledger.completed().is_empty());
-    ledger.on_answer(nth(2, THERE), answer(5, 1, MarkerOutcome::Settled));
-    assert_eq!(ledger.completed(), [(PLACE, order(5, &[0, 1]))]);
-    assert!(ledger.put_off() == 0 && ledger.completed().is_empty());
+    tracker.add(SHARD, action(5, &[0, 1]));
+    tracker.route(by_index, now);
+    let first = vec![(SHARD.1, action(5, &[0]))];
+    let second = vec![(SHARD.1, action(5, &[1]))];
+    assert_eq!(tracker.take_batches(), [(nth(1, NODE_A), first), (nth(2, NODE_B), second)]);
+    tracker.on_response(nth(1, NODE_A), response(5, 0, MarkerOutcome::Done));
+    assert!(tracker.take_completed().is_empty());
+    tracker.on_response(nth(2, NODE_B), response(5, 1, MarkerOutcome::Done));
+    assert_eq!(tracker.take_completed(), [(SHARD, action(5, &[0, 1]))]);
+    assert!(tracker.deferred() == 0 && tracker.take_completed().is_empty());
 }
 
 #[test]
-fn a_broker_has_a_few_letters_at_once_and_then_gets_the_rest_in_one() {
-    let mut ledger = MarkerLedger::default();
+fn markers_beyond_the_in_flight_limit_share_one_batch() {
+    let mut tracker = MarkerTracker::default();
     let mut send = |id| {
-        ledger.add(PLACE, order(id, &[0]));
-        ledger.address(by_index, MonoTime::default());
-        ledger.letters().len()
+        tracker.add(SHARD, action(id, &[0]));
+        tracker.route(by_index, MonoTime::default());
+        tracker.take_batches().len()
     };
     assert_eq!((1..=10).map(&mut send).collect::<Vec<_>>(), [1, 1, 1, 1, 1, 1, 1, 1, 0, 0]);
-    // An answer says nothing of what other letters have.
-    ledger.on_answer(nth(3, HERE), answer(3, 0, MarkerOutcome::Settled));
-    assert_eq!((ledger.completed(), ledger.put_off()), (vec![(PLACE, order(3, &[0]))], 0));
-    let rest = vec![(PLACE.1, order(9, &[0])), (PLACE.1, order(10, &[0]))];
-    assert_eq!(ledger.letters(), [(nth(9, HERE), rest)]);
+    // A response does not affect other batches.
+    tracker.on_response(nth(3, NODE_A), response(3, 0, MarkerOutcome::Done));
+    assert_eq!((tracker.take_completed(), tracker.deferred()), (vec![(SHARD, action(3, &[0]))], 0));
+    let rest = vec![(SHARD.1, action(9, &[0])), (SHARD.1, action(10, &[0]))];
+    assert_eq!(tracker.take_batches(), [(nth(9, NODE_A), rest)]);
 }
 
 #[test]
-fn what_failed_is_tried_again() {
+fn failed_markers_are_retried() {
     for silent in [true, false] {
-        let mut ledger = MarkerLedger::default();
-        ledger.add(PLACE, order(5, &[0]));
-        ledger.address(by_index, MonoTime::default());
-        let (id, sent) = ledger.letters().remove(0);
+        let mut tracker = MarkerTracker::default();
+        tracker.add(SHARD, action(5, &[0]));
+        tracker.route(by_index, MonoTime::default());
+        let (id, sent) = tracker.take_batches().remove(0);
         match silent {
-            true => ledger.on_silence(id),
-            false => ledger.on_answer(id, answer(5, 0, MarkerOutcome::Again)),
+            true => tracker.on_failure(id),
+            false => tracker.on_response(id, response(5, 0, MarkerOutcome::Retry)),
         }
-        assert!(ledger.put_off() == 1 && ledger.completed().is_empty());
-        ledger.try_again();
-        ledger.address(by_index, MonoTime::default());
-        assert_eq!(ledger.letters(), [(nth(2, HERE), sent)]);
+        assert!(tracker.deferred() == 1 && tracker.take_completed().is_empty());
+        tracker.retry_deferred();
+        tracker.route(by_index, MonoTime::default());
+        assert_eq!(tracker.take_batches(), [(nth(2, NODE_A), sent)]);
     }
 }
 
 #[test]
 fn partitions_without_a_leader_are_waited_for_and_deleted_ones_are_not() {
-    let mut ledger = MarkerLedger::default();
+    let mut tracker = MarkerTracker::default();
     let now = MonoTime::default();
-    ledger.add(PLACE, order(5, &[2]));
-    ledger.add(PLACE, order(6, &[3]));
-    ledger.address(by_index, now);
-    assert!(ledger.letters().is_empty() && ledger.completed().is_empty());
-    ledger.try_again();
-    ledger.address(by_index, now.plus(GONE_AFTER));
-    assert_eq!(ledger.completed(), [(PLACE, order(6, &[3]))]);
-    assert_eq!(ledger.put_off(), 1, "for a leader");
+    tracker.add(SHARD, action(5, &[2]));
+    tracker.add(SHARD, action(6, &[3]));
+    tracker.route(by_index, now);
+    assert!(tracker.take_batches().is_empty() && tracker.take_completed().is_empty());
+    tracker.retry_deferred();
+    tracker.route(by_index, now.plus(MISSING_TIMEOUT));
+    assert_eq!(tracker.take_completed(), [(SHARD, action(6, &[3]))]);
+    assert_eq!(tracker.deferred(), 1, "for a leader");
 }
 
 #[test]
 fn a_later_coordinator_takes_over() {
-    let mut ledger = MarkerLedger::default();
-    ledger.add(PLACE, order(5, &[0]));
-    ledger.address(by_index, MonoTime::default());
-    ledger.letters();
-    ledger.on_answer(nth(1, HERE), answer(5, 0, MarkerOutcome::Superseded));
-    assert!(ledger.completed().is_empty() && ledger.put_off() == 0);
-    // This broker is it, once more, while the last letter is still under way.
-    ledger.add(PLACE, order(5, &[0]));
-    ledger.address(by_index, MonoTime::default());
-    assert_eq!(ledger.letters().len(), 1);
+    let mut tracker = MarkerTracker::default();
+    tracker.add(SHARD, action(5, &[0]));
+    tracker.route(by_index, MonoTime::default());
+    tracker.take_batches();
+    tracker.on_response(nth(1, NODE_A), response(5, 0, MarkerOutcome::CoordinatorFenced));
+    assert!(tracker.take_completed().is_empty() && tracker.deferred() == 0);
+    // This broker becomes the coordinator again while its last batch is in flight.
+    tracker.add(SHARD, action(5, &[0]));
+    tracker.route(by_index, MonoTime::default());
+    assert_eq!(tracker.take_batches().len(), 1);
     let later = (3, LeaderEpoch(9));
-    ledger.add(later, order(5, &[0]));
-    ledger.on_answer(nth(2, HERE), answer(5, 0, MarkerOutcome::Settled));
-    assert!(ledger.completed().is_empty(), "the answer was to the first order");
-    ledger.address(by_index, MonoTime::default());
-    assert_eq!(ledger.letters(), [(nth(3, HERE), vec![(later.1, order(5, &[0]))])]);
+    tracker.add(later, action(5, &[0]));
+    tracker.on_response(nth(2, NODE_A), response(5, 0, MarkerOutcome::Done));
+    assert!(tracker.take_completed().is_empty(), "the answer was to the first order");
+    tracker.route(by_index, MonoTime::default());
+    assert_eq!(tracker.take_batches(), [(nth(3, NODE_A), vec![(later.1, action(5, &[0]))])]);
 }
 
 #[test]
-fn an_answer_to_an_earlier_term_ends_nothing_of_the_present_one() {
-    let mut ledger = MarkerLedger::default();
+fn a_response_for_an_earlier_epoch_is_ignored() {
+    let mut tracker = MarkerTracker::default();
     let now = MonoTime::default();
-    ledger.add(PLACE, order(5, &[0]));
-    ledger.address(by_index, now);
-    assert_eq!(ledger.letters().len(), 1);
-    // Another broker coordinated meanwhile, and this one does once more.
-    let later = (PLACE.0, LeaderEpoch(9));
-    ledger.add(later, order(5, &[0]));
-    ledger.on_answer(nth(1, HERE), answer(5, 0, MarkerOutcome::Superseded));
-    ledger.address(by_index, now);
-    let present = |number| [(nth(number, HERE), vec![(later.1, order(5, &[0]))])];
-    assert_eq!(ledger.letters(), present(2));
-    // An order of the earlier term that comes late does not take its place.
-    ledger.add(PLACE, order(5, &[0]));
-    ledger.on_silence(nth(2, HERE));
-    ledger.try_again();
-    ledger.address(by_index, now);
-    assert_eq!(ledger.letters(), present(3));
+    tracker.add(SHARD, action(5, &[0]));
+    tracker.route(by_index, now);
+    assert_eq!(tracker.take_batches().len(), 1);
+    // Another broker was the coordinator meanwhile, and now this one is again.
+    let later = (SHARD.0, LeaderEpoch(9));
+    tracker.add(later, action(5, &[0]));
+    tracker.on_response(nth(1, NODE_A), response(5, 0, MarkerOutcome::CoordinatorFenced));
+    tracker.route(by_index, now);
+    let present = |number| [(nth(number, NODE_A), vec![(later.1, action(5, &[0]))])];
+    assert_eq!(tracker.take_batches(), present(2));
+    // A late action of the earlier epoch does not replace the current one.
+    tracker.add(SHARD, action(5, &[0]));
+    tracker.on_failure(nth(2, NODE_A));
+    tracker.retry_deferred();
+    tracker.route(by_index, now);
+    assert_eq!(tracker.take_batches(), present(3));
 }

@@ -1,9 +1,9 @@
-//! The transaction coordinator by its steps, and by random histories.
+//! Step-by-step and randomized tests of the transaction coordinator.
 
-mod bench;
-mod ending;
+mod deferred;
+mod end_txn;
+mod expiry_and_queries;
+mod fixture;
+mod init_producer_id;
 mod records;
 mod simulation;
-mod starting;
-mod succeeding;
-mod waiting;

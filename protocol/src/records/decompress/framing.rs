@@ -1,15 +1,15 @@
-//! What stands around the compressed blocks: gzip's members, snappy's chunks, lz4's frame.
+//! Parses the framing around compressed blocks: gzip members, snappy chunks and the lz4 frame.
 //!
-//! Owns: where these begin and end, as the JVM's decoders see it, since Kafka's consumers use
-//! them. Never: expands by itself. Invariant: no length is believed that the bytes cannot hold.
+//! The boundaries match those of the JVM's decoders, because Kafka's consumers use them. The codec crates do
+//! the actual decompression. Invariant: a declared length is rejected if the input cannot hold it.
 
 use std::io::{self, Read};
 
 use flate2::bufread::GzDecoder;
 
-/// gzip, member after member. As `java.util.zip`, whatever follows the last one is not read.
+/// Reads consecutive gzip members. Like `java.util.zip`, ignores any bytes after the last member.
 pub(super) struct GzipReader<'a> {
-    /// Taken only to begin the next member.
+    /// Taken only at the end of a member, to start the next one.
     decoder: Option<Box<GzDecoder<&'a [u8]>>>,
 }
 
@@ -37,44 +37,45 @@ impl Read for GzipReader<'_> {
     }
 }
 
-/// Checks that an lz4 frame ends with its end mark. The decoder does without one, the clients on
-/// the JVM do not, and would fail on what the broker has stored.
+/// Checks that an lz4 frame has its end mark. Our decoder does not require one, but JVM clients do, and would
+/// fail to read the stored batch.
 pub(super) fn check_lz4_frame(payload: &[u8]) -> io::Result<()> {
     const CONTENT_SIZE: u8 = 0x08;
     const DICTIONARY: u8 = 0x01;
     const BLOCK_CHECKSUM: u8 = 0x10;
-    let cut = || io::Error::from(io::ErrorKind::UnexpectedEof);
+    let truncated = || io::Error::from(io::ErrorKind::UnexpectedEof);
     // Magic, flags, block descriptor, optional fields, checksum of the header.
-    let flags = *payload.get(4).ok_or_else(cut)?;
+    let flags = *payload.get(4).ok_or_else(truncated)?;
     let optional =
         if flags & CONTENT_SIZE == 0 { 0 } else { 8 } + if flags & DICTIONARY == 0 { 0 } else { 4 };
-    let mut blocks = payload.get(7 + optional..).ok_or_else(cut)?;
+    let mut blocks = payload.get(7 + optional..).ok_or_else(truncated)?;
     let checksum = if flags & BLOCK_CHECKSUM == 0 { 0 } else { 4 };
     loop {
-        let (len, rest) = blocks.split_first_chunk::<4>().ok_or_else(cut)?;
+        let (len, rest) = blocks.split_first_chunk::<4>().ok_or_else(truncated)?;
         // The highest bit says that the block is not compressed.
         let len = (u32::from_le_bytes(*len) & 0x7fff_ffff) as usize;
         if len == 0 {
             return Ok(());
         }
-        blocks = rest.get(len.saturating_add(checksum)..).ok_or_else(cut)?;
+        blocks = rest.get(len.saturating_add(checksum)..).ok_or_else(truncated)?;
     }
 }
 
-/// What snappy-java (and so every Kafka client on the JVM) writes before its blocks.
+/// The magic that snappy-java, and so every Kafka client on the JVM, writes before its blocks.
 pub(in crate::records) const XERIAL_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 
 /// Magic, version, lowest compatible version.
 const XERIAL_HEADER: usize = 16;
 
-/// A copy element of three bytes yields 64 at most; nothing in snappy expands more than that.
-const SNAPPY_EXPANSION: usize = 32;
+/// An upper bound on snappy's compression ratio. Its best case is a copy element of three bytes that yields
+/// 64.
+const SNAPPY_RATIO_MAX: usize = 32;
 
-/// Snappy in snappy-java's framing, or as one plain block, told apart by the magic.
+/// Reads snappy in snappy-java's framing or as one raw block. The magic distinguishes the two.
 pub(super) struct SnappyReader<'a> {
     rest: &'a [u8],
     framed: bool,
-    /// Nothing at all is no snappy data, though nothing after a block is.
+    /// Whether the whole payload is empty. That is an error, unlike the end of input after a block.
     empty: bool,
     block: Vec<u8>,
     position: usize,
@@ -89,8 +90,8 @@ impl<'a> SnappyReader<'a> {
         Self { rest, framed, empty, block: Vec::new(), position: 0, bytes_max }
     }
 
-    /// Expands the next block; `false` when there is none.
-    fn advance(&mut self) -> io::Result<bool> {
+    /// Decompresses the next block. Returns `false` at the end.
+    fn next_block(&mut self) -> io::Result<bool> {
         if self.empty {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -98,7 +99,7 @@ impl<'a> SnappyReader<'a> {
             return Ok(false);
         }
         let chunk = if self.framed {
-            // Streams may be glued together; a header in the middle starts over.
+            // Streams may be concatenated: a header in the middle starts a new one.
             if self.rest.starts_with(XERIAL_MAGIC) {
                 self.rest = self.rest.get(XERIAL_HEADER..).ok_or(io::ErrorKind::UnexpectedEof)?;
                 return Ok(true);
@@ -117,7 +118,7 @@ impl<'a> SnappyReader<'a> {
         if len > self.bytes_max {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
-        if len > chunk.len().saturating_mul(SNAPPY_EXPANSION) {
+        if len > chunk.len().saturating_mul(SNAPPY_RATIO_MAX) {
             return Err(io::Error::other("a block claims more than its bytes can give"));
         }
         self.block.clear();
@@ -131,7 +132,7 @@ impl<'a> SnappyReader<'a> {
 impl Read for SnappyReader<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         while self.position == self.block.len() {
-            if !self.advance()? {
+            if !self.next_block()? {
                 return Ok(0);
             }
         }

@@ -1,4 +1,5 @@
-//! Kafka's answers to good and bad batches, as its oracle and its source have them.
+//! Tests of batch validation. The expected results come from a reference Kafka broker and from Kafka's
+//! source.
 
 use super::*;
 use crate::error_code::ErrorCode;
@@ -27,7 +28,7 @@ fn batch(codec: Codec) -> Bytes {
     builder(codec).build().expect("it builds")
 }
 
-/// Changes the header and makes the CRC right again.
+/// Changes the header and recomputes the CRC.
 fn with_header(bytes: &Bytes, change: impl FnOnce(&mut BatchHeader)) -> Bytes {
     let mut header = BatchHeader::parse(bytes).expect("a header");
     change(&mut header);
@@ -49,11 +50,11 @@ fn check(bytes: &Bytes, expected: ErrorCode) {
 }
 
 #[test]
-fn sound_batches_are_stored_as_sent_without_a_copy() {
+fn valid_batches_are_stored_as_sent_without_a_copy() {
     for codec in Codec::ALL {
         let bytes = batch(codec);
         let valid = validate(&bytes, &ValidationRules::default(), NOW).expect("valid");
-        assert_eq!(valid.stored, Stored::AsSent, "{codec}");
+        assert_eq!(valid.rewrite, BatchRewrite::Unchanged, "{codec}");
         assert_eq!(valid.payload.as_ptr(), bytes[HEADER..].as_ptr(), "{codec}");
         assert_eq!(valid.records_count(), 10);
         assert_eq!(valid.max_timestamp(), NOW);
@@ -65,7 +66,7 @@ fn sound_batches_are_stored_as_sent_without_a_copy() {
 }
 
 #[test]
-fn frames_are_judged_as_kafka_does() {
+fn framing_is_validated_as_in_kafka() {
     let good = batch(Codec::None);
     let patched = |at: usize, bytes: &[u8]| {
         let mut out = good.to_vec();
@@ -86,7 +87,7 @@ fn frames_are_judged_as_kafka_does() {
 }
 
 #[test]
-fn what_follows_the_batch_counts_when_it_is_a_batch() {
+fn trailing_bytes_are_ignored_if_they_are_an_incomplete_batch() {
     let good = batch(Codec::None);
     for (tail, expected) in [
         (vec![0xff; 11], ErrorCode::None),
@@ -101,7 +102,7 @@ fn what_follows_the_batch_counts_when_it_is_a_batch() {
 }
 
 #[test]
-fn headers_are_judged_as_kafka_does() {
+fn headers_are_validated_as_in_kafka() {
     let good = batch(Codec::None);
     let changed = |change: fn(&mut BatchHeader)| with_header(&good, change);
     check(&changed(|header| header.base_offset = Offset(1)), ErrorCode::InvalidRecord);
@@ -132,14 +133,14 @@ fn headers_are_judged_as_kafka_does() {
 }
 
 #[test]
-fn a_wrong_greatest_timestamp_is_put_right() {
+fn a_wrong_max_timestamp_is_corrected() {
     for codec in [Codec::None, Codec::Zstd] {
         let bytes = with_header(&batch(codec), |header| {
             header.max_timestamp = Timestamp(3);
             header.attributes.0 |= 0x7f00;
         });
         let valid = validate(&bytes, &ValidationRules::default(), NOW).expect("valid");
-        assert_eq!((valid.stored, valid.max_timestamp()), (Stored::HeaderChanged, NOW));
+        assert_eq!((valid.rewrite, valid.max_timestamp()), (BatchRewrite::HeaderChanged, NOW));
         assert_eq!(valid.header.attributes, Attributes::default().with_codec(codec));
         assert_eq!(valid.header.crc, valid.header.compute_crc(&valid.payload));
     }
@@ -152,9 +153,9 @@ fn sizes_are_bounded() {
     assert_eq!(code(&bytes, &exact), ErrorCode::None);
     let less = ValidationRules { batch_bytes_max: bytes.len() - 1, ..exact };
     assert_eq!(code(&bytes, &less), ErrorCode::MessageTooLarge);
-    let bomb = ValidationRules { expanded_bytes_max: 1_000, ..ValidationRules::default() };
+    let bomb = ValidationRules { decompressed_bytes_max: 1_000, ..ValidationRules::default() };
     assert_eq!(code(&batch(Codec::Gzip), &bomb), ErrorCode::MessageTooLarge);
-    // What comes as it is has the size of the batch at most.
+    // An uncompressed record is limited only by the batch size.
     for (codec, max, expected) in [
         (Codec::Zstd, 111, ErrorCode::None),
         (Codec::Zstd, 110, ErrorCode::InvalidRecord),
@@ -220,7 +221,7 @@ fn timestamps_are_bounded() {
 }
 
 #[test]
-fn append_time_is_the_brokers() {
+fn only_the_broker_sets_the_append_time() {
     let rules = ValidationRules {
         timestamp_type: TimestampType::LogAppendTime,
         timestamp_before_max_ms: 0,
@@ -229,11 +230,11 @@ fn append_time_is_the_brokers() {
     for codec in Codec::ALL {
         let later = Timestamp(NOW.0 + 9);
         let valid = validate(&batch(codec), &rules, later).expect("bounds do not count");
-        assert_eq!((valid.stored, valid.max_timestamp()), (Stored::HeaderChanged, later));
+        assert_eq!((valid.rewrite, valid.max_timestamp()), (BatchRewrite::HeaderChanged, later));
         assert_eq!(valid.header.crc, valid.header.compute_crc(&valid.payload));
         let flagged = with_header(&batch(codec), |header| header.attributes.0 |= 8);
         assert_eq!(code(&flagged, &rules), ErrorCode::InvalidTimestamp);
-        // With CreateTime, Kafka takes the flag and drops it.
+        // With CreateTime, Kafka accepts the flag and clears it.
         let valid = validate(&flagged, &ValidationRules::default(), NOW).expect("valid");
         assert_eq!(valid.header.attributes.timestamp_type(), TimestampType::CreateTime);
     }
@@ -253,8 +254,9 @@ fn the_topics_codec_wins() {
                 .build()
                 .expect("it builds");
             let valid = validate(&bytes, &rules, NOW).expect("valid");
-            let expected = if source == target { Stored::AsSent } else { Stored::Rebuilt };
-            assert_eq!(valid.stored, expected, "{source} to {target}");
+            let expected =
+                if source == target { BatchRewrite::Unchanged } else { BatchRewrite::Rebuilt };
+            assert_eq!(valid.rewrite, expected, "{source} to {target}");
             let stored = valid.to_bytes(Offset(3), LeaderEpoch(0));
             let stored = Batch::parse(&stored).expect("a batch");
             stored.check_crc().expect("its CRC");
@@ -275,7 +277,7 @@ fn the_topics_codec_wins() {
 }
 
 #[test]
-fn offsets_out_of_order_are_stored_plain_and_refused_compressed() {
+fn out_of_order_offsets_are_rejected_only_in_compressed_batches() {
     for codec in Codec::ALL {
         let mut builder = BatchBuilder::new(codec.into());
         for delta in [1, 0, 2] {
@@ -292,7 +294,7 @@ fn offsets_out_of_order_are_stored_plain_and_refused_compressed() {
             ..ValidationRules::default()
         };
         let valid = validate(&bytes, &anew, NOW).expect("valid");
-        assert_eq!(valid.stored, Stored::Rebuilt);
+        assert_eq!(valid.rewrite, BatchRewrite::Rebuilt);
         let stored = valid.to_bytes(Offset(0), LeaderEpoch(0));
         check(&stored, ErrorCode::None);
     }
@@ -312,12 +314,12 @@ fn coordinators_may_write_control_batches() {
         ..ValidationRules::default()
     };
     let valid = validate(&bytes, &rules, NOW).expect("valid");
-    assert_eq!(valid.stored, Stored::AsSent, "markers are never compressed");
+    assert_eq!(valid.rewrite, BatchRewrite::Unchanged, "markers are never compressed");
 }
 
 #[test]
-fn malformed_records_are_refused() {
-    // Every byte of the records of a small batch, set to every value, with the CRC right.
+fn malformed_records_are_rejected() {
+    // Set each record byte of a small batch to every value, keeping the CRC valid.
     let mut builder = BatchBuilder::new(Codec::None.into());
     builder
         .push(NewRecord {

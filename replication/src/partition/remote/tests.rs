@@ -1,4 +1,4 @@
-//! The mark as bytes, and which one follows which.
+//! Tests the encoding of the remote state and the order of its updates.
 
 use ottla_protocol::model::{PartitionId, Uuid};
 use proptest::prelude::*;
@@ -7,75 +7,89 @@ use super::*;
 
 const GROUP: GroupId = GroupId { topic: Uuid::from_u128(4), partition: PartitionId(2) };
 
-fn any_mark() -> impl Strategy<Value = RemoteMark> {
-    let note = prop::collection::vec(any::<u8>(), 0..=RemoteMark::NOTE_BYTES_MAX);
+fn any_state() -> impl Strategy<Value = RemoteState> {
+    let note = prop::collection::vec(any::<u8>(), 0..=RemoteState::UPLOAD_STATE_BYTES_MAX);
     (1..=u64::MAX, 0..=i64::MAX, 0..=i64::MAX, note).prop_map(
-        |(generation, start, copied, note)| {
-            let (start, copied) = (Offset(start), Offset(copied));
-            RemoteMark { generation, start, copied, note: note.into() }
+        |(generation, start, uploaded, note)| {
+            let (start, uploaded) = (Offset(start), Offset(uploaded));
+            RemoteState { generation, start, uploaded, upload_state: note.into() }
         },
     )
 }
 
-fn mark(generation: u64, start: i64, copied: i64) -> RemoteMark {
-    RemoteMark { generation, start: Offset(start), copied: Offset(copied), note: Bytes::new() }
+fn remote_state(generation: u64, start: i64, copied: i64) -> RemoteState {
+    RemoteState {
+        generation,
+        start: Offset(start),
+        uploaded: Offset(copied),
+        upload_state: Bytes::new(),
+    }
 }
 
 proptest! {
     #[test]
-    fn a_mark_comes_back_from_its_bytes(mark in any_mark()) {
+    fn a_remote_state_round_trips(mark in any_state()) {
         let bytes = mark.encoded();
-        prop_assert_eq!(RemoteMark::decode(&bytes), Some(mark.clone()));
-        let sealed = journal::sealed_mark(GROUP, &mark);
-        prop_assert_eq!(journal::opened_mark(&sealed), Some((GROUP, mark)));
+        prop_assert_eq!(RemoteState::decode(&bytes), Some(mark.clone()));
+        let framed = journal::encode_remote_state(GROUP, &mark);
+        prop_assert_eq!(journal::decode_remote_state(&framed), Some((GROUP, mark)));
     }
 
     #[test]
-    fn bytes_that_are_no_mark_are_refused(bytes in prop::collection::vec(any::<u8>(), 0..2_000)) {
-        if let Some(mark) = RemoteMark::decode(&bytes) {
+    fn invalid_bytes_are_rejected(bytes in prop::collection::vec(any::<u8>(), 0..2_000)) {
+        if let Some(mark) = RemoteState::decode(&bytes) {
             prop_assert_eq!(&mark.encoded()[..], &bytes[..]);
         }
-        prop_assert_eq!(journal::opened_mark(&bytes), None);
+        prop_assert_eq!(journal::decode_remote_state(&bytes), None);
     }
 
     #[test]
-    fn a_sealed_mark_with_a_bit_turned_is_none(mark in any_mark(), bit in any::<prop::sample::Index>()) {
-        let mut sealed = journal::sealed_mark(GROUP, &mark);
-        // Behind the body there may be padding.
+    fn a_flipped_bit_is_detected(mark in any_state(), bit in any::<prop::sample::Index>()) {
+        let mut framed = journal::encode_remote_state(GROUP, &mark);
+        // Padding may follow the body.
         let len = 24 + 1 + 20 + 2 + mark.encoded().len();
         let bit = bit.index(len * 8);
-        sealed[bit / 8] ^= 1 << (bit % 8);
-        prop_assert_eq!(journal::opened_mark(&sealed), None);
+        framed[bit / 8] ^= 1 << (bit % 8);
+        prop_assert_eq!(journal::decode_remote_state(&framed), None);
     }
 }
 
 #[test]
-fn of_two_that_follow_the_same_one_the_first_holds() {
-    let (first, second) = (mark(1, 0, 10), mark(1, 0, 20));
-    let held = RemoteMark::after(None, &first).unwrap();
-    assert_eq!(RemoteMark::after(Some(&held), &second), None);
-    assert_eq!(RemoteMark::after(Some(&held), &held), None, "nor does one hold twice");
-    assert_eq!(RemoteMark::after(Some(&held), &mark(4, 0, 30)), Some(mark(4, 0, 30)));
+fn the_first_of_two_conflicting_updates_wins() {
+    let (first, second) = (remote_state(1, 0, 10), remote_state(1, 0, 20));
+    let current = RemoteState::apply(None, &first).unwrap();
+    assert_eq!(RemoteState::apply(Some(&current), &second), None);
+    assert_eq!(RemoteState::apply(Some(&current), &current), None, "nor does one hold twice");
+    assert_eq!(
+        RemoteState::apply(Some(&current), &remote_state(4, 0, 30)),
+        Some(remote_state(4, 0, 30))
+    );
 }
 
 #[test]
 fn the_start_never_goes_back() {
-    let held = mark(1, 7, 10);
-    assert_eq!(RemoteMark::after(Some(&held), &mark(2, 3, 12)), Some(mark(2, 7, 12)));
+    let current = remote_state(1, 7, 10);
+    assert_eq!(
+        RemoteState::apply(Some(&current), &remote_state(2, 3, 12)),
+        Some(remote_state(2, 7, 12))
+    );
 }
 
 #[test]
-fn a_mark_that_cannot_be_is_not_proposed() {
+fn an_invalid_state_is_not_proposed() {
     let high_watermark = Offset(10);
-    let held = mark(1, 0, 5);
-    let check = |mark: &RemoteMark| mark.check(Some(&held), high_watermark);
-    check(&mark(2, 0, 10)).unwrap();
-    assert!(matches!(check(&mark(3, 0, 10)), Err(RemoteMarkError::Stale(Some(_)))));
-    assert!(matches!(check(&mark(1, 0, 10)), Err(RemoteMarkError::Stale(Some(_)))));
-    let note = Bytes::from(vec![0; RemoteMark::NOTE_BYTES_MAX + 1]);
-    for wrong in
-        [mark(2, 0, 11), mark(2, 11, 0), mark(2, -1, 0), RemoteMark { note, ..mark(2, 0, 10) }]
-    {
-        assert!(matches!(check(&wrong), Err(RemoteMarkError::Invalid(_))), "{wrong:?}");
+    let current = remote_state(1, 0, 5);
+    let check = |mark: &RemoteState| mark.check(Some(&current), high_watermark);
+    check(&remote_state(2, 0, 10)).unwrap();
+    assert!(matches!(check(&remote_state(3, 0, 10)), Err(RemoteStateError::Stale(Some(_)))));
+    assert!(matches!(check(&remote_state(1, 0, 10)), Err(RemoteStateError::Stale(Some(_)))));
+    let upload_state = Bytes::from(vec![0; RemoteState::UPLOAD_STATE_BYTES_MAX + 1]);
+    for wrong in [
+        remote_state(2, 0, 11),
+        remote_state(2, 11, 0),
+        remote_state(2, -1, 0),
+        RemoteState { upload_state, ..remote_state(2, 0, 10) },
+    ] {
+        assert!(matches!(check(&wrong), Err(RemoteStateError::Invalid(_))), "{wrong:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Every message comes back; nothing that is cut, changed or made up gets further than an error.
+//! Tests that every message round-trips, and that truncated, corrupt or random bytes cause at most an error.
 
 use openraft::impls::leader_id_std::LeaderId;
 use ottla_protocol::model::{NodeId, Uuid};
@@ -11,24 +11,25 @@ fn replica() -> impl Strategy<Value = ReplicaId> {
         .prop_map(|(node, id)| ReplicaId { node: NodeId(node), directory: Uuid::from_u128(id) })
 }
 
-fn vote_of_any() -> impl Strategy<Value = Vote> {
+fn any_vote() -> impl Strategy<Value = Vote> {
     (any::<u64>(), replica(), any::<bool>()).prop_map(|(term, voted_for, committed)| Vote {
         leader_id: LeaderId { term, voted_for },
         committed,
     })
 }
 
-fn log_id_of_any() -> impl Strategy<Value = LogId> {
-    (any::<u64>(), any::<u64>()).prop_map(|(term, index)| LogId::new(Committed::new(term), index))
+fn any_log_id() -> impl Strategy<Value = LogId> {
+    (any::<u64>(), any::<u64>())
+        .prop_map(|(term, index)| LogId::new(CommittedLeaderId::new(term), index))
 }
 
-fn membership_of_any() -> impl Strategy<Value = Membership> {
+fn any_membership() -> impl Strategy<Value = Membership> {
     let voters = || prop::collection::btree_set(replica(), 1..5);
     (prop::collection::vec(voters(), 0..3), prop::collection::vec(replica(), 0..3))
         .prop_map(|(configs, learners)| Membership::new_with_defaults(configs, learners))
 }
 
-/// What an entry of a request is made of; a batch by its length.
+/// The content of a generated entry. A stored batch is given by its length.
 #[derive(Clone, Debug)]
 enum Kind {
     Blank,
@@ -36,15 +37,15 @@ enum Kind {
     Stored(u8),
     Received(Vec<u8>),
     LogStart(i64),
-    Remote(RemoteMark),
+    Remote(RemoteState),
 }
 
-fn mark_of_any() -> impl Strategy<Value = RemoteMark> {
+fn any_remote_state() -> impl Strategy<Value = RemoteState> {
     let note = prop::collection::vec(any::<u8>(), 0..30);
     (1..=u64::MAX, 0..=i64::MAX, 0..=i64::MAX, note).prop_map(
-        |(generation, start, copied, note)| {
-            let (start, copied) = (Offset(start), Offset(copied));
-            RemoteMark { generation, start, copied, note: note.into() }
+        |(generation, start, uploaded, note)| {
+            let (start, uploaded) = (Offset(start), Offset(uploaded));
+            RemoteState { generation, start, uploaded, upload_state: note.into() }
         },
     )
 }
@@ -52,15 +53,15 @@ fn mark_of_any() -> impl Strategy<Value = RemoteMark> {
 fn kind() -> impl Strategy<Value = Kind> {
     prop_oneof![
         Just(Kind::Blank),
-        membership_of_any().prop_map(Kind::Members),
+        any_membership().prop_map(Kind::Members),
         any::<u8>().prop_map(Kind::Stored),
         prop::collection::vec(any::<u8>(), 0..30).prop_map(Kind::Received),
         any::<i64>().prop_map(Kind::LogStart),
-        mark_of_any().prop_map(Kind::Remote),
+        any_remote_state().prop_map(Kind::Remote),
     ]
 }
 
-/// A batch of `len` bytes, as far as the codec looks into it.
+/// A batch of `len` bytes, valid in the fields that the codec checks.
 fn batch(base: i64, term: u64, len: usize) -> Bytes {
     let mut bytes = vec![base as u8; len];
     bytes[..8].copy_from_slice(&base.to_be_bytes());
@@ -86,7 +87,7 @@ fn request(
                 (Payload::Membership(members.clone()), format!("{members:?}"))
             }
             Kind::Stored(len) => {
-                // Every batch has its offset and its length as contents; some leave a gap behind.
+                // Every batch contains its offset and its length. Some are followed by an offset gap.
                 let (base, end) = (Offset(offset), Offset(offset + 1));
                 offset += if len % 3 == 0 { 5 } else { 1 };
                 let bytes = 16 + u32::from(len);
@@ -100,12 +101,12 @@ fn request(
             Kind::LogStart(offset) => {
                 (Payload::Batch(Batch::LogStart(Offset(offset))), format!("start {offset}"))
             }
-            Kind::Remote(mark) => {
-                let text = format!("{mark:?}");
-                (Payload::Batch(Batch::Remote(Arc::new(mark))), text)
+            Kind::Remote(remote) => {
+                let text = format!("{remote:?}");
+                (Payload::Batch(Batch::Remote(Arc::new(remote))), text)
             }
         };
-        let term = Committed::new(term);
+        let term = CommittedLeaderId::new(term);
         expected.push(format!("{term} {index} {text}"));
         entries.push(Entry { term, index, payload });
     }
@@ -128,7 +129,7 @@ fn log(
         .collect();
     move |base, end| {
         let within = stored.iter().filter(|(from, upto, _)| *from >= base && *upto <= end);
-        // In two pieces, as a batch in the tail cache is.
+        // In two buffers, like a batch in the tail cache.
         Ok(within.flat_map(|(_, _, bytes)| [bytes.slice(..10), bytes.slice(10..)]).collect())
     }
 }
@@ -144,7 +145,7 @@ fn reader(bytes: &[u8]) -> WireReader {
     WireReader::new(Bytes::copy_from_slice(bytes))
 }
 
-fn comes_back<T: std::fmt::Debug + PartialEq>(
+fn assert_round_trip<T: std::fmt::Debug + PartialEq>(
     value: &T,
     put: impl Fn(&mut Vec<u8>, &T),
     read: impl Fn(&mut WireReader) -> Decoded<T>,
@@ -152,8 +153,8 @@ fn comes_back<T: std::fmt::Debug + PartialEq>(
     let mut out = Vec::new();
     put(&mut out, value);
     let mut whole = reader(&out);
-    let came = read(&mut whole);
-    prop_assert_eq!(came.as_ref(), Ok(value));
+    let decoded = read(&mut whole);
+    prop_assert_eq!(decoded.as_ref(), Ok(value));
     prop_assert_eq!(whole.finish(), Ok(()));
     for len in 0..out.len() {
         prop_assert!(read(&mut reader(&out[..len])).is_err(), "cut at {}", len);
@@ -163,89 +164,89 @@ fn comes_back<T: std::fmt::Debug + PartialEq>(
 
 proptest! {
     #[test]
-    fn appends_come_back(
-        words in (vote_of_any(), prop::option::of(log_id_of_any()), prop::option::of(log_id_of_any())),
+    fn appends_round_trip(
+        words in (any_vote(), prop::option::of(any_log_id()), prop::option::of(any_log_id())),
         first in 0..u64::MAX - 100,
         kinds in prop::collection::vec(kind(), 0..12),
     ) {
         let (request, expected) = request(words, first, kinds);
         let (head, payload) = encode(&request);
         let mut read = reader(&head);
-        let came = append(&mut read, payload.clone().into()).unwrap();
+        let decoded = read_append(&mut read, payload.clone().into()).unwrap();
         prop_assert_eq!(read.finish(), Ok(()));
-        prop_assert_eq!(came.vote, request.vote);
-        prop_assert_eq!(came.prev_log_id, request.prev_log_id);
-        prop_assert_eq!(came.leader_commit, request.leader_commit);
-        let seen: Vec<_> = came.entries.iter().map(|entry| {
+        prop_assert_eq!(decoded.vote, request.vote);
+        prop_assert_eq!(decoded.prev_log_id, request.prev_log_id);
+        prop_assert_eq!(decoded.leader_commit, request.leader_commit);
+        let seen: Vec<_> = decoded.entries.iter().map(|entry| {
             let text = match &entry.payload {
                 Payload::Blank => "blank".to_owned(),
                 Payload::Membership(members) => format!("{members:?}"),
                 Payload::Batch(Batch::Received(bytes)) => format!("{bytes:?}"),
                 Payload::Batch(Batch::LogStart(offset)) => format!("start {offset}"),
-                Payload::Batch(Batch::Remote(mark)) => format!("{mark:?}"),
+                Payload::Batch(Batch::Remote(remote)) => format!("{remote:?}"),
                 Payload::Batch(other) => format!("{other}"),
             };
             format!("{} {} {text}", entry.term, entry.index)
         }).collect();
         prop_assert_eq!(seen, expected);
-        // Cut short, or with too much of it, it is refused.
+        // A truncated or overlong append is rejected.
         for len in 0..head.len() {
-            prop_assert!(append(&mut reader(&head[..len]), payload.clone().into()).is_err());
+            prop_assert!(read_append(&mut reader(&head[..len]), payload.clone().into()).is_err());
         }
         let longer: Bytes = [&payload[..], b"x"].concat().into();
-        prop_assert!(append(&mut reader(&head), longer).is_err());
+        prop_assert!(read_append(&mut reader(&head), longer).is_err());
     }
 
     #[test]
-    fn votes_come_back(
-        vote in vote_of_any(), last in prop::option::of(log_id_of_any()), flag: bool,
+    fn votes_round_trip(
+        vote in any_vote(), last in prop::option::of(any_log_id()), flag: bool,
     ) {
         let mut request = VoteRequest::new(vote, last);
         request.leadership_transfer = flag;
-        comes_back(&request, put_vote_request, vote_request)?;
-        let answer = VoteResponse { vote, vote_granted: flag, last_log_id: last };
-        comes_back(&answer, put_vote_answer, vote_answer)?;
+        assert_round_trip(&request, put_vote_request, read_vote_request)?;
+        let response = VoteResponse { vote, vote_granted: flag, last_log_id: last };
+        assert_round_trip(&response, put_vote_response, read_vote_response)?;
     }
 
     #[test]
-    fn answers_to_appends_come_back(vote in vote_of_any(), upto in prop::option::of(log_id_of_any())) {
-        for answer in [
+    fn append_responses_round_trip(vote in any_vote(), upto in prop::option::of(any_log_id())) {
+        for response in [
             AppendEntriesResponse::Success,
             AppendEntriesResponse::PartialSuccess(upto),
             AppendEntriesResponse::Conflict,
             AppendEntriesResponse::HigherVote(vote),
         ] {
-            comes_back(&answer, put_append_answer, append_answer)?;
+            assert_round_trip(&response, put_append_response, read_append_response)?;
         }
     }
 
     #[test]
-    fn transfers_come_back(
-        (from, actual) in (vote_of_any(), vote_of_any()), to in replica(),
+    fn transfers_round_trip(
+        (from, actual) in (any_vote(), any_vote()), to in replica(),
         (expected_log, actual_log) in
-            (prop::option::of(log_id_of_any()), prop::option::of(log_id_of_any())),
+            (prop::option::of(any_log_id()), prop::option::of(any_log_id())),
     ) {
         let request = TransferLeaderRequest::new(from, to, expected_log);
-        comes_back(&request, put_transfer, transfer)?;
-        for answer in [
+        assert_round_trip(&request, put_transfer, read_transfer)?;
+        for response in [
             Ok(()),
             Err(TransferLeaderError::VoteChanged { expected: from, actual }),
             Err(TransferLeaderError::LogNotFlushed { expected: expected_log, actual: actual_log }),
         ] {
-            comes_back(&answer, put_transfer_answer, transfer_answer)?;
+            assert_round_trip(&response, put_transfer_response, read_transfer_response)?;
         }
     }
 
     #[test]
-    fn snapshots_come_back(
-        last_log_id in prop::option::of(log_id_of_any()),
-        at in prop::option::of(log_id_of_any()),
-        members in membership_of_any(),
-        vote in vote_of_any(),
+    fn snapshots_round_trip(
+        last_log_id in prop::option::of(any_log_id()),
+        at in prop::option::of(any_log_id()),
+        members in any_membership(),
+        vote in any_vote(),
     ) {
         let last_membership = StoredMembership::new(at, members);
-        comes_back(&SnapshotMeta { last_log_id, last_membership }, put_snapshot_meta, snapshot_meta)?;
-        comes_back(&SnapshotResponse::new(vote), put_snapshot_answer, snapshot_answer)?;
+        assert_round_trip(&SnapshotMeta { last_log_id, last_membership }, put_snapshot_meta, read_snapshot_meta)?;
+        assert_round_trip(&SnapshotResponse::new(vote), put_snapshot_response, read_snapshot_response)?;
     }
 
     #[test]
@@ -253,18 +254,18 @@ proptest! {
         head in prop::collection::vec(any::<u8>(), 0..300),
         payload in prop::collection::vec(any::<u8>(), 0..300),
     ) {
-        let _append = append(&mut reader(&head), payload.into());
-        let _vote = vote_request(&mut reader(&head));
-        let _answer = vote_answer(&mut reader(&head));
-        let _appended = append_answer(&mut reader(&head));
-        let _transfer = transfer(&mut reader(&head));
-        let _transferred = transfer_answer(&mut reader(&head));
-        let _snapshot = snapshot_meta(&mut reader(&head));
+        let _append = read_append(&mut reader(&head), payload.into());
+        let _vote = read_vote_request(&mut reader(&head));
+        let _answer = read_vote_response(&mut reader(&head));
+        let _appended = read_append_response(&mut reader(&head));
+        let _transfer = read_transfer(&mut reader(&head));
+        let _transferred = read_transfer_response(&mut reader(&head));
+        let _snapshot = read_snapshot_meta(&mut reader(&head));
     }
 
     #[test]
     fn changed_bytes_of_an_append_never_panic(
-        words in (vote_of_any(), prop::option::of(log_id_of_any()), prop::option::of(log_id_of_any())),
+        words in (any_vote(), prop::option::of(any_log_id()), prop::option::of(any_log_id())),
         kinds in prop::collection::vec(kind(), 1..6),
         at: prop::sample::Index,
         to: u8,
@@ -273,7 +274,7 @@ proptest! {
         let (mut head, payload) = encode(&request);
         let at = at.index(head.len());
         head[at] = to;
-        if let Ok(read) = append(&mut reader(&head), payload.clone().into()) {
+        if let Ok(read) = read_append(&mut reader(&head), payload.clone().into()) {
             let batches: usize = read.entries.iter().map(|entry| match &entry.payload {
                 Payload::Batch(Batch::Received(bytes)) => bytes.len(),
                 _ => 0,
@@ -284,7 +285,7 @@ proptest! {
 }
 
 fn blank(index: u64) -> Entry {
-    Entry { term: Committed::new(1), index, payload: Payload::Blank }
+    Entry { term: CommittedLeaderId::new(1), index, payload: Payload::Blank }
 }
 
 fn plain(entries: Vec<Entry>) -> AppendEntriesRequest<TypeConfig> {
@@ -294,12 +295,12 @@ fn plain(entries: Vec<Entry>) -> AppendEntriesRequest<TypeConfig> {
 }
 
 #[test]
-fn batches_that_follow_one_another_are_fetched_at_once() {
+fn consecutive_batches_are_fetched_in_one_read() {
     let stored = |index, base, end| Entry {
         payload: Payload::Batch(Batch::Stored { base: Offset(base), end: Offset(end), bytes: 20 }),
         ..blank(index)
     };
-    // A blank entry takes no offset and so does not part its neighbours; a gap in the offsets does.
+    // A blank entry takes no offset and does not split the read; an offset gap does.
     let entries =
         vec![stored(1, 0, 4), stored(2, 4, 5), blank(3), stored(4, 5, 9), stored(5, 20, 21)];
     let request = plain(entries);
@@ -315,7 +316,7 @@ fn batches_that_follow_one_another_are_fetched_at_once() {
 }
 
 #[test]
-fn what_cannot_be_sent_is_refused_by_the_sender() {
+fn the_sender_rejects_invalid_appends() {
     let encode = |entries, log: fn(Offset, Offset) -> io::Result<Vec<Bytes>>| {
         let request = plain(entries);
         let part = AppendPart { request: &request, prev: None, entries: &request.entries };
@@ -331,7 +332,7 @@ fn what_cannot_be_sent_is_refused_by_the_sender() {
     assert!(matches!(short, EncodeError::Size { expected: 20, got: 3, .. }));
     let failed = encode(vec![stored()], |_, _| Err(io::ErrorKind::Other.into()));
     assert!(matches!(failed, EncodeError::Read { .. }));
-    // Cut and written anew since the entry was read: another term, another batch.
+    // The log was truncated and rewritten since the entry was read: the term or the batch differs.
     let newer = encode(vec![stored()], |_, _| Ok(vec![batch(0, 2, 20)]));
     assert!(matches!(newer, EncodeError::Replaced { base: Offset(0), term: 1 }));
     let other = encode(vec![stored()], |_, _| Ok(vec![batch(1, 1, 20)]));
@@ -342,6 +343,6 @@ fn what_cannot_be_sent_is_refused_by_the_sender() {
 fn a_small_frame_cannot_make_a_million_entries() {
     let entries = (0..=APPEND_ENTRIES_MAX as u64).map(blank).collect();
     let (head, payload) = encode(&plain(entries));
-    let refused = append(&mut reader(&head), payload.into());
+    let refused = read_append(&mut reader(&head), payload.into());
     assert!(matches!(refused, Err(CodecError::Count { what: "entries", .. })));
 }

@@ -1,4 +1,4 @@
-//! The driver at work: who is asked to stand when a leader is gone.
+//! Tests the election driver: which replica campaigns when a leader fails.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,7 +9,7 @@ use openraft::network::RPCOption;
 use openraft::raft::VoteRequest;
 use ottla_protocol::model::NodeId;
 
-use super::nodes::*;
+use super::fixture::*;
 use crate::raft::Vote;
 
 /// Group `n` on all three nodes.
@@ -18,7 +18,7 @@ fn replicas(nodes: &[Node], n: i32, preference: &[i32]) -> Vec<Arc<FakeGroup>> {
         .iter()
         .zip(1..)
         .map(|(node, id)| {
-            let group = Arc::new(fake(id, preference));
+            let group = Arc::new(fake_group(id, preference));
             node.groups.insert(group_id(n), Arc::<FakeGroup>::clone(&group));
             group
         })
@@ -26,100 +26,101 @@ fn replicas(nodes: &[Node], n: i32, preference: &[i32]) -> Vec<Arc<FakeGroup>> {
 }
 
 /// All replicas agree that `leader` leads in `epoch`.
-fn agree(nodes: &[Node], replicas: &[Arc<FakeGroup>], leader: i32, epoch: i32) {
+fn set_leader(nodes: &[Node], replicas: &[Arc<FakeGroup>], leader: i32, epoch: i32) {
     for (node, group) in nodes.iter().zip(replicas) {
         group.set_leader(leader, epoch);
-        node.groups.changed();
+        node.groups.request_scan();
     }
 }
 
-fn stood(replicas: &[Arc<FakeGroup>]) -> Vec<usize> {
+fn campaign_counts(replicas: &[Arc<FakeGroup>]) -> Vec<usize> {
     replicas.iter().map(|group| group.elections.load(Ordering::Relaxed)).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_group_is_given_to_the_preferred_replica() {
-    let nodes = three(&Arc::default());
-    all_met(&nodes).await;
+    let nodes = three_nodes(&Arc::default());
+    wait_connected(&nodes).await;
     let groups = replicas(&nodes, 0, &[2, 3, 1]);
-    until("somebody stands", || stood(&groups).iter().sum::<usize>() > 0).await;
-    assert_eq!(stood(&groups), [0, 1, 0]);
-    agree(&nodes, &groups, 2, 1);
+    wait_until("somebody stands", || campaign_counts(&groups).iter().sum::<usize>() > 0).await;
+    assert_eq!(campaign_counts(&groups), [0, 1, 0]);
+    set_leader(&nodes, &groups, 2, 1);
     tokio::time::sleep(Duration::from_secs(10)).await;
-    assert_eq!(stood(&groups), [0, 1, 0]);
+    assert_eq!(campaign_counts(&groups), [0, 1, 0]);
     let known = |node: &Node| node.peers.leaderships().leader(&group_id(0)).map(|it| it.leader);
     assert!(nodes.iter().all(|node| known(node) == Some(NodeId(2))));
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_a_leader_falls_silent_the_next_in_line_stands() {
+async fn the_next_preferred_replica_campaigns_when_the_leader_is_silent() {
     let net: Arc<Net> = Arc::default();
-    let nodes = three(&net);
-    all_met(&nodes).await;
+    let nodes = three_nodes(&net);
+    wait_connected(&nodes).await;
     let groups = replicas(&nodes, 0, &[2, 3, 1]);
-    agree(&nodes, &groups, 2, 1);
+    set_leader(&nodes, &groups, 2, 1);
     let others = replicas(&nodes, 1, &[1, 2, 3]);
-    agree(&nodes, &others, 1, 1);
+    set_leader(&nodes, &others, 1, 1);
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(stood(&groups), [0, 0, 0]);
+    assert_eq!(campaign_counts(&groups), [0, 0, 0]);
     let began = tokio::time::Instant::now();
-    net.set_both(2, 1, Weather::Eaten);
-    net.set_both(2, 3, Weather::Eaten);
-    until("the next stands", || stood(&groups)[2] > 0).await;
+    net.set_both(2, 1, LinkCondition::Blackholed);
+    net.set_both(2, 3, LinkCondition::Blackholed);
+    wait_until("the next stands", || campaign_counts(&groups)[2] > 0).await;
     let took = began.elapsed();
     assert!(took < Duration::from_millis(1_300), "{took:?}");
-    assert_eq!(stood(&groups)[0], 0);
+    assert_eq!(campaign_counts(&groups)[0], 0);
     assert_eq!(nodes[2].peers.leaderships().leader(&group_id(0)), None);
     groups[2].set_leader(3, 2);
-    nodes[2].groups.changed();
+    nodes[2].groups.request_scan();
     let known = || nodes[0].peers.leaderships().leader(&group_id(0)).map(|it| it.leader);
-    until("it is known", || known() == Some(NodeId(3))).await;
+    wait_until("it is known", || known() == Some(NodeId(3))).await;
     // The other group has its leader still.
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(stood(&others)[2], 0);
-    assert_eq!(stood(&others)[0], 0);
+    assert_eq!(campaign_counts(&others)[2], 0);
+    assert_eq!(campaign_counts(&others)[0], 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_live_node_that_no_longer_leads_is_succeeded() {
     let net: Arc<Net> = Arc::default();
-    let nodes = three(&net);
-    all_met(&nodes).await;
+    let nodes = three_nodes(&net);
+    wait_connected(&nodes).await;
     let groups = replicas(&nodes, 0, &[2, 3, 1]);
-    agree(&nodes, &groups, 2, 1);
+    set_leader(&nodes, &groups, 2, 1);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    // Its replica has stopped, say for want of space; the node is well.
+    // The leader's replica has stopped, as on a full disk, but its node is healthy.
     nodes[1].groups.stopped(&group_id(0), "no space left");
-    until("another stands", || stood(&groups)[0] + stood(&groups)[2] > 0).await;
-    assert_eq!(stood(&groups)[1], 0);
+    wait_until("another stands", || campaign_counts(&groups)[0] + campaign_counts(&groups)[2] > 0)
+        .await;
+    assert_eq!(campaign_counts(&groups)[1], 0);
 }
 
-/// A broker's links stand before its groups run: what it was sent before is lost.
+/// A broker's links connect before its groups start, and requests sent in between are lost.
 #[tokio::test(start_paused = true)]
-async fn groups_that_come_back_late_are_greeted_and_new_ones_are_not() {
-    let nodes = three(&Arc::default());
-    all_met(&nodes).await;
+async fn resumed_groups_trigger_peer_up_and_new_ones_do_not() {
+    let nodes = three_nodes(&Arc::default());
+    wait_connected(&nodes).await;
     let groups = replicas(&nodes[..1], 0, &[1, 2, 3]);
     groups[0].set_leader(1, 4);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let greeted = || groups[0].ups.load(Ordering::Relaxed);
-    let before = greeted();
-    let new = Arc::new(fake(2, &[1, 2, 3]));
+    let peer_ups = || groups[0].peer_ups.load(Ordering::Relaxed);
+    let before = peer_ups();
+    let new = Arc::new(fake_group(2, &[1, 2, 3]));
     nodes[1].groups.insert(group_id(1), Arc::<FakeGroup>::clone(&new));
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(greeted(), before, "nothing was sent to a new group");
-    let late = Arc::new(fake(2, &[1, 2, 3]));
+    assert_eq!(peer_ups(), before, "nothing was sent to a new group");
+    let late = Arc::new(fake_group(2, &[1, 2, 3]));
     late.set_leader(1, 4);
     nodes[1].groups.insert(group_id(0), Arc::<FakeGroup>::clone(&late));
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(greeted(), before + 1);
+    assert_eq!(peer_ups(), before + 1);
 }
 
-/// openraft's own way to ask beforehand would grant everything without asking.
+/// openraft's default pre-vote implementation would grant every request without sending it.
 #[tokio::test(start_paused = true)]
-async fn whoever_is_asked_beforehand_answers_for_itself() {
-    let nodes = three(&Arc::default());
-    all_met(&nodes).await;
+async fn a_pre_vote_reaches_the_remote_replica() {
+    let nodes = three_nodes(&Arc::default());
+    wait_connected(&nodes).await;
     let _groups = replicas(&nodes, 0, &[1, 2, 3]);
     let mut client = super::appends::client(&nodes[0], 0, 2).await;
     let request = || VoteRequest::new(Vote::new(7, replica(1)), None);
@@ -128,11 +129,11 @@ async fn whoever_is_asked_beforehand_answers_for_itself() {
     assert!(client.vote(request(), option()).await.unwrap().vote_granted);
 }
 
-/// Of a new topic one broker has its replicas before another.
+/// Brokers create the replicas of a new topic at different times.
 #[tokio::test(start_paused = true)]
-async fn a_question_before_the_first_election_waits_for_the_replica() {
-    let nodes = three(&Arc::default());
-    all_met(&nodes).await;
+async fn a_pre_vote_waits_for_the_replica_to_start() {
+    let nodes = three_nodes(&Arc::default());
+    wait_connected(&nodes).await;
     let mut client = super::appends::client(&nodes[0], 0, 2).await;
     let request = || VoteRequest::new(Vote::new(1, replica(1)), None);
     let option = || RPCOption::new(Duration::from_secs(4));
@@ -142,7 +143,7 @@ async fn a_question_before_the_first_election_waits_for_the_replica() {
     let groups = Arc::clone(&nodes[1].groups);
     let arriving = async {
         tokio::time::sleep(Duration::from_millis(200)).await;
-        groups.insert(group_id(0), Arc::new(fake(2, &[1, 2, 3])));
+        groups.insert(group_id(0), Arc::new(fake_group(2, &[1, 2, 3])));
     };
     let (asked, ()) = tokio::join!(client.pre_vote(request(), option()), arriving);
     assert_eq!(asked.unwrap().vote, request().vote);

@@ -1,4 +1,4 @@
-//! Snapshots on their own connection.
+//! Tests snapshot transfers over the bulk connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,13 +7,13 @@ use openraft::RaftNetworkV2;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use ottla_protocol::model::NodeId;
-use ottla_wire::hello::Lane;
+use ottla_wire::handshake::PeerChannel;
 use tokio::time::Instant;
 
 use super::appends::client;
-use super::nodes::*;
+use super::fixture::*;
 use crate::peer::{PeerSettings, SnapshotMeta};
-use crate::raft::SNAPSHOT_STEP_MAX;
+use crate::raft::SNAPSHOT_STEP_TIMEOUT;
 
 fn snapshot(len: u64) -> openraft::alias::SnapshotOf<crate::raft::TypeConfig, FakeSource> {
     openraft::Snapshot { meta: SnapshotMeta::default(), snapshot: FakeSource { len } }
@@ -30,16 +30,16 @@ async fn pair(net: &Arc<Net>) -> (Vec<Node>, Arc<FakeGroup>) {
 async fn pair_of(net: &Arc<Net>, tune: impl Fn(&mut PeerSettings)) -> (Vec<Node>, Arc<FakeGroup>) {
     let nodes: Vec<_> = (1..=2)
         .map(|id| {
-            let mut make = make(id);
-            tune(&mut make.settings);
-            start_in(net, make)
+            let mut spec = node_spec(id);
+            tune(&mut spec.settings);
+            start_in(net, spec)
         })
         .collect();
     for node in &nodes {
-        introduce(node, &[1, 2]);
+        set_addresses(node, &[1, 2]);
     }
-    all_met(&nodes).await;
-    let follower = Arc::new(fake(2, &[1, 2]));
+    wait_connected(&nodes).await;
+    let follower = Arc::new(fake_group(2, &[1, 2]));
     nodes[1].groups.insert(group_id(0), Arc::<FakeGroup>::clone(&follower));
     (nodes, follower)
 }
@@ -56,14 +56,14 @@ async fn a_snapshot_arrives_whole_and_at_its_rate() {
             .unwrap();
         assert_eq!(sent.vote, vote_of(1, 3));
     }
-    // Five MiB at one a second, the last chunk of which is not waited out.
+    // 5 MiB at 1 MiB/s, without a wait after the last chunk.
     let took = began.elapsed().as_millis();
     assert!((4_500..6_000).contains(&took), "{took}");
-    let came = follower.snapshots.lock().clone();
+    let received = follower.snapshots.lock().clone();
     let expected = [0, 1, 5 << 20].map(|len| [b"head|", &snapshot_bytes(0, len)[..]].concat());
-    assert!(came == expected);
-    // The connection for snapshots goes when it is not used.
-    let bulk = nodes[0].peers.links.link(NodeId(2), Lane::Bulk);
+    assert!(received == expected);
+    // The bulk connection closes when idle.
+    let bulk = nodes[0].peers.links.link(NodeId(2), PeerChannel::Bulk);
     assert!(bulk.is_connected());
     tokio::time::sleep(Duration::from_secs(31)).await;
     assert!(!bulk.is_connected());
@@ -74,7 +74,7 @@ async fn a_snapshot_arrives_whole_and_at_its_rate() {
 async fn a_cancelled_snapshot_leaves_nothing_behind() {
     let (nodes, follower) = pair(&Arc::default()).await;
     let mut client = client(&nodes[0], 0, 2).await;
-    // More than a connection would hold, were they not taken back.
+    // More snapshots than a connection accepts unless they are cancelled.
     for _ in 0..100 {
         let cancel = async {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -90,11 +90,11 @@ async fn a_cancelled_snapshot_leaves_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_that_meets_silence_is_given_up() {
+async fn a_snapshot_to_a_silent_peer_fails() {
     let net: Arc<Net> = Arc::default();
     let (nodes, follower) = pair(&net).await;
     let mut client = client(&nodes[0], 0, 2).await;
-    net.set(1, 2, Weather::Late(Duration::from_secs(3_600)));
+    net.set(1, 2, LinkCondition::Delayed(Duration::from_secs(3_600)));
     let sent = client
         .full_snapshot(vote_of(1, 3), snapshot(50 << 20), std::future::pending(), option())
         .await;
@@ -102,70 +102,70 @@ async fn a_snapshot_that_meets_silence_is_given_up() {
     assert!(follower.snapshots.lock().is_empty());
 }
 
-/// A cut that ends no connection takes the last bytes of one (simulation: absences 10106).
+/// A cut that closes no connection drops a snapshot's last bytes (simulation: absences 10106).
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_that_is_never_answered_is_given_up_once_the_connection_is_silent() {
+async fn a_snapshot_without_a_response_fails_at_the_silence_timeout() {
     let net: Arc<Net> = Arc::default();
     let (nodes, _follower) = pair(&net).await;
     let mut client = client(&nodes[0], 0, 2).await;
     let sent =
         client.full_snapshot(vote_of(1, 3), snapshot(9), std::future::pending(), option()).await;
     assert!(sent.is_ok(), "{sent:?}");
-    net.set(1, 2, Weather::Late(Duration::from_secs(3_600)));
+    net.set(1, 2, LinkCondition::Delayed(Duration::from_secs(3_600)));
     let began = Instant::now();
     let sent =
         client.full_snapshot(vote_of(1, 3), snapshot(9), std::future::pending(), option()).await;
     assert!(matches!(sent, Err(StreamingError::Network(_) | StreamingError::Unreachable(_))));
-    let silent_max = make(1).settings.silent_max;
+    let silent_max = node_spec(1).settings.silence_timeout;
     assert!(began.elapsed() < silent_max * 2, "{:?}", began.elapsed());
 }
 
-/// Its leader tried to reach it once and waited out the time for a step (simulation: cluster 11).
+/// The leader must keep reconnecting, not try once and wait out the step timeout (simulation: cluster 11).
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_comes_back_gets_its_snapshot_soon() {
     let net: Arc<Net> = Arc::default();
     let (nodes, follower) = pair(&net).await;
     let mut client = client(&nodes[0], 0, 2).await;
-    net.set(1, 2, Weather::Cut);
+    net.set(1, 2, LinkCondition::Cut);
     let back = async {
         tokio::time::sleep(Duration::from_secs(2)).await;
-        net.set(1, 2, Weather::Fine);
+        net.set(1, 2, LinkCondition::Healthy);
         Instant::now()
     };
-    let option = RPCOption::new(SNAPSHOT_STEP_MAX);
+    let option = RPCOption::new(SNAPSHOT_STEP_TIMEOUT);
     let sending = client.full_snapshot(vote_of(1, 3), snapshot(9), std::future::pending(), option);
     let (back, sent) = tokio::join!(back, sending);
     assert!(sent.is_ok(), "{sent:?}");
     assert_eq!(follower.snapshots.lock().len(), 1);
-    let reconnect_max = make(1).settings.reconnect_max;
+    let reconnect_max = node_spec(1).settings.reconnect_max;
     assert!(back.elapsed() <= reconnect_max * 2, "{:?}", back.elapsed());
 }
 
-/// The queue takes most of it at once, and the rest waits for room.
+/// The queue takes most of the snapshot at once, and the rest waits for capacity.
 #[tokio::test(start_paused = true)]
 async fn a_long_snapshot_gets_over_a_slow_link() {
     let net: Arc<Net> = Arc::default();
     let (nodes, follower) = pair_of(&net, |_| {}).await;
     let mut client = client(&nodes[0], 0, 2).await;
     // 800 KB a second.
-    net.set(1, 2, Weather::Late(Duration::from_millis(20)));
-    let option = RPCOption::new(SNAPSHOT_STEP_MAX);
-    let len = make(1).settings.queue_bytes_max as u64 + (4 << 20);
+    net.set(1, 2, LinkCondition::Delayed(Duration::from_millis(20)));
+    let option = RPCOption::new(SNAPSHOT_STEP_TIMEOUT);
+    let len = node_spec(1).settings.queue_bytes_max as u64 + (4 << 20);
     let sent =
         client.full_snapshot(vote_of(1, 3), snapshot(len), std::future::pending(), option).await;
     assert!(sent.is_ok(), "{sent:?}");
     assert_eq!(follower.snapshots.lock()[0].len() as u64, len + 5);
 }
 
-/// As when an empty node takes the place of one with many compacted partitions.
+/// As when an empty node replaces one with many compacted partitions.
 #[tokio::test(start_paused = true)]
-async fn any_number_of_snapshots_may_be_wanted_at_a_time() {
+async fn any_number_of_snapshots_can_be_requested_at_once() {
     const WANTED: usize = 100;
-    // The second keeps to no bound, and is refused what is too much, and nothing else.
-    for (at_once, arrive) in [(make(1).settings.bulk_at_once, WANTED), (1_000, 64)] {
+    // The second sender has no effective limit, and only its excess snapshots are rejected.
+    for (concurrency, arrive) in [(node_spec(1).settings.bulk_concurrency, WANTED), (1_000, 64)] {
         let (nodes, follower) = pair_of(&Arc::default(), |settings| {
             settings.bulk_bytes_per_second = 1 << 20;
-            settings.bulk_at_once = at_once;
+            settings.bulk_concurrency = concurrency;
         })
         .await;
         let node = &nodes[0];
@@ -176,6 +176,6 @@ async fn any_number_of_snapshots_may_be_wanted_at_a_time() {
         });
         let sent = futures_util::future::join_all(sending).await;
         let arrived = sent.iter().filter(|sent| sent.is_ok()).count();
-        assert_eq!((arrived, follower.snapshots.lock().len()), (arrive, arrive), "{at_once}");
+        assert_eq!((arrived, follower.snapshots.lock().len()), (arrive, arrive), "{concurrency}");
     }
 }

@@ -1,4 +1,4 @@
-//! A follower that no commit needs gets small appends many at once, and at once when it is needed.
+//! Tests that a spare follower gets small appends in batches, but at once when a commit needs it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,68 +9,71 @@ use ottla_protocol::model::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::appends::{append, client, log_id, option, pair};
-use super::commit_news::{given, news};
-use super::nodes::*;
+use super::commit_notify::{commit_notification, request_channel};
+use super::fixture::*;
 
 const RECORDS: u64 = 100;
 
-/// Node 1 has a record for node 2 every 3 ms, which the group commits at once if `commits` says so. Gives how
-/// many appends node 2 got, and how long it lacked each record.
-async fn followed(preference: &[i32], commits: impl Fn(u64) -> bool) -> (usize, Vec<Duration>) {
+/// Node 1 sends node 2 a record every 3 ms, which commits at once if `commits` returns true. Returns the
+/// number of appends that node 2 received, and the delay of each record.
+async fn replicate_records(
+    preference: &[i32],
+    commits: impl Fn(u64) -> bool,
+) -> (usize, Vec<Duration>) {
     let (nodes, followers) = pair(&Arc::default(), 1).await;
-    let leader = FakeGroup { in_sync: [1, 2, 3].map(NodeId).to_vec(), ..fake(1, preference) };
+    let leader = FakeGroup { in_sync: [1, 2, 3].map(NodeId).to_vec(), ..fake_group(1, preference) };
     leader.set_leader(1, 1);
     nodes[0].groups.insert(group_id(0), Arc::new(leader));
-    // Until the leader has said who is in sync.
+    // Wait until the leader has announced its ISR.
     sleep(Duration::from_secs(1)).await;
     let mut client = client(&nodes[0], 0, 2).await;
-    let (give, requests) = given();
-    let mut answers = client.stream_append(requests, option()).await.unwrap();
-    let (mut made, mut lacked, mut committed) = (Vec::new(), Vec::new(), None);
+    let (sender, requests) = request_channel();
+    let mut responses = client.stream_append(requests, option()).await.unwrap();
+    let (mut made, mut delays, mut committed) = (Vec::new(), Vec::new(), None);
     for index in 1..=RECORDS + 10 {
         if index <= RECORDS {
             let mut request = append(index, index);
             request.leader_commit = committed;
-            give.send(request).unwrap();
+            sender.send(request).unwrap();
             made.push(Instant::now());
             if commits(index) {
                 committed = Some(log_id(index));
-                give.send(news(index)).unwrap();
+                sender.send(commit_notification(index)).unwrap();
             }
         }
         let _time_is_up = timeout(Duration::from_millis(3), async {
-            while let Some(answer) = answers.next().await {
-                let has = answer.unwrap().unwrap().unwrap().index as usize;
-                lacked.extend(made[lacked.len()..has].iter().map(Instant::elapsed));
+            while let Some(response) = responses.next().await {
+                let has = response.unwrap().unwrap().unwrap().index as usize;
+                delays.extend(made[delays.len()..has].iter().map(Instant::elapsed));
             }
         })
         .await;
     }
-    assert_eq!(lacked.len() as u64, RECORDS);
+    assert_eq!(delays.len() as u64, RECORDS);
     let bytes = followers[0].bytes.load(std::sync::atomic::Ordering::Relaxed);
     assert_eq!(bytes as u64, RECORDS * u64::from(BATCH_BYTES), "each came once");
     let appends = followers[0].appended.lock().iter().filter(|first| **first > 0).count();
-    (appends, lacked)
+    (appends, delays)
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_of_three_gets_many_records_at_once_and_none_late() {
-    let (appends, lacked) = followed(&[1, 3, 2], |_| true).await;
+async fn the_spare_follower_gets_batches_within_the_linger_time() {
+    let (appends, delays) = replicate_records(&[1, 3, 2], |_| true).await;
     assert!((18..30).contains(&appends), "{appends} appends");
-    assert!(lacked.iter().all(|lacked| lacked.as_millis() <= 21), "{lacked:?}");
+    assert!(delays.iter().all(|delays| delays.as_millis() <= 21), "{delays:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_one_that_would_lead_next_gets_each_at_once() {
-    let (appends, lacked) = followed(&[1, 2, 3], |_| true).await;
-    assert_eq!((appends as u64, lacked.iter().max()), (RECORDS, Some(&Duration::ZERO)));
+async fn the_next_leader_candidate_gets_each_record_at_once() {
+    let (appends, delays) = replicate_records(&[1, 2, 3], |_| true).await;
+    assert_eq!((appends as u64, delays.iter().max()), (RECORDS, Some(&Duration::ZERO)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_is_not_committed_waits_no_longer_for_company() {
-    let (_, lacked) = followed(&[1, 3, 2], |index| index < 50).await;
-    let (before, after) = lacked.split_at(49);
-    assert!(before.iter().any(|lacked| lacked.as_millis() > 10), "{before:?}");
-    assert!(after.iter().all(|lacked| lacked.as_millis() <= 3), "{after:?}");
-    assert!(after.iter().filter(|lacked| !lacked.is_zero()).count() <= 3, "{after:?}");
+async fn an_uncommitted_record_is_not_held_for_batching() {
+    let (_, delays) = replicate_records(&[1, 3, 2], |index| index < 50).await;
+    let (before, after) = delays.split_at(49);
+    assert!(before.iter().any(|delays| delays.as_millis() > 10), "{before:?}");
+    assert!(after.iter().all(|delays| delays.as_millis() <= 3), "{after:?}");
+    assert!(after.iter().filter(|delays| !delays.is_zero()).count() <= 3, "{after:?}");
 }

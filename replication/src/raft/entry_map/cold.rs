@@ -1,7 +1,7 @@
-//! Cold entries: committed ones whose offsets are only in the log's batch headers, not in memory.
+//! Cold entries: committed entries whose offsets are only in the log's batch headers, not in memory.
 //!
-//! Owns: which entries are cold, and the landmarks that stay of them: every entry without records, the first
-//! entry of every term, and the last cold entry. Never: reads the log (`group_log/cold_reads`).
+//! Decides which entries are cold, and keeps some in memory as landmarks: every entry without records, the
+//! first entry of every term, and the last cold entry. `group_log/cold_reads` reads the others from the log.
 //!
 //! Invariant: the entries between two landmarks are consecutive batches of the earlier landmark's term.
 
@@ -9,18 +9,18 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::model::Offset;
 
-use super::{EntryMap, Rebuild, point};
+use super::{EntryMap, EntryMapBuilder, point};
 use crate::raft::journal::{ANCHOR_GAP, GroupRecords, Point};
 
 /// Applied entries that stay in memory, at about four bytes each, for followers that lag a little.
 const KEPT: u64 = if cfg!(test) { 16 } else { 8_192 };
-/// Applied entries that a start loads at least: a new leader resends up to 16 to each follower.
+/// The minimum number of applied entries loaded at startup: a new leader resends up to 16 to each follower.
 const KEPT_AT_START: u64 = if cfg!(test) { 16 } else { 32 };
 
 impl EntryMap {
     #[must_use]
     pub fn is_cold(&self, index: u64) -> bool {
-        index < self.first_slot() && index >= self.first()
+        index < self.first_slot() && index >= self.first_index()
     }
 
     /// The last landmark for which `is_before` holds, or else the purge point.
@@ -39,12 +39,15 @@ impl EntryMap {
     /// Makes entries cold that are far enough behind `applied`.
     pub fn evict(&mut self, applied: u64) {
         let first = self.first_slot();
-        let count = applied.min(self.next()).saturating_sub(first + KEPT) as usize;
+        let count = applied.min(self.next_index()).saturating_sub(first + KEPT) as usize;
         let mut slots = std::mem::take(&mut self.slots);
         let mut term = None;
-        for (place, slot) in slots.iter().take(count).enumerate() {
-            if term.replace(slot.term) != Some(slot.term) || slot.bytes == 0 || place + 1 == count {
-                self.push_landmark(point(first + place as u64, &slot));
+        for (position, slot) in slots.iter().take(count).enumerate() {
+            if term.replace(slot.term) != Some(slot.term)
+                || slot.bytes == 0
+                || position + 1 == count
+            {
+                self.push_landmark(point(first + position as u64, &slot));
             }
         }
         slots.drop_first(count);
@@ -62,8 +65,8 @@ impl EntryMap {
         self.landmarks.push(next);
     }
 
-    /// The anchors that spare the next start a long scan, where this one needed it: the log had one replica
-    /// before, or was moved to this directory.
+    /// The anchors that save the next startup a long scan, if this one needed it because the log was
+    /// unreplicated before or was moved to this directory.
     #[must_use]
     pub fn missing_anchors(&self, applied: u64) -> Vec<Point> {
         let first = self.first_slot();
@@ -72,19 +75,19 @@ impl EntryMap {
         }
         let (mut anchors, mut before) = (Vec::new(), None::<Point>);
         for (index, slot) in (first..=applied).zip(self.slots.iter()) {
-            let here = point(index, &slot);
-            if slot.bytes > 0 && before.is_none_or(|before| before.term != here.term) {
-                anchors.extend(before.into_iter().chain([here]));
+            let current = point(index, &slot);
+            if slot.bytes > 0 && before.is_none_or(|before| before.term != current.term) {
+                anchors.extend(before.into_iter().chain([current]));
             } else if index.is_multiple_of(ANCHOR_GAP) || index + KEPT_AT_START == applied {
-                anchors.push(here);
+                anchors.push(current);
             }
-            before = Some(here);
+            before = Some(current);
         }
         anchors
     }
 }
 
-impl Rebuild<'_> {
+impl EntryMapBuilder<'_> {
     /// Takes the entries up to a recent anchor from the journal alone, as cold ones. To be called before the
     /// first batch. `term_before` gives the term of the batch that ends at an offset.
     pub fn skip_anchored(
@@ -101,14 +104,14 @@ impl Rebuild<'_> {
         };
         let anchors = records.anchors.range(..=upto).map(|(index, at)| (*index, *at));
         let recordless = records.recordless.range(..=upto);
-        let recordless = recordless.map(|(index, entry)| (*index, (entry.term, entry.follows)));
+        let recordless = recordless.map(|(index, entry)| (*index, (entry.term, entry.offset)));
         let known: BTreeMap<u64, (u64, Offset)> = anchors.chain(recordless).collect();
-        for (&index, &(term, end)) in known.range(self.map.next()..) {
+        for (&index, &(term, end)) in known.range(self.map.next_index()..) {
             let entry = self.next.filter(|(at, _)| **at == index).map(|(_, entry)| entry);
             let before = self.map.last_term();
             // Each leader begins with an entry without records. Only batches from the time when the log had
             // one replica change the term by themselves, and they precede all such entries.
-            let has_one_term = index == self.map.next()
+            let has_one_term = index == self.map.next_index()
                 || (term == before && self.map.last().is_some())
                 || (entry.is_some()
                     && (!self.map.recordless.is_empty() || term_before(end) == Some(before)));
@@ -118,7 +121,7 @@ impl Rebuild<'_> {
             self.map.push_landmark(Point { index, term, end });
             if let Some(entry) = entry {
                 self.map.recordless.insert(index, entry.kind.clone());
-                self.next = self.left.next();
+                self.next = self.remaining.next();
             }
         }
     }

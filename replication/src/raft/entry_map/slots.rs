@@ -1,11 +1,10 @@
-//! A long run of entries in little memory: old ones packed, new ones plain.
+//! A compact sequence of entry slots: old ones are delta-encoded in packs, new ones are plain.
 //!
-//! Owns: where each entry of the run begins and ends, by its place in the run. Never: indexes, or what the
-//! entries are.
+//! Stores each entry's offsets by its position in the sequence. It knows neither Raft indexes nor payloads.
 //!
-//! A packed entry takes about four bytes, so that a log of millions of batches costs megabytes. To look
-//! one up its whole pack is decoded, which takes a few microseconds; the newest entries, which nearly
-//! every look is for, are not packed.
+//! A packed entry takes about four bytes, so a log of millions of batches costs megabytes. A lookup decodes
+//! the whole pack, which takes a few microseconds. Nearly all lookups are for the newest entries, which are
+//! not packed.
 
 use std::collections::VecDeque;
 
@@ -13,23 +12,23 @@ use ottla_protocol::model::Offset;
 
 use super::Slot;
 
-/// Entries in one pack. Up to twice as many stay unpacked, 24 bytes each: memory of every replica that was
-/// ever busy.
-const PACK: usize = 128;
+/// Entries per pack. Up to twice as many stay unpacked, at 24 bytes each, in every replica that was ever
+/// busy.
+const PACK_LEN: usize = 128;
 
-/// [`PACK`] entries.
+/// [`PACK_LEN`] entries.
 #[derive(Clone, Debug)]
 struct Pack {
     first: Slot,
-    /// The differences of the others to the ones before them.
+    /// The other entries, each as a delta to its predecessor.
     rest: Box<[u8]>,
 }
 
-/// A run of entries; places count from its current beginning.
+/// A sequence of entries. Positions count from its current start.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slots {
     packs: VecDeque<Pack>,
-    /// Entries of the first pack that are no more.
+    /// The number of removed entries at the start of the first pack.
     skipped: usize,
     tail: VecDeque<Slot>,
 }
@@ -40,16 +39,16 @@ impl Slots {
     }
 
     fn packed(&self) -> usize {
-        self.packs.len() * PACK - self.skipped
+        self.packs.len() * PACK_LEN - self.skipped
     }
 
-    pub(super) fn get(&self, place: usize) -> Option<Slot> {
+    pub(super) fn get(&self, position: usize) -> Option<Slot> {
         let packed = self.packed();
-        if place >= packed {
-            return self.tail.get(place - packed).copied();
+        if position >= packed {
+            return self.tail.get(position - packed).copied();
         }
-        let place = place + self.skipped;
-        self.packs.get(place / PACK)?.slots().nth(place % PACK)
+        let position = position + self.skipped;
+        self.packs.get(position / PACK_LEN)?.slots().nth(position % PACK_LEN)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
@@ -62,9 +61,9 @@ impl Slots {
 
     pub(super) fn push_back(&mut self, slot: Slot) {
         self.tail.push_back(slot);
-        if self.tail.len() >= 2 * PACK {
-            let slots: Vec<Slot> = self.tail.drain(..PACK).collect();
-            self.packs.push_back(Pack::of(&slots));
+        if self.tail.len() >= 2 * PACK_LEN {
+            let slots: Vec<Slot> = self.tail.drain(..PACK_LEN).collect();
+            self.packs.push_back(Pack::encode(&slots));
         }
     }
 
@@ -82,7 +81,7 @@ impl Slots {
         self.tail.truncate(len - self.packed());
     }
 
-    /// Takes off the first `count` entries.
+    /// Removes the first `count` entries.
     pub(super) fn drop_first(&mut self, count: usize) {
         let count = count.min(self.len());
         let packed = self.packed();
@@ -90,13 +89,13 @@ impl Slots {
             self.packs.clear();
             self.skipped = 0;
             self.tail.drain(..count - packed);
-            self.tail.shrink_to(PACK);
+            self.tail.shrink_to(PACK_LEN);
             return;
         }
         let skipped = self.skipped + count;
-        self.packs.drain(..skipped / PACK);
+        self.packs.drain(..skipped / PACK_LEN);
         self.packs.shrink_to(2 * self.packs.len());
-        self.skipped = skipped % PACK;
+        self.skipped = skipped % PACK_LEN;
     }
 
     /// How many entries from the beginning on end at or below `offset`.
@@ -105,11 +104,11 @@ impl Slots {
         if in_tail > 0 {
             return self.packed() + in_tail;
         }
-        // In the last pack that begins with an entry that ends by then, if there is one.
+        // Search the last pack whose first entry ends at or below the offset, if any.
         let after = self.packs.partition_point(|pack| pack.first.end <= offset);
         let Some(pack) = after.checked_sub(1) else { return 0 };
         let inside = self.packs[pack].slots().take_while(|slot| slot.end <= offset).count();
-        (pack * PACK + inside).saturating_sub(self.skipped)
+        (pack * PACK_LEN + inside).saturating_sub(self.skipped)
     }
 }
 
@@ -117,21 +116,24 @@ const GAP: u8 = 1;
 const TERM: u8 = 2;
 
 impl Pack {
-    fn of(slots: &[Slot]) -> Self {
+    fn encode(slots: &[Slot]) -> Self {
         let mut rest = Vec::with_capacity(slots.len() * 4);
         for pair in slots.windows(2) {
             let (before, slot) = (&pair[0], &pair[1]);
             let gap = slot.base.since(before.end).unsigned_abs();
             let terms = slot.term - before.term;
             let flags = (u8::from(gap > 0) * GAP) | (u8::from(terms > 0) * TERM);
-            // The flags share their number with the count of offsets.
-            put(&mut rest, (slot.end.since(slot.base).unsigned_abs() << 2) | u64::from(flags));
-            put(&mut rest, slot.bytes.into());
+            // The flags share a varint with the offset count.
+            put_varint(
+                &mut rest,
+                (slot.end.since(slot.base).unsigned_abs() << 2) | u64::from(flags),
+            );
+            put_varint(&mut rest, slot.bytes.into());
             if gap > 0 {
-                put(&mut rest, gap);
+                put_varint(&mut rest, gap);
             }
             if terms > 0 {
-                put(&mut rest, terms.into());
+                put_varint(&mut rest, terms.into());
             }
         }
         Self { first: slots[0], rest: rest.into() }
@@ -140,10 +142,10 @@ impl Pack {
     fn slots(&self) -> impl Iterator<Item = Slot> + '_ {
         let mut rest = &*self.rest;
         std::iter::successors(Some(self.first), move |before| {
-            let head = take(&mut rest)?;
-            let bytes = take(&mut rest)? as u32;
-            let gap = if head as u8 & GAP > 0 { take(&mut rest)? } else { 0 };
-            let terms = if head as u8 & TERM > 0 { take(&mut rest)? as u32 } else { 0 };
+            let head = read_varint(&mut rest)?;
+            let bytes = read_varint(&mut rest)? as u32;
+            let gap = if head as u8 & GAP > 0 { read_varint(&mut rest)? } else { 0 };
+            let terms = if head as u8 & TERM > 0 { read_varint(&mut rest)? as u32 } else { 0 };
             let base = before.end.plus(gap as i64);
             Some(Slot {
                 term: before.term + terms,
@@ -155,7 +157,7 @@ impl Pack {
     }
 }
 
-fn put(out: &mut Vec<u8>, mut number: u64) {
+fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;
@@ -163,7 +165,7 @@ fn put(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-fn take(bytes: &mut &[u8]) -> Option<u64> {
+fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
         let (byte, rest) = bytes.split_first()?;
@@ -202,7 +204,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(48))]
 
         #[test]
-        fn packed_or_not_a_run_says_the_same(steps in prop::collection::vec(step(), 1..14)) {
+        fn packed_slots_match_a_plain_vector(steps in prop::collection::vec(step(), 1..14)) {
             let mut slots = Slots::default();
             let mut model: Vec<Slot> = Vec::new();
             let mut last = Slot { term: 1, bytes: 0, base: Offset(5), end: Offset(5) };
@@ -231,9 +233,9 @@ mod tests {
                 }
                 prop_assert_eq!(slots.len(), model.len());
                 prop_assert_eq!(slots.back(), model.last().copied());
-                for place in (0..model.len()).step_by(97).chain([model.len()]) {
-                    prop_assert_eq!(slots.get(place), model.get(place).copied());
-                    if let Some(slot) = model.get(place) {
+                for position in (0..model.len()).step_by(97).chain([model.len()]) {
+                    prop_assert_eq!(slots.get(position), model.get(position).copied());
+                    if let Some(slot) = model.get(position) {
                         for offset in [slot.base, slot.end, slot.end.plus(-1)] {
                             let expected = model.partition_point(|slot| slot.end <= offset);
                             prop_assert_eq!(slots.ending_by(offset), expected);

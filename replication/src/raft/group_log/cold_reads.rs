@@ -1,7 +1,7 @@
 //! Finds cold entries by counting batch headers from the nearest anchor or landmark.
 //!
-//! Owns: that scan, in short steps, and reporting headers that contradict the entry map as damage. Never:
-//! keeps what it found, or holds the map's lock while it reads.
+//! The scan runs in short steps, and reports headers that contradict the entry map as damage. It caches
+//! nothing, and does not hold the map's lock while it reads.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -13,7 +13,7 @@ use ottla_storage::LogError;
 use super::{GroupLog, epoch_of};
 use crate::partition::group::GroupLogEvents as _;
 use crate::raft::journal::Point;
-use crate::raft::{Batch, Committed, Entry, Payload};
+use crate::raft::{Batch, CommittedLeaderId, Entry, Payload};
 
 /// Headers that a search reads under the partition's lock before it lets other tasks run.
 const STEP: u64 = if cfg!(test) { 5 } else { 128 };
@@ -96,20 +96,20 @@ impl GroupLog {
         for (index, header) in (first..).zip(headers) {
             let term = if index == landmark.index { landmark.term } else { after.term };
             let end = header.next_offset();
-            let ends_well =
+            let end_matches =
                 if index == last_batch { end == landmark.end } else { end < landmark.end };
-            if header.base_offset != base || header.leader_epoch != epoch_of(term) || !ends_well {
+            if header.base_offset != base || header.leader_epoch != epoch_of(term) || !end_matches {
                 break;
             }
             let bytes = u32::try_from(header.size()).unwrap_or(u32::MAX);
             let payload = Payload::Batch(Batch::Stored { base, end, bytes });
-            let entry = Entry { term: Committed::new(term), index, payload };
+            let entry = Entry { term: CommittedLeaderId::new(term), index, payload };
             found.push((Point { index, term, end }, entry));
             base = end;
         }
-        // What was purged meanwhile may have been deleted or compacted.
+        // Entries that were purged meanwhile may have been deleted or compacted.
         if found.is_empty() && self.with_map(|map| map.is_cold(first)) {
-            self.damaged(base);
+            self.on_damage(base);
             let text = format!("the batch at offset {base} is not entry {first}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
@@ -119,18 +119,22 @@ impl GroupLog {
     /// The headers from offset `from` on, as far as they are undamaged.
     fn headers(&self, from: Offset, count: u64, bytes_max: u64) -> io::Result<Vec<BatchHeader>> {
         let (mut headers, mut bytes) = (Vec::new(), 0);
-        let see = |header: &BatchHeader| {
+        let visit = |header: &BatchHeader| {
             bytes += header.size() as u64;
             if bytes <= bytes_max || headers.is_empty() {
                 headers.push(*header);
             }
-            let has_room = bytes < bytes_max && (headers.len() as u64) < count;
-            if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            let wants_more = bytes < bytes_max && (headers.len() as u64) < count;
+            if wants_more { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        match self.partition.inspect(|log, _| log.headers(from, see)).map_err(io::Error::other)? {
+        match self
+            .partition
+            .inspect(|log, _| log.for_each_header(from, visit))
+            .map_err(io::Error::other)?
+        {
             Ok(()) | Err(LogError::Damaged(_)) => Ok(headers),
             Err(error) => {
-                self.partition.note(&error);
+                self.partition.report_log_error(&error);
                 Err(io::Error::other(error))
             }
         }

@@ -1,6 +1,7 @@
 //! Anchors: a sparse index from committed Raft entries to log offsets.
 //!
-//! Owns: which anchors are kept, so that their number does not grow with the log. Never: writes one.
+//! This module thins out the anchors in memory, so that their number does not grow with the log. It does not
+//! write them.
 //!
 //! Startup reads batch headers from a recent anchor on, so the newest are close together. Older ones only
 //! shorten the search for a follower that is far behind, and for retention.

@@ -1,21 +1,20 @@
-//! The journal's frames on disk: framing, checksums, and what a bad place means.
+//! The journal's on-disk frames: encoding, checksums, and distinguishing damage from a torn tail.
 //!
-//! Owns: the bytes of a frame and the walk over a file of them. Never: what a record says, or changes
-//! a file.
+//! This module neither interprets records nor modifies files.
 //!
 //! ```text
 //!   magic u32 | length u32 | crc32c u32 | version u32 | synced u64 | body, to a multiple of 8
 //! ```
-//! The checksum covers all but itself and the magic, and the frame's position, so that no frame is
-//! taken for another. `synced` says up to which position the file was durable when the frame was
-//! written: a bad place below any later frame's `synced` is damage; any other is the torn end of what
-//! nobody was promised.
+//! The checksum covers all fields except itself and the magic. It also covers the frame's position, so that
+//! no frame is mistaken for another. `synced` is the position up to which the file was durable when the frame
+//! was written. An invalid frame below any later frame's `synced` is damage; any other is a torn tail that
+//! was never acknowledged.
 
 /// "OJR1", little-endian.
 const MAGIC: u32 = u32::from_le_bytes(*b"OJR1");
 const VERSION: u32 = 1;
-pub(super) const HEAD: usize = 24;
-/// A membership of a few hundred replicas is far below it.
+pub(super) const HEADER_BYTES: usize = 24;
+/// The maximum body size. A membership of a few hundred replicas is far smaller.
 pub(super) const BODY_MAX: usize = 1 << 20;
 
 /// One frame of a file.
@@ -27,13 +26,13 @@ pub(super) struct Frame<'a> {
     pub(super) end: usize,
 }
 
-/// What a file holds.
+/// How a journal file ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Tail {
-    Whole,
-    /// From here on there is nothing that was promised.
+    Intact,
+    /// Nothing from this position on was acknowledged as durable.
     Torn(usize),
-    /// Something that was durable at this position is not there.
+    /// Durable data at this position is corrupt.
     Damaged(usize),
 }
 
@@ -64,9 +63,9 @@ fn checksum(position: u64, len: u32, synced: u64, body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&head), body)
 }
 
-/// The frame at `position`, if a good one is there.
+/// Parses the frame at `position`, if it is valid.
 pub(super) fn parse(file: &[u8], position: usize) -> Option<Frame<'_>> {
-    let head = file.get(position..position.checked_add(HEAD)?)?;
+    let head = file.get(position..position.checked_add(HEADER_BYTES)?)?;
     let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
     if word(0) != MAGIC || word(12) != VERSION {
         return None;
@@ -76,33 +75,33 @@ pub(super) fn parse(file: &[u8], position: usize) -> Option<Frame<'_>> {
     if len as usize > BODY_MAX {
         return None;
     }
-    let start = position + HEAD;
+    let start = position + HEADER_BYTES;
     let body = file.get(start..start.checked_add(len as usize)?)?;
     let end = start + body.len() + padding(body.len());
     let good = checksum(position as u64, len, synced, body) == crc;
     (good && end <= file.len()).then_some(Frame { synced, body, end })
 }
 
-/// Shows every good frame up to the first bad place, and says what that place means.
+/// Visits each frame up to the first invalid one, and classifies the rest of the file.
 pub(super) fn walk<E>(
     file: &[u8],
-    mut see: impl FnMut(&Frame<'_>) -> Result<(), E>,
+    mut visit: impl FnMut(&Frame<'_>) -> Result<(), E>,
 ) -> Result<Tail, E> {
     let mut position = 0;
     while position < file.len() {
         let Some(frame) = parse(file, position) else {
-            return Ok(judge(file, position));
+            return Ok(classify_bad_frame(file, position));
         };
-        see(&frame)?;
+        visit(&frame)?;
         position = frame.end;
     }
-    Ok(Tail::Whole)
+    Ok(Tail::Intact)
 }
 
-/// Looks behind a bad place for a frame that vouches for it.
-fn judge(file: &[u8], bad: usize) -> Tail {
+/// Searches after an invalid frame for a frame that proves it was durable.
+fn classify_bad_frame(file: &[u8], bad: usize) -> Tail {
     let mut position = bad + 8;
-    while position + HEAD <= file.len() {
+    while position + HEADER_BYTES <= file.len() {
         if let Some(frame) = parse(file, position) {
             if frame.synced > bad as u64 {
                 return Tail::Damaged(bad);
@@ -137,30 +136,30 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn frames_round_trip() {
         let bytes = file(&[(0, b"a"), (32, b""), (56, b"eight by")]);
         assert_eq!(bytes.len() % 8, 0);
         let (seen, tail) = bodies(&bytes);
         assert_eq!(seen, [&b"a"[..], b"", b"eight by"]);
-        assert_eq!(tail, Tail::Whole);
+        assert_eq!(tail, Tail::Intact);
     }
 
     #[test]
-    fn every_cut_is_a_torn_end() {
+    fn every_truncation_is_a_torn_tail() {
         let bytes = file(&[(0, b"first"), (32, b"second")]);
         for cut in 0..bytes.len() {
             let (seen, tail) = bodies(&bytes[..cut]);
             let whole = cut / 32;
             assert_eq!(seen.len(), whole, "cut at {cut}");
-            let expected = if cut % 32 == 0 { Tail::Whole } else { Tail::Torn(whole * 32) };
+            let expected = if cut % 32 == 0 { Tail::Intact } else { Tail::Torn(whole * 32) };
             assert_eq!(tail, expected, "cut at {cut}");
         }
     }
 
     #[test]
-    fn a_flipped_bit_is_damage_only_where_a_later_frame_vouches() {
-        // Padding is not covered: it says nothing.
-        let promised = file(&[(0, b"12345678"), (32, b"87654321")]);
+    fn a_flipped_bit_is_damage_only_below_a_synced_position() {
+        // The bodies need no padding, which the checksum does not cover.
+        let synced = file(&[(0, b"12345678"), (32, b"87654321")]);
         let open = file(&[(0, b"12345678"), (0, b"87654321")]);
         for bit in 0..32 * 8 {
             let flip = |bytes: &[u8]| {
@@ -168,13 +167,13 @@ mod tests {
                 bytes[bit / 8] ^= 1 << (bit % 8);
                 bodies(&bytes).1
             };
-            assert_eq!(flip(&promised), Tail::Damaged(0), "bit {bit}");
+            assert_eq!(flip(&synced), Tail::Damaged(0), "bit {bit}");
             assert_eq!(flip(&open), Tail::Torn(0), "bit {bit}");
         }
     }
 
     #[test]
-    fn a_frame_at_another_place_is_none() {
+    fn a_frame_at_another_position_is_invalid() {
         let mut moved = file(&[(0, b"12345678"), (32, b"87654321")]);
         moved.copy_within(32..64, 0);
         assert_eq!(bodies(&moved).0, Vec::<Vec<u8>>::new());

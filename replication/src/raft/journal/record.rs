@@ -1,7 +1,6 @@
-//! The records of the journal: what each says, and its bytes.
+//! The journal's record types and their encoding.
 //!
-//! Owns: the encoding, guarded: bytes from a disk never panic and never allocate more than they are.
-//! Never: what follows from a record (`state` does that).
+//! Decoding never panics, and its allocations are bounded by the input size. `state.rs` applies the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,70 +8,72 @@ use std::sync::Arc;
 use openraft::impls::EmptyNode;
 use ottla_protocol::model::{NodeId, Offset, PartitionId, Uuid};
 
-use crate::partition::remote::RemoteMark;
-use crate::raft::{Committed, GroupId, LogId, Membership, ReplicaId, StoredMembership, Vote};
+use crate::partition::remote::RemoteState;
+use crate::raft::{
+    CommittedLeaderId, GroupId, LogId, Membership, ReplicaId, StoredMembership, Vote,
+};
 
-/// One thing to remember of a group.
+/// One change to the persistent state of a group's replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
-    /// What this replica voted, or whom it follows.
+    /// This replica's vote, or the leader that it follows.
     Vote(GroupId, Vote),
     /// An entry that has no batch.
     Recordless(GroupId, u64, Recordless),
-    /// Recordless entries and anchors from this index on are no more.
+    /// Removes the recordless entries and anchors from this index on.
     Truncate(GroupId, u64),
-    /// Entries up to this point are no more, and what the membership was there.
+    /// Purges the entries up to this point, and stores the membership at that point.
     Purge(GroupId, Point, StoredMembership),
-    /// The log was exchanged for one that ends with this entry, all of it durable: nothing that was
-    /// known of the other one's entries holds.
+    /// A fully durable snapshot that ends with this entry replaced the log. All state about the old log's
+    /// entries is void.
     Installed(GroupId, Point, StoredMembership),
-    /// The log was emptied, because what was lost of it is not among the entries that peers send: a
-    /// snapshot has to bring it.
+    /// The log was emptied because it lost records that peers no longer have as entries. A snapshot must
+    /// restore it.
     Emptied(GroupId),
-    /// Records below are deleted, because the group said so; DeleteRecords.
+    /// The group deleted the records below this offset (DeleteRecords).
     LogStart(GroupId, Offset),
-    /// A committed entry with where its records end: applied up to here, and a place to count from.
+    /// A committed entry with its end offset: the applied point, and a starting point for scans.
     Anchor(GroupId, Point),
-    /// The log is durable up to here, and was when this was written: what is missing below is damage.
+    /// The log was durable up to this offset when this was written. Missing records below it are damage.
     Synced(GroupId, Offset),
-    /// This replica lost entries that it had acknowledged, of terms up to this one: it gives no vote
-    /// before it has an entry of a later term.
-    Suspect(GroupId, u64),
-    /// A batch was read that was not as it was written: the log is to be read through at the next start.
-    /// [`Record::Suspect`] says that it was.
+    /// This replica lost acknowledged entries of terms up to this one. It grants no vote until it has an
+    /// entry of a later term.
+    EntriesLost(GroupId, u64),
+    /// A corrupt batch was read, so the next start must verify the whole log. [`Record::EntriesLost`] clears
+    /// this.
     Verify(GroupId),
-    /// The group is gone.
+    /// Drops all state of the group.
     Forget(GroupId),
-    /// The replica was removed from this directory, whose last entry was no later than this point: its
-    /// index is that of the last entry without a batch. Should it come back, it begins with nothing.
-    Left(GroupId, Point),
-    /// What the replica here goes by, instead of by its directory's id.
+    /// The replica was removed from this directory, and its last entry was no later than this point. The
+    /// index is that of the last entry without a batch. If the replica returns, it starts empty.
+    Removed(GroupId, Point),
+    /// The id that the replica uses instead of its directory's id.
     Identity(GroupId, Identity),
-    /// The replica here goes to another directory, and its votes with it.
-    Moved(GroupId, Departure),
-    /// The mark of the second tier that holds as of what was applied.
-    Remote(GroupId, Arc<RemoteMark>),
+    /// The replica moves to another directory, together with its votes.
+    Moved(GroupId, MoveStage),
+    /// The remote state as of the applied entries.
+    Remote(GroupId, Arc<RemoteState>),
 }
 
-/// What a replica goes by in its group.
+/// A replica's identity in its group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {
     pub key: Uuid,
-    /// How often the group had been formed anew when the replica became one of it.
+    /// The group's formation number when the replica joined it.
     pub formation: u32,
-    /// Of the move that brought the replica here; nil where none did.
-    pub passage: Uuid,
+    /// The id of the move that brought the replica here; nil if there was none.
+    pub move_id: Uuid,
 }
 
-/// How far a replica's way to another directory is.
+/// The stage of a replica's move to another directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Departure {
-    /// Its log may be in another directory by now. A log that is made here from now on is another
-    /// replica's.
+pub enum MoveStage {
+    /// The log may already be in another directory. A log that is created here from now on belongs to a
+    /// different replica.
     Begun,
-    /// It is there, with everything that was known of it here.
+    /// The replica is in the other directory, with all its journal state.
     Done,
-    /// It did not go.
+    /// The replica did not move.
     Cancelled,
 }
 
@@ -87,7 +88,7 @@ pub struct Point {
 impl Point {
     #[must_use]
     pub fn log_id(&self) -> LogId {
-        LogId { leader_id: Committed::new(self.term), index: self.index }
+        LogId { leader_id: CommittedLeaderId::new(self.term), index: self.index }
     }
 }
 
@@ -95,27 +96,27 @@ impl Point {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Recordless {
     pub term: u64,
-    /// The log end at its place: the base offset of the next batch.
-    pub follows: Offset,
+    /// The log end at this entry, which is the base offset of the next batch.
+    pub offset: Offset,
     pub kind: RecordlessKind,
 }
 
-/// What an entry without a batch says.
+/// The content of an entry without a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RecordlessKind {
     Blank,
     Membership(Membership),
-    /// Records below are deleted, on every replica.
+    /// Deletes the records below this offset on every replica.
     LogStart(Offset),
-    /// The second tier has another mark.
-    Remote(Arc<RemoteMark>),
+    /// Updates the remote state.
+    Remote(Arc<RemoteState>),
 }
 
 impl RecordlessKind {
-    /// A mark before that of `generation`, which is committed, says nothing that this one does not: its entry
-    /// remains, and is blank. So marks take no room however many there were.
+    /// Turns a remote state entry into a blank entry if it is older than the committed `generation`, which
+    /// replaces it completely. So old states take no space, however many there were.
     pub fn supersede(&mut self, generation: u64) {
-        if matches!(self, Self::Remote(mark) if mark.generation < generation) {
+        if matches!(self, Self::Remote(remote) if remote.generation < generation) {
             *self = Self::Blank;
         }
     }
@@ -129,29 +130,29 @@ const INSTALLED: u8 = 5;
 const ANCHOR: u8 = 6;
 const FORGET: u8 = 7;
 const SYNCED: u8 = 8;
-const SUSPECT: u8 = 9;
+const ENTRIES_LOST: u8 = 9;
 const VERIFY: u8 = 10;
 const EMPTIED: u8 = 11;
-const LEFT: u8 = 12;
-const DELETED: u8 = 13;
+const REMOVED: u8 = 12;
+const LOG_START_RECORD: u8 = 13;
 const IDENTITY: u8 = 16;
 const MOVED: u8 = 15;
 const REMOTE: u8 = 17;
 
-/// Several records, each behind its length; not one of the kinds above, which go on counting.
-const TOGETHER: u8 = 255;
+/// Tags several length-prefixed records. Kept apart from the record kinds above, whose numbering continues.
+const MULTI_RECORD: u8 = 255;
 
 const BLANK: u8 = 0;
 const MEMBERSHIP: u8 = 1;
 const LOG_START: u8 = 2;
-const REMOTE_MARK: u8 = 3;
+const REMOTE_STATE: u8 = 3;
 
-/// The body of a frame that says all of `records`.
+/// Encodes `records` as the body of one frame.
 pub(super) fn encode_all(records: &[Record], out: &mut Vec<u8>) {
     if let [one] = records {
         return one.encode(out);
     }
-    out.push(TOGETHER);
+    out.push(MULTI_RECORD);
     for record in records {
         let head = out.len();
         out.extend_from_slice(&[0; size_of::<u32>()]);
@@ -162,15 +163,15 @@ pub(super) fn encode_all(records: &[Record], out: &mut Vec<u8>) {
     }
 }
 
-/// Shows `see` the records of a frame's body; `None` where the bytes are none.
-pub(super) fn decode_all(bytes: &[u8], mut see: impl FnMut(&Record)) -> Option<()> {
-    let Some(mut rest) = bytes.strip_prefix(&[TOGETHER]) else {
-        see(&Record::decode(bytes)?);
+/// Calls `visit` for each record in a frame's body. Returns `None` if the bytes are invalid.
+pub(super) fn decode_all(bytes: &[u8], mut visit: impl FnMut(&Record)) -> Option<()> {
+    let Some(mut rest) = bytes.strip_prefix(&[MULTI_RECORD]) else {
+        visit(&Record::decode(bytes)?);
         return Some(());
     };
-    while let Some((len, behind)) = rest.split_first_chunk() {
-        let (body, next) = behind.split_at_checked(u32::from_le_bytes(*len) as usize)?;
-        see(&Record::decode(body)?);
+    while let Some((len, tail)) = rest.split_first_chunk() {
+        let (body, next) = tail.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+        visit(&Record::decode(body)?);
         rest = next;
     }
     rest.is_empty().then_some(())
@@ -188,9 +189,9 @@ impl Record {
             | Self::Emptied(group)
             | Self::LogStart(group, _)
             | Self::Anchor(group, _)
-            | Self::Left(group, _)
+            | Self::Removed(group, _)
             | Self::Synced(group, _)
-            | Self::Suspect(group, _)
+            | Self::EntriesLost(group, _)
             | Self::Verify(group)
             | Self::Identity(group, _)
             | Self::Moved(group, _)
@@ -199,7 +200,8 @@ impl Record {
         }
     }
 
-    /// It only makes a start cheaper, and may come late, from an instance that is on its way out.
+    /// Whether the record is only a hint for startup. Such a record may arrive late, from an instance that is
+    /// stopping.
     pub(super) const fn is_hint(&self) -> bool {
         matches!(self, Self::Anchor(..) | Self::Synced(..) | Self::Verify(_))
     }
@@ -212,13 +214,13 @@ impl Record {
             Self::Purge(..) => PURGE,
             Self::Installed(..) => INSTALLED,
             Self::Emptied(_) => EMPTIED,
-            Self::LogStart(..) => DELETED,
+            Self::LogStart(..) => LOG_START_RECORD,
             Self::Anchor(..) => ANCHOR,
             Self::Synced(..) => SYNCED,
-            Self::Suspect(..) => SUSPECT,
+            Self::EntriesLost(..) => ENTRIES_LOST,
             Self::Verify(_) => VERIFY,
             Self::Forget(_) => FORGET,
-            Self::Left(..) => LEFT,
+            Self::Removed(..) => REMOVED,
             Self::Identity(..) => IDENTITY,
             Self::Moved(..) => MOVED,
             Self::Remote(..) => REMOTE,
@@ -234,86 +236,86 @@ impl Record {
                 out.push(u8::from(vote.committed));
             }
             Self::Recordless(_, index, entry) => {
-                put_point(out, &Point { index: *index, term: entry.term, end: entry.follows });
+                put_point(out, &Point { index: *index, term: entry.term, end: entry.offset });
                 put_kind(out, &entry.kind);
             }
             Self::Truncate(_, first) => out.extend_from_slice(&first.to_le_bytes()),
             Self::Purge(_, point, members) | Self::Installed(_, point, members) => {
                 put_point(out, point);
-                put_stored(out, members);
+                put_stored_membership(out, members);
             }
-            Self::Anchor(_, point) | Self::Left(_, point) => put_point(out, point),
+            Self::Anchor(_, point) | Self::Removed(_, point) => put_point(out, point),
             Self::Synced(_, offset) | Self::LogStart(_, offset) => {
                 out.extend_from_slice(&offset.get().to_le_bytes());
             }
-            Self::Suspect(_, term) => out.extend_from_slice(&term.to_le_bytes()),
+            Self::EntriesLost(_, term) => out.extend_from_slice(&term.to_le_bytes()),
             Self::Identity(_, identity) => {
                 out.extend_from_slice(identity.key.as_bytes());
                 out.extend_from_slice(&identity.formation.to_le_bytes());
-                out.extend_from_slice(identity.passage.as_bytes());
+                out.extend_from_slice(identity.move_id.as_bytes());
             }
-            Self::Moved(_, departure) => out.push(match departure {
-                Departure::Begun => 0,
-                Departure::Done => 1,
-                Departure::Cancelled => 2,
+            Self::Moved(_, stage) => out.push(match stage {
+                MoveStage::Begun => 0,
+                MoveStage::Done => 1,
+                MoveStage::Cancelled => 2,
             }),
-            Self::Remote(_, mark) => put_mark(out, mark),
+            Self::Remote(_, remote) => put_remote_state(out, remote),
             Self::Verify(_) | Self::Forget(_) | Self::Emptied(_) => {}
         }
     }
 
-    /// The record, unless the bytes are none.
+    /// Decodes a record; `None` if the bytes are invalid.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut from = Reader(bytes);
-        let kind = from.byte()?;
-        let topic = Uuid::from_bytes(from.array()?);
-        let partition = PartitionId(i32::from_le_bytes(from.array()?));
+        let mut reader = Reader(bytes);
+        let kind = reader.byte()?;
+        let topic = Uuid::from_bytes(reader.array()?);
+        let partition = PartitionId(i32::from_le_bytes(reader.array()?));
         let group = GroupId { topic, partition };
         let record = match kind {
             VOTE => {
-                let term = from.u64()?;
-                let mut vote = Vote::new(term, from.replica()?);
-                vote.committed = from.byte()? == 1;
+                let term = reader.u64()?;
+                let mut vote = Vote::new(term, reader.replica()?);
+                vote.committed = reader.byte()? == 1;
                 Self::Vote(group, vote)
             }
             RECORDLESS => {
-                let Point { index, term, end } = from.point()?;
+                let Point { index, term, end } = reader.point()?;
                 Self::Recordless(
                     group,
                     index,
-                    Recordless { term, follows: end, kind: from.kind()? },
+                    Recordless { term, offset: end, kind: reader.kind()? },
                 )
             }
-            TRUNCATE => Self::Truncate(group, from.u64()?),
-            PURGE => Self::Purge(group, from.point()?, from.stored()?),
-            INSTALLED => Self::Installed(group, from.point()?, from.stored()?),
+            TRUNCATE => Self::Truncate(group, reader.u64()?),
+            PURGE => Self::Purge(group, reader.point()?, reader.stored_membership()?),
+            INSTALLED => Self::Installed(group, reader.point()?, reader.stored_membership()?),
             EMPTIED => Self::Emptied(group),
-            DELETED => Self::LogStart(group, from.offset()?),
-            ANCHOR => Self::Anchor(group, from.point()?),
+            LOG_START_RECORD => Self::LogStart(group, reader.offset()?),
+            ANCHOR => Self::Anchor(group, reader.point()?),
             FORGET => Self::Forget(group),
-            LEFT => Self::Left(group, from.point()?),
-            SYNCED => Self::Synced(group, from.offset()?),
-            SUSPECT => Self::Suspect(group, from.u64()?),
+            REMOVED => Self::Removed(group, reader.point()?),
+            SYNCED => Self::Synced(group, reader.offset()?),
+            ENTRIES_LOST => Self::EntriesLost(group, reader.u64()?),
             VERIFY => Self::Verify(group),
             IDENTITY => {
-                let key = Uuid::from_bytes(from.array()?);
-                let formation = u32::from_le_bytes(from.array()?);
-                let passage = Uuid::from_bytes(from.array()?);
-                Self::Identity(group, Identity { key, formation, passage })
+                let key = Uuid::from_bytes(reader.array()?);
+                let formation = u32::from_le_bytes(reader.array()?);
+                let move_id = Uuid::from_bytes(reader.array()?);
+                Self::Identity(group, Identity { key, formation, move_id })
             }
             MOVED => {
-                let departure = match from.byte()? {
-                    0 => Departure::Begun,
-                    1 => Departure::Done,
-                    2 => Departure::Cancelled,
+                let stage = match reader.byte()? {
+                    0 => MoveStage::Begun,
+                    1 => MoveStage::Done,
+                    2 => MoveStage::Cancelled,
                     _ => return None,
                 };
-                Self::Moved(group, departure)
+                Self::Moved(group, stage)
             }
-            REMOTE => Self::Remote(group, from.mark()?),
+            REMOTE => Self::Remote(group, reader.remote_state()?),
             _ => return None,
         };
-        from.0.is_empty().then_some(record)
+        reader.0.is_empty().then_some(record)
     }
 }
 
@@ -339,17 +341,17 @@ fn put_kind(out: &mut Vec<u8>, kind: &RecordlessKind) {
             out.push(LOG_START);
             out.extend_from_slice(&offset.get().to_le_bytes());
         }
-        RecordlessKind::Remote(mark) => {
-            out.push(REMOTE_MARK);
-            put_mark(out, mark);
+        RecordlessKind::Remote(remote) => {
+            out.push(REMOTE_STATE);
+            put_remote_state(out, remote);
         }
     }
 }
 
-fn put_mark(out: &mut Vec<u8>, mark: &RemoteMark) {
-    let mark = mark.encoded();
-    out.extend_from_slice(&(mark.len() as u16).to_le_bytes());
-    out.extend_from_slice(&mark);
+fn put_remote_state(out: &mut Vec<u8>, remote: &RemoteState) {
+    let remote = remote.encoded();
+    out.extend_from_slice(&(remote.len() as u16).to_le_bytes());
+    out.extend_from_slice(&remote);
 }
 
 fn put_members(out: &mut Vec<u8>, members: &Membership) {
@@ -363,7 +365,7 @@ fn put_members(out: &mut Vec<u8>, members: &Membership) {
     members.nodes().for_each(|(replica, _)| put_replica(out, *replica));
 }
 
-fn put_stored(out: &mut Vec<u8>, stored: &StoredMembership) {
+fn put_stored_membership(out: &mut Vec<u8>, stored: &StoredMembership) {
     match stored.log_id() {
         Some(id) => {
             out.push(1);
@@ -375,7 +377,7 @@ fn put_stored(out: &mut Vec<u8>, stored: &StoredMembership) {
     put_members(out, stored.membership());
 }
 
-/// What is left of a record's bytes.
+/// The unread bytes of a record.
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
@@ -419,16 +421,16 @@ impl Reader<'_> {
             BLANK => Some(RecordlessKind::Blank),
             MEMBERSHIP => Some(RecordlessKind::Membership(self.members()?)),
             LOG_START => Some(RecordlessKind::LogStart(self.offset()?)),
-            REMOTE_MARK => Some(RecordlessKind::Remote(self.mark()?)),
+            REMOTE_STATE => Some(RecordlessKind::Remote(self.remote_state()?)),
             _ => None,
         }
     }
 
-    fn mark(&mut self) -> Option<Arc<RemoteMark>> {
+    fn remote_state(&mut self) -> Option<Arc<RemoteState>> {
         let len = self.count()?;
-        let (mark, rest) = self.0.split_at_checked(len)?;
+        let (remote, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
-        RemoteMark::decode(mark).map(Arc::new)
+        RemoteState::decode(remote).map(Arc::new)
     }
 
     fn members(&mut self) -> Option<Membership> {
@@ -441,12 +443,12 @@ impl Reader<'_> {
         Membership::new(configs, nodes).ok()
     }
 
-    fn stored(&mut self) -> Option<StoredMembership> {
+    fn stored_membership(&mut self) -> Option<StoredMembership> {
         let id = match self.byte()? {
             0 => None,
             1 => {
                 let term = self.u64()?;
-                Some(LogId { leader_id: Committed::new(term), index: self.u64()? })
+                Some(LogId { leader_id: CommittedLeaderId::new(term), index: self.u64()? })
             }
             _ => return None,
         };

@@ -1,6 +1,6 @@
-//! What the journal knows of each group, after all records so far.
+//! The journal's in-memory state for each group.
 //!
-//! Owns: what a record changes, and the records that say the same as the state. Never: files.
+//! Applies records to the state, and converts the state back into records. It accesses no files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,37 +8,37 @@ use std::sync::Arc;
 use ottla_protocol::model::Offset;
 
 use super::anchors;
-use super::record::{Departure, Identity, Point, Record, Recordless};
-use crate::partition::remote::RemoteMark;
+use super::record::{Identity, MoveStage, Point, Record, Recordless};
+use crate::partition::remote::RemoteState;
 use crate::raft::{GroupId, StoredMembership, Vote};
 
-/// Everything that is remembered of one replica of a group.
+/// The persistent state of one replica of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GroupRecords {
     pub vote: Option<Vote>,
-    /// The last entry that is no more, with the membership as of it.
+    /// The last purged entry, with the membership at that point.
     pub purged: Option<(Point, StoredMembership)>,
     pub recordless: BTreeMap<u64, Recordless>,
     /// Some committed entries by index: their terms and where their records end.
     pub anchors: BTreeMap<u64, (u64, Offset)>,
     /// The log was durable up to here at least.
     pub synced: Offset,
-    /// Entries of terms up to this one may have been acknowledged here and be lost.
-    pub suspect: Option<u64>,
+    /// This replica may have lost acknowledged entries of terms up to this one.
+    pub lost_term: Option<u64>,
     /// Records below are deleted.
     pub log_start: Offset,
-    /// The log is to be read through before it is used.
+    /// The whole log must be verified before it is used.
     pub verify: bool,
-    /// The replica was removed from here once, and had acknowledged all up to this point.
-    pub left: Option<Point>,
-    /// It has not come back since: whatever log there is is none of the group's.
-    pub away: bool,
-    /// What the replica goes by, where that is not its directory's id.
+    /// The replica was once removed from this directory, and had acknowledged entries up to this point.
+    pub removed_at: Option<Point>,
+    /// The replica has not returned since, so any log here does not belong to the group.
+    pub is_removed: bool,
+    /// The replica's identity, if it differs from its directory's id.
     pub identity: Option<Identity>,
     /// The replica that was here is, or may be, in another directory with its votes.
     pub moved: bool,
-    /// The mark of the second tier that holds as of what was applied.
-    pub remote: Option<Arc<RemoteMark>>,
+    /// The remote state as of the applied entries.
+    pub remote: Option<Arc<RemoteState>>,
 }
 
 impl GroupRecords {
@@ -51,41 +51,44 @@ impl GroupRecords {
         anchor.or_else(|| self.purged.as_ref().map(|(point, _)| *point))
     }
 
-    /// Nothing is known of a log, or of votes.
+    /// Whether there is no state about a log or votes.
     #[must_use]
-    pub fn is_bare(&self) -> bool {
+    pub fn has_no_history(&self) -> bool {
         let Self { identity, moved, .. } = *self;
         *self == Self { identity, moved, ..Self::default() }
     }
 
-    /// The last entry that may have been acknowledged here, where the log holds batches up to `end`, the
-    /// last one of `term`. Its index is known only of entries without a batch.
+    /// The last entry that this replica may have acknowledged, given that its batches end at `end` and the
+    /// last one has `term`. Only indexes in the journal are known, not those of later batches.
     #[must_use]
-    pub fn last(&self, term: u64, end: Offset) -> Point {
+    pub fn last_acked(&self, term: u64, end: Offset) -> Point {
         let recordless = self.recordless.last_key_value();
         let recordless = recordless.map(|(index, entry)| (*index, entry.term));
         let purged = self.purged.as_ref().map(|(point, _)| (point.index, point.term));
         let anchor = self.anchors.last_key_value().map(|(index, (term, _))| (*index, *term));
-        let known = [recordless, purged, anchor, self.left.map(|left| (left.index, left.term))];
+        let known =
+            [recordless, purged, anchor, self.removed_at.map(|left| (left.index, left.term))];
         let known = || known.into_iter().flatten();
         let index = known().map(|(index, _)| index).max().unwrap_or(0);
         let term = known().map(|(_, term)| term).fold(term, u64::max);
-        Point { index, term, end: end.max(self.left.map_or(end, |left| left.end)) }
+        Point { index, term, end: end.max(self.removed_at.map_or(end, |left| left.end)) }
     }
 
     fn apply(&mut self, record: &Record) {
-        // What an instance says that has ended is of a log that is not here any more.
-        if (self.away || self.moved) && record.is_hint() {
+        // A late hint from a stopped instance refers to a log that is no longer here.
+        if (self.is_removed || self.moved) && record.is_hint() {
             return;
         }
-        self.away &= matches!(record, Record::Vote(..) | Record::Identity(..) | Record::Moved(..));
+        self.is_removed &=
+            matches!(record, Record::Vote(..) | Record::Identity(..) | Record::Moved(..));
         match record {
             Record::Vote(_, vote) => self.vote = Some(*vote),
             Record::Recordless(_, index, entry) => {
                 self.recordless.insert(*index, entry.clone());
             }
             Record::Truncate(_, first) => {
-                // This offset may be among what was cut: whoever cuts says how much of it still holds.
+                // The durable offset may be in the truncated range. The caller records the part that is still
+                // valid.
                 self.synced = Offset::ZERO;
                 self.recordless.split_off(first);
                 self.anchors.split_off(first);
@@ -94,45 +97,52 @@ impl GroupRecords {
                 self.purge(*point, members);
             }
             Record::Installed(_, point, members) => {
-                self.empty();
+                self.clear_log_state();
                 self.purge(*point, members);
             }
             Record::Emptied(_) => {
-                self.empty();
+                self.clear_log_state();
                 self.purged = None;
             }
-            Record::Remote(_, mark) => {
+            Record::Remote(_, remote) => {
                 let entries = self.recordless.values_mut();
-                entries.for_each(|entry| entry.kind.supersede(mark.generation));
-                self.remote = Some(Arc::clone(mark));
+                entries.for_each(|entry| entry.kind.supersede(remote.generation));
+                self.remote = Some(Arc::clone(remote));
             }
             Record::Synced(_, offset) => self.synced = *offset,
-            Record::Suspect(_, term) => {
-                self.suspect = Some(*term);
+            Record::EntriesLost(_, term) => {
+                self.lost_term = Some(*term);
                 self.verify = false;
             }
             Record::LogStart(_, offset) => self.log_start = self.log_start.max(*offset),
             Record::Verify(_) => self.verify = true,
             Record::Anchor(_, point) => anchors::insert(&mut self.anchors, *point),
             Record::Forget(_) => *self = Self::default(),
-            Record::Left(_, point) => {
-                let Self { vote, suspect, identity, moved, .. } = *self;
-                let left = Some(*point);
-                *self =
-                    Self { vote, suspect, identity, moved, left, away: true, ..Self::default() };
+            Record::Removed(_, point) => {
+                let Self { vote, lost_term, identity, moved, .. } = *self;
+                let removed_at = Some(*point);
+                *self = Self {
+                    vote,
+                    lost_term,
+                    identity,
+                    moved,
+                    removed_at,
+                    is_removed: true,
+                    ..Self::default()
+                };
             }
             Record::Identity(_, identity) => {
                 self.identity = Some(*identity);
                 self.moved = false;
             }
-            Record::Moved(_, Departure::Begun) => self.moved = true,
-            Record::Moved(_, Departure::Cancelled) => self.moved = false,
-            Record::Moved(_, Departure::Done) => *self = Self { moved: true, ..Self::default() },
+            Record::Moved(_, MoveStage::Begun) => self.moved = true,
+            Record::Moved(_, MoveStage::Cancelled) => self.moved = false,
+            Record::Moved(_, MoveStage::Done) => *self = Self { moved: true, ..Self::default() },
         }
     }
 
-    /// What comes in its place brings a mark of its own, if there is one.
-    fn empty(&mut self) {
+    /// Also clears the remote state: the replacement log brings its own, if any.
+    fn clear_log_state(&mut self) {
         self.remote = None;
         self.synced = Offset::ZERO;
         self.recordless.clear();
@@ -145,16 +155,16 @@ impl GroupRecords {
         self.purged = Some((point, members.clone()));
     }
 
-    /// Records that lead to this state.
+    /// The records that recreate this state.
     pub(in crate::raft) fn records(&self, group: GroupId) -> Vec<Record> {
         let mut records = Vec::new();
         records.extend(self.vote.map(|vote| Record::Vote(group, vote)));
-        records.extend(self.suspect.map(|term| Record::Suspect(group, term)));
+        records.extend(self.lost_term.map(|term| Record::EntriesLost(group, term)));
         records.extend(self.identity.map(|identity| Record::Identity(group, identity)));
-        records.extend(self.moved.then_some(Record::Moved(group, Departure::Begun)));
-        if let Some(left) = self.left {
-            records.push(Record::Left(group, left));
-            records.extend((!self.away).then_some(Record::Truncate(group, 0)));
+        records.extend(self.moved.then_some(Record::Moved(group, MoveStage::Begun)));
+        if let Some(left) = self.removed_at {
+            records.push(Record::Removed(group, left));
+            records.extend((!self.is_removed).then_some(Record::Truncate(group, 0)));
         }
         let purged = self.purged.as_ref();
         records
@@ -172,7 +182,7 @@ impl GroupRecords {
             records.push(Record::LogStart(group, self.log_start));
         }
         records.extend(self.verify.then_some(Record::Verify(group)));
-        records.extend(self.remote.clone().map(|mark| Record::Remote(group, mark)));
+        records.extend(self.remote.clone().map(|remote| Record::Remote(group, remote)));
         records
     }
 }

@@ -1,4 +1,4 @@
-//! The journal through crashes: at every call to the disk, and damaged at every byte.
+//! Tests the journal with a crash at every disk call, and with corruption in every byte.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,23 +30,23 @@ fn disk(seed: u64) -> SimFileSystem {
     fs
 }
 
-fn home(flusher: &FlushCoordinator) -> Home {
+fn dir_handle(flusher: &FlushCoordinator) -> LogDirHandle {
     let health = Arc::new(DirHealth::new(dir().into()));
-    Home { flusher: flusher.clone(), health, alarm: Arc::default() }
+    LogDirHandle { flusher: flusher.clone(), health, failure_signal: Arc::default() }
 }
 
 fn open(fs: &SimFileSystem) -> Result<(Arc<Journal>, FlushCoordinator), JournalError> {
     let fs: Arc<dyn FileSystem> = Arc::new(fs.clone());
     let flusher = FlushCoordinator::manual(Arc::clone(&fs), dir().into(), SyncPolicy::default());
-    Ok((Journal::open(fs, dir(), home(&flusher))?, flusher))
+    Ok((Journal::open(fs, dir(), dir_handle(&flusher))?, flusher))
 }
 
-fn mark(generation: u64) -> Arc<RemoteMark> {
-    let note = vec![generation as u8; 40].into();
-    Arc::new(RemoteMark { generation, start: Offset(1), copied: Offset(9), note })
+fn remote_state(generation: u64) -> Arc<RemoteState> {
+    let upload_state = vec![generation as u8; 40].into();
+    Arc::new(RemoteState { generation, start: Offset(1), uploaded: Offset(9), upload_state })
 }
 
-/// Everything that a group may have to remember, in an order that makes sense.
+/// Generates the various record kinds in a plausible order.
 fn record(step: u64) -> Record {
     let id = group((step % GROUPS as u64) as i32);
     let replica = ReplicaId { node: NodeId(1), directory: Uuid::from_u128(9) };
@@ -57,15 +57,15 @@ fn record(step: u64) -> Record {
         0 | 1 => Record::Vote(id, Vote::new(step, replica)),
         2 | 3 => {
             let kind = RecordlessKind::Membership(members);
-            Record::Recordless(id, step, Recordless { term: 1, follows: point.end, kind })
+            Record::Recordless(id, step, Recordless { term: 1, offset: point.end, kind })
         }
         4 if step.is_multiple_of(5) => {
-            let kind = RecordlessKind::Remote(mark(step));
-            Record::Recordless(id, step, Recordless { term: 1, follows: point.end, kind })
+            let kind = RecordlessKind::Remote(remote_state(step));
+            Record::Recordless(id, step, Recordless { term: 1, offset: point.end, kind })
         }
         4 => {
             let kind = RecordlessKind::LogStart(Offset(3));
-            Record::Recordless(id, step, Recordless { term: 1, follows: point.end, kind })
+            Record::Recordless(id, step, Recordless { term: 1, offset: point.end, kind })
         }
         5 => Record::Anchor(id, point),
         6 => Record::Truncate(id, step.saturating_sub(4)),
@@ -74,46 +74,47 @@ fn record(step: u64) -> Record {
         8 => Record::Purge(id, point, stored),
         9 if step.is_multiple_of(3) => Record::Installed(id, point, stored),
         9 if step.is_multiple_of(2) => Record::Emptied(id),
-        9 => Record::Suspect(id, step),
-        10 if step % 4 == 2 => Record::Left(id, point),
-        10 if step % 4 == 1 => Record::Remote(id, mark(step)),
+        9 => Record::EntriesLost(id, step),
+        10 if step % 4 == 2 => Record::Removed(id, point),
+        10 if step % 4 == 1 => Record::Remote(id, remote_state(step)),
         _ => Record::Verify(id),
     }
 }
 
-/// What the groups are after each number of records.
+/// The groups' states after each number of records.
 fn states(steps: u64) -> Vec<Vec<Option<GroupRecords>>> {
     let mut state = State::default();
-    let look = |state: &State| (0..GROUPS).map(|p| state.group(group(p)).cloned()).collect();
-    let mut states: Vec<Vec<_>> = vec![look(&state)];
+    let snapshot = |state: &State| (0..GROUPS).map(|p| state.group(group(p)).cloned()).collect();
+    let mut states: Vec<Vec<_>> = vec![snapshot(&state)];
     for step in 0..steps {
         state.apply(&record(step));
-        states.push(look(&state));
+        states.push(snapshot(&state));
     }
     states
 }
 
-/// Writes until the power fails; how many records were durable, and how many written.
+/// Writes until the power fails. Returns how many records were durable and how many were written.
 fn write(fs: &SimFileSystem, steps: u64) -> (usize, usize) {
     let Ok((journal, flusher)) = open(fs) else { return (0, 0) };
     let (mut durable, mut written) = (0, 0);
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     for step in 0..steps {
-        let Ok(place) = journal.write(&[record(step)]) else { break };
+        let Ok(position) = journal.write(&[record(step)]) else { break };
         written += 1;
-        places.push(place);
+        positions.push(position);
         if step % 4 == 3 {
             flusher.flush_pending();
         }
-        let known =
-            places.iter().filter(|place| matches!(journal.durable_now(**place), Some(Ok(()))));
+        let known = positions
+            .iter()
+            .filter(|position| matches!(journal.durable_now(**position), Some(Ok(()))));
         durable = known.count();
     }
     (durable, written)
 }
 
 #[test]
-fn what_was_durable_is_there_after_a_crash_at_every_call() {
+fn durable_records_survive_a_crash_at_every_call() {
     const STEPS: u64 = 90;
     let states = states(STEPS);
     let calls = {
@@ -132,7 +133,7 @@ fn what_was_durable_is_there_after_a_crash_at_every_call() {
             let (journal, _) =
                 open(&fs).unwrap_or_else(|error| panic!("call {call}, seed {seed}: {error}"));
             let found: Vec<_> = (0..GROUPS).map(|p| journal.group(group(p))).collect();
-            // One more may have come to the disk whole, though its write was answered with an error.
+            // One more record may have reached the disk intact, although its write returned an error.
             let upto = (written + 1).min(STEPS as usize);
             let at = (durable..=upto).find(|count| states[*count] == found);
             assert!(
@@ -147,7 +148,7 @@ fn what_was_durable_is_there_after_a_crash_at_every_call() {
 }
 
 #[test]
-fn a_bit_that_turned_in_what_was_durable_is_refused_and_never_read_as_less() {
+fn a_flipped_durable_bit_never_drops_records_silently() {
     let fs = disk(1);
     let (journal, flusher) = open(&fs).unwrap();
     for step in 0..12 {
@@ -161,34 +162,34 @@ fn a_bit_that_turned_in_what_was_durable_is_refused_and_never_read_as_less() {
     };
     let path = dir().join(FILE_NAME);
     let len = fs.open(&path, OpenMode::Read).unwrap().len().unwrap();
-    let (mut refused, mut whole) = (0, 0);
+    let (mut rejected, mut whole) = (0, 0);
     for bit in (0..len * 8).step_by(5) {
         let fs = fs.fork(bit);
         fs.flip_bit(&path, bit).unwrap();
         match open(&fs) {
-            Err(JournalError::Damaged { .. }) => refused += 1,
+            Err(JournalError::Damaged { .. }) => rejected += 1,
             Err(error) => panic!("bit {bit}: {error}"),
             Ok((journal, _)) => {
                 let found: Vec<_> = (0..GROUPS).map(|p| journal.group(group(p))).collect();
-                // Only the padding, and the last frame, which vouches for the others.
+                // Only flips in the padding and in the final sync marker are tolerated.
                 assert_eq!(found, expected, "bit {bit}");
                 whole += 1;
             }
         }
     }
-    assert!(refused > whole, "{refused} refused, {whole} read");
+    assert!(rejected > whole, "{rejected} refused, {whole} read");
 }
 
 #[test]
 fn a_failed_sync_ends_the_journal() {
     let fs = disk(2);
     let (journal, flusher) = open(&fs).unwrap();
-    let place = journal.write(&[record(0)]).unwrap();
+    let position = journal.write(&[record(0)]).unwrap();
     fs.power_off_at(fs.calls());
     flusher.flush_pending();
-    assert!(matches!(journal.durable_now(place), Some(Err(_))));
+    assert!(matches!(journal.durable_now(position), Some(Err(_))));
     assert!(journal.write(&[record(1)]).is_err(), "nothing is written after it");
-    assert!(journal.home.health.is_offline(), "nothing else of the directory is relied on");
+    assert!(journal.dir_handle.health.is_offline(), "nothing else of the directory is relied on");
 }
 
 #[test]
@@ -197,11 +198,11 @@ fn a_journal_whose_directory_failed_writes_nothing_into_its_successor() {
     let (old, _) = open(&fs).unwrap();
     old.write(&[record(0)]).unwrap();
     let late = old.begin();
-    old.home.fail("the disk failed");
+    old.dir_handle.fail("the disk failed");
     let (new, flusher) = open(&fs).unwrap();
-    let place = new.write(&(1..9).map(record).collect::<Vec<_>>()).unwrap();
+    let position = new.write(&(1..9).map(record).collect::<Vec<_>>()).unwrap();
     flusher.flush_pending();
-    assert!(matches!(new.durable_now(place), Some(Ok(()))));
+    assert!(matches!(new.durable_now(position), Some(Ok(()))));
     old.complete(late, Ok(()));
     assert!(old.write(&[record(0)]).is_err());
     drop((old, new));
@@ -223,15 +224,15 @@ fn a_forgotten_group_is_gone() {
 }
 
 #[test]
-fn what_a_failed_sync_left_in_the_cache_is_not_believed() {
+fn cached_data_of_a_failed_sync_is_not_trusted() {
     let fs = disk(4);
     let (journal, flusher) = open(&fs).unwrap();
     journal.write(&[record(0)]).unwrap();
     flusher.flush_pending();
-    let place = journal.write(&[record(1)]).unwrap();
+    let position = journal.write(&[record(1)]).unwrap();
     fs.fail_next(OpMatcher::op(Op::SyncData), DiskError::Io);
     flusher.flush_pending();
-    assert!(matches!(journal.durable_now(place), Some(Err(_))));
+    assert!(matches!(journal.durable_now(position), Some(Err(_))));
     drop(journal);
     fs.kill_process();
     let believed = open(&fs).unwrap().0.groups();
@@ -241,17 +242,17 @@ fn what_a_failed_sync_left_in_the_cache_is_not_believed() {
 }
 
 #[test]
-fn a_full_disk_puts_the_rewriting_off() {
+fn a_full_disk_postpones_the_rewrite() {
     const STEPS: u64 = 400;
     let fs = disk(5);
     let (journal, flusher) = open(&fs).unwrap();
-    let fresh = dir().join(FRESH_NAME);
+    let fresh = dir().join(TEMP_FILE_NAME);
     let len = || fs.open(&dir().join(FILE_NAME), OpenMode::Read).unwrap().len().unwrap();
-    fs.fail_always(OpMatcher::op(Op::Write).on(FRESH_NAME), DiskError::NoSpace);
+    fs.fail_always(OpMatcher::op(Op::Write).on(TEMP_FILE_NAME), DiskError::NoSpace);
     for step in 0..STEPS {
-        let place = journal.write(&[record(step)]).unwrap();
+        let position = journal.write(&[record(step)]).unwrap();
         flusher.flush_pending();
-        assert!(matches!(journal.durable_now(place), Some(Ok(()))), "step {step}");
+        assert!(matches!(journal.durable_now(position), Some(Ok(()))), "step {step}");
         assert!(!fs.exists(&fresh).unwrap(), "it takes room that there is not");
     }
     assert!(len() > 2 * REWRITE_BYTES);
@@ -269,7 +270,7 @@ fn a_full_disk_puts_the_rewriting_off() {
 }
 
 #[test]
-fn records_that_were_written_together_come_back_together() {
+fn multi_record_writes_are_atomic() {
     const STEPS: u64 = 45;
     let states = states(STEPS);
     let write = |fs: &SimFileSystem| -> usize {
@@ -277,9 +278,9 @@ fn records_that_were_written_together_come_back_together() {
         let mut durable = 0;
         for step in (0..STEPS).step_by(3) {
             let records: Vec<_> = (step..step + 3).map(record).collect();
-            let Ok(place) = journal.write(&records) else { break };
+            let Ok(position) = journal.write(&records) else { break };
             flusher.flush_pending();
-            if let Some(Ok(())) = journal.durable_now(place) {
+            if let Some(Ok(())) = journal.durable_now(position) {
                 durable = step as usize + 3;
             }
         }
@@ -316,26 +317,26 @@ fn records_that_were_written_together_come_back_together() {
     }
 }
 
-/// Some disks say only when they are to sync that there is no room.
+/// Some disks report a lack of space only at sync time.
 #[test]
-fn a_sync_that_finds_no_room_is_made_up_for() {
+fn a_sync_that_runs_out_of_space_is_retried() {
     let fs = disk(51);
     let (journal, flusher) = open(&fs).unwrap();
     journal.write(&[record(0)]).unwrap();
     flusher.flush_pending();
     fs.fail_always(OpMatcher::op(Op::SyncData), DiskError::NoSpace);
-    let place = journal.write(&[record(1)]).unwrap();
-    journal.when_durable(place, |told| assert_eq!(told, Ok(())));
+    let position = journal.write(&[record(1)]).unwrap();
+    journal.when_durable(position, |told| assert_eq!(told, Ok(())));
     for _ in 0..3 {
         flusher.flush_pending();
-        assert!(journal.durable_now(place).is_none(), "neither durable nor lost");
-        journal.flush_if_unsure();
+        assert!(journal.durable_now(position).is_none(), "neither durable nor lost");
+        journal.retry_flush();
     }
     journal.write_lazily(&[record(2)]).unwrap();
     fs.clear_faults();
     flusher.flush_pending();
-    assert!(matches!(journal.durable_now(place), Some(Ok(()))));
-    assert_eq!(journal.home.health.reason(), None);
+    assert!(matches!(journal.durable_now(position), Some(Ok(()))));
+    assert_eq!(journal.dir_handle.health.reason(), None);
     fs.crash();
     let (journal, _) = open(&fs).unwrap();
     let found: Vec<_> = (0..GROUPS).map(|of| journal.group(group(of))).collect();

@@ -1,10 +1,7 @@
-//! A value whose changes others wait for.
+//! A small watch channel for openraft. Of several changes in a row, a receiver may see only the last.
 //!
-//! Owns: the value, and who is woken. Never: how often somebody looks: of several changes at once only the
-//! last one is seen.
-//!
-//! tokio's has room for eight lists of waiters, 300 bytes more than here, which pays where hundreds wait for
-//! one value. openraft makes 13 for each instance, for one or two who wait.
+//! tokio's watch channel has eight waiter lists and is 300 bytes larger, which pays off with hundreds of
+//! waiters. openraft creates 13 channels per instance, each with one or two waiters.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -125,9 +122,9 @@ impl<T: OptionalSend + OptionalSync> WatchSender<SmallWatch, T> for SmallWatchSe
 impl<T: OptionalSend + OptionalSync> WatchReceiver<SmallWatch, T> for SmallWatchReceiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
         loop {
-            // It is told of what comes after this line, so that nothing is missed between look and wait.
-            // The last sender's end is looked for before the last change, which came first.
-            let told = self.shared.changed.notified();
+            // Register before checking, so that no change is missed between the check and the wait. Check for
+            // closure before reading the version, because the last change precedes the last sender's drop.
+            let notified = self.shared.changed.notified();
             let ended = self.shared.senders.load(Ordering::Acquire) == 0;
             let version = self.shared.version.load(Ordering::Acquire);
             if version != self.seen {
@@ -137,7 +134,7 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<SmallWatch, T> for SmallWatch
             if ended {
                 return Err(RecvError(()));
             }
-            told.await;
+            notified.await;
         }
     }
 
@@ -157,7 +154,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_waits_hears_of_the_end_and_of_the_last_value_before_it() {
+    async fn a_receiver_sees_the_last_value_and_then_the_close() {
         let (sender, mut waiting) = SmallWatch::channel(0);
         let other = sender.clone();
         let task = tokio::spawn(async move {
@@ -174,22 +171,22 @@ mod tests {
         assert_eq!(task.await.unwrap(), 7);
     }
 
-    /// Each side waits for the other's last word: one that is missed stands still for ever.
+    /// Each side waits for the other's latest value, so a missed change hangs the test.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn no_change_is_missed_between_a_look_and_the_wait() {
-        const TURNS: u32 = 20_000;
+    async fn no_change_is_missed_between_the_check_and_the_wait() {
+        const ROUNDS: u32 = 20_000;
         let ((ping, mut pinged), (pong, mut ponged)) =
             (SmallWatch::channel(0), SmallWatch::channel(0));
-        let answering = tokio::spawn(async move {
-            for turn in 1..=TURNS {
-                pinged.wait_until_ge(&turn).await.unwrap();
-                pong.send(turn).unwrap();
+        let responder = tokio::spawn(async move {
+            for round in 1..=ROUNDS {
+                pinged.wait_until_ge(&round).await.unwrap();
+                pong.send(round).unwrap();
             }
         });
-        for turn in 1..=TURNS {
-            ping.send(turn).unwrap();
-            ponged.wait_until_ge(&turn).await.unwrap();
+        for round in 1..=ROUNDS {
+            ping.send(round).unwrap();
+            ponged.wait_until_ge(&round).await.unwrap();
         }
-        answering.await.unwrap();
+        responder.await.unwrap();
     }
 }

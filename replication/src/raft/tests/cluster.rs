@@ -1,4 +1,4 @@
-//! A cluster of replicas of one group, and what a broker does for them: flush, heartbeat, elect.
+//! A simulated cluster with one group, including the broker's flushes, heartbeats and elections.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -16,18 +16,18 @@ use ottla_protocol::records::{Batch as RecordBatch, BatchBuilder, Compression, H
 use ottla_storage::flush::{FlushCoordinator, SyncPolicy};
 use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
 use ottla_storage::fs::{FileSystem, OpenMode};
-use ottla_storage::log_dir::{DirHealth, FolderName, FolderStage};
+use ottla_storage::log_dir::{DirHealth, DirStage, PartitionDirName};
 use ottla_storage::{
-    AfterRecoveryPoint, AppendOrigin, CloseStep, LeaderBatch, LogResources, LogSettings,
-    OpenContext, PartitionLog, TierFile,
+    AppendOrigin, CloseStep, LeaderBatch, LogResources, LogSettings, OpenContext, PartitionLog,
+    RemoteStateFile, UnsyncedDamage,
 };
 use tokio::task::JoinHandle;
 
-use super::network::{Dice, Factory, Net};
-use crate::home::Home;
-use crate::partition::remote::known_mark;
+use super::network::{Factory, Net, SeededRng};
+use crate::dir_handle::LogDirHandle;
+use crate::partition::remote::load_remote_state;
 use crate::partition::{
-    Copies, Outcome, Partition, PartitionParts, Submission, SubmittedBatch, Until,
+    AckLevel, Outcome, Partition, PartitionParts, ReplicationMode, Submission, SubmittedBatch,
 };
 use crate::raft::journal::Journal;
 use crate::raft::{Group, GroupError, GroupId, GroupParts, GroupSettings, ReplicaId};
@@ -39,14 +39,14 @@ pub(super) fn replica(node: i32) -> ReplicaId {
     ReplicaId { node: NodeId(node), directory: Uuid::from_u128(1000 + node as u128) }
 }
 
-/// What runs on a node that is up.
+/// The group and tasks of a running node.
 pub(super) struct Running {
     pub(super) group: Arc<Group>,
     pub(super) partition: Arc<Partition>,
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// A node between its opening and its group's start.
+/// A node whose storage is open and whose group has not started yet.
 pub(super) struct Prepared {
     parts: GroupParts,
     flusher: FlushCoordinator,
@@ -57,10 +57,10 @@ pub(super) struct Prepared {
 impl Prepared {
     pub(super) async fn run(self) -> Result<Running, GroupError> {
         let Self { parts, flusher, net, seed } = self;
-        let flushing = tokio::spawn(flush(flusher, Dice::new(seed)));
+        let flushing = tokio::spawn(flush(flusher, SeededRng::new(seed)));
         let factory = Factory { net: net.clone(), me: parts.replica };
         let partition = Arc::clone(&parts.partition);
-        let group = match Group::start_over(parts, factory).await {
+        let group = match Group::start_with_network(parts, factory).await {
             Ok(group) => group,
             Err(error) => {
                 flushing.abort();
@@ -68,7 +68,7 @@ impl Prepared {
             }
         };
         net.attach(&group);
-        let driving = tokio::spawn(drive(Arc::clone(&group), net, Dice::new(!seed)));
+        let driving = tokio::spawn(drive(Arc::clone(&group), net, SeededRng::new(!seed)));
         Ok(Running { group, partition, tasks: vec![flushing, driving] })
     }
 }
@@ -82,27 +82,28 @@ pub(super) struct Node {
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     pub(super) net: Net,
-    pub(super) dice: Dice,
+    pub(super) rng: SeededRng,
     pub(super) settings: LogSettings,
     start: tokio::time::Instant,
-    alone: Option<GroupParts>,
+    unreplicated: Option<GroupParts>,
 }
 
-pub(super) fn home(flusher: &FlushCoordinator) -> Home {
-    Home {
+pub(super) fn dir_handle(flusher: &FlushCoordinator) -> LogDirHandle {
+    LogDirHandle {
         flusher: flusher.clone(),
         health: Arc::new(DirHealth::new(dir().into())),
-        alarm: Arc::new(tokio::sync::Notify::new()),
+        failure_signal: Arc::new(tokio::sync::Notify::new()),
     }
 }
 
-/// What a start does with the folders of logs that came from peers, as `Replicas` does.
-pub(super) fn finish_exchange(fs: &dyn FileSystem) -> std::io::Result<()> {
-    let names = fs.list(dir())?.into_iter().filter_map(|entry| FolderName::parse(&entry.name));
-    let (others, live): (Vec<_>, Vec<_>) = names.partition(|name| name.stage != FolderStage::Live);
+/// Completes or removes interrupted snapshot installations at startup, as `Replicas` does.
+pub(super) fn finish_log_swaps(fs: &dyn FileSystem) -> std::io::Result<()> {
+    let names =
+        fs.list(dir())?.into_iter().filter_map(|entry| PartitionDirName::parse(&entry.name));
+    let (others, live): (Vec<_>, Vec<_>) = names.partition(|name| name.stage != DirStage::Live);
     for name in &others {
-        let aside = FolderName { stage: FolderStage::Deleting, ..name.clone() };
-        if live.is_empty() && name.stage == FolderStage::Future && others.contains(&aside) {
+        let aside = PartitionDirName { stage: DirStage::Deleting, ..name.clone() };
+        if live.is_empty() && name.stage == DirStage::Future && others.contains(&aside) {
             fs.rename(&dir().join(name.text()), &dir().join(name.partition.to_string()))?;
         }
     }
@@ -132,10 +133,10 @@ impl Cluster {
         Self {
             nodes: nodes.collect(),
             net: Net::new(seed ^ 0xfeed),
-            dice: Dice::new(seed ^ 0xbeef),
+            rng: SeededRng::new(seed ^ 0xbeef),
             settings: LogSettings { segment_bytes: 4096, ..LogSettings::default() },
             start: tokio::time::Instant::now(),
-            alone: None,
+            unreplicated: None,
         }
     }
 
@@ -167,50 +168,50 @@ impl Cluster {
         now_since(self.start)
     }
 
-    /// Starts a node from what its disk holds.
+    /// Starts a node from the state on its disk.
     pub(super) async fn start(&mut self, node: usize) -> Result<(), GroupError> {
         let running = self.prepare(node)?.run().await?;
         self.nodes[node].running = Some(running);
         Ok(())
     }
 
-    /// A start up to where it takes time.
+    /// The synchronous part of a node's startup.
     pub(super) fn prepare(&mut self, node: usize) -> Result<Prepared, GroupError> {
-        let seed = self.dice.next();
-        let (parts, flusher) = self.open(node, Copies::Several)?;
+        let seed = self.rng.next();
+        let (parts, flusher) = self.open(node, ReplicationMode::Raft)?;
         Ok(Prepared { parts, flusher, net: self.net.clone(), seed })
     }
 
-    /// The drivers rest: no heartbeats, no elections.
-    pub(super) fn quiet(&self) {
+    /// Stops the drivers, so that there are no heartbeats or elections.
+    pub(super) fn stop_drivers(&self) {
         for running in self.nodes.iter().filter_map(|node| node.running.as_ref()) {
             running.tasks[1].abort();
         }
     }
 
     /// Starts a node's partition as the only replica.
-    pub(super) async fn start_alone(&mut self, node: usize) {
-        let seed = self.dice.next();
-        let (parts, flusher) = self.open(node, Copies::One).unwrap();
-        tokio::spawn(flush(flusher, Dice::new(seed)));
-        self.alone = Some(parts);
+    pub(super) async fn start_unreplicated(&mut self, node: usize) {
+        let seed = self.rng.next();
+        let (parts, flusher) = self.open(node, ReplicationMode::Single).unwrap();
+        tokio::spawn(flush(flusher, SeededRng::new(seed)));
+        self.unreplicated = Some(parts);
         tokio::task::yield_now().await;
     }
 
-    pub(super) fn alone(&self, _: usize) -> &Arc<Partition> {
-        &self.alone.as_ref().expect("it runs alone").partition
+    pub(super) fn unreplicated(&self, _: usize) -> &Arc<Partition> {
+        &self.unreplicated.as_ref().expect("it runs alone").partition
     }
 
-    /// Makes the lonely partition a group.
+    /// Converts the unreplicated partition into a group.
     pub(super) async fn adopt(&mut self, node: usize) {
-        let parts = self.alone.take().expect("it runs alone");
+        let parts = self.unreplicated.take().expect("it runs alone");
         Group::adopt(&parts).await.unwrap();
         let id = self.nodes[node].id;
         let partition = Arc::clone(&parts.partition);
         let factory = Factory { net: self.net.clone(), me: id };
-        let group = Group::start_over(parts, factory).await.unwrap();
+        let group = Group::start_with_network(parts, factory).await.unwrap();
         self.net.attach(&group);
-        let driving = drive(Arc::clone(&group), self.net.clone(), Dice::new(1));
+        let driving = drive(Arc::clone(&group), self.net.clone(), SeededRng::new(1));
         let nothing = tokio::spawn(async {});
         let tasks = vec![nothing, tokio::spawn(driving)];
         self.nodes[node].running = Some(Running { group, partition, tasks });
@@ -219,29 +220,29 @@ impl Cluster {
     fn open(
         &mut self,
         node: usize,
-        copies: Copies,
+        replication: ReplicationMode,
     ) -> Result<(GroupParts, FlushCoordinator), GroupError> {
         let settings = self.settings.clone();
         let start = self.start;
         let Node { id, fs, running } = &mut self.nodes[node];
         assert!(running.is_none(), "{id} runs");
         let fs: Arc<dyn FileSystem> = Arc::new(fs.clone());
-        finish_exchange(&*fs)?;
+        finish_log_swaps(&*fs)?;
         let flusher =
             FlushCoordinator::manual(Arc::clone(&fs), dir().into(), SyncPolicy::default());
-        let here = home(&flusher);
-        let journal = Journal::open(Arc::clone(&fs), dir(), here.clone())
+        let handle = dir_handle(&flusher);
+        let journal = Journal::open(Arc::clone(&fs), dir(), handle.clone())
             .map_err(|error| std::io::Error::other(error.to_string()))?;
         let path: PathBuf = dir().join("topic-0");
-        // As `Replicas` does: of a log that is not there nothing is asked.
+        // As in `Replicas`, a missing log has no recovery point.
         let known = journal.group(GROUP).filter(|_| fs.exists(&path).unwrap_or(false));
-        let file = TierFile::new(Arc::clone(&fs), &path);
-        let mark = known_mark(&file, GROUP, known.as_ref());
-        let mark = mark.map_err(|error| std::io::Error::other(error.to_string()))?;
+        let file = RemoteStateFile::new(Arc::clone(&fs), &path);
+        let remote = load_remote_state(&file, GROUP, known.as_ref());
+        let remote = remote.map_err(|error| std::io::Error::other(error.to_string()))?;
         let context = OpenContext {
-            tier: mark.map(|mark| mark.tier()),
+            tiered_range: remote.map(|remote| remote.tier()),
             recovery_point: known.map_or(Offset::ZERO, |records| records.synced),
-            after_recovery_point: AfterRecoveryPoint::Cut,
+            unsynced_damage: UnsyncedDamage::Truncate,
             topic_id: GROUP.topic,
             ..OpenContext::new(now_since(start), LogResources::new(64, 1 << 20))
         };
@@ -257,9 +258,9 @@ impl Cluster {
             node: id.node,
             log,
             epoch: LeaderEpoch(0),
-            copies,
+            replication,
             durability: Durability::Fsync,
-            home: here,
+            dir_handle: handle,
             flush_is_free: false,
         });
         let parts = GroupParts {
@@ -272,16 +273,16 @@ impl Cluster {
         Ok((parts, flusher))
     }
 
-    /// A bit of what is known to have been durable turns over while the node is down; false where there is
-    /// nothing yet. What was synced in the second before a crash is not known: rot there is taken for what
-    /// the crash took.
-    pub(super) fn rot(&mut self, node: usize) -> bool {
-        let draw = self.dice.next();
+    /// Flips a bit in data that is known to be durable, while the node is down. Returns false if there is
+    /// none yet. Data synced in the last second before a crash is not known to be durable, so corruption
+    /// there passes for a torn tail.
+    pub(super) fn flip_durable_bit(&mut self, node: usize) -> bool {
+        let draw = self.rng.next();
         let disk = &self.nodes[node].fs;
         let fs: Arc<dyn FileSystem> = Arc::new(disk.clone());
         let flusher =
             FlushCoordinator::manual(Arc::clone(&fs), dir().into(), SyncPolicy::default());
-        let journal = Journal::open(Arc::clone(&fs), dir(), home(&flusher)).unwrap();
+        let journal = Journal::open(Arc::clone(&fs), dir(), dir_handle(&flusher)).unwrap();
         let synced = journal.group(GROUP).map_or(Offset::ZERO, |records| records.synced);
         let path = dir().join("topic-0");
         let Ok(entries) = fs.list(&path) else { return false };
@@ -304,7 +305,7 @@ impl Cluster {
         disk.flip_bit(path, (draw >> 8) % (len * 8)).is_ok()
     }
 
-    /// The node loses power, and with it whatever was not synced.
+    /// Cuts the node's power, which loses unsynced data.
     pub(super) fn crash(&mut self, node: usize) {
         let Node { id, fs, running } = &mut self.nodes[node];
         self.net.detach(*id);
@@ -337,12 +338,12 @@ impl Cluster {
         &self.nodes[node].running.as_ref().expect("the node is up").partition
     }
 
-    /// The node that leads now, if one says so.
+    /// The current leader, if any node reports itself as such.
     pub(super) fn leader_now(&self) -> Option<usize> {
         let leads = |node: &usize| {
             self.is_up(*node) && {
                 let leadership = self.group(*node).leadership();
-                leadership.here && leadership.leader == Some(self.nodes[*node].id)
+                leadership.leads_here && leadership.leader == Some(self.nodes[*node].id)
             }
         };
         let leaders = (0..self.nodes.len()).filter(leads);
@@ -392,7 +393,7 @@ impl Cluster {
     /// Appends and waits until it is committed; panics where it is not.
     pub(super) async fn produce(&self, node: usize, value: &str) -> Offset {
         let submission =
-            submit(self.partition(node), self.now(), batch(None, value), Until::Committed);
+            submit(self.partition(node), self.now(), batch(None, value), AckLevel::Committed);
         match submission.await {
             Outcome::Committed(info) => info.first_offset,
             other => panic!("{value} was not committed: {other:?}"),
@@ -440,7 +441,7 @@ fn now_since(start: tokio::time::Instant) -> Now {
     Now { mono: MonoTime::from_start(since), wall: Timestamp(millis) }
 }
 
-/// A batch of one record; of a producer and its next sequence, if it has any.
+/// A batch of one record, optionally with a producer id and sequence number.
 pub(super) fn batch(producer: Option<(i64, i32)>, value: &str) -> LeaderBatch {
     let mut builder = BatchBuilder::new(Compression::NONE);
     if let Some((id, sequence)) = producer {
@@ -454,12 +455,12 @@ pub(super) fn batch(producer: Option<(i64, i32)>, value: &str) -> LeaderBatch {
     LeaderBatch { header, payload: bytes.slice(HEADER..) }
 }
 
-/// Submits and waits; what is not decided within a few seconds is `Pending` or `Appended`.
+/// Submits and waits. A batch that is undecided after a few seconds is `Pending` or `Appended`.
 pub(super) async fn submit(
     partition: &Arc<Partition>,
     now: Now,
     batch: LeaderBatch,
-    until: Until,
+    until: AckLevel,
 ) -> Outcome {
     let wait = Countdown::held();
     let batch = SubmittedBatch { batch, origin: AppendOrigin::Client, frame_bytes: 200 };
@@ -469,32 +470,32 @@ pub(super) async fn submit(
     submission.outcome()
 }
 
-/// The flush thread: it takes its time.
-async fn flush(flusher: FlushCoordinator, mut dice: Dice) {
+/// Simulates the flush thread, with random delays.
+async fn flush(flusher: FlushCoordinator, mut rng: SeededRng) {
     loop {
-        tokio::time::sleep(Duration::from_micros(200 + dice.below(4000))).await;
+        tokio::time::sleep(Duration::from_micros(200 + rng.below(4000))).await;
         flusher.flush_pending();
     }
 }
 
-/// The broker's driver: a leader renews its lease, and who hears of none holds an election.
-async fn drive(group: Arc<Group>, net: Net, mut dice: Dice) {
+/// Simulates the election driver: a leader renews its lease, and a replica without leader contact campaigns.
+async fn drive(group: Arc<Group>, net: Net, mut rng: SeededRng) {
     let me = group.replica();
-    let mut patience = Duration::from_millis(1100 + dice.below(600));
+    let mut timeout = Duration::from_millis(1100 + rng.below(600));
     let mut since = tokio::time::Instant::now();
-    // The first one must not wait for a lease that nobody has.
+    // The first election has no lease to wait for.
     let mut first = true;
     loop {
-        tokio::time::sleep(Duration::from_millis(50 + dice.below(50))).await;
+        tokio::time::sleep(Duration::from_millis(50 + rng.below(50))).await;
         if group.leadership().leader == Some(me) {
             group.heartbeat().await;
             since = tokio::time::Instant::now();
             continue;
         }
-        since = since.max(net.heard(me).unwrap_or(since));
-        if since.elapsed() > patience || (first && group.leadership().epoch == LeaderEpoch(0)) {
+        since = since.max(net.last_append(me).unwrap_or(since));
+        if since.elapsed() > timeout || (first && group.leadership().epoch == LeaderEpoch(0)) {
             group.elect().await;
-            patience = Duration::from_millis(1100 + dice.below(600));
+            timeout = Duration::from_millis(1100 + rng.below(600));
             since = tokio::time::Instant::now();
         }
         first = false;

@@ -1,4 +1,4 @@
-//! What a group costs that does nothing.
+//! Tests the memory, tasks and wake-ups of an idle group.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ fn resident() -> u64 {
 async fn start(net: &Net) -> Arc<Group> {
     let parts = super::suite::parts();
     let me = parts.replica;
-    Group::start_over(parts, Factory { net: net.clone(), me }).await.unwrap()
+    Group::start_with_network(parts, Factory { net: net.clone(), me }).await.unwrap()
 }
 
-/// Memory is counted for a process, so this test has one of its own.
+/// Memory is measured per process, so this test runs in its own.
 #[test]
 fn an_idle_replica_costs_a_bounded_number_of_tasks_and_bytes() {
     const ALONE: &str = "OTTLA_TEST_ALONE";
@@ -46,7 +46,7 @@ async fn count_tasks_and_bytes() {
     for index in 0..GROUPS + 10 {
         if index == 10 {
             before = (resident(), tasks());
-            // What the first group brings for all: openraft's own histograms would be 26 MB.
+            // The one-time cost of the first group. openraft's own histograms would take 26 MB.
             let first = before.0.saturating_sub(process);
             assert!(first <= 16 << 20, "{first} bytes for the first groups");
         }
@@ -55,12 +55,12 @@ async fn count_tasks_and_bytes() {
     let bytes = resident().saturating_sub(before.0) / GROUPS;
     let tasks = (tasks() - before.1) / GROUPS;
     eprintln!("an idle replica: {tasks} tasks, {bytes} bytes with its log and journal in memory");
-    // openraft's own are one crew.
+    // openraft's tasks form one task group.
     assert!(tasks <= 1, "{tasks} tasks");
     assert!(bytes <= 64 << 10, "{bytes} bytes");
 }
 
-/// openraft's task for ticks is there in any case; it must not be woken by them.
+/// openraft's tick task always exists, but must never wake.
 #[test]
 fn an_idle_replica_never_wakes() {
     simulate(async {
@@ -70,7 +70,7 @@ fn an_idle_replica_never_wakes() {
         let before = parked();
         tokio::time::sleep(Duration::from_secs(3_600)).await;
         let woken = parked() - before;
-        // The runtime looks up a few times during a sleep as long as this one.
+        // The runtime itself wakes a few times during such a long sleep.
         assert!(woken < 60, "woken {woken} times in an hour");
     });
 }

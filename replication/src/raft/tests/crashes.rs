@@ -1,5 +1,5 @@
-//! A replica's log and journal together through a crash at every call to the disk: what is found again is a
-//! beginning of what was appended, every entry at its index and offsets, and nothing durable is missing.
+//! Tests a replica's log and journal with a crash at every disk call. Recovery must find a prefix of the
+//! appended entries, each at its index and offsets, including all durable ones.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use ottla_protocol::model::{
 use ottla_storage::flush::{FlushCoordinator, SyncPolicy};
 use ottla_storage::fs::FileSystem;
 use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
-use ottla_storage::{AfterRecoveryPoint, LogResources, LogSettings, OpenContext, PartitionLog};
+use ottla_storage::{LogResources, LogSettings, OpenContext, PartitionLog, UnsyncedDamage};
 
-use super::cluster::{GROUP, batch, home, replica, simulate};
-use crate::partition::{Copies, Partition, PartitionParts};
+use super::cluster::{GROUP, batch, dir_handle, replica, simulate};
+use crate::partition::{Partition, PartitionParts, ReplicationMode};
 use crate::raft::defects::Defect;
-use crate::raft::group_log::{GroupLog, Seat};
+use crate::raft::group_log::{GroupLog, GroupLogParts};
 use crate::raft::journal::{Journal, Point, Record};
-use crate::raft::{Batch, Committed, Entry, GroupId, Payload, TypeConfig, Vote};
+use crate::raft::{Batch, CommittedLeaderId, Entry, GroupId, Payload, TypeConfig, Vote};
 
 pub(super) const STEPS: u64 = 14;
 /// Two batches end here, with nothing in the journal between them.
@@ -41,30 +41,31 @@ pub(super) async fn open_as(
     fs: &SimFileSystem,
     durability: Durability,
 ) -> Result<(Arc<GroupLog>, FlushCoordinator), String> {
-    let (partition, journal, flusher) = open_partition(fs, durability, Copies::Several)?;
-    let seat = Seat { id: GROUP, me: replica(1), partition, journal, clock: Arc::new(now) };
-    let recovered = GroupLog::recover(seat);
-    let log = flushed(&flusher, recovered).await.map_err(|error| error.to_string())?;
+    let (partition, journal, flusher) = open_partition(fs, durability, ReplicationMode::Raft)?;
+    let parts =
+        GroupLogParts { id: GROUP, me: replica(1), partition, journal, clock: Arc::new(now) };
+    let recovered = GroupLog::recover(parts);
+    let log = with_flushes(&flusher, recovered).await.map_err(|error| error.to_string())?;
     Ok((log, flusher))
 }
 
 pub(super) fn open_partition(
     fs: &SimFileSystem,
     durability: Durability,
-    copies: Copies,
+    replication: ReplicationMode,
 ) -> Result<(Arc<Partition>, Arc<Journal>, FlushCoordinator), String> {
     let fs: Arc<dyn FileSystem> = Arc::new(fs.clone());
     let dir = Path::new("/data");
-    // File after file, so that a crash comes between their syncs.
-    let policy = SyncPolicy { single_max: 100, single_limit: 100 };
+    // Sync file by file, so that a crash can fall between the syncs.
+    let policy = SyncPolicy { always_per_file_max: 100, per_file_max: 100 };
     let flusher = FlushCoordinator::manual(Arc::clone(&fs), dir.into(), policy);
     let text = |error: &dyn std::fmt::Display| error.to_string();
     let journal =
-        Journal::open(Arc::clone(&fs), dir, home(&flusher)).map_err(|error| text(&error))?;
+        Journal::open(Arc::clone(&fs), dir, dir_handle(&flusher)).map_err(|error| text(&error))?;
     let known = journal.group(GROUP).map_or(Offset::ZERO, |records| records.synced);
     let context = OpenContext {
         recovery_point: known,
-        after_recovery_point: AfterRecoveryPoint::Cut,
+        unsynced_damage: UnsyncedDamage::Truncate,
         ..OpenContext::new(now(), LogResources::new(8, 1 << 20))
     };
     let path = dir.join("topic-0");
@@ -80,15 +81,15 @@ pub(super) fn open_partition(
         node: NodeId(1),
         epoch: log.latest_epoch().unwrap_or(LeaderEpoch(0)),
         log,
-        copies,
+        replication,
         durability,
-        home: home(&flusher),
+        dir_handle: dir_handle(&flusher),
         flush_is_free: false,
     });
     Ok((partition, journal, flusher))
 }
 
-/// What stands at each index: terms rise now and then, with a blank entry, as leaders do.
+/// The expected entry at each index. Each new term starts with a blank entry, as under real leaders.
 fn points() -> Vec<Point> {
     let mut end = Offset::ZERO;
     (0..STEPS)
@@ -108,15 +109,18 @@ pub(super) fn entry(index: u64) -> Entry {
         Payload::Blank
     } else {
         let batch = batch(None, &format!("value {index}"));
-        let mut bytes = batch.header.assign(end.plus(-1), LeaderEpoch(term as i32)).to_vec();
+        let mut bytes = batch.header.encode_at(end.plus(-1), LeaderEpoch(term as i32)).to_vec();
         bytes.extend_from_slice(&batch.payload);
         Payload::Batch(Batch::Received(bytes.into()))
     };
-    Entry { term: Committed::new(term), index, payload }
+    Entry { term: CommittedLeaderId::new(term), index, payload }
 }
 
-/// Runs `act` while the flush thread works.
-pub(super) async fn flushed<T>(flusher: &FlushCoordinator, act: impl Future<Output = T>) -> T {
+/// Runs `action` while the flush thread works.
+pub(super) async fn with_flushes<T>(
+    flusher: &FlushCoordinator,
+    action: impl Future<Output = T>,
+) -> T {
     let flushing = async {
         loop {
             flusher.flush_pending();
@@ -124,28 +128,28 @@ pub(super) async fn flushed<T>(flusher: &FlushCoordinator, act: impl Future<Outp
         }
     };
     tokio::select! {
-        done = act => done,
+        done = action => done,
         () = flushing => unreachable!("it flushes for ever"),
     }
 }
 
-/// The journal, which all groups of a disk share, is the next to be synced.
+/// Makes the journal, which all groups of a disk share, the next file to be synced.
 async fn journal_first(log: &GroupLog, flusher: &FlushCoordinator) -> bool {
     let other = GroupId { partition: PartitionId(1), ..GROUP };
     let record = [Record::Vote(other, Vote::new(1, replica(2)))];
-    flushed(flusher, log.journal.commit(&record)).await.is_ok()
+    with_flushes(flusher, log.journal.commit(&record)).await.is_ok()
         && log.journal.write(&record).is_ok()
 }
 
-/// A vote after entries that are not durable yet. openraft takes them for durable once it has it.
+/// Saves a vote after entries that are not durable yet. openraft then treats them as durable.
 async fn vote(log: &Arc<GroupLog>, flusher: &FlushCoordinator) -> bool {
-    flushed(flusher, log.save_vote(&Vote::new(STEPS, replica(2)))).await.is_ok()
+    with_flushes(flusher, log.save_vote(&Vote::new(STEPS, replica(2)))).await.is_ok()
 }
 
-/// Appends until the power fails; how many entries Raft was told of as durable.
+/// Appends until the power fails. Returns how many entries were reported to Raft as durable.
 async fn append(fs: &SimFileSystem) -> u64 {
     let Ok((log, flusher)) = open(fs).await else { return 0 };
-    let mut told = Vec::new();
+    let mut receivers = Vec::new();
     let (mut index, mut voted) = (0, 0);
     while index < STEPS {
         if index == VOTED_AFTER - 2 && !journal_first(&log, &flusher).await {
@@ -154,7 +158,7 @@ async fn append(fs: &SimFileSystem) -> u64 {
         // A request brings two entries.
         let upto = (index + 2).min(STEPS);
         let (sender, receiver) = TypeConfig::oneshot();
-        told.push((upto, receiver));
+        receivers.push((upto, receiver));
         let appending = log.append((index..upto).map(entry), IOFlushed::signal(sender));
         let flushing = async {
             // A while later, so that writes wait for each other.
@@ -179,7 +183,7 @@ async fn append(fs: &SimFileSystem) -> u64 {
     }
     flusher.flush_pending();
     let mut durable = voted;
-    for (upto, mut receiver) in told {
+    for (upto, mut receiver) in receivers {
         if let Ok(Ok(())) = receiver.try_recv() {
             durable = durable.max(upto);
         }
@@ -187,7 +191,7 @@ async fn append(fs: &SimFileSystem) -> u64 {
     durable
 }
 
-/// The first thing that was not true after a crash at any call.
+/// Crashes at every disk call, and returns the first violation.
 fn crash_everywhere() -> Result<(), String> {
     simulate(async {
         let calls = {
@@ -204,15 +208,15 @@ fn crash_everywhere() -> Result<(), String> {
                 fs.crash();
                 let at = format!("call {call}, seed {seed}, {durable} durable");
                 let (log, _) = open(&fs).await.map_err(|error| format!("{at}: {error}"))?;
-                let found: Vec<Point> =
-                    log.with_map(|map| (0..map.next()).filter_map(|i| map.point(i)).collect());
+                let found: Vec<Point> = log
+                    .with_map(|map| (0..map.next_index()).filter_map(|i| map.point(i)).collect());
                 if !points().starts_with(&found) {
                     return Err(format!("{at}: {found:?}"));
                 }
                 if (found.len() as u64) < durable {
                     return Err(format!("{at}: only {} are left", found.len()));
                 }
-                if log.journal.group(GROUP).is_some_and(|records| records.suspect.is_some()) {
+                if log.journal.group(GROUP).is_some_and(|records| records.lost_term.is_some()) {
                     return Err(format!("{at}: distrust without damage"));
                 }
             }
@@ -262,7 +266,7 @@ fn an_acknowledgement_before_the_sync_is_found() {
 }
 
 #[test]
-fn rot_in_what_was_durable_before_a_truncation_is_no_torn_end() {
+fn corruption_below_a_truncation_is_not_taken_for_a_torn_tail() {
     simulate(async {
         let fs = disk(1);
         assert_eq!(append(&fs).await, STEPS);
@@ -270,19 +274,19 @@ fn rot_in_what_was_durable_before_a_truncation_is_no_torn_end() {
             let (log, flusher) = open(&fs).await.unwrap();
             let end = log.with_map(|map| map.end());
             let synced = [Record::Synced(GROUP, end)];
-            flushed(&flusher, log.journal.commit(&synced)).await.unwrap();
-            flushed(&flusher, log.truncate(STEPS - 3)).await.unwrap();
+            with_flushes(&flusher, log.journal.commit(&synced)).await.unwrap();
+            with_flushes(&flusher, log.truncate(STEPS - 3)).await.unwrap();
             let left = log.with_map(|map| map.end());
             assert!(left < end);
             assert_eq!(log.journal.group(GROUP).unwrap().synced, left);
         }
         fs.crash();
         // In the payload of the last batch that is left.
-        let folder = Path::new("/data/topic-0");
-        let logs = fs.list(folder).unwrap().into_iter();
+        let dir = Path::new("/data/topic-0");
+        let logs = fs.list(dir).unwrap().into_iter();
         let mut logs = logs;
         let last = logs.rfind(|file| file.name.ends_with(".log") && file.len > 0).unwrap();
-        fs.flip_bit(&folder.join(last.name), (last.len - 2) * 8).unwrap();
+        fs.flip_bit(&dir.join(last.name), (last.len - 2) * 8).unwrap();
         let (log, _) = open(&fs).await.unwrap();
         assert!(!log.may_vote(), "it passed for an end that was never promised");
     });
@@ -295,15 +299,15 @@ fn a_truncation_and_a_purge_are_durable_when_they_return() {
             let fs = disk(seed);
             assert_eq!(append(&fs).await, STEPS);
             let (log, flusher) = open(&fs).await.unwrap();
-            // From an entry without a batch on: only the journal says that it is gone.
-            flushed(&flusher, log.truncate(STEPS - 2)).await.unwrap();
+            // Truncate at an entry without a batch, whose removal only the journal records.
+            with_flushes(&flusher, log.truncate(STEPS - 2)).await.unwrap();
             fs.crash();
             drop(log);
             let (log, flusher) = open(&fs).await.unwrap();
-            let next = log.with_map(|map| map.next());
+            let next = log.with_map(|map| map.next_index());
             assert_eq!(next, STEPS - 2, "seed {seed}: what was cut came back");
             let upto = log.with_map(|map| map.log_id(4)).unwrap();
-            flushed(&flusher, log.purge(&upto)).await.unwrap();
+            with_flushes(&flusher, log.purge(&upto)).await.unwrap();
             fs.crash();
             drop(log);
             let (log, _) = open(&fs).await.unwrap();
@@ -313,27 +317,27 @@ fn a_truncation_and_a_purge_are_durable_when_they_return() {
     });
 }
 
-/// Cuts the log's last entries away, until the power fails.
-async fn cut(fs: &SimFileSystem) -> Result<(), String> {
+/// Truncates the log's last entries, unless the power fails first.
+async fn truncate_tail(fs: &SimFileSystem) -> Result<(), String> {
     let (log, flusher) = open(fs).await?;
-    let cut = flushed(&flusher, log.truncate(STEPS - 3)).await;
+    let cut = with_flushes(&flusher, log.truncate(STEPS - 3)).await;
     cut.map_err(|error| error.to_string())
 }
 
 #[test]
-fn what_was_cut_on_purpose_is_not_missed_after_a_crash_at_any_call() {
+fn a_crash_during_truncation_is_not_taken_for_data_loss() {
     simulate(async {
         let filled = disk(3);
         assert_eq!(append(&filled).await, STEPS);
         {
             let (log, flusher) = open(&filled).await.unwrap();
             let synced = [Record::Synced(GROUP, log.with_map(|map| map.end()))];
-            flushed(&flusher, log.journal.commit(&synced)).await.unwrap();
+            with_flushes(&flusher, log.journal.commit(&synced)).await.unwrap();
         }
         let calls = {
             let fs = filled.fork(0);
             let before = fs.calls();
-            cut(&fs).await.unwrap();
+            truncate_tail(&fs).await.unwrap();
             fs.calls() - before
         };
         let mut between = 0;
@@ -341,18 +345,18 @@ fn what_was_cut_on_purpose_is_not_missed_after_a_crash_at_any_call() {
             for seed in 0..4 {
                 let fs = filled.fork(seed ^ call << 8);
                 fs.power_off_at(fs.calls() + call);
-                let _cut = cut(&fs).await;
+                let _cut = truncate_tail(&fs).await;
                 fs.crash();
                 let at = format!("call {call}, seed {seed}");
-                let journal = open_partition(&fs, Durability::Fsync, Copies::Several);
+                let journal = open_partition(&fs, Durability::Fsync, ReplicationMode::Raft);
                 let synced = journal.unwrap().1.group(GROUP).unwrap().synced;
                 let (log, _) = open(&fs).await.unwrap_or_else(|error| panic!("{at}: {error}"));
                 assert!(log.may_vote(), "{at}: it takes what was cut for lost");
-                let (next, end) = log.with_map(|map| (map.next(), map.end()));
+                let (next, end) = log.with_map(|map| (map.next_index(), map.end()));
                 assert!((STEPS - 3..=STEPS).contains(&next), "{at}: {next} entries are left");
                 between += u32::from(synced > end);
                 let known = log.journal.group(GROUP).unwrap();
-                assert!(known.synced <= end && known.suspect.is_none(), "{at}: {known:?}");
+                assert!(known.synced <= end && known.lost_term.is_none(), "{at}: {known:?}");
             }
         }
         assert!(between > 0, "no crash came between the cut and the journal's word of it");

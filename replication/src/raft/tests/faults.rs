@@ -1,5 +1,5 @@
-//! Faults from a seed, and what must be true whatever they were: what was acknowledged is there exactly
-//! once and in order, and replicas hold the same bytes up to what is committed.
+//! Tests a group under seeded random faults. Acknowledged records must be present exactly once and in order,
+//! and all replicas must hold the same committed bytes.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,13 +9,13 @@ use std::time::Duration;
 use ottla_protocol::model::Offset;
 
 use super::cluster::{Cluster, batch, simulate, submit};
-use super::network::Dice;
-use crate::partition::{Outcome, Until};
+use super::network::SeededRng;
+use crate::partition::{AckLevel, Outcome};
 use crate::raft::defects::Defect;
 
-/// What producers were told.
+/// The requests and acknowledgements of all producers.
 #[derive(Default)]
-struct Told {
+struct ProducerHistory {
     /// Values with the offsets that were acknowledged.
     acked: BTreeMap<String, Offset>,
     sent: u64,
@@ -23,22 +23,22 @@ struct Told {
 
 const PRODUCERS: i64 = 3;
 
-/// One run; `Err` says what was not true.
+/// Runs one seed. `Err` describes the violation.
 async fn run(seed: u64) -> Result<String, String> {
-    let told = Rc::new(RefCell::new(Told::default()));
+    let history = Rc::new(RefCell::new(ProducerHistory::default()));
     let cluster = Cluster::formed(seed).await;
     let cluster = Rc::new(RefCell::new(cluster));
     let stop = Rc::new(std::cell::Cell::new(false));
     let mut producers = Vec::new();
     for id in 0..PRODUCERS {
-        let (cluster, told, stop) = (Rc::clone(&cluster), Rc::clone(&told), Rc::clone(&stop));
-        let dice = Dice::new(seed ^ (id as u64 + 1) << 40);
-        producers.push(tokio::task::spawn_local(produce(cluster, told, stop, id, dice)));
+        let (cluster, history, stop) = (Rc::clone(&cluster), Rc::clone(&history), Rc::clone(&stop));
+        let rng = SeededRng::new(seed ^ (id as u64 + 1) << 40);
+        producers.push(tokio::task::spawn_local(produce(cluster, history, stop, id, rng)));
     }
-    let mut dice = Dice::new(seed ^ 0xfa17);
+    let mut rng = SeededRng::new(seed ^ 0xfa17);
     for _ in 0..40 {
-        disturb(&cluster, &mut dice).await;
-        tokio::time::sleep(Duration::from_millis(20 + dice.below(400))).await;
+        inject_fault(&cluster, &mut rng).await;
+        tokio::time::sleep(Duration::from_millis(20 + rng.below(400))).await;
     }
     recover(&cluster).await?;
     stop.set(true);
@@ -46,16 +46,16 @@ async fn run(seed: u64) -> Result<String, String> {
         producer.await.map_err(|error| error.to_string())?;
     }
     let Ok(cluster) = Rc::try_unwrap(cluster) else { return Err("a producer goes on".to_owned()) };
-    let told = told.take();
-    check(&cluster.into_inner(), &told).await
+    let history = history.take();
+    check(&cluster.into_inner(), &history).await
 }
 
 async fn produce(
     cluster: Rc<RefCell<Cluster>>,
-    told: Rc<RefCell<Told>>,
+    history: Rc<RefCell<ProducerHistory>>,
     stop: Rc<std::cell::Cell<bool>>,
     id: i64,
-    mut dice: Dice,
+    mut rng: SeededRng,
 ) {
     let mut sequence = 0;
     let mut target = 0;
@@ -68,45 +68,46 @@ async fn produce(
         };
         let outcome = match ready {
             Some((partition, now)) => {
-                told.borrow_mut().sent += 1;
-                submit(&partition, now, batch(Some((id, sequence)), &value), Until::Committed).await
+                history.borrow_mut().sent += 1;
+                submit(&partition, now, batch(Some((id, sequence)), &value), AckLevel::Committed)
+                    .await
             }
             None => Outcome::NotLeader,
         };
         match outcome {
             Outcome::Committed(info) => {
-                told.borrow_mut().acked.insert(value, info.first_offset);
+                history.borrow_mut().acked.insert(value, info.first_offset);
                 sequence += 1;
             }
-            Outcome::Refused(error) => {
-                // A duplicate is answered as committed; whatever else may pass with time.
+            Outcome::Rejected(error) => {
+                // A duplicate is reported as committed. Any rejection may be transient.
                 tracing::debug!(%error, "refused");
-                target = dice.below(3) as usize;
+                target = rng.below(3) as usize;
             }
-            _ => target = dice.below(3) as usize,
+            _ => target = rng.below(3) as usize,
         }
-        tokio::time::sleep(Duration::from_millis(dice.below(12))).await;
+        tokio::time::sleep(Duration::from_millis(rng.below(12))).await;
     }
 }
 
 /// One fault.
-async fn disturb(cluster: &RefCell<Cluster>, dice: &mut Dice) {
+async fn inject_fault(cluster: &RefCell<Cluster>, rng: &mut SeededRng) {
     restart_failed(cluster).await;
-    let node = dice.below(3) as usize;
-    let other = (node + 1 + dice.below(2) as usize) % 3;
+    let node = rng.below(3) as usize;
+    let other = (node + 1 + rng.below(2) as usize) % 3;
     let up = cluster.borrow().is_up(node);
-    match dice.below(16) {
+    match rng.below(16) {
         0..=2 if up => cluster.borrow_mut().crash(node),
-        // Back before anyone noticed.
+        // Restart before the other nodes notice.
         3..=4 if up => {
             cluster.borrow_mut().crash(node);
             start(cluster, node).await;
         }
-        // Power fails in the middle of what it does.
+        // The power fails in the middle of an operation.
         5 if up => {
             let fs = cluster.borrow().nodes[node].fs.clone();
-            fs.power_off_at(fs.calls() + dice.below(40));
-            tokio::time::sleep(Duration::from_millis(dice.below(60))).await;
+            fs.power_off_at(fs.calls() + rng.below(40));
+            tokio::time::sleep(Duration::from_millis(rng.below(60))).await;
             cluster.borrow_mut().crash(node);
         }
         // All at once.
@@ -131,16 +132,16 @@ async fn disturb(cluster: &RefCell<Cluster>, dice: &mut Dice) {
         }
         9 => cluster.borrow().net.heal(),
         10 => cluster.borrow().net.with(|links| {
-            links.loss_percent = dice.below(20);
-            links.repeat_percent = dice.below(20);
-            links.delay_max_ms = dice.below(60);
+            links.loss_percent = rng.below(20);
+            links.repeat_percent = rng.below(20);
+            links.delay_max_ms = rng.below(60);
         }),
         11 if up => {
             let group = cluster.borrow().group(node).clone();
             let to = cluster.borrow().nodes[other].id;
-            tokio::task::spawn_local(async move { group.transfer(to).await });
+            tokio::task::spawn_local(async move { group.transfer_leadership(to).await });
         }
-        // Rot on one copy, never on two.
+        // Corrupt only one replica, never two.
         13..=14 => {
             if up {
                 tokio::time::sleep(Duration::from_millis(1200)).await;
@@ -148,7 +149,7 @@ async fn disturb(cluster: &RefCell<Cluster>, dice: &mut Dice) {
                     return;
                 }
                 cluster.borrow_mut().crash(0);
-                cluster.borrow_mut().rot(0);
+                cluster.borrow_mut().flip_durable_bit(0);
                 start(cluster, 0).await;
             }
         }
@@ -191,19 +192,19 @@ async fn start(cluster: &RefCell<Cluster>, node: usize) {
     }
 }
 
-/// The end of all faults: everything is up, and goes on.
+/// Ends all faults and restarts all nodes.
 async fn recover(cluster: &RefCell<Cluster>) -> Result<(), String> {
     cluster.borrow().net.heal();
-    // Rot that nobody has read yet is looked for.
+    // Search for corruption that has not been read yet.
     start(cluster, 0).await;
-    let rotten = cluster.borrow().group(0).clone();
-    rotten.verify_at_next_start().await.map_err(|error| error.to_string())?;
+    let corrupted = cluster.borrow().group(0).clone();
+    corrupted.verify_at_next_start().await.map_err(|error| error.to_string())?;
     for node in 0..3 {
-        // An instance that met a disk fault has ended: it is started again, as the broker's driver does.
+        // An instance stops on a disk fault. Restart it, as the broker's driver does.
         cluster.borrow_mut().crash(node);
         start(cluster, node).await;
     }
-    // Damage shows when what is damaged is sent.
+    // Damage is detected when the damaged batch is sent.
     for _ in 0..30 {
         tokio::time::sleep(Duration::from_millis(100)).await;
         restart_failed(cluster).await;
@@ -211,7 +212,7 @@ async fn recover(cluster: &RefCell<Cluster>) -> Result<(), String> {
     Ok(())
 }
 
-async fn check(cluster: &Cluster, told: &Told) -> Result<String, String> {
+async fn check(cluster: &Cluster, history: &ProducerHistory) -> Result<String, String> {
     let leader = cluster.leader().await;
     cluster.produce(leader, "last").await;
     cluster.converge().await;
@@ -240,7 +241,7 @@ async fn check(cluster: &Cluster, told: &Told) -> Result<String, String> {
             return Err(format!("{value} comes after {before}"));
         }
     }
-    for (value, offset) in &told.acked {
+    for (value, offset) in &history.acked {
         if seen.get(value.as_str()) != Some(offset) {
             let found = seen.get(value.as_str());
             return Err(format!("{value} was acknowledged at {offset} and is at {found:?}"));
@@ -249,8 +250,8 @@ async fn check(cluster: &Cluster, told: &Told) -> Result<String, String> {
     let appends = cluster.net.with(|links| links.appends);
     Ok(format!(
         "{} acked, {} sent, {} values, {appends} appends",
-        told.acked.len(),
-        told.sent,
+        history.acked.len(),
+        history.sent,
         values.len()
     ))
 }
@@ -293,8 +294,8 @@ fn nothing_acknowledged_is_lost() {
     assert!(acked > 0, "some seeds ran");
 }
 
-/// Runs seeds with a bug until one is found out.
-fn finds(defect: Defect, seeds: u64) {
+/// Runs seeds with a planted bug until one detects it.
+fn assert_bug_is_found(defect: Defect, seeds: u64) {
     let mut found = BTreeSet::new();
     for seed in 0..seeds {
         Defect::activate(Some(defect));
@@ -317,5 +318,5 @@ fn finds(defect: Defect, seeds: u64) {
 
 #[test]
 fn a_missing_dedup_is_found() {
-    finds(Defect::NoDedup, 200);
+    assert_bug_is_found(Defect::NoDedup, 200);
 }

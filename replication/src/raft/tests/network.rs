@@ -1,4 +1,4 @@
-//! The network between replicas: delays, losses, repetitions, one-way cuts, from a seed.
+//! A simulated network between replicas, with seeded delays, losses, duplicates and one-way cuts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,11 +21,11 @@ use crate::raft::{
     Batch, Entry, Group, Payload, ReplicaId, Snapshot, SnapshotContent, TypeConfig, Vote,
 };
 
-/// A generator for the decisions of a run.
+/// The random number generator of a run.
 #[derive(Clone, Debug)]
-pub(super) struct Dice(u64);
+pub(super) struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     pub(super) const fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -51,16 +51,16 @@ pub(super) struct Links {
     groups: BTreeMap<ReplicaId, Arc<Group>>,
     /// One-way: from, to.
     cut: BTreeSet<(ReplicaId, ReplicaId)>,
-    dice: Dice,
-    /// Replicas that hear nothing of what leaders want to hand over.
-    pub(super) deaf_to_transfers: BTreeSet<ReplicaId>,
-    /// Replicas that hear their leader, and are too slow for any entry.
+    rng: SeededRng,
+    /// Replicas that receive no leadership transfer requests.
+    pub(super) drops_transfers: BTreeSet<ReplicaId>,
+    /// Replicas that receive heartbeats, but time out on every append with entries.
     pub(super) slow: BTreeSet<ReplicaId>,
     pub(super) loss_percent: u64,
     pub(super) repeat_percent: u64,
     pub(super) delay_max_ms: u64,
     /// When a leader's request last arrived, in simulated time.
-    heard: BTreeMap<ReplicaId, tokio::time::Instant>,
+    last_append: BTreeMap<ReplicaId, tokio::time::Instant>,
     pub(super) snapshots: u64,
     pub(super) snapshot_bytes: u64,
     pub(super) appends: u64,
@@ -74,13 +74,13 @@ impl Net {
         Self(Arc::new(Mutex::new(Links {
             groups: BTreeMap::new(),
             cut: BTreeSet::new(),
-            deaf_to_transfers: BTreeSet::new(),
+            drops_transfers: BTreeSet::new(),
             slow: BTreeSet::new(),
-            dice: Dice::new(seed),
+            rng: SeededRng::new(seed),
             loss_percent: 0,
             repeat_percent: 0,
             delay_max_ms: 1,
-            heard: BTreeMap::new(),
+            last_append: BTreeMap::new(),
             snapshots: 0,
             snapshot_bytes: 0,
             appends: 0,
@@ -111,18 +111,18 @@ impl Net {
         links.delay_max_ms = 1;
     }
 
-    pub(super) fn heard(&self, replica: ReplicaId) -> Option<tokio::time::Instant> {
-        self.0.lock().heard.get(&replica).copied()
+    pub(super) fn last_append(&self, replica: ReplicaId) -> Option<tokio::time::Instant> {
+        self.0.lock().last_append.get(&replica).copied()
     }
 
-    /// One way of one message.
-    async fn carry(&self, from: ReplicaId, to: ReplicaId) -> io::Result<()> {
+    /// Delays or drops one message in one direction.
+    async fn deliver(&self, from: ReplicaId, to: ReplicaId) -> io::Result<()> {
         let (delay, lost) = {
             let mut links = self.0.lock();
             let bound = links.delay_max_ms * 1000 + 1;
-            let delay = Duration::from_micros(links.dice.below(bound));
+            let delay = Duration::from_micros(links.rng.below(bound));
             let loss = links.loss_percent;
-            (delay, links.dice.chance(loss) || links.cut.contains(&(from, to)))
+            (delay, links.rng.chance(loss) || links.cut.contains(&(from, to)))
         };
         tokio::time::sleep(delay).await;
         match lost {
@@ -131,7 +131,7 @@ impl Net {
         }
     }
 
-    fn at(&self, to: ReplicaId) -> io::Result<Arc<Group>> {
+    fn group_at(&self, to: ReplicaId) -> io::Result<Arc<Group>> {
         self.0
             .lock()
             .groups
@@ -143,11 +143,11 @@ impl Net {
     fn repeats(&self) -> bool {
         let mut links = self.0.lock();
         let percent = links.repeat_percent;
-        links.dice.chance(percent)
+        links.rng.chance(percent)
     }
 }
 
-/// A leader's way to one follower.
+/// A leader's link to one follower.
 pub(super) struct Link {
     net: Net,
     from: ReplicaId,
@@ -172,9 +172,9 @@ fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<TypeConfi
 }
 
 impl Link {
-    /// What is sent in place of references to the leader's log.
-    fn pack(&self, mut entries: Vec<Entry>) -> io::Result<Vec<Entry>> {
-        let group = self.net.at(self.from)?;
+    /// Replaces references to the leader's log with the batch bytes.
+    fn load_batches(&self, mut entries: Vec<Entry>) -> io::Result<Vec<Entry>> {
+        let group = self.net.group_at(self.from)?;
         for entry in &mut entries {
             if let Payload::Batch(Batch::Stored { base, end, .. }) = entry.payload {
                 let bytes = group.partition().batch_bytes(base, end)?;
@@ -192,14 +192,14 @@ impl Link {
     where
         F: Future<Output = Result<T, GroupFault>>,
     {
-        self.net.carry(self.from, self.to).await.map_err(|error| unreachable(&error))?;
-        let group = self.net.at(self.to).map_err(|error| unreachable(&error))?;
-        let answer = act(Arc::clone(&group)).await.map_err(|error| unreachable(&error))?;
+        self.net.deliver(self.from, self.to).await.map_err(|error| unreachable(&error))?;
+        let group = self.net.group_at(self.to).map_err(|error| unreachable(&error))?;
+        let response = act(Arc::clone(&group)).await.map_err(|error| unreachable(&error))?;
         if self.net.repeats() {
             let _again = act(group).await;
         }
-        self.net.carry(self.to, self.from).await.map_err(|error| unreachable(&error))?;
-        Ok(answer)
+        self.net.deliver(self.to, self.from).await.map_err(|error| unreachable(&error))?;
+        Ok(response)
     }
 }
 
@@ -216,12 +216,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
             return Err(unreachable(&io::Error::from(io::ErrorKind::TimedOut)));
         }
         let probe = crate::raft::Probe::take(&mut request.entries);
-        request.entries = self.pack(request.entries).map_err(|error| unreachable(&error))?;
+        request.entries =
+            self.load_batches(request.entries).map_err(|error| unreachable(&error))?;
         let net = self.net.clone();
         let to = self.to;
         let call = self.call(|group| {
             net.with(|links| {
-                links.heard.insert(to, tokio::time::Instant::now());
+                links.last_append.insert(to, tokio::time::Instant::now());
                 links.appends += 1;
             });
             let request = request.clone();
@@ -232,7 +233,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 probe.iter().for_each(|probe| probe.confirm());
                 Ok(AppendEntriesResponse::PartialSuccess(request.prev_log_id))
             }
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(_) => Err(unreachable(&io::Error::from(io::ErrorKind::TimedOut))),
         }
     }
@@ -272,8 +273,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
             StreamingError::Unreachable(Unreachable::from_string(error.to_string()))
         };
         let Snapshot { meta, snapshot: mut content } = snapshot;
-        self.net.carry(self.from, self.to).await.map_err(|error| unreachable(&error))?;
-        let group = self.net.at(self.to).map_err(|error| unreachable(&error))?;
+        self.net.deliver(self.from, self.to).await.map_err(|error| unreachable(&error))?;
+        let group = self.net.group_at(self.to).map_err(|error| unreachable(&error))?;
         content.open().map_err(|error| unreachable(&error))?;
         let (head, bytes) = (content.head(), content.bytes());
         self.net.with(|links| {
@@ -288,13 +289,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
             at += chunk.len() as u64;
             sink.write(chunk).map_err(|error| unreachable(&error))?;
             if at % 5 == 0 {
-                self.net.carry(self.from, self.to).await.map_err(|error| unreachable(&error))?;
+                self.net.deliver(self.from, self.to).await.map_err(|error| unreachable(&error))?;
             }
         }
-        let answer = sink.finish().await;
-        let answer = answer.map_err(|fault| unreachable(&io::Error::other(fault.0)))?;
-        self.net.carry(self.to, self.from).await.map_err(|error| unreachable(&error))?;
-        Ok(answer)
+        let response = sink.finish().await;
+        let response = response.map_err(|fault| unreachable(&io::Error::other(fault.0)))?;
+        self.net.deliver(self.to, self.from).await.map_err(|error| unreachable(&error))?;
+        Ok(response)
     }
 
     async fn transfer_leader(
@@ -302,7 +303,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         request: TransferLeaderRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        if self.net.with(|links| links.deaf_to_transfers.contains(&self.to)) {
+        if self.net.with(|links| links.drops_transfers.contains(&self.to)) {
             return Err(unreachable(&io::Error::from(io::ErrorKind::TimedOut)));
         }
         self.call(|group| {

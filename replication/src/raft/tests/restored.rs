@@ -1,4 +1,4 @@
-//! A partition that was restored behind what the second tier has, and grows into a group.
+//! Tests a partition that is restored from tiered storage and then grows into a group.
 
 use std::collections::BTreeSet;
 
@@ -7,17 +7,21 @@ use ottla_protocol::model::{LeaderEpoch, Offset};
 use ottla_storage::leader_epoch::EpochEntry;
 
 use super::cluster::{Cluster, replica, simulate};
-use crate::partition::RemoteMark;
+use crate::partition::RemoteState;
 
 #[test]
-fn others_are_let_in_behind_the_second_tier_and_know_of_it() {
+fn new_replicas_start_after_the_uploaded_records_with_the_remote_state() {
     simulate(async {
         let mut cluster = Cluster::new(71, 3);
-        cluster.start_alone(0).await;
-        let note = Bytes::from_static(b"a list");
-        let mark = RemoteMark { generation: 7, start: Offset(10), copied: Offset(1_000), note };
+        cluster.start_unreplicated(0).await;
+        let upload_state = Bytes::from_static(b"a list");
+        let remote =
+            RemoteState { generation: 7, start: Offset(10), uploaded: Offset(1_000), upload_state };
         let epochs = [EpochEntry { epoch: LeaderEpoch(0), start: Offset(10) }];
-        cluster.alone(0).begin_behind(mark.clone(), &epochs, cluster.now()).unwrap();
+        cluster
+            .unreplicated(0)
+            .restore_from_remote(remote.clone(), &epochs, cluster.now())
+            .unwrap();
         cluster.adopt(0).await;
         for node in 1..3 {
             cluster.start(node).await.unwrap();
@@ -33,7 +37,7 @@ fn others_are_let_in_behind_the_second_tier_and_know_of_it() {
         cluster.converge().await;
         for node in 0..3 {
             let partition = cluster.partition(node);
-            assert_eq!(partition.remote().as_ref(), Some(&mark), "node {node}");
+            assert_eq!(partition.remote_state().as_ref(), Some(&remote), "node {node}");
             let marks = partition.watermarks();
             assert_eq!((marks.log_start, marks.local_start), (Offset(10), Offset(1_000)));
             let first = partition.inspect(|log, _| log.epochs().entries()[0]).unwrap();

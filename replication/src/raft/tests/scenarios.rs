@@ -1,4 +1,4 @@
-//! One thing at a time.
+//! Scripted scenarios that each test one behaviour of a group.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use ottla_protocol::model::Offset;
 use ottla_storage::LogSettings;
 
 use super::cluster::{Cluster, batch, replica, simulate, submit};
-use crate::partition::{Outcome, Until};
+use crate::partition::{AckLevel, Outcome};
 use crate::peer::GroupRpc;
 use crate::raft::Vote;
 use crate::raft::defects::Defect;
@@ -33,7 +33,7 @@ fn three_replicas_commit_and_hold_the_same() {
 }
 
 #[test]
-fn all_is_there_after_every_replica_was_restarted() {
+fn records_survive_a_restart_of_all_replicas() {
     simulate(async {
         let mut cluster = Cluster::formed(2).await;
         let leader = cluster.leader().await;
@@ -56,35 +56,35 @@ fn all_is_there_after_every_replica_was_restarted() {
 }
 
 #[test]
-fn a_leader_that_does_not_know_yet_what_is_committed_promises_all_it_has() {
+fn a_new_leader_reports_its_log_end_until_it_knows_the_commit_point() {
     simulate(async {
         let mut cluster = Cluster::formed(31).await;
         let leader = cluster.leader().await;
         for value in ["one", "two", "three"] {
             cluster.produce(leader, value).await;
         }
-        // Before any of them noted how far it was.
+        // Crash before any replica has written an anchor.
         (0..3).for_each(|node| cluster.crash(node));
         for node in 0..3 {
             cluster.start(node).await.unwrap();
         }
         let elected = |node: &usize| {
             let leadership = cluster.group(*node).leadership();
-            leadership.leader == Some(cluster.nodes[*node].id) && !leadership.here
+            leadership.leader == Some(cluster.nodes[*node].id) && !leadership.leads_here
         };
-        let unsure = loop {
+        let new_leader = loop {
             if let Some(node) = (0..3).find(elected) {
                 break cluster.partition(node);
             }
             assert_eq!(cluster.leader_now(), None, "it was never unsure");
             tokio::time::sleep(Duration::from_micros(100)).await;
         };
-        let marks = unsure.watermarks();
+        let marks = new_leader.watermarks();
         assert!(marks.high_watermark < Offset(3), "{marks:?}");
-        let told = unsure.expected(marks);
-        assert_eq!((told.high_watermark, told.last_stable), (Offset(3), Offset(3)));
+        let reported = new_leader.reported_watermarks(marks);
+        assert_eq!((reported.high_watermark, reported.last_stable), (Offset(3), Offset(3)));
         cluster.converge().await;
-        assert_eq!(unsure.watermarks().high_watermark, Offset(3));
+        assert_eq!(new_leader.watermarks().high_watermark, Offset(3));
     });
 }
 
@@ -103,8 +103,9 @@ pub(super) async fn retain(cluster: &Cluster, bytes: u64) {
     tokio::time::sleep(Duration::from_millis(200)).await;
 }
 
-/// Three replicas of a log that has lost its beginning, with more nodes that are not up yet; and who leads.
-pub(super) async fn shortened(seed: u64, nodes: i32) -> (Cluster, usize) {
+/// Three replicas whose oldest records retention has deleted, plus nodes that are not started. Also returns
+/// the leader.
+pub(super) async fn after_retention(seed: u64, nodes: i32) -> (Cluster, usize) {
     let cluster = Cluster::formed_of(seed, nodes).await;
     let leader = cluster.leader().await;
     for index in 0..200 {
@@ -116,9 +117,9 @@ pub(super) async fn shortened(seed: u64, nodes: i32) -> (Cluster, usize) {
 }
 
 #[test]
-fn retention_lets_go_of_entries_then_of_segments_and_all_survives_a_restart() {
+fn retention_purges_entries_then_segments_and_survives_a_restart() {
     simulate(async {
-        let (mut cluster, _leader) = shortened(3, 3).await;
+        let (mut cluster, _leader) = after_retention(3, 3).await;
         for node in 0..3 {
             let start = cluster.partition(node).watermarks().log_start;
             assert!(start > Offset(50) && start < Offset(160), "log start {start} on {node}");
@@ -134,9 +135,9 @@ fn retention_lets_go_of_entries_then_of_segments_and_all_survives_a_restart() {
 }
 
 #[test]
-fn a_new_replica_of_a_log_that_has_lost_its_beginning_begins_where_the_log_does() {
+fn a_new_replica_starts_at_the_leaders_log_start() {
     simulate(async {
-        let (mut cluster, leader) = shortened(4, 4).await;
+        let (mut cluster, leader) = after_retention(4, 4).await;
         let start = cluster.partition(leader).watermarks().log_start;
         assert!(start > Offset(50));
         let group = cluster.group(leader).clone();
@@ -156,7 +157,7 @@ fn a_new_replica_of_a_log_that_has_lost_its_beginning_begins_where_the_log_does(
     });
 }
 
-/// Whether openraft takes a replica for the leader that crashed as one and was back at once.
+/// Whether openraft still treats a leader as the leader after a crash and an immediate restart.
 async fn leads_after_a_restart() -> bool {
     let mut cluster = Cluster::formed(12).await;
     let leader = cluster.leader().await;
@@ -168,7 +169,7 @@ async fn leads_after_a_restart() -> bool {
 }
 
 #[test]
-fn a_leader_that_restarts_does_not_go_on_in_its_term() {
+fn a_restarted_leader_does_not_resume_its_term() {
     assert!(!simulate(leads_after_a_restart()));
     Defect::activate(Some(Defect::LeaderRestore));
     let with_it = simulate(leads_after_a_restart());
@@ -176,25 +177,25 @@ fn a_leader_that_restarts_does_not_go_on_in_its_term() {
     assert!(with_it, "the setting is what does it");
 }
 
-/// Whether a voter that crashed after its vote gave it again, to another.
+/// Whether a voter that crashed after voting grants a second vote in the same term.
 async fn votes_twice(seed: u64) -> bool {
     let mut cluster = Cluster::formed(seed).await;
     let leader = cluster.leader().await;
     cluster.produce(leader, "one").await;
-    cluster.quiet();
+    cluster.stop_drivers();
     // Until no lease forbids a vote.
     tokio::time::sleep(Duration::from_secs(5)).await;
     let voter = (leader + 1) % 3;
     let last = cluster.group(leader).raft().metrics().borrow_watched().last_applied;
     let term = 50;
-    let ask = |candidate: i32| VoteRequest::new(Vote::new(term, replica(candidate)), last);
-    let first = cluster.group(voter).vote(ask(11)).await.unwrap();
+    let request = |candidate: i32| VoteRequest::new(Vote::new(term, replica(candidate)), last);
+    let first = cluster.group(voter).vote(request(11)).await.unwrap();
     assert!(first.vote_granted, "{first}");
     cluster.crash(voter);
     cluster.start(voter).await.unwrap();
-    cluster.quiet();
+    cluster.stop_drivers();
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let second = cluster.group(voter).vote(ask(12)).await.unwrap();
+    let second = cluster.group(voter).vote(request(12)).await.unwrap();
     second.vote_granted
 }
 
@@ -222,7 +223,7 @@ fn deleted_records_are_deleted_on_every_replica_and_stay_so() {
         }
         let group = cluster.group(leader).clone();
         assert!(group.delete_records(Offset(21)).await.is_err(), "beyond the high watermark");
-        // An idle leader has no lease: the deletion gets it back first.
+        // An idle leader has no lease, so the deletion renews it first.
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(group.delete_records(Offset(7)).await.unwrap(), Offset(7));
         assert_eq!(cluster.produce(leader, "more").await, Offset(20));
@@ -243,9 +244,9 @@ fn deleted_records_are_deleted_on_every_replica_and_stay_so() {
     });
 }
 
-/// A replica that rotted and one that was down, while the third, which has everything, is away: whether one
-/// of them came to lead, and what was there in the end.
-async fn rot_with_a_majority_that_knows_less() -> (bool, usize) {
+/// Runs a corrupt replica and a stale one while the complete replica is down. Returns whether they elected a
+/// leader, and the final record count.
+async fn corrupt_replica_with_a_stale_majority() -> (bool, usize) {
     let mut cluster = Cluster::formed(6).await;
     let leader = cluster.leader().await;
     let (bad, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -259,13 +260,14 @@ async fn rot_with_a_majority_that_knows_less() -> (bool, usize) {
     cluster.produce(leader, "very last").await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     cluster.crash(bad);
-    assert!(cluster.rot(bad));
+    assert!(cluster.flip_durable_bit(bad));
     cluster.crash(leader);
     cluster.start(bad).await.unwrap();
     cluster.start(other).await.unwrap();
     for _ in 0..20 {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        // It may be elected by what its headers say, and finds out when it sends the batches.
+        // The corrupt replica may be elected based on its headers, and detects the damage when it sends the
+        // batches.
         if cluster.group(bad).failure().is_some() {
             cluster.crash(bad);
             cluster.start(bad).await.unwrap();
@@ -282,10 +284,10 @@ async fn rot_with_a_majority_that_knows_less() -> (bool, usize) {
 }
 
 #[test]
-fn a_replica_that_lost_what_it_promised_gives_no_vote_until_it_has_it_back() {
-    assert_eq!(simulate(rot_with_a_majority_that_knows_less()), (false, 62));
+fn a_replica_that_lost_acked_entries_votes_only_after_recovering_them() {
+    assert_eq!(simulate(corrupt_replica_with_a_stale_majority()), (false, 62));
     Defect::activate(Some(Defect::CutDamage));
-    let (led, values) = simulate(rot_with_a_majority_that_knows_less());
+    let (led, values) = simulate(corrupt_replica_with_a_stale_majority());
     Defect::activate(None);
     assert!(led && values < 62, "without it {values} of 62 are left");
 }
@@ -296,8 +298,8 @@ fn a_leader_of_an_idle_group_takes_a_batch_at_once() {
         let cluster = Cluster::formed(7).await;
         let leader = cluster.leader().await;
         cluster.net.with(|links| links.delay_max_ms = 1);
-        // Nobody renews the lease.
-        cluster.quiet();
+        // The lease is no longer renewed.
+        cluster.stop_drivers();
         tokio::time::sleep(Duration::from_secs(60)).await;
         let before = tokio::time::Instant::now();
         assert_eq!(cluster.produce(leader, "one").await, Offset(0));
@@ -306,7 +308,7 @@ fn a_leader_of_an_idle_group_takes_a_batch_at_once() {
 }
 
 #[test]
-fn acks_1_ends_when_the_leader_has_it_and_a_lost_leader_is_told() {
+fn acks_1_completes_on_append_and_lost_leadership_is_reported() {
     simulate(async {
         let cluster = Cluster::formed(8).await;
         let leader = cluster.leader().await;
@@ -314,12 +316,12 @@ fn acks_1_ends_when_the_leader_has_it_and_a_lost_leader_is_told() {
             cluster.net.cut(cluster.nodes[leader].id, cluster.nodes[other].id);
         }
         let partition = cluster.partition(leader);
-        let one = submit(partition, cluster.now(), batch(None, "one"), Until::Appended).await;
+        let one = submit(partition, cluster.now(), batch(None, "one"), AckLevel::Appended).await;
         assert!(
             matches!(one, Outcome::Appended(info) if info.first_offset == Offset(0)),
             "{one:?}"
         );
-        let all = submit(partition, cluster.now(), batch(None, "two"), Until::Committed).await;
+        let all = submit(partition, cluster.now(), batch(None, "two"), AckLevel::Committed).await;
         assert!(matches!(all, Outcome::Unknown(_) | Outcome::Appended(_)), "{all:?}");
         assert_eq!(partition.high_watermark(), Offset(0));
         cluster.net.heal();
@@ -327,7 +329,8 @@ fn acks_1_ends_when_the_leader_has_it_and_a_lost_leader_is_told() {
         cluster.produce(next, "three").await;
         cluster.converge().await;
         let follower = cluster.partition((next + 1) % 3);
-        let refused = submit(follower, cluster.now(), batch(None, "four"), Until::Committed).await;
+        let refused =
+            submit(follower, cluster.now(), batch(None, "four"), AckLevel::Committed).await;
         assert!(matches!(refused, Outcome::NotLeader), "{refused:?}");
     });
 }
@@ -336,12 +339,12 @@ fn acks_1_ends_when_the_leader_has_it_and_a_lost_leader_is_told() {
 fn a_log_of_one_replica_becomes_a_group_of_three_and_shrinks_again() {
     simulate(async {
         let mut cluster = Cluster::new(10, 3);
-        cluster.start_alone(0).await;
+        cluster.start_unreplicated(0).await;
         for index in 0..30 {
-            let partition = cluster.alone(0).clone();
+            let partition = cluster.unreplicated(0).clone();
             let value = format!("v{index}");
             let alone =
-                submit(&partition, cluster.now(), batch(None, &value), Until::Committed).await;
+                submit(&partition, cluster.now(), batch(None, &value), AckLevel::Committed).await;
             assert!(matches!(alone, Outcome::Committed(_)), "{alone:?}");
         }
         cluster.adopt(0).await;
@@ -365,7 +368,7 @@ fn a_log_of_one_replica_becomes_a_group_of_three_and_shrinks_again() {
         cluster.crash(1);
         cluster.crash(2);
         assert_eq!(cluster.produce(0, "alone again").await, Offset(31));
-        // Twice, so that what was said of the entries is read from the disk.
+        // Restart, so that the entries' journal records are read from disk.
         cluster.crash(0);
         cluster.start(0).await.unwrap();
         let leader = cluster.leader().await;
@@ -375,7 +378,7 @@ fn a_log_of_one_replica_becomes_a_group_of_three_and_shrinks_again() {
 }
 
 #[test]
-fn followers_say_where_they_are() {
+fn the_leader_tracks_follower_progress() {
     simulate(async {
         let cluster = Cluster::formed(11).await;
         let leader = cluster.leader().await;
@@ -393,14 +396,14 @@ fn followers_say_where_they_are() {
 }
 
 #[test]
-fn a_replica_that_lives_and_lags_leaves_the_isr_until_it_has_caught_up() {
+fn a_lagging_replica_leaves_the_isr_until_it_catches_up() {
     simulate(async {
         let cluster = Cluster::formed(15).await;
         let leader = cluster.leader().await;
         let slow = cluster.nodes[(leader + 1) % 3].id;
         let group = cluster.group(leader);
         let isr = std::cell::RefCell::new(Vec::new());
-        // As long as something comes, it is always behind; asked as often as heartbeats do, or nearly.
+        // Steady appends keep the slow replica behind. The ISR is computed about as often as in a broker.
         let in_sync_after = async |seconds: usize| {
             for second in 0..seconds {
                 cluster.produce(leader, &format!("v{second}")).await;
@@ -416,8 +419,8 @@ fn a_replica_that_lives_and_lags_leaves_the_isr_until_it_has_caught_up() {
         assert!(in_sync_after(25).await);
         assert!(!in_sync_after(10).await);
         assert_eq!(group.isr(Duration::MAX, &[]).len(), 2, "the other one keeps up");
-        let heard = cluster.net.heard(slow).unwrap();
-        assert!(heard.elapsed() < Duration::from_secs(1), "it should live");
+        let last_append = cluster.net.last_append(slow).unwrap();
+        assert!(last_append.elapsed() < Duration::from_secs(1), "it should live");
         cluster.net.with(|links| links.slow.clear());
         cluster.converge().await;
         assert!(in_sync_after(1).await);
@@ -425,13 +428,13 @@ fn a_replica_that_lives_and_lags_leaves_the_isr_until_it_has_caught_up() {
 }
 
 #[test]
-fn an_idle_group_says_nothing_and_elects_nobody() {
+fn an_idle_group_sends_nothing_and_holds_no_election() {
     simulate(async {
         let cluster = Cluster::formed(13).await;
         let leader = cluster.leader().await;
         cluster.produce(leader, "one").await;
         cluster.converge().await;
-        cluster.quiet();
+        cluster.stop_drivers();
         tokio::time::sleep(Duration::from_secs(5)).await;
         let (epoch, before) =
             (cluster.group(leader).leadership().epoch, cluster.net.with(|links| links.appends));
@@ -444,17 +447,17 @@ fn an_idle_group_says_nothing_and_elects_nobody() {
 }
 
 #[test]
-fn a_replica_that_was_cut_off_deposes_nobody_when_it_is_back() {
+fn a_reconnected_replica_does_not_depose_the_leader() {
     simulate(async {
         let cluster = Cluster::formed(14).await;
         let leader = cluster.leader().await;
         let epoch = cluster.group(leader).leadership().epoch;
-        let away = cluster.nodes[(leader + 1) % 3].id;
-        for node in (0..3).map(|node| cluster.nodes[node].id).filter(|node| *node != away) {
-            cluster.net.cut(node, away);
-            cluster.net.cut(away, node);
+        let isolated = cluster.nodes[(leader + 1) % 3].id;
+        for node in (0..3).map(|node| cluster.nodes[node].id).filter(|node| *node != isolated) {
+            cluster.net.cut(node, isolated);
+            cluster.net.cut(isolated, node);
         }
-        // It stands for election again and again, and nobody hears of it.
+        // The isolated replica keeps campaigning, but reaches no other replica.
         tokio::time::sleep(Duration::from_secs(30)).await;
         cluster.net.heal();
         tokio::time::sleep(Duration::from_secs(5)).await;

@@ -1,4 +1,4 @@
-//! What a start and the election after it read, and entries that are found in the log instead of in memory.
+//! Tests how much a restart and the following election read from disk, and reads of cold entries.
 
 use ottla_config::topic::Durability;
 use ottla_protocol::model::{LeaderEpoch, Offset};
@@ -15,7 +15,7 @@ async fn fill(cluster: &Cluster, batches: usize, bytes: usize) {
 
 /// Bytes that three replicas read from their start until all have the next record.
 async fn read_by_restart(cluster: &mut Cluster) -> u64 {
-    // Simulated time, after which a flush notes the recovery point again.
+    // Advance simulated time, so that the next flush records the recovery point again.
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     fill(cluster, 1, 1).await;
     for node in 0..3 {
@@ -72,13 +72,13 @@ fn an_adopted_log_is_scanned_once_and_keeps_its_terms() {
     use super::cluster::{batch, submit};
     simulate(async {
         let mut cluster = Cluster::new(3, 2);
-        cluster.start_alone(0).await;
+        cluster.start_unreplicated(0).await;
         for epoch in [1, 4, 5] {
-            let alone = cluster.alone(0);
+            let alone = cluster.unreplicated(0);
             alone.reconfigure(cluster.settings.clone(), Durability::Fsync, LeaderEpoch(epoch));
             for _ in 0..150 {
                 let batch = batch(None, &"x".repeat(500));
-                submit(alone, cluster.now(), batch, crate::partition::Until::Committed).await;
+                submit(alone, cluster.now(), batch, crate::partition::AckLevel::Committed).await;
             }
         }
         cluster.adopt(0).await;

@@ -1,4 +1,4 @@
-//! openraft's own tests of a storage.
+//! Runs openraft's storage test suite.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use ottla_storage::flush::FlushCoordinator;
 use ottla_storage::fs::{FileSystem, MemoryFileSystem};
 use ottla_storage::{LogResources, LogSettings, OpenContext, PartitionLog};
 
-use super::cluster::{GROUP, home, replica};
-use crate::partition::{Copies, Partition, PartitionParts};
-use crate::raft::group_log::{GroupLog, Seat};
+use super::cluster::{GROUP, dir_handle, replica};
+use crate::partition::{Partition, PartitionParts, ReplicationMode};
+use crate::raft::group_log::{GroupLog, GroupLogParts};
 use crate::raft::journal::Journal;
 use crate::raft::log_store::LogStore;
 use crate::raft::{GroupParts, GroupSettings, ReplicaId, StateMachine, TypeConfig};
@@ -33,7 +33,7 @@ pub(super) fn parts() -> GroupParts {
     let dir = Path::new("/data");
     fs.create_dir_all(dir).unwrap();
     let flusher = FlushCoordinator::inline(Arc::clone(&fs), dir.into());
-    let journal = Journal::open(Arc::clone(&fs), dir, home(&flusher)).unwrap();
+    let journal = Journal::open(Arc::clone(&fs), dir, dir_handle(&flusher)).unwrap();
     let now =
         Now { mono: MonoTime::from_start(Duration::ZERO), wall: Timestamp(1_700_000_000_000) };
     let context = OpenContext::new(now, LogResources::new(8, 1 << 20));
@@ -45,9 +45,9 @@ pub(super) fn parts() -> GroupParts {
         node: NodeId(1),
         log: log.unwrap(),
         epoch: LeaderEpoch(0),
-        copies: Copies::Several,
+        replication: ReplicationMode::Raft,
         durability: Durability::Fsync,
-        home: home(&flusher),
+        dir_handle: dir_handle(&flusher),
         flush_is_free: true,
     });
     let settings = GroupSettings::new(Arc::new(move || now));
@@ -57,8 +57,13 @@ pub(super) fn parts() -> GroupParts {
 impl StoreBuilder<TypeConfig, LogStore, StateMachine> for Builder {
     async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<TypeConfig>> {
         let GroupParts { id, replica, partition, journal, settings } = parts();
-        let log =
-            GroupLog::recover(Seat { id, me: replica, partition, journal, clock: settings.clock });
+        let log = GroupLog::recover(GroupLogParts {
+            id,
+            me: replica,
+            partition,
+            journal,
+            clock: settings.clock,
+        });
         let log = log.await.unwrap();
         Ok(((), LogStore::new(Arc::clone(&log), 1 << 20), StateMachine::new(log)))
     }

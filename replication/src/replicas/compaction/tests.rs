@@ -1,4 +1,4 @@
-//! Compaction as the broker drives it, for topics that do not flush by themselves.
+//! Tests compaction as the broker drives it, for topics whose appends do not flush.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use ottla_protocol::model::{
 };
 use ottla_protocol::records::{Batch, BatchBuilder, Compression, HEADER, NewRecord};
 use ottla_storage::cleaner::range::CompactionSettings;
-use ottla_storage::cleaner::{MapMemory, Unlimited};
+use ottla_storage::cleaner::{OffsetMapOptions, Unlimited};
 use ottla_storage::flush::FlushOptions;
 use ottla_storage::fs::FileSystem;
 use ottla_storage::fs::sim::{DiskError, Op, OpMatcher, SimFileSystem, SimOptions};
@@ -35,7 +35,7 @@ fn compacted() -> NewPartition {
         },
         durability: Durability::PageCache,
         epoch: LeaderEpoch(0),
-        copies: crate::partition::Copies::One,
+        replication: crate::partition::ReplicationMode::Single,
         directory: Uuid::nil(),
         history: History::New,
     }
@@ -56,7 +56,7 @@ fn append(partition: &Arc<Partition>, key: &str) {
     partition.append(&append, now(1_000), None).unwrap();
 }
 
-/// Waits for the flush thread, which was asked already.
+/// Waits for a flush that was already requested.
 fn await_flush(partition: &Partition, wanted: impl Fn(&ottla_storage::PartitionLog) -> bool) {
     for _ in 0..100_000_000_u64 {
         if partition.inspect(|log, _| wanted(log)).unwrap() {
@@ -81,11 +81,12 @@ fn settings(_: &TopicPartition) -> Option<CompactionSettings> {
     Some(CompactionSettings { dirty_ratio_min: 0.1, ..CompactionSettings::default() })
 }
 
-const MEMORY: MapMemory = MapMemory { bytes: 1 << 12, seeds: [1, 2] };
+const MEMORY: OffsetMapOptions = OffsetMapOptions { bytes: 1 << 12, seeds: [1, 2] };
 
-/// What stands below an old mark is new: were it taken for clean, its deletions would go first.
+/// The records below the old checkpoint are new. If they counted as clean, their tombstones would be removed
+/// too early.
 #[test]
-fn a_log_that_begins_anew_has_nothing_cleaned() {
+fn resetting_a_log_resets_its_cleaner_checkpoint() {
     let sim = SimFileSystem::new(2, SimOptions::default());
     let fill = |partition: &Arc<Partition>, records: usize| {
         (0..records).for_each(|_| append(partition, "a"));
@@ -96,8 +97,8 @@ fn a_log_that_begins_anew_has_nothing_cleaned() {
     fill(&partition, 10).unwrap().unwrap();
     assert!(first.compact_one(settings, MEMORY, now(2_000), &mut Unlimited));
     assert_eq!(first.cleaned_up_to(partition.name()), Some(Offset(10)));
-    partition.restart_log(Offset::ZERO, now(2_000)).unwrap();
-    // Longer than it was, before anybody looks.
+    partition.reset_log(Offset::ZERO, now(2_000)).unwrap();
+    // The log grows beyond its old end before the cleaner checks it.
     fill(&partition, 12).unwrap().unwrap();
     let before = partition.inspect(|log, _| log.size_bytes()).unwrap();
     let mut stopped = |_| std::ops::ControlFlow::Break(());
@@ -124,10 +125,10 @@ fn a_page_cache_topic_is_flushed_when_it_rolls_and_compacted() {
         // Visible at once, before any flush.
         assert_eq!(partition.high_watermark(), Offset(end as i64));
     }
-    // Nobody asked for a flush but the rolls.
+    // Only the rolls requested a flush.
     await_flush(&partition, |log| !log.closed_needs_flush());
     let before = partition.inspect(|log, _| log.size_bytes()).unwrap();
-    // A full disk passes.
+    // A full disk is a transient error.
     sim.fail_next(OpMatcher::op(Op::Write).on(".cleaned"), DiskError::NoSpace);
     assert!(!replicas.compact_one(settings, MEMORY, now(2_000), &mut Unlimited));
     assert!(!replicas.compact_one(settings, MEMORY, now(2_001), &mut Unlimited), "not at once");
@@ -137,7 +138,7 @@ fn a_page_cache_topic_is_flushed_when_it_rolls_and_compacted() {
     );
     assert!(partition.inspect(|log, _| log.size_bytes()).unwrap() < before);
 
-    // A roll without an append after it: compaction itself asks, and the next look cleans.
+    // After a roll without a later append, compaction requests the flush itself, and the next run cleans.
     append(&partition, "a");
     partition.maintain(|log, _| log.roll(now(73_000))).unwrap().unwrap();
     let cleaned = replicas.cleaned_up_to(partition.name());

@@ -1,9 +1,10 @@
-//! The copy of a replica, a step at a time, and its taking the place of the first.
+//! Copies a moving replica step by step, and then swaps the copy in for the source log.
 //!
-//! Owns: what is copied next, what is left of a copy after a crash, the order of renames. Never: the
-//! rate. Invariants: only committed batches are copied before the end; the copy is durable, with
-//! every record, before the first log's folder changes its name, and that name is durable before
-//! the copy's changes.
+//! Decides what to copy next, how much of a copy to reuse after a crash, and the order of the renames. The
+//! caller limits the rate.
+//!
+//! Invariants: only committed batches are copied before the final step. The copy is complete and durable
+//! before the source is renamed, and that rename is durable before the copy is renamed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +12,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, TopicPartition, Uuid};
 use ottla_protocol::records::{BatchBuilder, Compression};
-use ottla_storage::log_dir::{FolderName, FolderStage};
+use ottla_storage::log_dir::{DirStage, PartitionDirName};
 use ottla_storage::{
     AppendError, CleanupPolicy, LogError, LogRead, MinOneBatch, OpenContext, PartitionLog,
     ReadError, Shutdown,
@@ -19,23 +20,23 @@ use ottla_storage::{
 
 use super::{Move, Replicas};
 use crate::partition::relocation::{RelocateError, Replacement};
-use crate::partition::remote::{RemoteMark, note_mark};
+use crate::partition::remote::{RemoteState, write_remote_state_file};
 use crate::partition::{Isolation, Partition, PartitionError, ReadPlan};
 use crate::raft::journal::JournalError;
-use crate::raft::{GroupId, succession};
-use crate::replicas::Placed;
+use crate::raft::{GroupId, reidentify};
+use crate::replicas::HostedPartition;
 use crate::replicas::directories::Directory;
 
 /// How much is read at once while appends wait.
 const STEP_BYTES: u32 = 4 << 20;
 
-/// What a step came to.
+/// The result of one step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MoveStep {
     /// This much was copied, and there is more.
     Copied(u64),
-    /// Little is left of a replica that belongs to a group: [`Replicas::finish_group_move`] does it, once the
-    /// group has stopped here.
+    /// A Raft replica is nearly copied. [`Replicas::finish_group_move`] copies the rest, once the group has
+    /// stopped here.
     Ready,
     /// The replica is in this directory now.
     Moved { topic_id: Uuid, directory: Uuid },
@@ -60,45 +61,45 @@ enum MoveError {
 }
 
 impl Replicas {
-    /// Copies some more of a moving replica, about `most` bytes, or finishes the move where less than
+    /// Copies some more of a moving replica, about `bytes_max` bytes, or finishes the move where less than
     /// half of that is left: what remains then is copied while appends wait.
-    pub fn advance_move(&self, name: &TopicPartition, most: u32, now: Now) -> MoveStep {
-        let Some(it) = self.moves.running.lock().get(name).cloned() else {
+    pub fn advance_move(&self, name: &TopicPartition, bytes_max: u32, now: Now) -> MoveStep {
+        let Some(job) = self.moves.running.lock().get(name).cloned() else {
             return MoveStep::Ended;
         };
-        let mut slot = it.log.lock();
-        if it.cancelled.load(Ordering::Acquire) {
+        let mut slot = job.log.lock();
+        if job.cancelled.load(Ordering::Acquire) {
             return MoveStep::Ended;
         }
-        let step = self.step(&it, &mut slot, most, now);
+        let step = self.copy_step(&job, &mut slot, bytes_max, now);
         if let Some(log) = &*slot {
-            it.end.store(log.log_end().get(), Ordering::Release);
-            it.bytes.store(log.size_bytes(), Ordering::Release);
+            job.end.store(log.log_end().get(), Ordering::Release);
+            job.bytes.store(log.size_bytes(), Ordering::Release);
         }
-        self.settled_step(&it, &mut slot, step)
+        self.handle_step_result(&job, &mut slot, step)
     }
 
-    /// Copies the rest of a replica whose group has stopped here, and puts the copy, with what the journal
-    /// knows of the replica, in its place. Where it does not, the group goes on where it was.
+    /// Copies the rest of a replica whose group has stopped here, and swaps in the copy together with its
+    /// journal state. On failure the group continues in its old directory.
     pub fn finish_group_move(&self, name: &TopicPartition, now: Now) -> MoveStep {
-        let Some(it) = self.moves.running.lock().get(name).cloned() else {
+        let Some(job) = self.moves.running.lock().get(name).cloned() else {
             return MoveStep::Ended;
         };
-        let mut slot = it.log.lock();
-        if it.cancelled.load(Ordering::Acquire) || !it.to.is_online() {
+        let mut slot = job.log.lock();
+        if job.cancelled.load(Ordering::Acquire) || !job.to.is_online() {
             return MoveStep::Ended;
         }
-        let step = self.finish(&it, &mut slot, now);
-        self.settled_step(&it, &mut slot, step)
+        let step = self.finish_move(&job, &mut slot, now);
+        self.handle_step_result(&job, &mut slot, step)
     }
 
-    fn settled_step(
+    fn handle_step_result(
         &self,
-        it: &Arc<Move>,
+        job: &Arc<Move>,
         slot: &mut Option<PartitionLog>,
         step: Result<MoveStep, MoveError>,
     ) -> MoveStep {
-        let name = it.partition.name();
+        let name = job.partition.name();
         match step {
             Ok(step @ (MoveStep::Copied(_) | MoveStep::Ready)) => step,
             Ok(step) => {
@@ -107,67 +108,66 @@ impl Replicas {
             }
             Err(error) => {
                 tracing::error!(partition = %name, %error,
-                    to = %it.to.log_dir().path().display(), "a replica does not move");
+                    to = %job.to.log_dir().path().display(), "a replica does not move");
                 self.moves.running.lock().remove(name);
                 slot.take();
-                self.blame(it, &error);
+                self.handle_move_error(job, &error);
                 MoveStep::Ended
             }
         }
     }
 
-    /// A failing disk of the copy is reported. What was copied stays for the next start where that
-    /// helps, and goes where it cannot.
-    fn blame(&self, it: &Move, error: &MoveError) {
+    /// Reports a fault of the target disk. The copy is kept if the next startup can use it, and removed
+    /// otherwise.
+    fn handle_move_error(&self, job: &Move, error: &MoveError) {
         match error {
             MoveError::Copy(log)
             | MoveError::Append(AppendError::Log(log))
-            | MoveError::Relocate(RelocateError::Kept(log)) => it.to.note(log),
-            MoveError::Relocate(RelocateError::HalfWay(_)) => return,
+            | MoveError::Relocate(RelocateError::Unchanged(log)) => job.to.report_log_error(log),
+            MoveError::Relocate(RelocateError::Incomplete(_)) => return,
             MoveError::Source(PartitionError::Deleted(_)) => {}
             MoveError::Source(_) | MoveError::Relocate(_) => return,
             MoveError::Append(_) | MoveError::Read(_) | MoveError::Journal(_) => {}
         }
-        if it.to.is_online() {
-            self.discard_future(&it.to, &it.folder);
+        if job.to.is_online() {
+            self.discard_future(&job.to, &job.dir_name);
         }
     }
 
-    fn step(
+    fn copy_step(
         &self,
-        it: &Arc<Move>,
+        job: &Arc<Move>,
         slot: &mut Option<PartitionLog>,
-        most: u32,
+        bytes_max: u32,
         now: Now,
     ) -> Result<MoveStep, MoveError> {
-        if !it.to.is_online() {
+        if !job.to.is_online() {
             return Ok(MoveStep::Ended);
         }
         let log = match slot {
             Some(log) => log,
-            None => slot.insert(self.open_copy(it, now)?),
+            None => slot.insert(self.open_copy(job, now)?),
         };
-        let copied = copy_committed(it, log, most, now)?;
-        // Not at the end, when appends wait for it.
+        let copied = copy_committed(job, log, bytes_max, now)?;
+        // Flush now, and not in the final step, during which appends wait.
         log.flush_now()?;
-        if copied >= u64::from(most) / 2 {
+        if copied >= u64::from(bytes_max) / 2 {
             return Ok(MoveStep::Copied(copied));
         }
-        if it.partition.is_replicated() {
+        if job.partition.is_replicated() {
             return Ok(MoveStep::Ready);
         }
-        self.finish(it, slot, now)
+        self.finish_move(job, slot, now)
     }
 
-    /// Opens the copy, or begins one. What a crash left of it is used as far as it says what the
-    /// first log says.
-    fn open_copy(&self, it: &Move, now: Now) -> Result<PartitionLog, MoveError> {
-        let path = it.path();
-        let mut settings = it.partition.inspect(|log, _| log.settings().clone())?;
+    /// Opens or creates the copy. A copy left by a crash is reused as far as it matches the source log.
+    fn open_copy(&self, job: &Move, now: Now) -> Result<PartitionLog, MoveError> {
+        let path = job.path();
+        let mut settings = job.partition.inspect(|log, _| log.settings().clone())?;
         // Where the topic was compacted once, there are gaps between batches.
         settings.cleanup = CleanupPolicy::CompactAndDelete;
         let context = OpenContext {
-            topic_id: it.partition.topic_id(),
+            topic_id: job.partition.topic_id(),
             ..OpenContext::new(now, Arc::clone(&self.resources))
         };
         let open =
@@ -180,67 +180,72 @@ impl Replicas {
             _ => None,
         };
         if let Some(mut log) = opened
-            && agree(it, &mut log, now)?
+            && truncate_to_match(job, &mut log, now)?
         {
-            if log.passage()?.is_some() {
-                // Of an end that a crash prevented.
-                log.forget_passage()?;
+            if log.read_move_state()?.is_some() {
+                // This Raft state was left by a final step that a crash interrupted.
+                log.remove_move_state()?;
             }
-            self.fs.sync_dir(it.to.log_dir().path()).map_err(io)?;
+            self.fs.sync_dir(job.to.log_dir().path()).map_err(io)?;
             return Ok(log);
         }
         self.fs.remove_dir_all(&path).map_err(io)?;
         self.fs.create_dir_all(&path).map_err(io)?;
         let (mut log, _) = open()?;
-        start_over(it, &mut log, now)?;
-        // The folder's own name has to be there when the first log's changes.
-        self.fs.sync_dir(it.to.log_dir().path()).map_err(io)?;
+        reset_copy(job, &mut log, now)?;
+        // The copy's directory entry must be durable before the source is renamed.
+        self.fs.sync_dir(job.to.log_dir().path()).map_err(io)?;
         Ok(log)
     }
 
-    /// Copies the rest while appends wait, and puts the copy in the first log's place.
-    fn finish(
+    /// Copies the rest while appends wait, and replaces the source log with the copy.
+    fn finish_move(
         &self,
-        it: &Arc<Move>,
+        job: &Arc<Move>,
         slot: &mut Option<PartitionLog>,
         now: Now,
     ) -> Result<MoveStep, MoveError> {
-        let name = it.partition.name().clone();
+        let name = job.partition.name().clone();
         let Some(copy) = slot.take() else { return Ok(MoveStep::Ended) };
-        let Some(Placed { directory: from, .. }) = self.partitions.read().get(&name).cloned()
+        let Some(HostedPartition { directory: from, .. }) =
+            self.partitions.read().get(&name).cloned()
         else {
             return Ok(MoveStep::Ended);
         };
-        let aside = FolderName { stage: FolderStage::Deleting, ..it.folder.clone() };
-        let aside = from.log_dir().path().join(aside.text());
-        let passage = self.passage_of(it, &from)?;
-        // The journal has it, of a group, which has stopped by now.
-        let mark = it.partition.remote().filter(|_| passage.is_some());
-        it.partition.relocate(|log| {
+        let old_dir = PartitionDirName { stage: DirStage::Deleting, ..job.dir_name.clone() };
+        let old_dir = from.log_dir().path().join(old_dir.text());
+        let raft_state = self.raft_state_of(job, &from)?;
+        // A group, which has stopped by now, keeps its remote state in the journal.
+        let remote = job.partition.remote_state().filter(|_| raft_state.is_some());
+        job.partition.relocate(|log| {
             let topic_id = log.topic_id();
-            if let Some(passage) = &passage {
-                copy.note_passage(passage).map_err(RelocateError::Kept)?;
+            if let Some(raft_state) = &raft_state {
+                copy.write_move_state(raft_state).map_err(RelocateError::Unchanged)?;
             }
-            carry_mark(&copy, log, mark.as_ref().map(|mark| (it.partition.group_id(), mark)))
-                .map_err(RelocateError::Kept)?;
-            complete(copy, log, now).map_err(RelocateError::Kept)?;
-            let live = it.to.log_dir().partition_path(&name);
+            copy_remote_state(
+                &copy,
+                log,
+                remote.as_ref().map(|remote| (job.partition.group_id(), remote)),
+            )
+            .map_err(RelocateError::Unchanged)?;
+            complete_copy(copy, log, now).map_err(RelocateError::Unchanged)?;
+            let live = job.to.log_dir().partition_path(&name);
             let rename = |from: &std::path::Path, to: &std::path::Path| {
                 let dir = to.parent().unwrap_or(to);
                 self.fs.rename(from, to).and_then(|()| self.fs.sync_dir(dir)).map_err(|source| {
                     LogError::Io { action: "rename", path: from.to_path_buf(), source }
                 })
             };
-            if let Err(error) = rename(log.dir(), &aside) {
-                from.note(&error);
-                return Err(RelocateError::HalfWay(error));
+            if let Err(error) = rename(log.dir(), &old_dir) {
+                from.report_log_error(&error);
+                return Err(RelocateError::Incomplete(error));
             }
-            rename(&it.path(), &live)
+            rename(&job.path(), &live)
                 .and_then(|()| {
                     let context = OpenContext {
                         recovery_point: log.log_end(),
                         log_start: Some(log.log_start()),
-                        tier: log.tier(),
+                        tiered_range: log.tiered_range(),
                         shutdown: Shutdown::Clean,
                         topic_id,
                         ..OpenContext::new(now, Arc::clone(&self.resources))
@@ -248,49 +253,54 @@ impl Replicas {
                     let fs = Arc::clone(&self.fs);
                     PartitionLog::open(fs, live.clone(), log.settings().clone(), &context)
                 })
-                .map(|(log, _)| Replacement { log, home: it.to.home().clone() })
+                .map(|(log, _)| Replacement { log, dir_handle: job.to.dir_handle().clone() })
                 .map_err(|error| {
-                    it.to.note(&error);
-                    RelocateError::HalfWay(error)
+                    job.to.report_log_error(&error);
+                    RelocateError::Incomplete(error)
                 })
         })?;
-        self.settle_move(it, &name, aside);
-        Ok(MoveStep::Moved { topic_id: it.partition.topic_id(), directory: it.to.id() })
+        self.record_move(job, &name, old_dir);
+        Ok(MoveStep::Moved { topic_id: job.partition.topic_id(), directory: job.to.id() })
     }
 
-    /// What a replica of a group takes along; `None` of one that has no group.
-    fn passage_of(&self, it: &Move, from: &Directory) -> Result<Option<Vec<u8>>, MoveError> {
-        if !it.partition.is_replicated() {
+    /// The journal state that moves with a Raft replica; `None` for an unreplicated partition.
+    fn raft_state_of(&self, job: &Move, from: &Directory) -> Result<Option<Vec<u8>>, MoveError> {
+        if !job.partition.is_replicated() {
             return Ok(None);
         }
-        let group = group_of(&it.partition);
+        let group = group_of(&job.partition);
         let journal = from.journal(&self.fs)?;
-        // Each move has an id of its own: that of its folder, and of the directory it comes from.
-        let passage = it.folder.unique.unwrap_or_default().as_u128() ^ from.id().as_u128();
-        Ok(Some(succession::passage(&journal, group, from.id(), Uuid::from_u128(passage))))
+        // Each move has a unique id, derived from the ids of the copy and of the source log directory.
+        let move_id = job.dir_name.unique.unwrap_or_default().as_u128() ^ from.id().as_u128();
+        Ok(Some(reidentify::export_raft_state(
+            &journal,
+            group,
+            from.id(),
+            Uuid::from_u128(move_id),
+        )))
     }
 
-    /// Notes where the replica is now; what was known of its log goes with it.
-    fn settle_move(&self, it: &Move, name: &TopicPartition, aside: std::path::PathBuf) {
+    /// Records the replica's new directory, and moves its checkpoints there.
+    fn record_move(&self, job: &Move, name: &TopicPartition, old_dir: std::path::PathBuf) {
         let from = {
             let mut partitions = self.partitions.write();
-            let Some(placed) = partitions.get_mut(name) else { return };
-            std::mem::replace(&mut placed.directory, Arc::clone(&it.to))
+            let Some(hosted) = partitions.get_mut(name) else { return };
+            std::mem::replace(&mut hosted.directory, Arc::clone(&job.to))
         };
-        it.to.note_folder(name);
-        it.to.note_cleaned(name, it.cleaned);
-        from.forget_folder(name);
-        self.checkpoint_moved(&from, &it.to);
-        from.note_removal(aside);
+        job.to.add_partition(name);
+        job.to.set_cleaned(name, job.cleaned);
+        from.remove_partition(name);
+        self.checkpoint_moved(&from, &job.to);
+        from.schedule_removal(old_dir);
         tracing::info!(partition = %name, from = %from.log_dir().path().display(),
-            to = %it.to.log_dir().path().display(), "a replica has moved");
+            to = %job.to.log_dir().path().display(), "a replica has moved");
     }
 }
 
-/// Whether the copy says what the first log says, up to its end; what it has more is cut.
-fn agree(it: &Move, copy: &mut PartitionLog, now: Now) -> Result<bool, MoveError> {
-    let span = Span::of(it);
-    let (start, end) = it.partition.inspect(|log, _| (span.first(log), log.log_end()))?;
+/// Truncates the copy to the part that matches the source log, and returns whether that is usable.
+fn truncate_to_match(job: &Move, copy: &mut PartitionLog, now: Now) -> Result<bool, MoveError> {
+    let range = CopyRange::of(job);
+    let (start, end) = job.partition.inspect(|log, _| (range.first(log), log.log_end()))?;
     let empty = copy.log_end() == copy.log_start();
     // After a crash, deleted records may be back.
     if empty || copy.log_end() <= start || copy.log_start() > start {
@@ -298,7 +308,7 @@ fn agree(it: &Move, copy: &mut PartitionLog, now: Now) -> Result<bool, MoveError
     }
     // As a follower does after an election (KIP-101): each start of the broker is an epoch.
     let Some(latest) = copy.latest_epoch() else { return Ok(false) };
-    let (epoch, epoch_end) = it.partition.inspect(|log, _| log.epoch_end_offset(latest))?;
+    let (epoch, epoch_end) = job.partition.inspect(|log, _| log.epoch_end_offset(latest))?;
     if epoch != latest {
         return Ok(false);
     }
@@ -306,27 +316,27 @@ fn agree(it: &Move, copy: &mut PartitionLog, now: Now) -> Result<bool, MoveError
     Ok(copy.log_end() > start)
 }
 
-/// Lets an empty copy begin where the first log does.
-fn start_over(it: &Move, copy: &mut PartitionLog, now: Now) -> Result<(), MoveError> {
-    let span = Span::of(it);
-    let start = it.partition.inspect(|log, _| span.first(log))?;
-    let first = read(it, start, 1)?.first_offset;
+/// Empties the copy and starts it where the source log starts.
+fn reset_copy(job: &Move, copy: &mut PartitionLog, now: Now) -> Result<(), MoveError> {
+    let range = CopyRange::of(job);
+    let start = job.partition.inspect(|log, _| range.first(log))?;
+    let first = read(job, start, 1)?.first_offset;
     copy.truncate_fully_and_start_at(first.min(start), now)?;
     Ok(())
 }
 
-/// What of a log is copied.
+/// The part of a log that is copied.
 #[derive(Clone, Copy)]
-enum Span {
+enum CopyRange {
     FromLogStart,
-    /// A replica of a group needs what lies below the log's start, too, as far as it is there: its entries
-    /// are counted from the purge point, which deleted records may have left behind.
+    /// A Raft replica also needs the stored batches below the log start. Its entries are counted from the
+    /// purge point, which DeleteRecords may have passed.
     Stored,
 }
 
-impl Span {
-    fn of(it: &Move) -> Self {
-        if it.partition.is_replicated() { Self::Stored } else { Self::FromLogStart }
+impl CopyRange {
+    fn of(job: &Move) -> Self {
+        if job.partition.is_replicated() { Self::Stored } else { Self::FromLogStart }
     }
 
     /// Where the copy begins.
@@ -339,38 +349,38 @@ impl Span {
 }
 
 /// Committed batches from an offset on.
-fn read(it: &Move, from: Offset, bytes_max: u32) -> Result<LogRead, PartitionError> {
-    if it.partition.is_replicated() {
-        let stored = it.partition.inspect(|log, marks| {
+fn read(job: &Move, from: Offset, bytes_max: u32) -> Result<LogRead, PartitionError> {
+    if job.partition.is_replicated() {
+        let stored = job.partition.inspect(|log, marks| {
             log.read_stored(from, bytes_max, marks.high_watermark, MinOneBatch::Yes)
         })?;
         return Ok(stored?);
     }
     let isolation = Isolation::ReadUncommitted;
     let plan = ReadPlan { from, bytes_max, isolation, min_one: MinOneBatch::Yes };
-    Ok(it.partition.read(plan)?.read)
+    Ok(job.partition.read(plan)?.read)
 }
 
 fn group_of(partition: &Partition) -> GroupId {
     GroupId { topic: partition.topic_id(), partition: partition.name().partition }
 }
 
-/// Copies committed batches. Gives how many bytes.
+/// Copies committed batches, and returns the number of bytes.
 fn copy_committed(
-    it: &Move,
+    job: &Move,
     copy: &mut PartitionLog,
-    most: u32,
+    bytes_max: u32,
     now: Now,
 ) -> Result<u64, MoveError> {
-    let most = most.min(copy.settings().segment_bytes);
-    let read = match read(it, copy.log_end(), most) {
+    let bytes_max = bytes_max.min(copy.settings().segment_bytes);
+    let read = match read(job, copy.log_end(), bytes_max) {
         Ok(found) => found,
         Err(PartitionError::Read(ReadError::OutOfRange { .. } | ReadError::Remote { .. })) => {
             // Retention, or DeleteRecords, was faster.
-            start_over(it, copy, now)?;
-            let span = Span::of(it);
-            let first = it.partition.inspect(|log, _| span.first(log))?;
-            read(it, copy.log_end().max(first), most)?
+            reset_copy(job, copy, now)?;
+            let range = CopyRange::of(job);
+            let first = job.partition.inspect(|log, _| range.first(log))?;
+            read(job, copy.log_end().max(first), bytes_max)?
         }
         Err(error) => return Err(error.into()),
     };
@@ -396,27 +406,27 @@ fn append(
     Ok(())
 }
 
-/// Puts down beside the copy what is known of the second tier: `mark`, or what lies beside the log.
-fn carry_mark(
+/// Writes the copy's remote state file, from `remote` or else from the source log's file.
+fn copy_remote_state(
     copy: &PartitionLog,
     log: &PartitionLog,
-    mark: Option<(GroupId, &RemoteMark)>,
+    remote: Option<(GroupId, &RemoteState)>,
 ) -> Result<(), LogError> {
-    if let Some((of, mark)) = mark {
-        return note_mark(&copy.tier_file(), of, mark);
+    if let Some((group, remote)) = remote {
+        return write_remote_state_file(&copy.remote_state_file(), group, remote);
     }
-    log.tier_file().read()?.map_or(Ok(()), |noted| copy.tier_file().write(&noted))
+    log.remote_state_file().read()?.map_or(Ok(()), |bytes| copy.remote_state_file().write(&bytes))
 }
 
-/// Gives the copy all that it lacks, and closes it so that it opens without being examined.
-fn complete(mut copy: PartitionLog, log: &PartitionLog, now: Now) -> Result<(), LogError> {
+/// Appends all remaining batches to the copy, and closes it cleanly so that it opens without recovery.
+fn complete_copy(mut copy: PartitionLog, log: &PartitionLog, now: Now) -> Result<(), LogError> {
     let io = |source| LogError::Io { action: "copy", path: log.dir().to_path_buf(), source };
     let other = |error: String| io(std::io::Error::new(std::io::ErrorKind::InvalidData, error));
-    let most = STEP_BYTES.min(log.settings().segment_bytes);
+    let bytes_max = STEP_BYTES.min(log.settings().segment_bytes);
     loop {
         let first = log.segments().next().map_or_else(|| log.log_start(), |(first, _)| first);
         let from = copy.log_end().max(first.min(log.log_start()));
-        let read = match log.read_stored(from, most, log.log_end(), MinOneBatch::Yes) {
+        let read = match log.read_stored(from, bytes_max, log.log_end(), MinOneBatch::Yes) {
             Ok(read) => read,
             Err(ReadError::Log(error)) => return Err(error),
             Err(error) => return Err(other(error.to_string())),
@@ -434,7 +444,7 @@ fn complete(mut copy: PartitionLog, log: &PartitionLog, now: Now) -> Result<(), 
         }
     }
     if copy.log_end() < log.log_end() {
-        // What stood there was compacted away; as Kafka's cleaner, an empty batch keeps the offsets.
+        // The last records were compacted away. As in Kafka's cleaner, an empty batch preserves the offsets.
         let bytes = empty_batch(&copy, log).map_err(&other)?;
         match copy.append_as_follower(&bytes, now) {
             Ok(_) => {}
@@ -448,8 +458,8 @@ fn complete(mut copy: PartitionLog, log: &PartitionLog, now: Now) -> Result<(), 
     {
         copy.assign_epoch(latest, log.log_end());
     }
-    if log.tier().is_some() {
-        copy.inherit(log);
+    if log.tiered_range().is_some() {
+        copy.inherit_tiered_state(log);
     }
     copy.close_clean(now)
 }

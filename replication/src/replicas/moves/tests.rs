@@ -1,7 +1,7 @@
-//! Replicas that move between directories of a simulated disk, with a crash at every call.
+//! Tests replica moves between the directories of a simulated disk, with a crash at every call.
 
 mod groups;
-mod marks;
+mod remote_state;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use ottla_storage::{
     AppendOrigin, CleanupPolicy, LeaderAppend, LeaderBatch, LogSettings, MinOneBatch,
 };
 
-use crate::partition::{Copies, Isolation, Partition, ReadPlan};
-use crate::raft::journal::GroupFate;
+use crate::partition::{Isolation, Partition, ReadPlan, ReplicationMode};
+use crate::raft::journal::RemovalKind;
 use crate::replicas::{
     AlterDirectoryError, History, MoveStep, NewPartition, NodeIdentity, Replicas,
 };
@@ -38,7 +38,7 @@ fn name() -> TopicPartition {
     TopicPartition::new("t", 0)
 }
 
-pub(in crate::replicas) fn new(epoch: i32, history: History) -> NewPartition {
+pub(in crate::replicas) fn new_partition(epoch: i32, history: History) -> NewPartition {
     NewPartition {
         name: name(),
         topic_id: Uuid::from_u128(7),
@@ -49,7 +49,7 @@ pub(in crate::replicas) fn new(epoch: i32, history: History) -> NewPartition {
         },
         durability: Durability::Fsync,
         epoch: LeaderEpoch(epoch),
-        copies: Copies::One,
+        replication: ReplicationMode::Single,
         directory: Uuid::nil(),
         history,
     }
@@ -86,7 +86,7 @@ pub(in crate::replicas) fn append(partition: &Arc<Partition>, sequence: i32) -> 
     partition.append(&append, now(1_000), None).unwrap().info.first_offset
 }
 
-/// Waits for the flush thread, which every append asks.
+/// Waits for the flush that every append requests.
 fn await_commit(partition: &Partition) {
     for _ in 0..1_000_000_000_u64 {
         if partition.high_watermark() == partition.log_end() {
@@ -126,7 +126,7 @@ fn directory(replicas: &Replicas) -> PathBuf {
     replicas.directories().into_iter().find(|dir| dir.id == id).unwrap().path
 }
 
-fn other(path: &Path) -> &'static Path {
+fn other_dir(path: &Path) -> &'static Path {
     Path::new(if path == Path::new("/d1") { "/d2" } else { "/d1" })
 }
 
@@ -141,7 +141,7 @@ fn advance(replicas: &Replicas) -> MoveStep {
     panic!("the move never ends");
 }
 
-fn folders(sim: &SimFileSystem) -> Vec<String> {
+fn partition_dirs(sim: &SimFileSystem) -> Vec<String> {
     let dirs = ["/d1", "/d2"].map(|dir| sim.list(Path::new(dir)).unwrap());
     let entries = dirs.into_iter().flatten().filter(|entry| entry.kind == EntryKind::Directory);
     entries.map(|entry| entry.name).collect()
@@ -150,7 +150,7 @@ fn folders(sim: &SimFileSystem) -> Vec<String> {
 /// A partition with twenty batches, the first three of which are deleted.
 fn prepared(sim: &SimFileSystem) -> Replicas {
     let replicas = open(sim);
-    let partition = replicas.open_partition(new(0, History::New), now(0)).unwrap();
+    let partition = replicas.open_partition(new_partition(0, History::New), now(0)).unwrap();
     for sequence in 0..20 {
         assert_eq!(append(&partition, sequence), Offset(i64::from(sequence)));
     }
@@ -166,7 +166,7 @@ fn a_moved_replica_has_its_records_its_producers_and_its_start() {
     let partition = replicas.partition(&name()).unwrap();
     let before = contents(&partition);
     let from = directory(&replicas);
-    let to = other(&from);
+    let to = other_dir(&from);
     replicas.alter_directory(&name(), to, MOVE).unwrap();
     replicas.alter_directory(&name(), to, Uuid::from_u128(5)).unwrap();
     assert_eq!(replicas.next_move(), Some(name()));
@@ -188,12 +188,12 @@ fn a_moved_replica_has_its_records_its_producers_and_its_start() {
     assert_eq!(append(&partition, 21), Offset(21));
     await_commit(&partition);
     replicas.remove_deleted(now(100_000));
-    assert_eq!(folders(&sim), ["t-0"]);
+    assert_eq!(partition_dirs(&sim), ["t-0"]);
 
     replicas.close(now(4_000));
     drop(replicas);
     let replicas = open(&sim);
-    let partition = replicas.open_partition(new(1, History::Existing), now(0)).unwrap();
+    let partition = replicas.open_partition(new_partition(1, History::Existing), now(0)).unwrap();
     assert_eq!(directory(&replicas), to);
     assert_eq!(partition.watermarks().log_start, Offset(3));
     assert_eq!(append(&partition, 22), Offset(22));
@@ -205,7 +205,7 @@ fn a_move_survives_a_power_cut_at_every_call() {
     let replicas = prepared(&base);
     let partition = replicas.partition(&name()).unwrap();
     let from = directory(&replicas);
-    let to = other(&from);
+    let to = other_dir(&from);
     // Everything is durable, so that every fork begins alike.
     replicas.close(now(2_000));
     let before = contents(&partition);
@@ -215,19 +215,21 @@ fn a_move_survives_a_power_cut_at_every_call() {
     for call in 0..10_000 {
         let sim = base.fork(call);
         let replicas = open(&sim);
-        let partition = replicas.open_partition(new(1, History::Existing), now(0)).unwrap();
+        let partition =
+            replicas.open_partition(new_partition(1, History::Existing), now(0)).unwrap();
         replicas.resume_moves();
         sim.power_off_at(sim.calls() + call);
-        let asked = replicas.alter_directory(&name(), to, MOVE);
-        assert_eq!(asked, Ok(()));
+        let result = replicas.alter_directory(&name(), to, MOVE);
+        assert_eq!(result, Ok(()));
         let done = matches!(advance(&replicas), MoveStep::Moved { .. });
         drop((partition, replicas));
         sim.crash();
 
         let replicas = open(&sim);
-        let partition = replicas.open_partition(new(2, History::Existing), now(0)).unwrap();
+        let partition =
+            replicas.open_partition(new_partition(2, History::Existing), now(0)).unwrap();
         replicas.resume_moves();
-        let context = format!("power off at call {call}, done {done}: {:?}", folders(&sim));
+        let context = format!("power off at call {call}, done {done}: {:?}", partition_dirs(&sim));
         assert_eq!(contents(&partition), before, "{context}");
         assert_eq!(append(&partition, 19), Offset(19), "{context}");
         assert_eq!(append(&partition, 20), Offset(20), "{context}");
@@ -240,7 +242,7 @@ fn a_move_survives_a_power_cut_at_every_call() {
         assert!(contents(&partition).starts_with(&before), "{context}");
         assert_eq!(append(&partition, 20), Offset(20), "{context}");
         replicas.remove_deleted(now(100_000));
-        assert_eq!(folders(&sim), ["t-0"], "{context}");
+        assert_eq!(partition_dirs(&sim), ["t-0"], "{context}");
         if done {
             assert_eq!(directory(&replicas), to, "{context}");
             assert!(call > 30, "a move has more calls");
@@ -252,24 +254,24 @@ fn a_move_survives_a_power_cut_at_every_call() {
 }
 
 #[test]
-fn a_copy_that_says_something_else_is_cut_to_what_both_say() {
+fn a_diverged_copy_is_truncated_to_the_common_prefix() {
     let sim = SimFileSystem::new(3, SimOptions::default());
     let replicas = prepared(&sim);
-    let to = other(&directory(&replicas));
+    let to = other_dir(&directory(&replicas));
     replicas.alter_directory(&name(), to, MOVE).unwrap();
     assert!(matches!(replicas.advance_move(&name(), 2_000, now(3_000)), MoveStep::Copied(_)));
     drop(replicas);
-    // The process dies; the first log loses its tail, and gets another one in the next epoch.
+    // The process dies. The source log loses its tail, and gets a different one in the next epoch.
     sim.kill_process();
     let replicas = open(&sim);
-    let partition = replicas.open_partition(new(1, History::Existing), now(0)).unwrap();
+    let partition = replicas.open_partition(new_partition(1, History::Existing), now(0)).unwrap();
     partition.maintain(|log, _| log.truncate_to(Offset(5), now(0))).unwrap().unwrap();
     partition.maintain(|log, _| log.assign_epoch(LeaderEpoch(2), Offset(5))).unwrap();
     drop(partition);
     drop(replicas);
     sim.kill_process();
     let replicas = open(&sim);
-    let partition = replicas.open_partition(new(3, History::Existing), now(0)).unwrap();
+    let partition = replicas.open_partition(new_partition(3, History::Existing), now(0)).unwrap();
     for sequence in 5..30 {
         append(&partition, sequence);
     }
@@ -281,66 +283,69 @@ fn a_copy_that_says_something_else_is_cut_to_what_both_say() {
 }
 
 #[test]
-fn a_move_ends_when_it_is_sent_back_or_its_topic_goes() {
+fn a_move_is_cancelled_by_a_move_back_or_a_topic_deletion() {
     let sim = SimFileSystem::new(4, SimOptions::default());
     let replicas = prepared(&sim);
     let from = directory(&replicas);
-    let to = other(&from);
+    let to = other_dir(&from);
     for end in ["back", "deleted"] {
         replicas.alter_directory(&name(), to, MOVE).unwrap();
         assert!(matches!(replicas.advance_move(&name(), 500, now(3_000)), MoveStep::Copied(_)));
-        assert!(folders(&sim).iter().any(|name| name.ends_with("-future")));
+        assert!(partition_dirs(&sim).iter().any(|name| name.ends_with("-future")));
         match end {
             "back" => replicas.alter_directory(&name(), &from, MOVE).unwrap(),
-            _ => {
-                replicas.delete_partition(&replicas.partition(&name()).unwrap(), GroupFate::GoesOn)
-            }
+            _ => replicas
+                .delete_partition(&replicas.partition(&name()).unwrap(), RemovalKind::ReplicaOnly),
         }
         assert_eq!(replicas.advance_move(&name(), STEP, now(3_000)), MoveStep::Ended);
         assert_eq!(replicas.next_move(), None);
         replicas.remove_deleted(now(100_000));
         let left: &[&str] = if end == "back" { &["t-0"] } else { &[] };
-        assert_eq!(folders(&sim), left);
+        assert_eq!(partition_dirs(&sim), left);
     }
 }
 
-/// Both processes count the folders that they put aside from one on.
+/// Each process numbers its renamed directories from one.
 #[test]
-fn a_replica_that_goes_makes_room_though_the_last_process_left_one() {
+fn a_deleted_replica_frees_its_name_despite_leftover_directories() {
     let sim = SimFileSystem::new(8, SimOptions::default());
-    for life in 0..3 {
+    for run in 0..3 {
         let replicas = open(&sim);
-        let partition = replicas.open_partition(new(life, History::New), now(0)).unwrap();
+        let partition = replicas.open_partition(new_partition(run, History::New), now(0)).unwrap();
         append(&partition, 0);
         await_commit(&partition);
-        replicas.delete_partition(&partition, GroupFate::GoesOn);
-        assert!(!folders(&sim).iter().any(|name| name == "t-0"), "{:?}", folders(&sim));
+        replicas.delete_partition(&partition, RemovalKind::ReplicaOnly);
+        assert!(
+            !partition_dirs(&sim).iter().any(|name| name == "t-0"),
+            "{:?}",
+            partition_dirs(&sim)
+        );
         // It dies before it has removed the files.
         drop((partition, replicas));
         sim.kill_process();
     }
 }
 
-/// A topic is deleted and created anew, and the process dies before the next checkpoint.
+/// A topic is deleted and recreated, and the process dies before the next checkpoint.
 #[test]
-fn a_log_is_not_asked_for_what_a_namesake_had() {
+fn a_recreated_partition_does_not_inherit_old_checkpoints() {
     let sim = SimFileSystem::new(9, SimOptions::default());
     let mut batches = 3;
-    for life in 0..3 {
+    for run in 0..3 {
         let replicas = open(&sim);
-        let history = if life == 0 { History::New } else { History::Existing };
-        let partition = replicas.open_partition(new(0, history), now(0)).unwrap();
-        if life > 0 {
+        let history = if run == 0 { History::New } else { History::Existing };
+        let partition = replicas.open_partition(new_partition(0, history), now(0)).unwrap();
+        if run > 0 {
             let end = partition.log_end();
-            assert!(!partition.is_offline() && end == Offset(1), "{end} in life {life}");
+            assert!(!partition.is_offline() && end == Offset(1), "{end} in life {run}");
         }
         for sequence in 1..batches {
             append(&partition, sequence);
         }
         await_commit(&partition);
         replicas.checkpoint_recovery_points();
-        replicas.delete_partition(&partition, GroupFate::GoesOn);
-        let namesake = replicas.open_partition(new(0, History::New), now(0)).unwrap();
+        replicas.delete_partition(&partition, RemovalKind::ReplicaOnly);
+        let namesake = replicas.open_partition(new_partition(0, History::New), now(0)).unwrap();
         append(&namesake, 0);
         await_commit(&namesake);
         batches += 2;
@@ -349,7 +354,7 @@ fn a_log_is_not_asked_for_what_a_namesake_had() {
     }
 }
 
-/// A start ends before it has opened every log: what is known of the others is not forgotten.
+/// If startup ends before all logs are open, the checkpoints of the others are preserved.
 #[test]
 fn a_log_that_was_not_opened_keeps_its_recovery_point_and_its_start() {
     let sim = SimFileSystem::new(10, SimOptions::default());
@@ -357,7 +362,8 @@ fn a_log_that_was_not_opened_keeps_its_recovery_point_and_its_start() {
     replicas.checkpoint_recovery_points();
     replicas.checkpoint_log_starts();
     drop(replicas);
-    let other = || NewPartition { name: TopicPartition::new("u", 0), ..new(0, History::New) };
+    let other =
+        || NewPartition { name: TopicPartition::new("u", 0), ..new_partition(0, History::New) };
     for _ in 0..2 {
         sim.kill_process();
         let replicas = open(&sim);
@@ -371,21 +377,21 @@ fn a_log_that_was_not_opened_keeps_its_recovery_point_and_its_start() {
         [Ok(found), _] => ("/d1", found),
         [_, found] => ("/d2", found.unwrap()),
     };
-    // The first batch that is left rots: it is damage, not what a crash took.
+    // Corrupt the first remaining batch. That must count as damage, not as a torn tail.
     let first = entries.iter().filter(|entry| entry.name.ends_with(".log")).map(|e| &e.name).min();
     let path = Path::new(dir).join("t-0").join(first.unwrap());
     sim.flip_bit(&path, 8 * 1_500).unwrap();
     let replicas = open(&sim);
-    let partition = replicas.open_partition(new(0, History::Existing), now(0)).unwrap();
+    let partition = replicas.open_partition(new_partition(0, History::Existing), now(0)).unwrap();
     let marks = partition.watermarks();
     assert_eq!((marks.log_start, marks.log_end), (Offset(3), Offset(20)));
 }
 
 #[test]
-fn errors_are_kafkas() {
+fn errors_match_kafka() {
     let sim = SimFileSystem::new(5, SimOptions::default());
     let replicas = prepared(&sim);
-    let to = other(&directory(&replicas));
+    let to = other_dir(&directory(&replicas));
     let nowhere = Path::new("/nowhere");
     let alter = |name: &TopicPartition, path: &Path| replicas.alter_directory(name, path, MOVE);
     assert_eq!(
@@ -394,7 +400,7 @@ fn errors_are_kafkas() {
     );
     let unknown = TopicPartition::new("new", 0);
     assert_eq!(alter(&unknown, to), Err(AlterDirectoryError::NoReplica(unknown.clone())));
-    let there = NewPartition { name: unknown.clone(), ..new(0, History::New) };
+    let there = NewPartition { name: unknown.clone(), ..new_partition(0, History::New) };
     replicas.open_partition(there, now(0)).unwrap();
     let at = replicas.directory_of(&unknown).unwrap();
     let wanted = replicas.directories().into_iter().find(|dir| dir.path == to).unwrap().id;
@@ -409,7 +415,7 @@ fn a_destination_that_fails_leaves_the_replica_where_it_was() {
     let replicas = prepared(&sim);
     let partition = replicas.partition(&name()).unwrap();
     let from = directory(&replicas);
-    let to = other(&from);
+    let to = other_dir(&from);
     replicas.alter_directory(&name(), to, MOVE).unwrap();
     assert!(matches!(replicas.advance_move(&name(), 500, now(3_000)), MoveStep::Copied(_)));
     let part = format!("{}/", to.display());
@@ -429,7 +435,7 @@ fn a_destination_that_fails_leaves_the_replica_where_it_was() {
 fn a_log_without_its_last_records_keeps_its_end() {
     let sim = SimFileSystem::new(7, SimOptions::default());
     let replicas = open(&sim);
-    let partition = replicas.open_partition(new(0, History::New), now(0)).unwrap();
+    let partition = replicas.open_partition(new_partition(0, History::New), now(0)).unwrap();
     for sequence in 0..3 {
         append(&partition, sequence);
     }
@@ -442,12 +448,15 @@ fn a_log_without_its_last_records_keeps_its_end() {
     sim.open(&segment, OpenMode::CreateNew).unwrap();
     let replicas = open(&sim);
     let compacted = || NewPartition {
-        settings: LogSettings { cleanup: CleanupPolicy::Compact, ..new(0, History::New).settings },
-        ..new(1, History::Existing)
+        settings: LogSettings {
+            cleanup: CleanupPolicy::Compact,
+            ..new_partition(0, History::New).settings
+        },
+        ..new_partition(1, History::Existing)
     };
     let partition = replicas.open_partition(compacted(), now(0)).unwrap();
     assert_eq!(partition.log_end(), Offset(10));
-    replicas.alter_directory(&name(), other(&from), MOVE).unwrap();
+    replicas.alter_directory(&name(), other_dir(&from), MOVE).unwrap();
     assert!(matches!(advance(&replicas), MoveStep::Moved { .. }));
     assert_eq!(partition.log_end(), Offset(10));
     assert_eq!(append(&partition, 3), Offset(10));

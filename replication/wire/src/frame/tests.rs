@@ -1,11 +1,11 @@
-//! Frames come back, whole or in pieces, and damaged ones end the connection.
+//! Tests that frames round-trip, whole or in chunks, and that corrupt frames close the connection.
 
 use proptest::prelude::*;
 
 use super::*;
 
 fn bytes_of(frame: OutFrame, sequence: u32) -> Vec<u8> {
-    frame.into_pieces(sequence).flat_map(|piece| piece.to_vec()).collect()
+    frame.into_buffers(sequence).flat_map(|piece| piece.to_vec()).collect()
 }
 
 fn sample(correlation: u64, head: &[u8], payload: &[u8]) -> OutFrame {
@@ -21,7 +21,7 @@ fn feed(reader: &mut FrameReader, bytes: &[u8]) {
 
 proptest! {
     #[test]
-    fn frames_come_back_however_they_are_cut(
+    fn frames_round_trip_in_any_chunking(
         frames in prop::collection::vec(
             (any::<u64>(), prop::collection::vec(any::<u8>(), 0..40), prop::collection::vec(any::<u8>(), 0..40)),
             1..6,
@@ -40,7 +40,7 @@ proptest! {
         let mut seen = Vec::new();
         for piece in wire.chunks(step) {
             feed(&mut reader, piece);
-            while let Some(frame) = reader.cut().unwrap() {
+            while let Some(frame) = reader.parse_buffered().unwrap() {
                 seen.push((frame.correlation, frame.head.to_vec(), frame.payload.to_vec()));
             }
         }
@@ -51,7 +51,7 @@ proptest! {
     fn any_bytes_are_frames_or_errors(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let mut reader = FrameReader::new(1_000);
         feed(&mut reader, &bytes);
-        while let Ok(Some(_)) = reader.cut() {}
+        while let Ok(Some(_)) = reader.parse_buffered() {}
     }
 
     #[test]
@@ -65,8 +65,8 @@ proptest! {
         bytes[at % covered] ^= 1 << bit;
         let mut reader = FrameReader::new(1_000);
         feed(&mut reader, &bytes);
-        // A longer length waits for more, which then does not fit.
-        prop_assert!(!matches!(reader.cut(), Ok(Some(_))));
+        // With a larger length the reader waits for more bytes, which would then fail the checksum.
+        prop_assert!(!matches!(reader.parse_buffered(), Ok(Some(_))));
     }
 }
 
@@ -76,8 +76,8 @@ fn a_lost_or_repeated_frame_is_noticed() {
         let mut reader = FrameReader::new(1_000);
         feed(&mut reader, &bytes_of(sample(1, b"", b""), 0));
         feed(&mut reader, &bytes_of(sample(2, b"", b""), second));
-        assert!(reader.cut().unwrap().is_some());
-        let error = reader.cut().unwrap_err();
+        assert!(reader.parse_buffered().unwrap().is_some());
+        let error = reader.parse_buffered().unwrap_err();
         assert!(matches!(error, LinkError::Sequence { expected: 1, got } if got == second));
     }
 }
@@ -86,10 +86,13 @@ fn a_lost_or_repeated_frame_is_noticed() {
 fn an_announced_length_takes_no_memory_before_the_bytes_come() {
     let mut reader = FrameReader::new(1 << 30);
     feed(&mut reader, &(900_u32 << 20).to_be_bytes());
-    reader.make_room().unwrap();
+    reader.reserve_buffer().unwrap();
     assert!(reader.buffer.capacity() <= 2 * TRUSTED_LEN, "{}", reader.buffer.capacity());
 
     let mut small = FrameReader::new(1_000);
     feed(&mut small, &1_001_u32.to_be_bytes());
-    assert!(matches!(small.cut(), Err(LinkError::FrameSize { bytes: 1_001, max: 1_000 })));
+    assert!(matches!(
+        small.parse_buffered(),
+        Err(LinkError::FrameSize { bytes: 1_001, max: 1_000 })
+    ));
 }

@@ -1,4 +1,4 @@
-//! Indexes against the batches that they are of.
+//! Tests the indexes against the batches that they were built from.
 
 use ottla_protocol::records::HEADER;
 use ottla_protocol::records::attributes::Attributes;
@@ -27,7 +27,7 @@ fn batch(base: i64, records: i32, time: i64, size: usize) -> Vec<u8> {
     [&header.encode()[..], &payload].concat()
 }
 
-struct Stored {
+struct BatchInfo {
     base: i64,
     next: i64,
     time: i64,
@@ -35,12 +35,12 @@ struct Stored {
 }
 
 /// Batches from `base` on with these numbers of records, times and sizes.
-fn log(base: i64, batches: &[(i32, i64, usize, i64)]) -> (Vec<u8>, Vec<Stored>) {
+fn log(base: i64, batches: &[(i32, i64, usize, i64)]) -> (Vec<u8>, Vec<BatchInfo>) {
     let (mut bytes, mut stored, mut next) = (Vec::new(), Vec::new(), base);
     for &(records, time, size, gap) in batches {
         let begin = next + gap;
         next = begin + i64::from(records);
-        stored.push(Stored { base: begin, next, time, position: bytes.len() as u64 });
+        stored.push(BatchInfo { base: begin, next, time, position: bytes.len() as u64 });
         bytes.extend(batch(begin, records, time, size));
     }
     (bytes, stored)
@@ -56,7 +56,7 @@ proptest! {
         let (bytes, stored) = log(base, &batches);
         let mut indexer = Indexer::new(Offset(base));
         for piece in bytes.chunks(piece) {
-            indexer.pass(piece).unwrap();
+            indexer.feed(piece).unwrap();
         }
         let indexed = indexer.finish().unwrap();
         prop_assert_eq!(indexed.bytes, bytes.len() as u64);
@@ -77,7 +77,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_us_panic(
+    fn arbitrary_bytes_do_not_panic(
         bytes in prop::collection::vec(any::<u8>(), 0..300), base: i64, offset: i64,
     ) {
         let (base, offset) = (Offset(base), Offset(offset));
@@ -85,21 +85,21 @@ proptest! {
         let _ = position_of_time(&bytes, &bytes, base, Timestamp(offset.get()));
         let _ = aborted_in(&bytes, base, offset);
         let mut indexer = Indexer::new(base);
-        if indexer.pass(&bytes).is_ok() {
+        if indexer.feed(&bytes).is_ok() {
             let _ = indexer.finish();
         }
     }
 }
 
 #[test]
-fn what_is_no_log_is_refused() {
+fn an_invalid_log_is_rejected() {
     let (bytes, _) = log(10, &[(5, 1, 100, 0), (5, 1, 100, 0)]);
     let pass = |base, bytes: &[u8]| {
         let mut indexer = Indexer::new(Offset(base));
-        indexer.pass(bytes).and_then(|()| indexer.finish().map(|indexed| indexed.next))
+        indexer.feed(bytes).and_then(|()| indexer.finish().map(|indexed| indexed.next))
     };
     assert_eq!(pass(10, &bytes), Ok(Offset(20)));
-    assert_eq!(pass(10, &bytes[..150]), Err(StreamError::Cut));
+    assert_eq!(pass(10, &bytes[..150]), Err(StreamError::Truncated));
     assert!(matches!(pass(11, &bytes), Err(StreamError::Order { position: 0, .. })));
     assert!(matches!(
         pass(10, &[bytes.clone(), bytes.clone()].concat()),
@@ -113,14 +113,14 @@ fn what_is_no_log_is_refused() {
 }
 
 #[test]
-fn the_parts_stand_in_the_plugins_order() {
-    let aborted = Aborted {
+fn indexes_are_in_the_plugins_order() {
+    let aborted = AbortedEntry {
         producer_id: ProducerId(1),
         first_offset: Offset(5),
         last_offset: Offset(9),
         last_stable: Offset(10),
     };
-    let indexed = Indexed {
+    let indexed = SegmentIndexes {
         offsets: vec![1; 8],
         times: vec![2; 12],
         bytes: 0,
@@ -128,7 +128,7 @@ fn the_parts_stand_in_the_plugins_order() {
         epochs: None,
         next: Offset::ZERO,
     };
-    let (bytes, sizes) = join(&indexed, &[3; 4], &[4; 5], &[aborted]).unwrap();
+    let (bytes, sizes) = concat_indexes(&indexed, &[3; 4], &[4; 5], &[aborted]).unwrap();
     assert_eq!(bytes[..29], [vec![1; 8], vec![2; 12], vec![3; 4], vec![4; 5]].concat());
     assert_eq!(sizes, IndexSizes { offsets: 8, times: 12, producers: 4, epochs: 5, aborted: 34 });
     let found = |from, upto| aborted_in(&bytes[29..], Offset(from), Offset(upto)).len();

@@ -1,10 +1,10 @@
-//! Manifests as Aiven's plugin writes them, and as nobody does.
+//! Tests with manifests from Aiven's plugin, and with malformed ones.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// What the plugin's own tests expect of it, with and without aborted transactions.
+/// The manifest that the plugin's own tests expect, with and without aborted transactions.
 const WRITTEN_BY_PLUGIN: &str = concat!(
     r#"{"version":"1","chunkIndex":{"type":"fixed","originalChunkSize":100,"originalFileSize":1000,"#,
     r#""transformedChunkSize":110,"finalTransformedChunkSize":110},"segmentIndexes":{"#,
@@ -33,10 +33,10 @@ fn the_plugins_own_text_is_read_and_written() {
 }
 
 #[test]
-fn what_is_not_understood_is_named() {
+fn invalid_manifests_report_the_reason() {
     let text = WRITTEN_BY_PLUGIN.replace("TRANSACTION", "null");
-    let refusal = |text: String| Manifest::decode(text.as_bytes()).unwrap_err().to_string();
-    let newer = refusal(text.replace(r#""version":"1""#, r#""version":"2""#));
+    let error_for = |text: String| Manifest::decode(text.as_bytes()).unwrap_err().to_string();
+    let newer = error_for(text.replace(r#""version":"1""#, r#""version":"2""#));
     assert!(newer.contains("version 2"), "{newer}");
     let encrypted = r#""compression":false,"encryption":{"dataKey":"pair1:AAAA","aad":"CgsMDQ=="}"#;
     let encrypted = text.replace(r#""compression":false"#, encrypted);
@@ -44,18 +44,18 @@ fn what_is_not_understood_is_named() {
     let wanted = Encryption { data_key: "pair1:AAAA".to_owned(), aad: vec![10, 11, 12, 13] };
     assert_eq!((manifest.encryption.as_ref(), manifest.is_plain()), (Some(&wanted), false));
     assert_eq!(manifest.encode().unwrap(), encrypted);
-    let unbound = refusal(encrypted.replace("CgsMDQ==", "!"));
+    let unbound = error_for(encrypted.replace("CgsMDQ==", "!"));
     assert!(unbound.contains("no base64"), "{unbound}");
-    let backwards = refusal(text.replace(r#""endOffset":1000"#, r#""endOffset":-1"#));
+    let backwards = error_for(text.replace(r#""endOffset":1000"#, r#""endOffset":-1"#));
     assert!(backwards.contains("ends before it begins"), "{backwards}");
-    let huge = refusal(text.replace(r#""originalChunkSize":100"#, r#""originalChunkSize":0"#));
+    let huge = error_for(text.replace(r#""originalChunkSize":100"#, r#""originalChunkSize":0"#));
     assert!(huge.contains("no size"), "{huge}");
 }
 
 #[test]
-fn indexes_that_do_not_follow_each_other_are_noticed() {
+fn non_consecutive_indexes_are_detected() {
     let sizes = IndexSizes { offsets: 8, times: 12, producers: 10, epochs: 9, aborted: 34 };
-    let spans = IndexSpans::of(&sizes);
+    let spans = IndexSpans::from_sizes(&sizes);
     assert_eq!(spans.sizes(), Some(sizes));
     let mut moved = spans;
     moved.leader_epoch.position += 1;
@@ -64,13 +64,13 @@ fn indexes_that_do_not_follow_each_other_are_noticed() {
     vast.timestamp.size = u32::MAX;
     assert_eq!(vast.sizes(), None);
     let none = IndexSizes { aborted: 0, ..sizes };
-    assert_eq!(IndexSpans::of(&none).transaction, None);
-    assert_eq!(IndexSpans::of(&none).sizes(), Some(none));
+    assert_eq!(IndexSpans::from_sizes(&none).transaction, None);
+    assert_eq!(IndexSpans::from_sizes(&none).sizes(), Some(none));
 }
 
 proptest! {
     #[test]
-    fn what_was_written_is_read(
+    fn manifests_round_trip(
         sizes in prop::collection::vec(1u32..2_000, 1..20), last in 1u32..1_000, compressed: bool,
     ) {
         let size = (sizes.len() as u32 - 1) * 1_000 + last;
@@ -88,7 +88,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_us_panic(at in 0usize..900, with in ".{0,6}", length in 0usize..8) {
+    fn arbitrary_bytes_do_not_panic(at in 0usize..900, with in ".{0,6}", length in 0usize..8) {
         let text = WRITTEN_BY_PLUGIN.replace("TRANSACTION", "null");
         let mut bytes = text.into_bytes();
         let at = at.min(bytes.len());

@@ -1,26 +1,26 @@
-//! What a memory file holds: finished pieces that can be sliced, and one that grows.
+//! The content of an in-memory file: finished chunks that can be sliced, and one growing chunk.
 //!
-//! Owns: the pieces and their boundaries. Never: locking, names.
+//! The caller handles locking and file names.
 //!
-//! Invariants: pieces do not overlap; the growing piece starts at or behind the end of every other;
-//! `len` is at or behind the end of every piece; what no piece covers reads as zeros.
+//! Invariants: chunks do not overlap. The growing chunk starts at or after the end of all others. No chunk
+//! extends past `len`. Ranges without a chunk read as zeros.
 
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 
-/// Room of the first chunk: what an idle partition's files cost.
+/// The capacity of the first chunk, which sets the memory use of an idle partition's files.
 const CHUNK_BYTES_MIN: usize = 1024;
-/// Room that chunks double up to.
+/// Chunk capacity doubles up to this size.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
-/// A read from the growing chunk that is at least this long ends the chunk and becomes a slice of
-/// it; shorter ones are copied, or a consumer at the tail would leave a piece per record.
+/// A read of at least this size finishes the growing chunk and returns a slice of it. Shorter reads are
+/// copied, or a consumer at the tail would create one chunk per record.
 const SLICE_BYTES_MIN: usize = 64 << 10;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Contents {
-    /// Finished pieces by their first position.
-    pieces: BTreeMap<u64, Bytes>,
+    /// Finished chunks by start position.
+    chunks: BTreeMap<u64, Bytes>,
     growing: BytesMut,
     growing_start: u64,
     len: u64,
@@ -41,28 +41,28 @@ impl Contents {
         let buf = &mut buf[..buf_len];
         buf.fill(0);
         let end = position + buf.len() as u64;
-        let first = self.pieces.range(..=position).next_back().map_or(position, |(at, _)| *at);
-        for (start, piece) in self.pieces.range(first..end) {
-            copy_overlap(piece, *start, buf, position);
+        let first = self.chunks.range(..=position).next_back().map_or(position, |(at, _)| *at);
+        for (start, chunk) in self.chunks.range(first..end) {
+            copy_overlap(chunk, *start, buf, position);
         }
         copy_overlap(&self.growing, self.growing_start, buf, position);
         buf_len
     }
 
-    /// The range as a slice, when one finished piece holds all of it.
+    /// Returns the range as a slice if one finished chunk contains it.
     pub(super) fn slice(&self, position: u64, len: usize) -> Option<Bytes> {
         let left = self.len.saturating_sub(position);
         let len = len.min(usize::try_from(left).unwrap_or(usize::MAX));
         if len == 0 {
             return Some(Bytes::new());
         }
-        let (start, piece) = self.pieces.range(..=position).next_back()?;
+        let (start, chunk) = self.chunks.range(..=position).next_back()?;
         let from = usize::try_from(position - start).ok()?;
         let to = from.checked_add(len)?;
-        (to <= piece.len()).then(|| piece.slice(from..to))
+        (to <= chunk.len()).then(|| chunk.slice(from..to))
     }
 
-    /// The range, sliced where that is worth a piece of its own and copied otherwise.
+    /// Returns the range as a slice if it is large enough to justify finishing a chunk, or else as a copy.
     pub(super) fn read_bytes(&mut self, position: u64, len: usize) -> Bytes {
         let in_growing = position >= self.growing_start
             && position.saturating_add(len as u64) <= self.growing_end();
@@ -85,7 +85,7 @@ impl Contents {
         }
         let end = position + bytes.len() as u64;
         if position < self.growing_start {
-            self.overwrite_pieces(bytes, position);
+            self.overwrite_chunks(bytes, position);
         } else {
             if position > self.growing_end() {
                 self.finish_growing();
@@ -108,76 +108,75 @@ impl Contents {
 
     fn append(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let room = self.growing.capacity() - self.growing.len();
-            if room == 0 {
+            let free = self.growing.capacity() - self.growing.len();
+            if free == 0 {
                 let next = (self.growing.len() * 2).max(bytes.len());
                 self.finish_growing();
                 let next = next.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX).next_power_of_two();
                 self.growing = BytesMut::with_capacity(next);
                 continue;
             }
-            let (now, rest) = bytes.split_at(room.min(bytes.len()));
+            let (now, rest) = bytes.split_at(free.min(bytes.len()));
             self.growing.extend_from_slice(now);
             bytes = rest;
         }
     }
 
-    /// Turns what the growing piece holds into a finished one; the rest of its room stays in use.
+    /// Freezes the growing chunk's bytes into a finished chunk. The remaining capacity is reused.
     fn finish_growing(&mut self) {
         let end = self.growing_end();
         if !self.growing.is_empty() {
-            let piece = self.growing.split().freeze();
-            self.pieces.insert(self.growing_start, piece);
+            let chunk = self.growing.split().freeze();
+            self.chunks.insert(self.growing_start, chunk);
         }
         self.growing_start = end;
     }
 
-    /// Writes at a position before the growing piece.
-    fn overwrite_pieces(&mut self, bytes: &[u8], position: u64) {
+    /// Writes at a position before the growing chunk.
+    fn overwrite_chunks(&mut self, bytes: &[u8], position: u64) {
         let end = position + bytes.len() as u64;
         if end > self.growing_start {
             self.finish_growing();
         }
         self.clear_range(position, end);
-        self.pieces.insert(position, Bytes::copy_from_slice(bytes));
+        self.chunks.insert(position, Bytes::copy_from_slice(bytes));
         self.growing_start = self.growing_start.max(end);
     }
 
-    /// Removes whatever lies in `from..to` from the pieces, keeping what lies beside it.
+    /// Removes `from..to` from the chunks, keeping the bytes on both sides.
     fn clear_range(&mut self, from: u64, to: u64) {
         if self.growing_start < to && from < self.growing_end() {
             self.finish_growing();
         }
-        let first = self.pieces.range(..from).next_back().map_or(from, |(at, _)| *at);
-        let touched: Vec<u64> = self.pieces.range(first..to).map(|(at, _)| *at).collect();
+        let first = self.chunks.range(..from).next_back().map_or(from, |(at, _)| *at);
+        let touched: Vec<u64> = self.chunks.range(first..to).map(|(at, _)| *at).collect();
         for start in touched {
-            let Some(mut piece) = self.pieces.remove(&start) else { continue };
-            let end = start + piece.len() as u64;
+            let Some(mut chunk) = self.chunks.remove(&start) else { continue };
+            let end = start + chunk.len() as u64;
             if end > to {
                 let cut = (to.max(start) - start) as usize;
-                self.pieces.insert(to.max(start), piece.slice(cut..));
+                self.chunks.insert(to.max(start), chunk.slice(cut..));
             }
             if start < from {
-                piece.truncate((from - start) as usize);
-                self.pieces.insert(start, piece);
+                chunk.truncate((from - start) as usize);
+                self.chunks.insert(start, chunk);
             }
         }
         if self.growing.is_empty() {
-            let last = self.pieces.last_key_value();
-            self.growing_start = last.map_or(0, |(at, piece)| at + piece.len() as u64);
+            let last = self.chunks.last_key_value();
+            self.growing_start = last.map_or(0, |(at, chunk)| at + chunk.len() as u64);
         }
     }
 }
 
-/// Copies the part of `piece` (which starts at `start`) that lies in `buf` (which starts at
-/// `position`).
-fn copy_overlap(piece: &[u8], start: u64, buf: &mut [u8], position: u64) {
+/// Copies the overlap of a chunk, which starts at `start`, into `buf`, which starts at `position`.
+fn copy_overlap(chunk: &[u8], start: u64, buf: &mut [u8], position: u64) {
     let from = start.max(position);
-    let to = (start + piece.len() as u64).min(position + buf.len() as u64);
+    let to = (start + chunk.len() as u64).min(position + buf.len() as u64);
     if from < to {
         let len = (to - from) as usize;
         let (source, target) = ((from - start) as usize, (from - position) as usize);
-        buf[target..target + len].copy_from_slice(&piece[source..source + len]);
+        buf[target..target + len].copy_from_slice(&chunk[source..source + len]);
     }
 }
 
@@ -245,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn large_reads_share_what_was_written() {
+    fn large_reads_do_not_copy() {
         let mut contents = Contents::default();
         contents.write_at(&vec![3; 200_000], 0);
         let first = contents.read_bytes(10, 100_000);

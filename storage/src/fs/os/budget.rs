@@ -1,11 +1,11 @@
-//! How the process's limit on open files (`ulimit -n`) is divided.
+//! Divides the process's open file limit (`ulimit -n`) between log files and client connections.
 //!
-//! Owns: the shares of log files and client connections. Never: enforces them.
+//! Callers enforce the shares.
 
 use rustix::process::{Resource, getrlimit};
 
-/// The most file descriptors that each use may take. The remainder is for links between brokers, listeners,
-/// HTTP, object stores, and folders while they are listed or synced.
+/// The maximum number of file descriptors for each use. The remainder is for peer links, listeners, HTTP,
+/// object stores, and directories being listed or synced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DescriptorBudget {
     pub files: u32,
@@ -13,9 +13,9 @@ pub struct DescriptorBudget {
 }
 
 impl DescriptorBudget {
-    /// For this process's soft limit, as it is now.
+    /// Computes the shares from the process's current soft limit.
     #[must_use]
-    pub fn here() -> Self {
+    pub fn for_process() -> Self {
         let limit = getrlimit(Resource::Nofile).current;
         let limit = limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(u32::MAX);
         // Files get the smaller share: reopening one takes microseconds, and a connection cannot be reopened.

@@ -1,16 +1,16 @@
 //! A bounded pool of file descriptors behind any number of file handles.
 //!
-//! Owns: which handles have a descriptor, closing idle ones, and reopening them on demand, also after a
-//! rename. Never: reads or writes.
+//! The pool closes idle descriptors and reopens files on demand, also after a rename. It does not read or
+//! write.
 //!
 //! Unflushed logs, flush jobs and Fetch responses all hold handles, each for any number of partitions. The
-//! bound is here so that none of them has to count.
+//! pool enforces the limit so that none of them has to.
 //!
 //! Invariants:
-//! - Closing a descriptor hides no failed write-back. Either the disk's `syncfs` reports it, or the file is
-//!   synced before it is closed; the handle's next sync returns the error.
-//! - A handle never reaches another file than the one that it was opened on.
-//! - No system call runs under the pool's lock, so a disk that hangs blocks only its own files.
+//! - Closing a descriptor never hides a failed write-back. Either the disk's `syncfs` reports it, or the file
+//!   is synced before it is closed. The handle's next sync returns the error.
+//! - A handle always refers to the file that it was opened on.
+//! - No system call runs under the pool's lock, so a hanging disk blocks only its own files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -26,9 +26,9 @@ use parking_lot::Mutex;
 use super::disk::Disk;
 use crate::fs::is_out_of_descriptors;
 
-/// How many descriptors one call gives up, where other threads take each one first.
+/// The maximum number of evictions for one call. Other threads may take each freed descriptor first.
 const RETRIES_MAX: usize = 16;
-/// How many handles an eviction passes over in search of one that needs no sync.
+/// How many handles an eviction skips in search of one that needs no sync.
 const SEARCH_MAX: usize = 64;
 
 /// The descriptors of one [`OsFileSystem`](super::OsFileSystem).
@@ -57,9 +57,9 @@ pub(super) struct Handle {
     device: u64,
     inode: u64,
     disk: Option<Arc<Disk>>,
-    /// The sync of the disk that covers the last write; 0 once the file itself was synced.
+    /// The number of the disk sync that covers the last write, or 0 once the file itself was synced.
     written: AtomicU64,
-    /// Its key in the queue; changed under the pool's lock.
+    /// The handle's key in the queue. Changed under the pool's lock.
     position: AtomicU64,
     state: Mutex<State>,
 }
@@ -72,9 +72,9 @@ struct State {
     /// Used since an eviction last passed over it.
     used: bool,
     pinned: bool,
-    /// Only this sync of the disk can report on the writes through earlier descriptors.
+    /// The number of the disk sync that must confirm the writes made through closed descriptors.
     closed_unsynced: Option<u64>,
-    /// From the sync before a descriptor was closed.
+    /// The error of the sync that ran before a descriptor was closed.
     sync_error: Option<io::Error>,
 }
 
@@ -99,7 +99,7 @@ impl Pool {
     }
 
     /// Takes over a file that was just opened. `disk_of` finds the disk of a device number.
-    pub(super) fn adopt(
+    pub(super) fn register(
         self: &Arc<Self>,
         file: fs::File,
         path: &Path,
@@ -124,12 +124,12 @@ impl Pool {
             }),
         });
         self.tables.lock().by_path.insert(key(path, handle.id), Arc::downgrade(&handle));
-        self.make_room(handle.device);
+        self.evict_until_free(handle.device);
         self.enqueue(&handle);
         Ok(handle)
     }
 
-    /// Runs a call that needs a descriptor. Where the process has none left, the pool gives one up.
+    /// Runs a call that needs a descriptor. If the process has none left, evicts one and retries.
     pub(super) fn retrying<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         for _ in 0..RETRIES_MAX {
             match call() {
@@ -151,13 +151,13 @@ impl Pool {
         self.tables.lock().queue.len()
     }
 
-    fn make_room(&self, device: u64) {
+    fn evict_until_free(&self, device: u64) {
         let is_full = || self.queued() + self.pinned.load(Ordering::Relaxed) >= self.capacity;
         while is_full() && self.evict(Some(device)) {}
     }
 
-    /// Closes one idle descriptor, by the clock algorithm; false where all are in use. A file of another
-    /// disk than `device` is synced only as a last resort, because that disk may hang.
+    /// Closes one idle descriptor, chosen by the clock algorithm. Returns false if all are in use. A file on
+    /// a disk other than `device` is synced only as a last resort, because that disk may hang.
     fn evict(&self, device: Option<u64>) -> bool {
         let queued = self.queued();
         for passed in 0..3 * queued {
@@ -193,7 +193,7 @@ impl Pool {
         handles.extend(from.into_iter().flat_map(|from| self.handles_at(from)));
         handles.sort_unstable_by_key(|handle| handle.id);
         handles.dedup_by_key(|handle| handle.id);
-        // Locked in the order of ids, so that none is reopened between the call and its new path.
+        // Hold the locks, taken in id order, so that no handle is reopened before its path is updated.
         let mut states: Vec<_> = handles.iter().map(|it| (it, it.state.lock())).collect();
         for (handle, state) in &mut states {
             if state.path.as_deref() == Some(to) {
@@ -234,7 +234,7 @@ impl Handle {
         // Not `NotFound`, which would count as a failed disk.
         let removed = || io::Error::new(io::ErrorKind::InvalidData, "the file has been removed");
         let path = state.path.as_ref().ok_or_else(removed)?;
-        self.pool.make_room(self.device);
+        self.pool.evict_until_free(self.device);
         let open = || OpenOptions::new().read(true).write(self.writable).open(path);
         let file = match self.pool.retrying(open) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(removed()),
@@ -248,7 +248,7 @@ impl Handle {
     }
 
     /// Runs a call after which the file has to be synced.
-    pub(super) fn change(
+    pub(super) fn modify(
         self: &Arc<Self>,
         call: impl FnOnce(&fs::File) -> io::Result<()>,
     ) -> io::Result<()> {
@@ -263,7 +263,7 @@ impl Handle {
         let mut state = self.state.lock();
         let descriptor = match &state.descriptor {
             Some(descriptor) => Arc::clone(descriptor),
-            // Nothing of a removed file has to be durable.
+            // A removed file does not need to be durable.
             None if state.path.is_none() => return Ok(()),
             None => self.reopen(&mut state)?,
         };
@@ -277,14 +277,14 @@ impl Handle {
         descriptor.sync_data()
     }
 
-    /// The sync of the disk that the last write still waits for.
+    /// The number of the disk sync that the last write is still waiting for.
     fn unsynced(&self) -> Option<u64> {
         let written = self.written.load(Ordering::SeqCst);
         let covered = self.disk.as_ref().is_some_and(|disk| disk.has_synced(written));
         (written > 0 && !covered).then_some(written)
     }
 
-    /// Whether the handle can leave the queue.
+    /// Closes the descriptor if it is idle. Returns whether the handle can leave the queue.
     fn try_close(&self, may_sync: bool) -> bool {
         let Some(mut state) = self.state.try_lock() else { return false };
         let state = &mut *state;
@@ -309,11 +309,11 @@ impl Handle {
         true
     }
 
-    /// Keeps a file that is about to be removed readable, within a quarter of the pool. A handle that waits
-    /// for a flush is held for that flush, not by a reader.
+    /// Keeps a file open that is about to be removed, using at most a quarter of the pool. Skips a handle
+    /// with unsynced writes, because a flush holds it, not a reader.
     fn pin(self: &Arc<Self>, state: &mut State) {
-        let has_room = self.pool.pinned.load(Ordering::Relaxed) < self.pool.capacity / 4;
-        if state.pinned || !has_room || self.unsynced().is_some() {
+        let has_capacity = self.pool.pinned.load(Ordering::Relaxed) < self.pool.capacity / 4;
+        if state.pinned || !has_capacity || self.unsynced().is_some() {
             return;
         }
         if state.descriptor.is_some() || self.reopen(state).is_ok() {

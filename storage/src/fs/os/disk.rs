@@ -1,10 +1,10 @@
-//! One mounted file system, synced as a whole with `syncfs`.
+//! Syncs one mounted file system with `syncfs`, and tracks which writes each call covered.
 //!
-//! Owns: the descriptor that `syncfs` is called on, and which writes its calls have covered. Never: the rule
-//! for when `syncfs` can be trusted (`whole_disk`).
+//! The module `syncfs_support` decides whether `syncfs` is reliable.
 //!
 //! The descriptor stays open, because the kernel reports a failed write-back only through descriptors that
-//! were open when it happened. It reports it once, so after a failure files are synced one by one.
+//! were open when it happened. The kernel reports it only once, so after a failure files are synced
+//! individually.
 
 use std::fs;
 use std::io;
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 #[cfg(target_os = "linux")]
-use super::whole_disk::{WholeDisk, whole_disk};
+use super::syncfs_support::{SyncfsSupport, syncfs_support};
 
 type SyncCall = fn(&fs::File) -> io::Result<()>;
 
@@ -23,9 +23,9 @@ type SyncCall = fn(&fs::File) -> io::Result<()>;
 #[derive(Debug)]
 pub(super) struct Disk {
     handle: fs::File,
-    /// `None` where a sync of the whole file system proves nothing.
+    /// `None` if `syncfs` is unreliable on this file system.
     call: Option<SyncCall>,
-    /// One sync at a time: the first caller gets the error, and it concerns the others too.
+    /// Serializes syncs, because only the first caller gets an error that concerns all of them.
     syncing: Mutex<()>,
     /// A sync failed, maybe for a file of another program.
     failed: OnceLock<io::ErrorKind>,
@@ -77,7 +77,7 @@ impl Disk {
         self.last_good_sync.load(Ordering::SeqCst) >= number
     }
 
-    /// Succeeds once sync `number` has.
+    /// Ensures that sync `number` has succeeded, running it if necessary.
     pub(super) fn sync_through(&self, number: u64) -> io::Result<()> {
         if self.has_synced(number) {
             return Ok(());
@@ -93,16 +93,16 @@ impl Disk {
 
 #[cfg(target_os = "linux")]
 fn sync_call(handle: &fs::File, path: &Path) -> io::Result<Option<SyncCall>> {
-    // File system types have 32 bits everywhere, and a sign on some machines.
+    // File system types always fit 32 bits, but the field is signed on some platforms.
     let file_system = rustix::fs::fstatfs(handle)?.f_type as u32;
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    Ok(match whole_disk(file_system, &release) {
-        WholeDisk::Sound => Some(|handle| Ok(rustix::fs::syncfs(handle)?)),
-        WholeDisk::SoundWithFolder => Some(|handle| {
+    Ok(match syncfs_support(file_system, &release) {
+        SyncfsSupport::Reliable => Some(|handle| Ok(rustix::fs::syncfs(handle)?)),
+        SyncfsSupport::NeedsDirSync => Some(|handle| {
             rustix::fs::syncfs(handle)?;
             handle.sync_data()
         }),
-        WholeDisk::Unsound(reason) => {
+        SyncfsSupport::Unreliable(reason) => {
             tracing::info!(path = %path.display(), %reason, "files here are synced one by one");
             None
         }

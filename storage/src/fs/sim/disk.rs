@@ -1,11 +1,10 @@
-//! What a simulated disk holds, twice: as running processes see it, and as a power loss leaves it.
+//! The state of a simulated disk, in two versions: as running processes see it, and as it is durable.
 //!
-//! Owns: files, folders, which of their bytes and names are durable, and what a crash keeps.
-//! Never: faults, handles, time.
+//! This module tracks files and directories, and decides which unsynced changes survive a crash. Faults,
+//! handles and time are in the parent module.
 //!
-//! Invariants: names change in atomic groups (a rename is one) and a crash keeps, of the groups
-//! that touch one name, a prefix; a file's bytes survive in whole or torn blocks; whatever was
-//! synced survives.
+//! Invariants: directory entries change in atomic groups, such as a rename. A crash keeps a prefix of the
+//! groups that touch one name. File data survives in whole or torn blocks. Synced data always survives.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,46 +13,46 @@ use std::path::Path;
 use super::SimOptions;
 use super::faults::DiskError;
 use super::random::SimRandom;
-use crate::fs::memory::names;
+use crate::fs::memory::path_components;
 
 pub(super) type InodeId = u64;
 const ROOT: InodeId = 0;
-/// What a disk writes atomically: the unit in which a torn block is torn.
+/// The unit of atomic writes. Blocks tear at sector boundaries.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct FileData {
-    /// What reads see.
+    /// The content that reads return.
     pub(super) cached: Vec<u8>,
-    /// What a crash leaves when it keeps nothing that was not synced.
+    /// The content after a crash that loses all unsynced data.
     pub(super) durable: Vec<u8>,
-    /// Blocks that differ, by number.
+    /// The numbers of the unsynced blocks.
     dirty: BTreeSet<usize>,
     len_dirty: bool,
-    /// Where the next sync writes a block instead of where it belongs.
+    /// Maps a block to the wrong block that the next sync writes it to.
     misdirected: BTreeMap<usize, usize>,
-    lost: Lost,
+    errors: WriteBackErrors,
 }
 
-/// Write-backs that failed: each handle that is open then is told of it once.
+/// Failed write-backs. Each is reported once to every handle that was open at the time.
 #[derive(Clone, Copy, Debug, Default)]
-struct Lost {
-    times: u64,
-    /// No handle was told: one that is opened later is.
-    unseen: bool,
+struct WriteBackErrors {
+    count: u64,
+    /// No handle has seen the last error, so a handle opened later gets it.
+    unreported: bool,
     last: Option<DiskError>,
 }
 
 #[derive(Clone, Debug)]
 enum Inode {
     File(FileData),
-    Folder { seen: BTreeMap<String, InodeId>, durable: BTreeMap<String, InodeId> },
+    Directory { visible: BTreeMap<String, InodeId>, durable: BTreeMap<String, InodeId> },
 }
 
-/// One name of one folder, and what it stands for from now on.
+/// Sets or removes one directory entry.
 #[derive(Clone, Debug)]
-struct NameChange {
-    folder: InodeId,
+struct EntryChange {
+    dir: InodeId,
     name: String,
     to: Option<InodeId>,
 }
@@ -62,8 +61,8 @@ struct NameChange {
 pub(super) struct Disk {
     inodes: BTreeMap<InodeId, Inode>,
     next_inode: InodeId,
-    /// Changes of names that no sync covered yet, in order, in atomic groups.
-    pending: Vec<Vec<NameChange>>,
+    /// Unsynced directory changes, in order, in atomic groups.
+    pending: Vec<Vec<EntryChange>>,
     block_bytes: usize,
 }
 
@@ -118,25 +117,26 @@ impl FileData {
         self.len_dirty = false;
     }
 
-    /// How many failures a handle that is opened now was told of.
-    pub(super) fn told_at_open(&self) -> u64 {
-        self.lost.times - u64::from(self.lost.unseen)
+    /// The number of errors that count as already reported for a new handle.
+    pub(super) fn errors_seen_at_open(&self) -> u64 {
+        self.errors.count - u64::from(self.errors.unreported)
     }
 
-    /// The failure that a handle was not told of yet; it was told of `told` by now.
-    pub(super) fn tell(&mut self, told: &mut u64) -> Option<DiskError> {
-        let news = self.lost.times > *told;
-        *told = self.lost.times;
-        self.lost.unseen &= !news;
-        self.lost.last.filter(|_| news)
+    /// Returns the error that a handle has not seen yet, if any, and updates the handle's count.
+    pub(super) fn take_error(&mut self, errors_seen: &mut u64) -> Option<DiskError> {
+        let is_new = self.errors.count > *errors_seen;
+        *errors_seen = self.errors.count;
+        self.errors.unreported &= !is_new;
+        self.errors.last.filter(|_| is_new)
     }
 
-    /// A sync that failed: what it was to write counts as clean and is never written.
+    /// Fails a sync: the dirty blocks become clean and are never written.
     pub(super) fn fail_sync(&mut self, options: &SimOptions, error: DiskError) {
         if self.dirty.is_empty() && !self.len_dirty {
             return;
         }
-        self.lost = Lost { times: self.lost.times + 1, unseen: true, last: Some(error) };
+        self.errors =
+            WriteBackErrors { count: self.errors.count + 1, unreported: true, last: Some(error) };
         let lost = std::mem::take(&mut self.dirty);
         self.len_dirty = false;
         if options.failed_sync_reads == super::FailedSyncReads::AsOnDisk {
@@ -150,8 +150,8 @@ impl FileData {
         }
     }
 
-    /// Drops the clean blocks from `position` on: the next read finds what the disk holds.
-    pub(super) fn forget_clean(&mut self, position: u64, block_bytes: usize) {
+    /// Evicts the clean blocks from `position` on, so that the next read returns the durable content.
+    pub(super) fn evict_clean(&mut self, position: u64, block_bytes: usize) {
         let first = usize::try_from(position).unwrap_or(usize::MAX) / block_bytes;
         for block in first..self.cached.len().div_ceil(block_bytes) {
             if self.dirty.contains(&block) {
@@ -179,7 +179,7 @@ impl FileData {
             _ if !self.len_dirty => old,
             0 => old,
             1 => new,
-            // The length follows the data: anything between may be on the disk.
+            // The length is updated as data is written, so any intermediate value may survive.
             _ => old.min(new) + random.below((old.max(new) - old.min(new) + 1) as u64) as usize,
         };
         let mut kept = self.durable.clone();
@@ -207,13 +207,13 @@ impl FileData {
         self.durable = kept;
         self.len_dirty = false;
         self.misdirected.clear();
-        self.lost = Lost::default();
+        self.errors = WriteBackErrors::default();
     }
 }
 
 impl Disk {
     pub(super) fn new(block_bytes: usize) -> Self {
-        let root = Inode::Folder { seen: BTreeMap::new(), durable: BTreeMap::new() };
+        let root = Inode::Directory { visible: BTreeMap::new(), durable: BTreeMap::new() };
         Self {
             inodes: BTreeMap::from([(ROOT, root)]),
             next_inode: ROOT + 1,
@@ -229,9 +229,9 @@ impl Disk {
         id
     }
 
-    fn entries(&self, folder: InodeId) -> io::Result<&BTreeMap<String, InodeId>> {
-        match self.inodes.get(&folder) {
-            Some(Inode::Folder { seen, .. }) => Ok(seen),
+    fn entries(&self, dir: InodeId) -> io::Result<&BTreeMap<String, InodeId>> {
+        match self.inodes.get(&dir) {
+            Some(Inode::Directory { visible, .. }) => Ok(visible),
             Some(Inode::File(_)) => Err(io::ErrorKind::NotADirectory.into()),
             None => Err(io::ErrorKind::NotFound.into()),
         }
@@ -245,25 +245,25 @@ impl Disk {
     }
 
     pub(super) fn find(&self, path: &Path) -> io::Result<InodeId> {
-        self.walk(&names(path)?)
+        self.walk(&path_components(path)?)
     }
 
     fn parent<'p>(&self, path: &'p Path) -> io::Result<(InodeId, &'p str)> {
-        let names = names(path)?;
+        let names = path_components(path)?;
         let (last, above) = names.split_last().ok_or(io::ErrorKind::InvalidFilename)?;
-        let folder = self.walk(above)?;
-        self.entries(folder)?;
-        Ok((folder, last))
+        let dir = self.walk(above)?;
+        self.entries(dir)?;
+        Ok((dir, last))
     }
 
-    pub(super) fn is_folder(&self, inode: InodeId) -> bool {
-        matches!(self.inodes.get(&inode), Some(Inode::Folder { .. }))
+    pub(super) fn is_dir(&self, inode: InodeId) -> bool {
+        matches!(self.inodes.get(&inode), Some(Inode::Directory { .. }))
     }
 
     pub(super) fn file(&self, inode: InodeId) -> io::Result<&FileData> {
         match self.inodes.get(&inode) {
             Some(Inode::File(file)) => Ok(file),
-            Some(Inode::Folder { .. }) => Err(io::ErrorKind::IsADirectory.into()),
+            Some(Inode::Directory { .. }) => Err(io::ErrorKind::IsADirectory.into()),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
@@ -271,18 +271,18 @@ impl Disk {
     pub(super) fn file_mut(&mut self, inode: InodeId) -> io::Result<&mut FileData> {
         match self.inodes.get_mut(&inode) {
             Some(Inode::File(file)) => Ok(file),
-            Some(Inode::Folder { .. }) => Err(io::ErrorKind::IsADirectory.into()),
+            Some(Inode::Directory { .. }) => Err(io::ErrorKind::IsADirectory.into()),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
-    /// Applies a group of changes to what is seen and remembers it as not durable.
-    fn change(&mut self, group: Vec<NameChange>) {
+    /// Applies a group of changes to the visible entries and records it as unsynced.
+    fn apply_changes(&mut self, group: Vec<EntryChange>) {
         for change in &group {
-            if let Some(Inode::Folder { seen, .. }) = self.inodes.get_mut(&change.folder) {
+            if let Some(Inode::Directory { visible, .. }) = self.inodes.get_mut(&change.dir) {
                 match change.to {
-                    Some(inode) => seen.insert(change.name.clone(), inode),
-                    None => seen.remove(&change.name),
+                    Some(inode) => visible.insert(change.name.clone(), inode),
+                    None => visible.remove(&change.name),
                 };
             }
         }
@@ -290,23 +290,25 @@ impl Disk {
     }
 
     pub(super) fn create_file(&mut self, path: &Path) -> io::Result<InodeId> {
-        let (folder, name) = self.parent(path)?;
+        let (dir, name) = self.parent(path)?;
         let name = name.to_owned();
         let inode = self.add(Inode::File(FileData::default()));
-        self.change(vec![NameChange { folder, name, to: Some(inode) }]);
+        self.apply_changes(vec![EntryChange { dir, name, to: Some(inode) }]);
         Ok(inode)
     }
 
     pub(super) fn create_dir_all(&mut self, path: &Path) -> io::Result<()> {
         let mut at = ROOT;
-        for name in names(path)? {
+        for name in path_components(path)? {
             at = match self.entries(at)?.get(name) {
                 Some(next) => *next,
                 None => {
-                    let inode =
-                        self.add(Inode::Folder { seen: BTreeMap::new(), durable: BTreeMap::new() });
+                    let inode = self.add(Inode::Directory {
+                        visible: BTreeMap::new(),
+                        durable: BTreeMap::new(),
+                    });
                     let name = name.to_owned();
-                    self.change(vec![NameChange { folder: at, name, to: Some(inode) }]);
+                    self.apply_changes(vec![EntryChange { dir: at, name, to: Some(inode) }]);
                     inode
                 }
             };
@@ -319,36 +321,36 @@ impl Disk {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let inode = self.find(from)?;
-        let (from_folder, from_name) = self.parent(from)?;
-        let (to_folder, to_name) = self.parent(to)?;
-        if let Some(there) = self.entries(to_folder)?.get(to_name).copied()
-            && there != inode
+        let (from_dir, from_name) = self.parent(from)?;
+        let (to_dir, to_name) = self.parent(to)?;
+        if let Some(existing) = self.entries(to_dir)?.get(to_name).copied()
+            && existing != inode
         {
-            match (self.is_folder(inode), self.is_folder(there)) {
+            match (self.is_dir(inode), self.is_dir(existing)) {
                 (false, true) => return Err(io::ErrorKind::IsADirectory.into()),
                 (true, false) => return Err(io::ErrorKind::NotADirectory.into()),
-                (true, true) if !self.entries(there)?.is_empty() => {
+                (true, true) if !self.entries(existing)?.is_empty() => {
                     return Err(io::ErrorKind::DirectoryNotEmpty.into());
                 }
                 _ => {}
             }
         }
         if from != to {
-            self.change(vec![
-                NameChange { folder: from_folder, name: from_name.to_owned(), to: None },
-                NameChange { folder: to_folder, name: to_name.to_owned(), to: Some(inode) },
+            self.apply_changes(vec![
+                EntryChange { dir: from_dir, name: from_name.to_owned(), to: None },
+                EntryChange { dir: to_dir, name: to_name.to_owned(), to: Some(inode) },
             ]);
         }
         Ok(())
     }
 
     pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
-        let (folder, name) = self.parent(path)?;
+        let (dir, name) = self.parent(path)?;
         let name = name.to_owned();
-        if !self.entries(folder)?.contains_key(&name) {
+        if !self.entries(dir)?.contains_key(&name) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        self.change(vec![NameChange { folder, name, to: None }]);
+        self.apply_changes(vec![EntryChange { dir, name, to: None }]);
         Ok(())
     }
 
@@ -357,15 +359,15 @@ impl Disk {
         Ok(entries.iter().map(|(name, inode)| (name.clone(), *inode)).collect())
     }
 
-    /// Makes the names of one folder durable, with what they depend on: a rename that touches a
-    /// second folder takes everything earlier in that folder along, as a journal does.
-    pub(super) fn sync_folder(&mut self, folder: InodeId) {
-        let mut folders = BTreeSet::from([folder]);
+    /// Makes one directory's entries durable, with their dependencies. As in a journaling file system, a
+    /// rename that touches a second directory also commits all earlier changes there.
+    pub(super) fn sync_dir(&mut self, dir: InodeId) {
+        let mut dirs = BTreeSet::from([dir]);
         let mut chosen = vec![false; self.pending.len()];
         for (index, group) in self.pending.iter().enumerate().rev() {
-            if group.iter().any(|change| folders.contains(&change.folder)) {
+            if group.iter().any(|change| dirs.contains(&change.dir)) {
                 chosen[index] = true;
-                folders.extend(group.iter().map(|change| change.folder));
+                dirs.extend(group.iter().map(|change| change.dir));
             }
         }
         let pending = std::mem::take(&mut self.pending);
@@ -374,15 +376,15 @@ impl Disk {
         }
     }
 
-    pub(super) fn sync_names(&mut self) {
+    pub(super) fn sync_all_dirs(&mut self) {
         for group in std::mem::take(&mut self.pending) {
             self.make_durable(&group);
         }
     }
 
-    fn make_durable(&mut self, group: &[NameChange]) {
+    fn make_durable(&mut self, group: &[EntryChange]) {
         for change in group {
-            if let Some(Inode::Folder { durable, .. }) = self.inodes.get_mut(&change.folder) {
+            if let Some(Inode::Directory { durable, .. }) = self.inodes.get_mut(&change.dir) {
                 match change.to {
                     Some(inode) => durable.insert(change.name.clone(), inode),
                     None => durable.remove(&change.name),
@@ -391,15 +393,15 @@ impl Disk {
         }
     }
 
-    /// Every file, with or without a name.
+    /// All files, including unlinked ones.
     pub(super) fn files_mut(&mut self) -> impl Iterator<Item = &mut FileData> {
         self.inodes.values_mut().filter_map(|inode| match inode {
             Inode::File(file) => Some(file),
-            Inode::Folder { .. } => None,
+            Inode::Directory { .. } => None,
         })
     }
 
-    /// Bytes that files hold, as a limit on space counts them.
+    /// The bytes that count against the disk's capacity.
     pub(super) fn used(&self) -> u64 {
         self.reachable().iter().filter_map(|inode| self.file(*inode).ok()).fold(0, |sum, file| {
             sum.saturating_add(file.cached.len().max(file.durable.len()) as u64)
@@ -411,30 +413,30 @@ impl Disk {
         let mut open = vec![ROOT];
         while let Some(inode) = open.pop() {
             if found.insert(inode)
-                && let Some(Inode::Folder { seen, .. }) = self.inodes.get(&inode)
+                && let Some(Inode::Directory { visible, .. }) = self.inodes.get(&inode)
             {
-                open.extend(seen.values());
+                open.extend(visible.values());
             }
         }
         found
     }
 
-    /// The power goes and comes back: what was synced is there, of the rest what chance kept.
+    /// Simulates a power failure: keeps the synced state and a random part of the rest.
     pub(super) fn crash(&mut self, options: &SimOptions, random: &mut SimRandom) {
         let mut lost: BTreeSet<(InodeId, String)> = BTreeSet::new();
         for group in std::mem::take(&mut self.pending) {
             let follows_lost =
-                group.iter().any(|change| lost.contains(&(change.folder, change.name.clone())));
+                group.iter().any(|change| lost.contains(&(change.dir, change.name.clone())));
             if !follows_lost && random.chance(options.keep_name_per_million) {
                 self.make_durable(&group);
             } else {
-                lost.extend(group.into_iter().map(|change| (change.folder, change.name)));
+                lost.extend(group.into_iter().map(|change| (change.dir, change.name)));
             }
         }
         for inode in self.inodes.values_mut() {
             match inode {
                 Inode::File(file) => file.crash(options, random),
-                Inode::Folder { seen, durable } => seen.clone_from(durable),
+                Inode::Directory { visible, durable } => visible.clone_from(durable),
             }
         }
         let reachable = self.reachable();

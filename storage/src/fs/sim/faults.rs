@@ -1,6 +1,7 @@
-//! What goes wrong, and when: the faults that a test orders and those that a seed draws.
+//! Fault injection for the simulated disk: faults that a test schedules, and random faults drawn from the
+//! seed.
 //!
-//! Owns: matching calls with faults. Never: carries a fault out.
+//! This module selects the fault for a call. The parent module applies it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use super::random::SimRandom;
 
-/// The calls of the seam, as faults and traces name them.
+/// The file system operations that faults and traces refer to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Op {
     Open,
@@ -27,7 +28,7 @@ pub enum Op {
     SyncData,
 }
 
-/// Which calls a fault is for: every condition that is set must hold.
+/// Selects the calls that a fault applies to. Every condition that is set must hold.
 #[derive(Clone, Debug, Default)]
 pub struct OpMatcher {
     op: Option<Op>,
@@ -55,15 +56,15 @@ impl OpMatcher {
         self
     }
 
-    /// Lets this many matching calls pass first.
+    /// Skips this many matching calls first.
     #[must_use]
     pub fn after(mut self, calls: u64) -> Self {
         self.skip = calls;
         self
     }
 
-    /// Whether the call matches; counts the calls that are let pass.
-    fn takes(&mut self, op: Op, path: &Path) -> bool {
+    /// Whether the fault applies to this call. Counts down the calls to skip.
+    fn match_call(&mut self, op: Op, path: &Path) -> bool {
         let matches = self.op.is_none_or(|wanted| wanted == op)
             && self.path_part.as_ref().is_none_or(|part| path.to_string_lossy().contains(&**part));
         if !matches || self.skip == 0 {
@@ -74,16 +75,16 @@ impl OpMatcher {
     }
 }
 
-/// Errors as a disk makes them, with the operating system's numbers.
+/// Disk errors, with their errno values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskError {
     /// EIO: the device failed.
     Io,
-    /// ENOSPC: no room. The kind of the error is `StorageFull`.
+    /// ENOSPC: the disk is full. The error kind is `StorageFull`.
     NoSpace,
     /// EROFS: the file system was remounted read-only after an error.
     ReadOnly,
-    /// EACCES: the file is another user's.
+    /// EACCES: the file belongs to another user.
     Denied,
     /// EMFILE: the process has no file descriptor left.
     TooManyFiles,
@@ -103,17 +104,17 @@ impl DiskError {
     }
 }
 
-/// What happens to a call.
+/// A fault injected into a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// It fails. A write may have happened in part; a failed sync marks what it was to write clean.
+    /// The call fails. A write may be partial, and a failed sync marks its dirty blocks clean.
     Error(DiskError),
-    /// A write lands at another block of the file once it is synced; until the next crash reads
-    /// come from the cache and show nothing.
+    /// The next sync writes the data to a wrong block of the file. Reads come from the cache and hide this
+    /// until the next crash.
     Misdirect,
-    /// A read comes back with one bit changed; the disk holds the right one.
+    /// A read returns one flipped bit. The stored data is intact.
     FlipRead,
-    /// It takes this much longer, in virtual time.
+    /// The call takes this much longer, in virtual time.
     Slow(Duration),
 }
 
@@ -123,48 +124,53 @@ pub(super) enum Repeat {
     Always,
 }
 
-/// How often faults come by themselves, per million calls they can happen to.
+/// The rates of random faults, per million eligible calls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FaultRates {
     pub read_error: u32,
     pub write_error: u32,
     pub sync_error: u32,
-    /// Errors of calls on names: create, rename, remove.
+    /// Errors of open, create, rename and remove.
     pub name_error: u32,
     pub read_flip: u32,
-    /// Reads that return less than was asked for, which is no error.
+    /// Successful reads that return fewer bytes than requested.
     pub short_read: u32,
     pub misdirect: u32,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct FaultPlan {
-    ordered: Vec<(OpMatcher, Fault, Repeat)>,
+    scheduled: Vec<(OpMatcher, Fault, Repeat)>,
     pub(super) rates: FaultRates,
 }
 
 impl FaultPlan {
-    pub(super) fn order(&mut self, matcher: OpMatcher, fault: Fault, repeat: Repeat) {
-        self.ordered.push((matcher, fault, repeat));
+    pub(super) fn schedule(&mut self, matcher: OpMatcher, fault: Fault, repeat: Repeat) {
+        self.scheduled.push((matcher, fault, repeat));
     }
 
     pub(super) fn clear(&mut self) {
-        self.ordered.clear();
+        self.scheduled.clear();
         self.rates = FaultRates::default();
     }
 
-    /// The fault for this call: the first that was ordered and matches, or one by chance.
-    pub(super) fn take(&mut self, op: Op, path: &Path, random: &mut SimRandom) -> Option<Fault> {
+    /// Returns the first scheduled fault that matches this call, or else possibly a random one.
+    pub(super) fn next_fault(
+        &mut self,
+        op: Op,
+        path: &Path,
+        random: &mut SimRandom,
+    ) -> Option<Fault> {
         let mut found = None;
-        for (index, (matcher, fault, repeat)) in self.ordered.iter_mut().enumerate() {
-            if matcher.takes(op, path) {
+        for (index, (matcher, fault, repeat)) in self.scheduled.iter_mut().enumerate() {
+            if matcher.match_call(op, path) {
                 found = Some((index, *fault, *repeat));
                 break;
             }
         }
         if let Some((index, fault, repeat)) = found {
             if repeat == Repeat::Once {
-                self.ordered.remove(index);
+                self.scheduled.remove(index);
             }
             return Some(fault);
         }
@@ -189,7 +195,7 @@ impl FaultPlan {
     }
 }
 
-/// The last calls in words, and a hash over all of them.
+/// The most recent calls as text, and a hash of all calls.
 #[derive(Clone, Debug)]
 pub(super) struct Trace {
     lines: VecDeque<String>,
@@ -202,7 +208,7 @@ impl Trace {
         Self { lines: VecDeque::new(), keep, hash: 0xcbf2_9ce4_8422_2325 }
     }
 
-    /// Notes what `parts` say; `line` says it to people, and is asked only where lines are kept.
+    /// Adds `parts` to the hash. Calls `line` for the readable text only if lines are kept.
     pub(super) fn push(&mut self, parts: &[&[u8]], line: impl FnOnce() -> String) {
         for byte in parts.iter().copied().flatten() {
             self.hash = (self.hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);

@@ -1,8 +1,8 @@
-//! The one source of chance of a simulated disk: SplitMix64, so that a seed is the whole history.
+//! The simulated disk's only random number generator (SplitMix64).
 //!
-//! Owns: the generator. Never: entropy from outside.
+//! It uses no outside entropy, so the seed determines the whole history.
 
-/// A generator whose every value follows from its seed.
+/// A deterministic, seeded random number generator.
 #[derive(Clone, Debug)]
 pub struct SimRandom(u64);
 
@@ -22,13 +22,13 @@ impl SimRandom {
 
     /// A value in `0..bound`; 0 when `bound` is 0.
     pub const fn below(&mut self, bound: u64) -> u64 {
-        // The high half of the product: no bias that a test of this size could see.
+        // Use the high half of the product. Its bias is negligible for tests.
         ((self.next() as u128 * bound as u128) >> 64) as u64
     }
 
     /// True `per_million` times in a million.
     pub const fn chance(&mut self, per_million: u32) -> bool {
-        // Always draws, so that changing a rate moves no later decision.
+        // Always draw a value, so that changing a rate does not shift later decisions.
         self.below(1_000_000) < per_million as u64
     }
 }

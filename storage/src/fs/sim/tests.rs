@@ -1,4 +1,4 @@
-//! What a simulated crash keeps, what faults do, and that a seed is the whole history.
+//! Tests the simulated disk's crashes, faults and determinism.
 
 use super::*;
 use crate::fs::conformance;
@@ -57,7 +57,7 @@ fn synced_data_survives_and_the_rest_is_a_random_part() {
 }
 
 #[test]
-fn names_are_durable_only_after_a_sync_of_their_folder() {
+fn entries_are_durable_only_after_a_directory_sync() {
     let (mut there, mut gone) = (0, 0);
     for seed in 0..100 {
         let (fs, root) = disk(seed, |_| {});
@@ -135,7 +135,7 @@ fn a_failed_sync_loses_the_data_though_the_next_one_succeeds() {
 }
 
 #[test]
-fn faults_hit_the_call_they_were_ordered_for() {
+fn scheduled_faults_hit_the_matching_call() {
     let (fs, root) = disk(4, |_| {});
     let file = fs.open(&root.join("one.log"), OpenMode::CreateNew).unwrap();
     let other = fs.open(&root.join("two.log"), OpenMode::CreateNew).unwrap();
@@ -161,7 +161,7 @@ fn faults_hit_the_call_they_were_ordered_for() {
 }
 
 #[test]
-fn a_full_disk_takes_what_fits_and_recovers() {
+fn a_full_disk_writes_partially_and_recovers() {
     let (fs, root) = disk(5, |options| options.capacity = 1000);
     let path = root.join("log");
     let file = fs.open(&path, OpenMode::CreateNew).unwrap();
@@ -232,7 +232,7 @@ fn slow_calls_take_virtual_time() {
     assert_eq!(fs.elapsed() - before, sync * 2 + Duration::from_secs(30));
 }
 
-/// A history with every kind of call and fault; returns its trace and what the disk holds at last.
+/// Runs every kind of call and fault. Returns the trace, its hash and the final file contents.
 fn history(seed: u64) -> (Vec<String>, u64, Vec<Vec<u8>>) {
     let (fs, root) = disk(seed, |options| {
         options.block_bytes = 512;
@@ -252,7 +252,7 @@ fn history(seed: u64) -> (Vec<String>, u64, Vec<Vec<u8>>) {
     for _ in 0..300 {
         let path = root.join(format!("file-{}", random.below(4)));
         let position = random.below(5000);
-        // Whatever fails is part of the history.
+        // Errors are expected, and recorded in the trace.
         let _ = match random.below(7) {
             0 => fs.remove_file(&path),
             1 => fs.rename(&path, &root.join(format!("file-{}", random.below(4)))),
@@ -288,7 +288,7 @@ fn the_same_seed_gives_the_same_history() {
 }
 
 #[test]
-fn a_fork_goes_its_own_way() {
+fn a_fork_is_independent() {
     let (fs, root) = disk(10, |_| {});
     let path = root.join("log");
     write(&*fs.open(&path, OpenMode::CreateNew).unwrap(), b"one", 0).unwrap();

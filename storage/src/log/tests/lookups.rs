@@ -1,15 +1,15 @@
-//! Timestamps and their indexes.
+//! Tests timestamp lookups, index rebuilds and tail cache reads.
 
 use super::*;
 use crate::fs::sim::{SimFileSystem, SimOptions};
 
-fn found(log: &PartitionLog, timestamp: i64) -> Option<(i64, i64)> {
+fn lookup(log: &PartitionLog, timestamp: i64) -> Option<(i64, i64)> {
     let found = log.offset_for_timestamp(Timestamp(timestamp)).unwrap();
     found.map(|found| (found.offset.get(), found.timestamp.get()))
 }
 
-/// Batches whose times go up and down.
-fn wavy(log: &mut PartitionLog) -> Vec<(i64, i64)> {
+/// Appends batches with out-of-order timestamps.
+fn append_unordered(log: &mut PartitionLog) -> Vec<(i64, i64)> {
     let mut all = Vec::new();
     for step in 0..60_i64 {
         let time = step * 10 + (step * 7919) % 97;
@@ -25,17 +25,17 @@ fn by_scan(all: &[(i64, i64)], timestamp: i64, start: i64) -> Option<(i64, i64)>
 }
 
 #[test]
-fn timestamps_are_found_as_by_reading_everything() {
+fn timestamp_lookups_match_a_full_scan() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();
-    assert_eq!(found(&log, 0), None);
+    assert_eq!(lookup(&log, 0), None);
     assert_eq!(log.offset_of_max_timestamp().unwrap(), None);
-    let all = wavy(&mut log);
+    let all = append_unordered(&mut log);
     let check = |log: &PartitionLog| {
         let start = log.log_start().get();
         for timestamp in 0..800 {
             let wanted = by_scan(&all, timestamp, start);
-            assert_eq!(found(log, timestamp), wanted, "timestamp {timestamp}");
+            assert_eq!(lookup(log, timestamp), wanted, "timestamp {timestamp}");
         }
         let max = all.iter().map(|(_, time)| *time).max().unwrap();
         let wanted = all.iter().find(|(_, time)| *time == max).unwrap();
@@ -52,10 +52,10 @@ fn timestamps_are_found_as_by_reading_everything() {
 }
 
 #[test]
-fn damaged_and_missing_indexes_change_no_answer() {
+fn damaged_and_missing_indexes_change_no_result() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();
-    let all = wavy(&mut log);
+    let all = append_unordered(&mut log);
     log.close_clean(now(0)).unwrap();
     drop(log);
     let indexes: Vec<String> =
@@ -65,7 +65,7 @@ fn damaged_and_missing_indexes_change_no_answer() {
     let check = |what: &str| {
         let log = fixture.open_clean();
         for timestamp in (0..800).step_by(41) {
-            assert_eq!(found(&log, timestamp), by_scan(&all, timestamp, 0), "{what}");
+            assert_eq!(lookup(&log, timestamp), by_scan(&all, timestamp, 0), "{what}");
         }
         for offset in (0..120).step_by(13) {
             let read = log.read(Offset(offset), 1, log.log_end(), MinOneBatch::Yes).unwrap();
@@ -99,12 +99,12 @@ fn damaged_and_missing_indexes_change_no_answer() {
     check("nothing but rubbish");
 }
 
-/// Somebody removes or cuts indexes while the log is open; what is wrong in them is not looked for.
+/// Another process removes or truncates indexes while the log is open. Altered content is not checked for.
 #[test]
-fn indexes_that_are_cut_under_an_open_log_change_no_answer() {
+fn indexes_truncated_under_an_open_log_change_no_result() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();
-    let all = wavy(&mut log);
+    let all = append_unordered(&mut log);
     let end = log.log_end();
     super::producers::abort_one(&mut log);
     log.roll(now(0)).unwrap();
@@ -118,9 +118,9 @@ fn indexes_that_are_cut_under_an_open_log_change_no_answer() {
         let original = contents_of(&fixture, name);
         for cut in [0, original.len() / 2, original.len().saturating_sub(1)] {
             write(&fixture, name, &original[..cut]);
-            log.shed_tail();
+            log.clear_tail_cache();
             for timestamp in (0..690).step_by(41) {
-                assert_eq!(found(&log, timestamp), by_scan(&all, timestamp, 0), "{name} at {cut}");
+                assert_eq!(lookup(&log, timestamp), by_scan(&all, timestamp, 0), "{name} at {cut}");
             }
             for offset in (0..120).step_by(13) {
                 let read = log.read(Offset(offset), 1, end, MinOneBatch::Yes).unwrap();
@@ -145,7 +145,7 @@ pub(super) fn write(fixture: &Fixture, name: &str, bytes: &[u8]) {
     file.write_all_at(&[std::io::IoSlice::new(bytes)], 0).unwrap();
 }
 
-/// The tail is read from memory, however many read it; files are not even looked at.
+/// Any number of consumers at the tail read from memory, without a file system call.
 #[test]
 fn a_thousand_consumers_at_the_tail_read_no_file() {
     let sim = SimFileSystem::new(1, SimOptions::default());
@@ -160,7 +160,7 @@ fn a_thousand_consumers_at_the_tail_read_no_file() {
         append(&mut log, batch(2_000, &[b"to everybody"]));
         let calls = sim.calls();
         for (index, at) in positions.iter_mut().enumerate() {
-            // Some are a few batches behind.
+            // Some consumers lag by a few batches.
             if index % 7 == 0 && log.log_end().since(*at) < 5 {
                 continue;
             }
@@ -171,16 +171,16 @@ fn a_thousand_consumers_at_the_tail_read_no_file() {
         }
         assert_eq!(sim.calls(), calls, "a file was read");
     }
-    // The counter counts: without the memory there are reads.
-    log.shed_tail();
+    // Check the counter: without the tail cache, files are read.
+    log.clear_tail_cache();
     let calls = sim.calls();
     log.read(Offset(55), 100, log.log_end(), MinOneBatch::Yes).unwrap().to_bytes().unwrap();
     assert!(sim.calls() > calls);
 }
 
-/// Nothing vouches for the indexes, as in a folder of Apache Kafka's, and a header in the middle is rot.
+/// The indexes have no seals, as in a Kafka directory, and a header in the middle is corrupt.
 #[test]
-fn what_lies_behind_damage_is_not_taken_for_old() {
+fn records_after_damage_are_not_treated_as_expired() {
     let mut fixture = Fixture::small_segments();
     fixture.settings.retention_age = Some(Duration::from_secs(1));
     let mut log = fixture.create();
@@ -197,7 +197,7 @@ fn what_lies_behind_damage_is_not_taken_for_old() {
         .scan(0, |at, it| Some(std::mem::replace(at, *at + it.unwrap().bytes().len())))
         .collect();
     let damaged = begins[1];
-    // Its magic.
+    // The magic byte.
     bytes[damaged + 16] = 9;
     write(&fixture, &name, &bytes);
     let log = fixture.open_clean();
@@ -207,7 +207,7 @@ fn what_lies_behind_damage_is_not_taken_for_old() {
         assert_eq!(log.read(second, 1, end, MinOneBatch::Yes).unwrap().first_offset, second);
         log.read(second.plus(2), 1, end, MinOneBatch::Yes).unwrap_err();
         log.offset_for_timestamp(Timestamp(from + 1_500)).unwrap_err();
-        // All of the second segment would be young enough.
+        // No record of the second segment has expired.
         let aged = log.retention_end(now(from + 900), end);
         assert!(aged.is_err() || aged.unwrap() <= second);
     }

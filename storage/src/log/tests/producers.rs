@@ -34,13 +34,13 @@ pub(super) fn end(log: &mut PartitionLog, id: i64, kind: ControlType) -> AppendI
     try_append(log, marker(id, 0, kind, 0), AppendOrigin::Coordinator).unwrap()
 }
 
-/// A transaction that comes to nothing.
+/// Appends an aborted transaction.
 pub(super) fn abort_one(log: &mut PartitionLog) {
     append(log, from_producer(1, 0, 0, true));
     end(log, 1, ControlType::Abort);
 }
 
-pub(super) fn error_of(
+pub(super) fn append_error(
     log: &mut PartitionLog,
     batch: LeaderBatch,
     origin: AppendOrigin,
@@ -66,7 +66,7 @@ fn the_last_five_batches_are_recognised() {
             assert_eq!(again.last_offset, Offset(i64::from(batch) * 2 + 1));
             assert_eq!(again.log_append_time, Timestamp(1_501));
         }
-        let older = error_of(log, from_producer(1, 0, 2, false), AppendOrigin::Client);
+        let older = append_error(log, from_producer(1, 0, 2, false), AppendOrigin::Client);
         assert!(matches!(older, ProducerError::OutOfOrderSequence { .. }));
         assert_eq!(log.log_end(), Offset(14));
     };
@@ -93,16 +93,16 @@ fn the_last_five_batches_are_recognised() {
 fn sequences_and_epochs_follow_kafkas_rules() {
     let mut log = Fixture::small_segments().create();
     append(&mut log, from_producer(1, 0, 5, false));
-    let gap = error_of(&mut log, from_producer(1, 0, 9, false), AppendOrigin::Client);
+    let gap = append_error(&mut log, from_producer(1, 0, 9, false), AppendOrigin::Client);
     assert!(matches!(
         gap,
         ProducerError::OutOfOrderSequence { sequence: 9, expected_after: 6, .. }
     ));
     try_append(&mut log, from_producer(1, 0, 99, false), AppendOrigin::Coordinator).unwrap();
-    let late = error_of(&mut log, from_producer(1, 2, 3, false), AppendOrigin::Client);
+    let late = append_error(&mut log, from_producer(1, 2, 3, false), AppendOrigin::Client);
     assert!(matches!(late, ProducerError::OutOfOrderSequence { .. }), "a new epoch begins at 0");
     append(&mut log, from_producer(1, 2, 0, false));
-    let fenced = error_of(&mut log, from_producer(1, 1, 0, false), AppendOrigin::Client);
+    let fenced = append_error(&mut log, from_producer(1, 1, 0, false), AppendOrigin::Client);
     assert!(matches!(fenced, ProducerError::InvalidEpoch { current: ProducerEpoch(2), .. }));
     // Sequences wrap from the largest to 0.
     append(&mut log, from_producer(2, 0, i32::MAX - 1, false));
@@ -120,7 +120,7 @@ fn open_transactions_hold_the_last_stable_offset() {
     append(&mut log, from_producer(2, 0, 0, true));
     let high = Offset(100);
     assert_eq!(log.last_stable(log.log_end()), Offset(0));
-    let outside = error_of(&mut log, from_producer(1, 0, 2, false), AppendOrigin::Client);
+    let outside = append_error(&mut log, from_producer(1, 0, 2, false), AppendOrigin::Client);
     assert!(matches!(outside, ProducerError::NotTransactional { .. }));
     end(&mut log, 1, ControlType::Commit);
     assert_eq!(log.last_stable(Offset(4)), Offset(0), "its marker is not yet committed");
@@ -130,7 +130,7 @@ fn open_transactions_hold_the_last_stable_offset() {
     log.on_high_watermark(Offset(6));
     assert_eq!(log.last_stable(high), high);
     let stale = marker(2, 0, ControlType::Abort, -1);
-    let fenced = error_of(&mut log, stale, AppendOrigin::Coordinator);
+    let fenced = append_error(&mut log, stale, AppendOrigin::Coordinator);
     assert!(matches!(fenced, ProducerError::CoordinatorFenced { .. }));
 }
 

@@ -1,4 +1,4 @@
-//! Closing, crashing and opening again, without faults of the disk.
+//! Tests reopening a log after a clean close or a crash.
 
 use super::*;
 use crate::fs::sim::{DiskError, Op, OpMatcher};
@@ -31,7 +31,7 @@ fn a_clean_restart_reads_next_to_nothing() {
     assert_eq!(read_all(&log, 12), expected(12, 111));
 }
 
-/// The text that a flush was to bring is replaced before it has its name: the one that has it is known.
+/// The temporary epoch checkpoint is overwritten before its rename. The current checkpoint must stay valid.
 #[test]
 fn epochs_are_known_after_a_kill_between_two_flushes() {
     let fixture = Fixture::small_segments();
@@ -73,7 +73,7 @@ fn a_crash_loses_nothing_that_was_written() {
 }
 
 #[test]
-fn a_torn_end_is_cut_and_what_was_synced_is_not() {
+fn a_torn_tail_is_truncated_and_synced_data_is_not() {
     let fixture = Fixture::new(LogSettings::default());
     let mut log = fixture.create();
     fill(&mut log, 5);
@@ -91,7 +91,7 @@ fn a_torn_end_is_cut_and_what_was_synced_is_not() {
         assert_eq!(log.log_end(), Offset(5));
         drop(log);
         assert_eq!(super::lookups::contents_of(&fixture, name).len() as u64, whole);
-        // Had it been synced, its loss is damage. (The cut just made is forgotten.)
+        // If the batch was synced, its loss is damage. First remove the record of the truncation above.
         let _ = fixture.fs.remove_file(&Fixture::path(crate::file_name::SEGMENT_SEALS));
         super::lookups::write(&fixture, name, &original[..cut]);
         let ctx = OpenContext { recovery_point: Offset(6), ..fixture.context() };
@@ -115,7 +115,7 @@ fn a_flip_anywhere_is_reported_or_was_never_synced() {
     let original = super::lookups::contents_of(&fixture, name);
     let last = original.len() / 4 * 3;
     for at in 0..original.len() {
-        // The leader epoch is the one thing in a batch that nothing covers.
+        // The leader epoch is the only batch field that no check covers.
         let in_batch = at % (original.len() / 4);
         if (12..16).contains(&in_batch) {
             continue;
@@ -168,7 +168,7 @@ fn damage_is_repaired_by_truncating_below_it() {
 }
 
 #[test]
-fn a_recovery_point_from_before_a_truncation_says_nothing() {
+fn a_recovery_point_from_before_a_truncation_is_capped() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();
     fill(&mut log, 50);
@@ -176,7 +176,7 @@ fn a_recovery_point_from_before_a_truncation_says_nothing() {
     log.truncate_to(Offset(20), now(0)).unwrap();
     fill(&mut log, 5);
     drop(log);
-    // The driver's checkpoint is older than the truncation.
+    // The recovery point checkpoint predates the truncation.
     let ctx = OpenContext { recovery_point: Offset(50), ..fixture.context() };
     let (mut log, report) = fixture.open(&ctx);
     assert_eq!(report.damage, None);
@@ -199,7 +199,7 @@ fn a_recovery_point_from_before_a_truncation_says_nothing() {
 }
 
 #[test]
-fn whoever_knows_better_may_have_a_hole_cut() {
+fn unsynced_damage_is_truncated_on_request() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();
     fill(&mut log, 30);
@@ -208,7 +208,7 @@ fn whoever_knows_better_may_have_a_hole_cut() {
     let mut bytes = super::lookups::contents_of(&fixture, name);
     bytes[100] ^= 1;
     super::lookups::write(&fixture, name, &bytes);
-    let ctx = OpenContext { after_recovery_point: AfterRecoveryPoint::Cut, ..fixture.context() };
+    let ctx = OpenContext { unsynced_damage: UnsyncedDamage::Truncate, ..fixture.context() };
     let (log, report) = fixture.open(&ctx);
     assert_eq!(report.damage, None);
     let torn = report.torn.unwrap();
@@ -245,7 +245,7 @@ fn a_lost_sealed_segment_is_reported() {
 }
 
 #[test]
-fn epochs_are_found_again_in_the_batches() {
+fn epochs_are_rebuilt_from_the_batches() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();
     for epoch in [0, 3, 4] {
@@ -270,7 +270,7 @@ fn epochs_are_found_again_in_the_batches() {
 }
 
 #[test]
-fn leftovers_of_deletion_and_compaction_are_tidied() {
+fn leftovers_of_deletion_and_compaction_are_cleaned_up() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();
     fill(&mut log, 50);
@@ -287,7 +287,7 @@ fn leftovers_of_deletion_and_compaction_are_tidied() {
     ] {
         super::lookups::write(&fixture, name, b"rubbish");
     }
-    // A swap below the unfinished one is complete: it replaces what it covers.
+    // A swap below the unfinished one is complete, and replaces the segments it covers.
     super::lookups::write(&fixture, "00000000000000000012.log.swap", &kept);
     let (log, report) = fixture.open(&fixture.context());
     assert_eq!(report.swapped, ["00000000000000000012.log"]);
@@ -298,7 +298,7 @@ fn leftovers_of_deletion_and_compaction_are_tidied() {
     assert!(!fixture.names().iter().any(|name| stages.iter().any(|s| name.ends_with(s))));
 }
 
-/// Open files are the cache's, not the partitions': also right after a start that examined them.
+/// The handle cache bounds the open files, even right after recovery scanned every partition.
 #[cfg(target_os = "linux")]
 #[test]
 fn an_unclean_start_leaves_no_more_files_open_than_the_cache_holds() {
@@ -336,7 +336,7 @@ fn an_unclean_start_leaves_no_more_files_open_than_the_cache_holds() {
     assert!(open_here() > 0);
 }
 
-/// Whoever deletes topics to make room needs a broker that starts.
+/// The broker must start, so that an operator can delete topics to free space.
 #[test]
 fn a_log_opens_and_is_durable_on_a_full_disk_after_a_kill() {
     let fs = SimFileSystem::new(5, SimOptions::default());
@@ -351,7 +351,7 @@ fn a_log_opens_and_is_durable_on_a_full_disk_after_a_kill() {
     fs.kill_process();
     fs.set_capacity(0);
     let (mut log, _) = open(disk, DIR.into(), settings, &context).unwrap();
-    // As a broker does that leads it.
+    // As a new leader does.
     log.assign_epoch(LeaderEpoch(6), Offset(77));
     log.flush_now().unwrap();
     assert_eq!((log.flushed(), read_all(&log, 0)), (Offset(77), expected(0, 77)));
@@ -360,20 +360,20 @@ fn a_log_opens_and_is_durable_on_a_full_disk_after_a_kill() {
     assert_eq!(log.recovery_point(), Offset(77), "the epochs are saved as well");
 }
 
-/// Cut as a torn end it would be gone.
+/// Truncating it as a torn tail would lose the data.
 #[test]
-fn a_log_from_before_kafka_0_11_is_refused_by_name_and_stays() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/old-formats/upgraded-0");
+fn a_log_from_before_kafka_0_11_is_reported_and_kept() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/old-formats/upgraded-0");
     let fixture = Fixture::new(LogSettings::default());
     fixture.fs.create_dir_all(Path::new(DIR)).unwrap();
     let names = [0, 12].map(|base| SegmentFileName::live(Offset(base), FileKind::Log).text());
     for name in &names {
-        let bytes = std::fs::read(folder.join(name)).unwrap();
+        let bytes = std::fs::read(dir.join(name)).unwrap();
         let file = fixture.fs.open(&Fixture::path(name), OpenMode::CreateNew).unwrap();
         file.write_all_at(&[std::io::IoSlice::new(&bytes)], 0).unwrap();
     }
-    for after_recovery_point in [AfterRecoveryPoint::Report, AfterRecoveryPoint::Cut] {
-        let context = OpenContext { after_recovery_point, ..fixture.context() };
+    for unsynced_damage in [UnsyncedDamage::Report, UnsyncedDamage::Truncate] {
+        let context = OpenContext { unsynced_damage, ..fixture.context() };
         let (log, report) = fixture.open(&context);
         let told = report.damage.unwrap().to_string();
         assert!(told.contains("format 1, from before Apache Kafka 0.11"), "{told}");
@@ -384,9 +384,9 @@ fn a_log_from_before_kafka_0_11_is_refused_by_name_and_stays() {
     }
 }
 
-/// As after a copy by another user: it is not the disk that has to be mended, nor the file that holds records.
+/// As after a copy by another user. The error must not blame the disk or the `.log` file.
 #[test]
-fn a_file_of_another_owner_is_named() {
+fn a_permission_error_names_the_file() {
     let fs = SimFileSystem::new(6, SimOptions::default());
     fs.create_dir_all(Path::new(DIR)).unwrap();
     let context = OpenContext::new(now(1_000), LogResources::new(8, 1 << 20));

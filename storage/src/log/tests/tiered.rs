@@ -1,18 +1,18 @@
-//! A log whose older records are in another tier.
+//! Tests a log whose older records are in tiered storage.
 
 use super::producers::{abort_one, from_producer};
 use super::*;
 use crate::producer_state::snapshot::{self, Expiry};
 use crate::settings::Retention;
 
-const NOTHING: Retention = Retention { age: None, bytes: Some(0) };
+const KEEP_NOTHING: Retention = Retention { age: None, bytes: Some(0) };
 const END: Offset = Offset(60);
 
-/// Sixty records, ten to a segment or so, of a topic whose disks are to keep nothing.
+/// A log of 60 records, about ten per segment, with a local retention of zero.
 fn tiered() -> (Fixture, PartitionLog) {
     let mut fixture = Fixture::small_segments();
     fixture.settings.retention_age = None;
-    fixture.settings.local_retention = Some(NOTHING);
+    fixture.settings.local_retention = Some(KEEP_NOTHING);
     let mut log = fixture.create();
     log.assign_epoch(LeaderEpoch(0), Offset(0));
     fill(&mut log, 10);
@@ -22,14 +22,14 @@ fn tiered() -> (Fixture, PartitionLog) {
     (fixture, log)
 }
 
-fn tier(start: i64, copied: i64) -> Option<Tier> {
-    Some(Tier { start: Offset(start), copied: Offset(copied) })
+fn tier(start: i64, uploaded: i64) -> Option<TieredRange> {
+    Some(TieredRange { start: Offset(start), uploaded: Offset(uploaded) })
 }
 
-/// The second tier has the first half, and the disk let go of that.
-fn halved() -> (Fixture, PartitionLog) {
+/// A log whose first half is uploaded and deleted locally.
+fn half_uploaded() -> (Fixture, PartitionLog) {
     let (fixture, mut log) = tiered();
-    log.set_tier(tier(0, 30));
+    log.set_tiered_range(tier(0, 30));
     log.delete_old_segments(now(600), END).unwrap();
     (fixture, log)
 }
@@ -40,11 +40,11 @@ fn first_epoch(log: &PartitionLog) -> (i32, i64) {
 }
 
 #[test]
-fn the_disk_lets_go_of_what_was_copied_and_of_nothing_else() {
+fn local_retention_deletes_only_uploaded_segments() {
     let (_, mut log) = tiered();
     assert!(log.delete_old_segments(now(600), END).unwrap().is_empty(), "nothing is copied");
     assert_eq!(log.retention_end(now(600), END).unwrap(), Offset(0));
-    log.set_tier(tier(0, 30));
+    log.set_tiered_range(tier(0, 30));
     let end = log.retention_end(now(600), END).unwrap();
     assert!(!log.delete_old_segments(now(600), END).unwrap().is_empty());
     let start = log.log_start();
@@ -60,8 +60,8 @@ fn the_disk_lets_go_of_what_was_copied_and_of_nothing_else() {
 }
 
 #[test]
-fn epochs_are_kept_from_the_beginning_of_the_other_tier_on() {
-    let (fixture, mut log) = halved();
+fn epochs_are_kept_from_the_remote_start_offset() {
+    let (fixture, mut log) = half_uploaded();
     assert_eq!(first_epoch(&log), (0, 0));
     assert_eq!(log.epoch_end_offset(LeaderEpoch(0)), (LeaderEpoch(0), Offset(10)));
     log.close_clean(now(1_000)).unwrap();
@@ -69,44 +69,49 @@ fn epochs_are_kept_from_the_beginning_of_the_other_tier_on() {
     drop(log);
     for shutdown in [Shutdown::Clean, Shutdown::Unclean] {
         let recovery_point = END;
-        let ctx = OpenContext { tier: tier(0, 30), shutdown, recovery_point, ..fixture.context() };
+        let ctx = OpenContext {
+            tiered_range: tier(0, 30),
+            shutdown,
+            recovery_point,
+            ..fixture.context()
+        };
         let (log, _) = fixture.open(&ctx);
         assert_eq!((first_epoch(&log), log.log_start()), ((0, 0), start), "{shutdown:?}");
     }
-    let ctx = OpenContext { tier: tier(0, 30), ..fixture.context() };
+    let ctx = OpenContext { tiered_range: tier(0, 30), ..fixture.context() };
     let (mut log, _) = fixture.open(&ctx);
-    log.set_tier(tier(12, 30));
+    log.set_tiered_range(tier(12, 30));
     assert_eq!((first_epoch(&log), log.tiered_start()), ((1, 12), Offset(12)));
-    // Records are deleted beyond what the other tier has.
-    log.set_tier(tier(45, 30));
+    // Delete records past the uploaded offset.
+    log.set_tiered_range(tier(45, 30));
     log.advance_log_start(Offset(45)).unwrap();
     assert_eq!((first_epoch(&log), log.tiered_start()), ((1, 45), Offset(45)));
 }
 
 #[test]
-fn a_log_that_begins_behind_the_other_tier_has_a_gap_that_nobody_reads() {
+fn remote_records_before_a_gap_are_out_of_range() {
     let (_, mut log) = tiered();
     log.advance_log_start(Offset(20)).unwrap();
-    log.set_tier(tier(0, 10));
+    log.set_tiered_range(tier(0, 10));
     assert_eq!((log.tiered_start(), first_epoch(&log)), (Offset(20), (1, 20)));
     let gone = log.read(Offset(5), 1000, END, MinOneBatch::Yes);
     assert!(matches!(gone, Err(ReadError::OutOfRange { start: Offset(20), .. })), "{gone:?}");
 }
 
 #[test]
-fn what_the_other_tier_could_not_take_expires_all_the_same() {
+fn records_that_were_never_uploaded_still_expire() {
     let (_, mut log) = tiered();
     let expired = |log: &PartitionLog| log.expired_end(now(600), END).unwrap().get();
     assert_eq!(expired(&log), 0, "it is kept for ever");
     log.update_settings(LogSettings { retention_bytes: Some(2_000), ..log.settings().clone() });
     let end = expired(&log);
     assert!((20..50).contains(&end), "{end}");
-    log.set_tier(tier(0, 10));
+    log.set_tiered_range(tier(0, 10));
     assert_eq!(expired(&log), 0, "older records go first");
-    log.set_tier(tier(10, 10));
+    log.set_tiered_range(tier(10, 10));
     assert_eq!(expired(&log), end);
-    // Once the replicas have agreed on it the segments go.
-    log.set_tier(tier(end, 10));
+    // The segments are deleted once the replicas agree on the new start offset.
+    log.set_tiered_range(tier(end, 10));
     log.advance_log_start(Offset(end)).unwrap();
     log.delete_old_segments(now(600), END).unwrap();
     assert_eq!(log.segments().next().map(|(base, _)| base), Some(Offset(end)));
@@ -116,7 +121,7 @@ fn what_the_other_tier_could_not_take_expires_all_the_same() {
 }
 
 #[test]
-fn a_copy_is_made_of_whole_batches_of_closed_segments() {
+fn an_upload_consists_of_whole_batches_of_closed_segments() {
     let (_, mut log) = tiered();
     for from in [0, 3] {
         let ranges = log.closed_ranges(Offset(from), END).unwrap();
@@ -146,7 +151,7 @@ fn a_copy_is_made_of_whole_batches_of_closed_segments() {
 }
 
 #[test]
-fn what_has_no_time_is_as_old_as_its_segment() {
+fn records_without_timestamps_use_the_segment_creation_time() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();
     for _ in 0..30 {
@@ -154,13 +159,13 @@ fn what_has_no_time_is_as_old_as_its_segment() {
     }
     let ranges = log.closed_ranges(Offset(0), END).unwrap();
     assert!(ranges.len() > 1);
-    // The first one is older than the records that fill the others.
+    // The first segment was created before the appends that created the others.
     let times: Vec<i64> = ranges.iter().map(|range| range.max_timestamp.get()).collect();
     assert!(times[1..].iter().all(|time| *time == 2_000) && times[0] >= 0, "{times:?}");
 }
 
 #[test]
-fn a_copy_has_the_producers_and_the_aborted_transactions_of_its_range() {
+fn an_upload_has_the_producers_and_aborted_transactions_of_its_range() {
     let (_, mut log) = tiered();
     abort_one(&mut log);
     let end = log.log_end();
@@ -178,27 +183,27 @@ fn a_copy_has_the_producers_and_the_aborted_transactions_of_its_range() {
 }
 
 #[test]
-fn a_replica_gets_what_the_other_tier_has_unless_it_need_not() {
+fn a_snapshot_skips_uploaded_records_only_if_configured() {
     let (_, mut log) = tiered();
-    log.set_tier(tier(0, 30));
+    log.set_tiered_range(tier(0, 30));
     let first = |log: &PartitionLog, next| {
-        let manifest = log.shipment(Offset(next)).unwrap().manifest();
+        let manifest = log.outgoing(Offset(next)).unwrap().manifest();
         (manifest.first.get(), manifest.log_start.get())
     };
     assert_eq!(first(&log, 60), (0, 0));
-    let lean = LogSettings { replicas_begin_copied: true, ..log.settings().clone() };
+    let lean = LogSettings { replicas_skip_uploaded: true, ..log.settings().clone() };
     log.update_settings(lean);
     let (base, start) = first(&log, 60);
     assert!(start == 30 && (15..=30).contains(&base), "{base}");
     assert_eq!(first(&log, 20), (20, 20), "all below is there");
-    log.set_tier(None);
+    log.set_tiered_range(None);
     assert_eq!(first(&log, 60), (0, 0));
 }
 
 #[test]
-fn a_log_that_begins_anew_behind_the_other_tier_knows_its_epochs() {
-    let (_, mut log) = halved();
-    log.set_tier(tier(5, 80));
+fn a_log_restarted_at_the_uploaded_offset_keeps_its_epochs() {
+    let (_, mut log) = half_uploaded();
+    log.set_tiered_range(tier(5, 80));
     log.truncate_fully_and_start_at(Offset(80), now(600)).unwrap();
     assert_eq!((log.tiered_start(), log.log_start()), (Offset(5), Offset(80)));
     assert_eq!(first_epoch(&log), (0, 5));
@@ -221,7 +226,7 @@ fn an_active_segment_past_local_retention_is_rolled_and_stays_until_it_is_upload
     assert!(log.closed_ranges(Offset(0), end).unwrap().is_empty(), "it is still young");
     assert!(log.delete_old_segments(now(9_000), end).unwrap().is_empty());
     assert_eq!(log.closed_ranges(Offset(0), end).unwrap().len(), 1);
-    log.set_tier(tier(0, end.get()));
+    log.set_tiered_range(tier(0, end.get()));
     assert_eq!(log.delete_old_segments(now(9_000), end).unwrap().len(), 1);
 }
 

@@ -1,65 +1,69 @@
-//! When a transaction may begin and end, and what readers of committed records see meanwhile.
+//! Tests transaction verification, markers and the last stable offset.
 
-use super::producers::{end, error_of, from_producer, marker};
+use super::producers::{append_error, end, from_producer, marker};
 use super::*;
-use crate::producer_state::{Question, VerificationGuard};
+use crate::producer_state::{VerificationGuard, VerificationMode};
 
-fn ask(log: &mut PartitionLog, batch: &LeaderBatch, question: Question) -> VerificationGuard {
-    log.verify_transaction(&batch.header, question, Timestamp(2_000)).unwrap()
+fn begin_verification(
+    log: &mut PartitionLog,
+    batch: &LeaderBatch,
+    mode: VerificationMode,
+) -> VerificationGuard {
+    log.verify_transaction(&batch.header, mode, Timestamp(2_000)).unwrap()
 }
 
 #[test]
-fn a_transaction_begins_with_the_guard_of_its_question() {
+fn a_transaction_begins_only_with_its_verification_guard() {
     let mut log = Fixture::small_segments().create();
     let first = from_producer(1, 0, 0, true);
-    let unasked = AppendOrigin::Transaction(VerificationGuard::NONE);
-    let refused = error_of(&mut log, first.clone(), unasked);
-    assert!(matches!(refused, ProducerError::Unverified { .. }));
-    let guard = ask(&mut log, &first, Question::Verify);
+    let unverified = AppendOrigin::Transaction(VerificationGuard::NONE);
+    let rejected = append_error(&mut log, first.clone(), unverified);
+    assert!(matches!(rejected, ProducerError::Unverified { .. }));
+    let guard = begin_verification(&mut log, &first, VerificationMode::Verify);
     try_append(&mut log, first.clone(), AppendOrigin::Transaction(guard)).unwrap();
-    assert_eq!(log.verify_transaction(&first.header, Question::Verify, Timestamp(0)), None);
-    try_append(&mut log, from_producer(1, 0, 2, true), unasked).unwrap();
-    assert!(try_append(&mut log, first, unasked).unwrap().duplicate, "it is there already");
+    assert_eq!(log.verify_transaction(&first.header, VerificationMode::Verify, Timestamp(0)), None);
+    try_append(&mut log, from_producer(1, 0, 2, true), unverified).unwrap();
+    assert!(try_append(&mut log, first, unverified).unwrap().duplicate, "it is there already");
 }
 
 #[test]
-fn a_marker_voids_what_was_asked_before_it() {
+fn a_marker_invalidates_an_earlier_verification() {
     let mut log = Fixture::small_segments().create();
     let first = from_producer(1, 0, 0, true);
-    let guard = ask(&mut log, &first, Question::Verify);
+    let guard = begin_verification(&mut log, &first, VerificationMode::Verify);
     end(&mut log, 1, ControlType::Abort);
-    let late = error_of(&mut log, first.clone(), AppendOrigin::Transaction(guard));
+    let late = append_error(&mut log, first.clone(), AppendOrigin::Transaction(guard));
     assert!(matches!(late, ProducerError::Unverified { .. }));
-    let again = ask(&mut log, &first, Question::Verify);
+    let again = begin_verification(&mut log, &first, VerificationMode::Verify);
     assert_ne!(again, guard);
-    let late = error_of(&mut log, first.clone(), AppendOrigin::Transaction(guard));
+    let late = append_error(&mut log, first.clone(), AppendOrigin::Transaction(guard));
     assert!(matches!(late, ProducerError::Unverified { .. }), "of an earlier transaction");
     try_append(&mut log, first, AppendOrigin::Transaction(again)).unwrap();
 }
 
 #[test]
-fn no_batch_begins_a_transaction_before_the_first_one() {
+fn only_the_lowest_sequence_begins_a_transaction() {
     let mut log = Fixture::small_segments().create();
     let (first, second) = (from_producer(1, 0, 4, true), from_producer(1, 0, 6, true));
-    ask(&mut log, &first, Question::Verify);
-    let guard = ask(&mut log, &second, Question::Verify);
+    begin_verification(&mut log, &first, VerificationMode::Verify);
+    let guard = begin_verification(&mut log, &second, VerificationMode::Verify);
     let origin = AppendOrigin::Transaction(guard);
-    let ahead = error_of(&mut log, second.clone(), origin);
+    let ahead = append_error(&mut log, second.clone(), origin);
     assert!(matches!(ahead, ProducerError::OutOfOrderSequence { sequence: 6, .. }));
     try_append(&mut log, first, origin).unwrap();
     try_append(&mut log, second, AppendOrigin::Transaction(VerificationGuard::NONE)).unwrap();
     // Where each transaction has its own epoch, its first batch has sequence 0.
     let late = from_producer(2, 0, 4, true);
-    let guard = ask(&mut log, &late, Question::Add);
-    let gap = error_of(&mut log, late, AppendOrigin::Transaction(guard));
+    let guard = begin_verification(&mut log, &late, VerificationMode::Add);
+    let gap = append_error(&mut log, late, AppendOrigin::Transaction(guard));
     assert!(matches!(gap, ProducerError::OutOfOrderSequence { sequence: 4, .. }));
 }
 
 #[test]
-fn a_marker_with_an_epoch_of_its_own_ends_no_later_transaction() {
+fn a_marker_with_a_bumped_epoch_ends_no_later_transaction() {
     let mut log = Fixture::small_segments().create();
     let put = |log: &mut PartitionLog, epoch, kind| {
-        try_append(log, marker(1, epoch, kind, 0), AppendOrigin::MarkerAbove)
+        try_append(log, marker(1, epoch, kind, 0), AppendOrigin::BumpedEpochMarker)
     };
     append(&mut log, from_producer(1, 3, 0, true));
     put(&mut log, 4, ControlType::Commit).unwrap();
@@ -73,7 +77,7 @@ fn a_marker_with_an_epoch_of_its_own_ends_no_later_transaction() {
 }
 
 #[test]
-fn records_that_are_deleted_hold_nobody_back() {
+fn deleted_records_do_not_hold_back_the_last_stable_offset() {
     let mut log = Fixture::small_segments().create();
     append(&mut log, from_producer(1, 0, 0, true));
     fill(&mut log, 8);
@@ -83,7 +87,7 @@ fn records_that_are_deleted_hold_nobody_back() {
     assert_eq!(log.last_stable(log.log_end()), log.log_end());
 }
 
-/// A transaction of the offsets 0 and 1, its marker at 2, and more than a segment behind it.
+/// A log with a transaction at offsets 0 and 1, its marker at 2, and more than a segment after it.
 fn ended_long_ago(fixture: &Fixture) -> PartitionLog {
     let mut log = fixture.create();
     append(&mut log, from_producer(1, 0, 0, true));
@@ -103,13 +107,13 @@ fn a_truncation_forgets_no_transaction_whose_end_is_not_committed() {
 }
 
 #[test]
-fn a_log_that_is_opened_again_recalls_them() {
+fn a_reopened_log_reloads_unreplicated_transactions() {
     let fixture = Fixture::small_segments();
     let mut log = ended_long_ago(&fixture);
     log.close_clean(now(2_000)).unwrap();
     drop(log);
     let mut log = fixture.open_clean();
-    log.recall_undecided(Offset(2)).unwrap();
+    log.reload_unreplicated_txns(Offset(2)).unwrap();
     assert_eq!(log.last_stable(Offset(2)), Offset(0), "the marker is not committed");
     assert_eq!(log.last_stable(Offset(3)), Offset(3));
     log.on_high_watermark(log.log_end());

@@ -1,4 +1,4 @@
-//! Logs that are cut on disks that are full or fail on the way.
+//! Tests truncation on full and failing disks.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
 use super::*;
 use crate::fs::sim::{DiskError, Op, OpMatcher, SimFileSystem, SimOptions};
 use crate::fs::{FileSystem, OpenMode};
-use crate::log::append::is_full;
+use crate::log::append::is_disk_full;
 use crate::log::{LogResources, MinOneBatch, OpenContext};
 use crate::settings::LogSettings;
 
@@ -61,7 +61,7 @@ fn filled(fs: &SimFileSystem) -> PartitionLog {
     log
 }
 
-fn all(log: &PartitionLog) -> Bytes {
+fn read_all(log: &PartitionLog) -> Bytes {
     log.read(Offset::ZERO, u32::MAX, log.log_end(), MinOneBatch::Yes).unwrap().to_bytes().unwrap()
 }
 
@@ -69,8 +69,8 @@ fn last_sequence(log: &PartitionLog) -> i32 {
     log.producers().get(ProducerId(7)).unwrap().last_sequence()
 }
 
-fn full(error: &LogError) -> bool {
-    matches!(error, LogError::Io { source, .. } if is_full(source))
+fn is_full_error(error: &LogError) -> bool {
+    matches!(error, LogError::Io { source, .. } if is_disk_full(source))
 }
 
 #[test]
@@ -78,23 +78,23 @@ fn a_full_disk_leaves_the_log_as_it_was_and_in_service() {
     for seed in 0..20 {
         let fs = disk(seed);
         let mut log = filled(&fs);
-        let before = all(&log);
+        let before = read_all(&log);
         fs.fail_always(OpMatcher::op(Op::Write).on("segment-seals"), DiskError::NoSpace);
         let cut = log.truncate_to(Offset(5), now()).unwrap_err();
         let restarted = log.truncate_fully_and_start_at(Offset(9), now()).unwrap_err();
-        assert!(full(&cut) && full(&restarted), "{cut}, {restarted}");
-        assert_eq!((log.health(), all(&log) == before), (&LogHealth::Healthy, true));
-        assert_eq!(log.cut_at(), None);
+        assert!(is_full_error(&cut) && is_full_error(&restarted), "{cut}, {restarted}");
+        assert_eq!((log.health(), read_all(&log) == before), (&LogHealth::Healthy, true));
+        assert_eq!(log.truncated_at(), None);
         fs.clear_faults();
         append(&mut log, RECORDS);
         log.flush_now().unwrap();
         let point = log.recovery_point();
         assert_eq!(point, Offset(RECORDS + 1));
         drop(log);
-        // What was to be cut was not: its loss is damage.
+        // The truncation did not happen, so losing those records counts as damage.
         let fs = fs.fork(seed);
         let log = open(&fs, point);
-        assert_eq!((log.cut_at(), log.log_end()), (None, point), "seed {seed}");
+        assert_eq!((log.truncated_at(), log.log_end()), (None, point), "seed {seed}");
         drop(log);
         let mut last = fs.list(Path::new(LIVE)).unwrap().into_iter();
         let last = last.rfind(|file| file.name.ends_with(".log") && file.len > 0).unwrap();
@@ -105,20 +105,20 @@ fn a_full_disk_leaves_the_log_as_it_was_and_in_service() {
 }
 
 #[test]
-fn there_is_room_again_and_the_log_is_cut() {
+fn truncation_succeeds_once_space_is_available() {
     let fs = disk(1);
     let mut log = filled(&fs);
     fs.fail_next(OpMatcher::op(Op::Write).on("segment-seals"), DiskError::NoSpace);
-    assert!(full(&log.truncate_to(Offset(5), now()).unwrap_err()));
+    assert!(is_full_error(&log.truncate_to(Offset(5), now()).unwrap_err()));
     assert_eq!(log.truncate_to(Offset(5), now()).unwrap(), Offset(5));
-    assert_eq!((log.cut_at(), last_sequence(&log)), (Some(Offset(5)), 4));
+    assert_eq!((log.truncated_at(), last_sequence(&log)), (Some(Offset(5)), 4));
     fs.crash();
     let log = open(&fs, Offset(RECORDS));
     assert_eq!((log.health(), log.log_end()), (&LogHealth::Healthy, Offset(5)));
 }
 
 #[test]
-fn a_log_that_is_not_fully_cut_is_offline() {
+fn a_partial_truncation_takes_the_log_offline() {
     for op in [Op::RemoveFile, Op::SyncDir, Op::SetLen] {
         let fs = disk(2);
         let mut log = filled(&fs);
@@ -149,7 +149,7 @@ fn a_damaged_log_is_healthy_only_once_its_producers_are_known() {
 }
 
 #[test]
-fn a_log_whose_producers_cannot_be_read_after_a_cut_takes_no_more() {
+fn appends_fail_if_producers_cannot_be_reloaded_after_a_truncation() {
     let fs = disk(4);
     let mut log = filled(&fs);
     fs.fail_always(OpMatcher::op(Op::Open).on(".snapshot"), DiskError::Io);
@@ -168,12 +168,12 @@ fn running_out_of_descriptors_at_any_call_is_no_disk_fault() {
         Ok(log.flush_now()?)
     };
     let mut failures = 0;
-    // A handle that lost its descriptor meets the error in any call.
+    // A handle whose descriptor was evicted can get this error in any call.
     for op in [Op::Open, Op::Write, Op::SyncDir] {
         for call in 0..30 {
             let fs = disk(call);
             let mut log = filled(&fs);
-            let before = all(&log);
+            let before = read_all(&log);
             fs.fail_always(OpMatcher::op(op).after(call), DiskError::TooManyFiles);
             failures += u32::from(work(&mut log).is_err());
             assert!(!matches!(log.health(), LogHealth::Offline(_)), "{op:?} {call}: {log:?}");
@@ -182,7 +182,7 @@ fn running_out_of_descriptors_at_any_call_is_no_disk_fault() {
                 log = log.reopen(now()).unwrap();
             }
             work(&mut log).unwrap();
-            assert_eq!(all(&log), before, "{op:?} {call}");
+            assert_eq!(read_all(&log), before, "{op:?} {call}");
         }
     }
     assert!(failures > 30);

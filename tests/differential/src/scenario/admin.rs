@@ -1,11 +1,10 @@
-//! The rest of administration: log directories, quorum, elections, reassignments, features.
-//!
-//! Owns the questions that tools ask of a cluster.
+//! Scenarios for the cluster administration APIs: log directories, quorum, elections, reassignments and
+//! features.
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::{Scenario, append, latest, topic, versions};
+use super::{Scenario, append, create_topic, latest_version, versions};
 use crate::batch::Batch;
 use crate::session::Session;
 
@@ -14,15 +13,15 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     ("describe-quorum", quorum),
     ("elect-leaders", elections),
     ("reassignments", reassignments),
-    ("alter-replica-log-dirs", moves),
+    ("alter-replica-log-dirs", alter_log_dirs),
     ("update-features", features),
-    ("unregister-broker", unregistering),
+    ("unregister-broker", unregister),
     ("raft-voters", voters),
 ];
 
 fn log_dirs(s: &mut Session) -> Result<()> {
-    topic(s, "ld", 2)?;
-    append(s, "ld", 0, &Batch::of(10).hex())?;
+    create_topic(s, "ld", 2)?;
+    append(s, "ld", 0, &Batch::new(10).hex())?;
     for v in versions("DescribeLogDirs").iter() {
         for (label, topics) in [
             ("one topic", json!([{"Topic": "ld", "Partitions": [0, 1]}])),
@@ -30,7 +29,7 @@ fn log_dirs(s: &mut Session) -> Result<()> {
             ("unknown partition", json!([{"Topic": "ld", "Partitions": [9]}])),
             ("none", json!([])),
         ] {
-            s.ask(label, "DescribeLogDirs", v, &json!({"Topics": topics}))?;
+            s.call(label, "DescribeLogDirs", v, &json!({"Topics": topics}))?;
         }
     }
     Ok(())
@@ -45,15 +44,15 @@ fn quorum(s: &mut Session) -> Result<()> {
         ] {
             let topics =
                 json!([{"TopicName": name, "Partitions": [{"PartitionIndex": partition}]}]);
-            s.ask(label, "DescribeQuorum", v, &json!({"Topics": topics}))?;
+            s.call(label, "DescribeQuorum", v, &json!({"Topics": topics}))?;
         }
-        s.ask("none", "DescribeQuorum", v, &json!({"Topics": []}))?;
+        s.call("none", "DescribeQuorum", v, &json!({"Topics": []}))?;
     }
     Ok(())
 }
 
 fn elections(s: &mut Session) -> Result<()> {
-    topic(s, "el", 2)?;
+    create_topic(s, "el", 2)?;
     for v in versions("ElectLeaders").iter() {
         let kinds: &[i8] = if v == 0 { &[0] } else { &[0, 1, 9] };
         for kind in kinds {
@@ -66,7 +65,7 @@ fn elections(s: &mut Session) -> Result<()> {
             ] {
                 let body =
                     json!({"ElectionType": kind, "TopicPartitions": topics, "TimeoutMs": 5000});
-                s.ask(&format!("{label}, kind {kind}"), "ElectLeaders", v, &body)?;
+                s.call(&format!("{label}, kind {kind}"), "ElectLeaders", v, &body)?;
             }
         }
     }
@@ -74,8 +73,9 @@ fn elections(s: &mut Session) -> Result<()> {
 }
 
 fn reassignments(s: &mut Session) -> Result<()> {
-    topic(s, "re", 2)?;
-    let node = s.quietly("Metadata", 1, &json!({"Topics": []}))?["Brokers"][0]["NodeId"].clone();
+    create_topic(s, "re", 2)?;
+    let node =
+        s.call_unrecorded("Metadata", 1, &json!({"Topics": []}))?["Brokers"][0]["NodeId"].clone();
     for v in versions("AlterPartitionReassignments").iter() {
         let to = |name: &str, partition: i32, replicas: Value| {
             json!({"TimeoutMs": 5000, "Topics": [
@@ -92,7 +92,7 @@ fn reassignments(s: &mut Session) -> Result<()> {
             ("negative broker", to("re", 0, json!([-1]))),
             ("none", json!({"TimeoutMs": 5000, "Topics": []})),
         ] {
-            s.ask(label, "AlterPartitionReassignments", v, &body)?;
+            s.call(label, "AlterPartitionReassignments", v, &body)?;
         }
     }
     for (label, topics) in [
@@ -101,7 +101,7 @@ fn reassignments(s: &mut Session) -> Result<()> {
         ("unknown topic", json!([{"Name": "re-nowhere", "PartitionIndexes": [0]}])),
         ("none", json!([])),
     ] {
-        s.ask(
+        s.call(
             label,
             "ListPartitionReassignments",
             0,
@@ -111,35 +111,39 @@ fn reassignments(s: &mut Session) -> Result<()> {
     Ok(())
 }
 
-fn moves(s: &mut Session) -> Result<()> {
-    topic(s, "mv", 2)?;
-    let dirs = s.quietly("DescribeLogDirs", latest("DescribeLogDirs"), &json!({"Topics": null}))?;
-    let home = dirs["Results"][0]["LogDir"].as_str().context("a log directory")?;
+fn alter_log_dirs(s: &mut Session) -> Result<()> {
+    create_topic(s, "mv", 2)?;
+    let dirs = s.call_unrecorded(
+        "DescribeLogDirs",
+        latest_version("DescribeLogDirs"),
+        &json!({"Topics": null}),
+    )?;
+    let log_dir = dirs["Results"][0]["LogDir"].as_str().context("a log directory")?;
     for v in versions("AlterReplicaLogDirs").iter() {
         for (label, path, name, partitions) in [
-            ("where they are", home, "mv", json!([0, 1])),
+            ("where they are", log_dir, "mv", json!([0, 1])),
             ("no such directory", "/nowhere/at/all", "mv", json!([0])),
             ("relative", "here", "mv", json!([0])),
             ("no path", "", "mv", json!([0])),
-            ("unknown topic", home, "mv-nowhere", json!([0])),
-            ("unknown partition", home, "mv", json!([1, 9])),
-            ("no partitions", home, "mv", json!([])),
-            ("bad name", home, "b/d", json!([0])),
+            ("unknown topic", log_dir, "mv-nowhere", json!([0])),
+            ("unknown partition", log_dir, "mv", json!([1, 9])),
+            ("no partitions", log_dir, "mv", json!([])),
+            ("bad name", log_dir, "b/d", json!([0])),
         ] {
             let topics = json!([{"Name": name, "Partitions": partitions}]);
             let body = json!({"Dirs": [{"Path": path, "Topics": topics}]});
-            s.ask(label, "AlterReplicaLogDirs", v, &body)?;
+            s.call(label, "AlterReplicaLogDirs", v, &body)?;
         }
-        s.ask("none", "AlterReplicaLogDirs", v, &json!({"Dirs": []}))?;
+        s.call("none", "AlterReplicaLogDirs", v, &json!({"Dirs": []}))?;
     }
     Ok(())
 }
 
-/// Nothing here changes a level: the scenarios behind this one would see it.
+/// No request here changes a feature level, because that would affect later scenarios.
 fn features(s: &mut Session) -> Result<()> {
-    s.mind_words();
+    s.compare_error_messages();
     const METADATA: &str = "metadata.version";
-    let offered = s.quietly(
+    let offered = s.call_unrecorded(
         "ApiVersions",
         4,
         &json!({"ClientSoftwareName": "x", "ClientSoftwareVersion": "1"}),
@@ -173,30 +177,30 @@ fn features(s: &mut Session) -> Result<()> {
             ("type 0", json!([update(METADATA, level, 0)])),
             ("type 9", json!([update(METADATA, level, 9)])),
         ] {
-            s.ask(label, "UpdateFeatures", v, &json!({"FeatureUpdates": updates}))?;
+            s.call(label, "UpdateFeatures", v, &json!({"FeatureUpdates": updates}))?;
             if v >= 1 {
                 let body = json!({"FeatureUpdates": updates, "ValidateOnly": true});
-                s.ask(&format!("{label}, dry"), "UpdateFeatures", v, &body)?;
+                s.call(&format!("{label}, dry"), "UpdateFeatures", v, &body)?;
             }
         }
     }
     Ok(())
 }
 
-fn unregistering(s: &mut Session) -> Result<()> {
-    s.mind_words();
+fn unregister(s: &mut Session) -> Result<()> {
+    s.compare_error_messages();
     for (label, id) in [("unknown", 99), ("negative", -1)] {
-        s.ask(label, "UnregisterBroker", 0, &json!({"BrokerId": id}))?;
-        s.ask(label, "UnregisterController", 0, &json!({"ControllerId": id}))?;
+        s.call(label, "UnregisterBroker", 0, &json!({"BrokerId": id}))?;
+        s.call(label, "UnregisterController", 0, &json!({"ControllerId": id}))?;
     }
     Ok(())
 }
 
-/// Of a quorum of one, which stays as it is.
+/// Adds and removes voters of a single-node quorum. No request changes the quorum.
 fn voters(s: &mut Session) -> Result<()> {
-    let cluster = s.quietly("DescribeCluster", 0, &json!({}))?["ClusterId"].clone();
-    let asked = json!({"Topics": [{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]});
-    let quorum = s.quietly("DescribeQuorum", 2, &asked)?;
+    let cluster = s.call_unrecorded("DescribeCluster", 0, &json!({}))?["ClusterId"].clone();
+    let request = json!({"Topics": [{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]});
+    let quorum = s.call_unrecorded("DescribeQuorum", 2, &request)?;
     let voter = &quorum["Topics"][0]["Partitions"][0]["CurrentVoters"][0];
     let (node, directory) = (&voter["ReplicaId"], &voter["ReplicaDirectoryId"]);
     let other = "0102030405060708090a0b0c0d0e0f10";
@@ -213,7 +217,7 @@ fn voters(s: &mut Session) -> Result<()> {
             let listeners = json!([{"Name": listener, "Host": "127.0.0.1", "Port": 1}]);
             let body = json!({"ClusterId": cluster, "TimeoutMs": 1000, "VoterId": id,
                 "VoterDirectoryId": directory, "Listeners": listeners});
-            s.ask(label, "AddRaftVoter", v, &body)?;
+            s.call(label, "AddRaftVoter", v, &body)?;
         }
     }
     for (label, cluster, id, directory) in [
@@ -223,7 +227,7 @@ fn voters(s: &mut Session) -> Result<()> {
         ("the last", &cluster, node, directory),
     ] {
         let body = json!({"ClusterId": cluster, "VoterId": id, "VoterDirectoryId": directory});
-        s.ask(label, "RemoveRaftVoter", 0, &body)?;
+        s.call(label, "RemoveRaftVoter", 0, &body)?;
     }
     Ok(())
 }

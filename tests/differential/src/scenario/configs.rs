@@ -1,13 +1,11 @@
-//! DescribeConfigs, AlterConfigs, IncrementalAlterConfigs, ListConfigResources.
+//! Scenarios for DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources.
 //!
-//! Owns what can be read and changed of settings. Kinds of resources: 2 topic, 4 broker, 8 logger,
-//! 16 client metrics,
-//! 32 group.
+//! Resource types: 2 topic, 4 broker, 8 logger, 16 client metrics, 32 group.
 
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{Scenario, latest, topic_with, until, versions};
+use super::{Scenario, create_topic_with, latest_version, versions, wait_until};
 use crate::session::Session;
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -23,7 +21,12 @@ fn resource(kind: i8, name: &str, keys: Value) -> Value {
 }
 
 fn describe(s: &mut Session) -> Result<()> {
-    topic_with(s, "dc", 1, &[("retention.ms", "1234567"), ("cleanup.policy", "compact,delete")])?;
+    create_topic_with(
+        s,
+        "dc",
+        1,
+        &[("retention.ms", "1234567"), ("cleanup.policy", "compact,delete")],
+    )?;
     for v in versions("DescribeConfigs").iter() {
         for (label, resources, synonyms) in [
             ("all of a topic", json!([resource(2, "dc", Value::Null)]), false),
@@ -55,24 +58,24 @@ fn describe(s: &mut Session) -> Result<()> {
             if v >= 3 {
                 body["IncludeDocumentation"] = synonyms.into();
             }
-            s.ask(label, "DescribeConfigs", v, &body)?;
+            s.call(label, "DescribeConfigs", v, &body)?;
         }
     }
     Ok(())
 }
 
 fn node(s: &mut Session) -> Result<String> {
-    let answer = s.quietly("Metadata", 1, &json!({"Topics": []}))?;
-    Ok(answer["Brokers"][0]["NodeId"].to_string())
+    let response = s.call_unrecorded("Metadata", 1, &json!({"Topics": []}))?;
+    Ok(response["Brokers"][0]["NodeId"].to_string())
 }
 
 fn describe_broker(s: &mut Session) -> Result<()> {
     let node = node(s)?;
-    for v in [1, latest("DescribeConfigs")] {
+    for v in [1, latest_version("DescribeConfigs")] {
         for (label, name) in [("this broker", node.as_str()), ("all brokers", "")] {
             let body =
                 json!({"Resources": [resource(4, name, Value::Null)], "IncludeSynonyms": true});
-            s.ask(label, "DescribeConfigs", v, &body)?;
+            s.call(label, "DescribeConfigs", v, &body)?;
         }
     }
     Ok(())
@@ -81,7 +84,12 @@ fn describe_broker(s: &mut Session) -> Result<()> {
 fn alter(s: &mut Session) -> Result<()> {
     for v in versions("AlterConfigs").iter() {
         let name = format!("ac-v{v}");
-        topic_with(s, &name, 1, &[("retention.ms", "1234567"), ("segment.bytes", "2097152")])?;
+        create_topic_with(
+            s,
+            &name,
+            1,
+            &[("retention.ms", "1234567"), ("segment.bytes", "2097152")],
+        )?;
         let change = |kind: i8, name: &str, configs: Value| json!({"ResourceType": kind, "ResourceName": name, "Configs": configs});
         let retention = |value: &str| json!([{"Name": "retention.ms", "Value": value}]);
         for (label, resources, validate) in [
@@ -101,30 +109,31 @@ fn alter(s: &mut Session) -> Result<()> {
             ("unknown kind", json!([change(99, "x", json!([]))]), false),
             ("replace", json!([change(2, &name, retention("7654321"))]), false),
         ] {
-            s.ask(
+            s.call(
                 label,
                 "AlterConfigs",
                 v,
                 &json!({"Resources": resources, "ValidateOnly": validate}),
             )?;
         }
-        shows(s, &name, "retention.ms", "7654321")?;
-        described(s, "after", &name)?;
+        wait_for_config(s, &name, "retention.ms", "7654321")?;
+        describe_topic(s, "after", &name)?;
     }
     Ok(())
 }
 
-/// Waits until the topic's setting has a value.
-fn shows(s: &mut Session, topic: &str, key: &str, value: &str) -> Result<()> {
+/// Waits until the topic's config has this value.
+fn wait_for_config(s: &mut Session, topic: &str, key: &str, value: &str) -> Result<()> {
     let body = json!({"Resources": [resource(2, topic, json!([key]))]});
-    until(key, || {
-        Ok(s.quietly("DescribeConfigs", 1, &body)?["Results"][0]["Configs"][0]["Value"] == value)
+    wait_until(key, || {
+        Ok(s.call_unrecorded("DescribeConfigs", 1, &body)?["Results"][0]["Configs"][0]["Value"]
+            == value)
     })
 }
 
-fn described(s: &mut Session, label: &str, topic: &str) -> Result<()> {
+fn describe_topic(s: &mut Session, label: &str, topic: &str) -> Result<()> {
     let body = json!({"Resources": [resource(2, topic, Value::Null)], "IncludeSynonyms": true});
-    s.ask(label, "DescribeConfigs", 4, &body).map(drop)
+    s.call(label, "DescribeConfigs", 4, &body).map(drop)
 }
 
 fn incremental(s: &mut Session) -> Result<()> {
@@ -133,7 +142,7 @@ fn incremental(s: &mut Session) -> Result<()> {
     let node = node(s)?;
     for v in versions("IncrementalAlterConfigs").iter() {
         let name = format!("iac-v{v}");
-        topic_with(s, &name, 1, &[("retention.ms", "1234567")])?;
+        create_topic_with(s, &name, 1, &[("retention.ms", "1234567")])?;
         let on = |kind: i8, name: &str, configs: Value| json!([{"ResourceType": kind, "ResourceName": name, "Configs": configs}]);
         for (label, resources, validate) in [
             ("validate only", on(2, &name, json!([op("retention.ms", set, "7".into())])), true),
@@ -225,21 +234,21 @@ fn incremental(s: &mut Session) -> Result<()> {
             ("unknown kind", on(99, "x", json!([])), false),
             ("none", json!([]), false),
         ] {
-            s.ask(
+            s.call(
                 label,
                 "IncrementalAlterConfigs",
                 v,
                 &json!({"Resources": resources, "ValidateOnly": validate}),
             )?;
         }
-        shows(s, &name, "retention.ms", "7654321")?;
-        shows(s, &name, "cleanup.policy", "compact")?;
-        described(s, "after", &name)?;
+        wait_for_config(s, &name, "retention.ms", "7654321")?;
+        wait_for_config(s, &name, "cleanup.policy", "compact")?;
+        describe_topic(s, "after", &name)?;
         let twice = json!([
             on(2, &name, json!([op("retention.ms", set, "1".into())]))[0].clone(),
             on(2, &name, json!([op("retention.ms", set, "2".into())]))[0].clone()
         ]);
-        s.ask_briefly(
+        s.call_with_short_timeout(
             "resource twice",
             "IncrementalAlterConfigs",
             v,
@@ -247,17 +256,17 @@ fn incremental(s: &mut Session) -> Result<()> {
         )?;
         let delete =
             json!({"Resources": on(2, &name, json!([op("retention.ms", delete, Value::Null)]))});
-        s.ask("delete", "IncrementalAlterConfigs", v, &delete)?;
-        shows(s, &name, "retention.ms", "604800000")?;
-        described(s, "after deleting", &name)?;
+        s.call("delete", "IncrementalAlterConfigs", v, &delete)?;
+        wait_for_config(s, &name, "retention.ms", "604800000")?;
+        describe_topic(s, "after deleting", &name)?;
     }
     Ok(())
 }
 
 fn list_resources(s: &mut Session) -> Result<()> {
-    s.ask("v0", "ListConfigResources", 0, &json!({}))?;
+    s.call("v0", "ListConfigResources", 0, &json!({}))?;
     for kinds in [json!([]), json!([4]), json!([8]), json!([16]), json!([32]), json!([99])] {
-        s.ask(
+        s.call(
             &format!("kinds {kinds}"),
             "ListConfigResources",
             1,

@@ -1,16 +1,16 @@
-//! Groups of the consumer protocol: ConsumerGroupHeartbeat, ConsumerGroupDescribe, what the requests of
-//! classic groups and of offsets are answered there, and consumers that change their protocol.
+//! Scenarios for the consumer group protocol: ConsumerGroupHeartbeat, ConsumerGroupDescribe, classic group
+//! and offset requests sent to such a group, and migration between the two protocols.
 //!
-//! Owns their life step by step. Groups have an assignment interval of 0, so that no step depends on time.
+//! The groups have an assignment interval of 0, so that no step depends on time.
 
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{BARRIER, Scenario, caught_up, coordinator, topic, versions};
+use super::{BARRIER, Scenario, create_topic, versions, wait_for_coordinator, wait_for_metadata};
 use crate::session::Session;
 
 pub(super) const SCENARIOS: &[Scenario] = &[
-    ("consumers-wrong", wrong),
+    ("consumers-wrong", invalid_requests),
     ("consumers", two_consumers),
     ("consumers-static", static_consumers),
     ("consumers-offsets", offsets),
@@ -20,20 +20,20 @@ pub(super) const SCENARIOS: &[Scenario] = &[
 
 const HEARTBEAT: &str = "ConsumerGroupHeartbeat";
 
-/// A group whose assignments follow every change at once.
-fn group(s: &mut Session, group: &str) -> Result<()> {
-    // It is there from the second group on.
-    let _once = topic(s, BARRIER, 1);
-    coordinator(s, group)?;
+/// Configures a group to recompute its assignment immediately after every change.
+fn configure_group(s: &mut Session, group: &str) -> Result<()> {
+    // The topic already exists after the first call.
+    let _once = create_topic(s, BARRIER, 1);
+    wait_for_coordinator(s, group)?;
     let config =
         json!({"Name": "consumer.assignment.interval.ms", "ConfigOperation": 0, "Value": "0"});
-    let of_group = json!({"ResourceType": 32, "ResourceName": group, "Configs": [config]});
-    let change = json!({"Resources": [of_group], "ValidateOnly": false});
-    s.quietly("IncrementalAlterConfigs", 1, &change)?;
-    caught_up(s)
+    let resource = json!({"ResourceType": 32, "ResourceName": group, "Configs": [config]});
+    let change = json!({"Resources": [resource], "ValidateOnly": false});
+    s.call_unrecorded("IncrementalAlterConfigs", 1, &change)?;
+    wait_for_metadata(s)
 }
 
-fn beat(group: &str, member: &str, epoch: i32) -> Value {
+fn heartbeat_body(group: &str, member: &str, epoch: i32) -> Value {
     json!({"GroupId": group, "MemberId": member, "MemberEpoch": epoch, "RebalanceTimeoutMs": -1})
 }
 
@@ -42,119 +42,139 @@ fn with(mut body: Value, field: &str, value: Value) -> Value {
     body
 }
 
-fn joining(group: &str, member: &str, topics: &[&str]) -> Value {
-    let body = with(beat(group, member, 0), "RebalanceTimeoutMs", 30_000.into());
+fn join_body(group: &str, member: &str, topics: &[&str]) -> Value {
+    let body = with(heartbeat_body(group, member, 0), "RebalanceTimeoutMs", 30_000.into());
     with(with(body, "SubscribedTopicNames", json!(topics)), "TopicPartitions", json!([]))
 }
 
-fn owning(body: Value, topic: &str, partitions: &[i32]) -> Value {
+fn with_owned(body: Value, topic: &str, partitions: &[i32]) -> Value {
     with(body, "TopicPartitions", json!([{"TopicId": topic, "Partitions": partitions}]))
 }
 
 fn describe(s: &mut Session, label: &str, groups: &[&str]) -> Result<()> {
-    let asked = json!({"GroupIds": groups, "IncludeAuthorizedOperations": true});
-    s.ask(label, "ConsumerGroupDescribe", 1, &asked).map(drop)
+    let request = json!({"GroupIds": groups, "IncludeAuthorizedOperations": true});
+    s.call(label, "ConsumerGroupDescribe", 1, &request).map(drop)
 }
 
-fn wrong(s: &mut Session) -> Result<()> {
-    let id = topic(s, "cw", 1)?;
-    group(s, "cw")?;
-    s.mind_words();
+fn invalid_requests(s: &mut Session) -> Result<()> {
+    let id = create_topic(s, "cw", 1)?;
+    configure_group(s, "cw")?;
+    s.compare_error_messages();
     for v in versions(HEARTBEAT).iter() {
-        let join = || joining("cw", "m", &["cw"]);
+        let join = || join_body("cw", "m", &["cw"]);
         for (label, body) in [
-            ("empty group id", joining("", "m", &["cw"])),
+            ("empty group id", join_body("", "m", &["cw"])),
             ("empty instance id", with(join(), "InstanceId", "".into())),
             ("empty rack id", with(join(), "RackId", "".into())),
             ("no rebalance timeout", with(join(), "RebalanceTimeoutMs", (-1).into())),
-            ("joins with partitions", owning(join(), &id, &[0])),
+            ("joins with partitions", with_owned(join(), &id, &[0])),
             ("no topics", with(join(), "SubscribedTopicNames", Value::Null)),
-            ("epoch -3", beat("cw", "m", -3)),
-            ("leaves for a while without an instance id", beat("cw", "m", -2)),
+            ("epoch -3", heartbeat_body("cw", "m", -3)),
+            ("leaves for a while without an instance id", heartbeat_body("cw", "m", -2)),
             ("unknown assignor", with(join(), "ServerAssignor", "best".into())),
-            ("unknown group", beat("cw", "m", 3)),
-            ("leaves an unknown group", beat("cw", "m", -1)),
-            ("heartbeat without a member id", beat("cw", "", 3)),
+            ("unknown group", heartbeat_body("cw", "m", 3)),
+            ("leaves an unknown group", heartbeat_body("cw", "m", -1)),
+            ("heartbeat without a member id", heartbeat_body("cw", "", 3)),
         ] {
-            s.ask(label, HEARTBEAT, v, &body)?;
+            s.call(label, HEARTBEAT, v, &body)?;
         }
         if v >= 1 {
-            s.ask("joins without a member id", HEARTBEAT, v, &joining("cw", "", &["cw"]))?;
+            s.call("joins without a member id", HEARTBEAT, v, &join_body("cw", "", &["cw"]))?;
         }
     }
-    let silent = with(joining("cw", "m", &["cw"]), "TopicPartitions", Value::Null);
-    s.ask("names no partitions", HEARTBEAT, 1, &silent)?;
-    s.quietly(HEARTBEAT, 1, &beat("cw", "m", -1))?;
-    s.quietly("DeleteGroups", 2, &json!({"GroupsNames": ["cw"]}))?;
+    let no_partitions = with(join_body("cw", "m", &["cw"]), "TopicPartitions", Value::Null);
+    s.call("names no partitions", HEARTBEAT, 1, &no_partitions)?;
+    s.call_unrecorded(HEARTBEAT, 1, &heartbeat_body("cw", "m", -1))?;
+    s.call_unrecorded("DeleteGroups", 2, &json!({"GroupsNames": ["cw"]}))?;
     describe(s, "unknown group", &["cw", "", "cw"])?;
-    s.ask("nothing", "ConsumerGroupDescribe", 0, &json!({"GroupIds": []})).map(drop)
+    s.call("nothing", "ConsumerGroupDescribe", 0, &json!({"GroupIds": []})).map(drop)
 }
 
 fn two_consumers(s: &mut Session) -> Result<()> {
-    let (id, other) = (topic(s, "ct", 4)?, topic(s, "cu", 1)?);
-    group(s, "ct")?;
-    s.mind_words();
+    let (id, other) = (create_topic(s, "ct", 4)?, create_topic(s, "cu", 1)?);
+    configure_group(s, "ct")?;
+    s.compare_error_messages();
     let topics = ["ct"];
-    s.ask("a joins", HEARTBEAT, 1, &joining("ct", "a", &topics))?;
-    s.ask("a beats", HEARTBEAT, 1, &beat("ct", "a", 2))?;
+    s.call("a joins", HEARTBEAT, 1, &join_body("ct", "a", &topics))?;
+    s.call("a beats", HEARTBEAT, 1, &heartbeat_body("ct", "a", 2))?;
     describe(s, "one member", &["ct"])?;
-    s.ask("b joins", HEARTBEAT, 0, &joining("ct", "b", &topics))?;
-    s.ask("a is to give back", HEARTBEAT, 1, &beat("ct", "a", 2))?;
-    s.ask("b waits", HEARTBEAT, 1, &beat("ct", "b", 3))?;
+    s.call("b joins", HEARTBEAT, 0, &join_body("ct", "b", &topics))?;
+    s.call("a is to give back", HEARTBEAT, 1, &heartbeat_body("ct", "a", 2))?;
+    s.call("b waits", HEARTBEAT, 1, &heartbeat_body("ct", "b", 3))?;
     describe(s, "on the way", &["ct"])?;
-    s.ask("a has all", HEARTBEAT, 1, &owning(beat("ct", "a", 2), &id, &[0, 1, 2, 3]))?;
-    s.ask("a has given back", HEARTBEAT, 1, &owning(beat("ct", "a", 2), &id, &[0, 1]))?;
-    s.ask("b gets them", HEARTBEAT, 1, &beat("ct", "b", 3))?;
+    s.call(
+        "a has all",
+        HEARTBEAT,
+        1,
+        &with_owned(heartbeat_body("ct", "a", 2), &id, &[0, 1, 2, 3]),
+    )?;
+    s.call(
+        "a has given back",
+        HEARTBEAT,
+        1,
+        &with_owned(heartbeat_body("ct", "a", 2), &id, &[0, 1]),
+    )?;
+    s.call("b gets them", HEARTBEAT, 1, &heartbeat_body("ct", "b", 3))?;
     describe(s, "two members", &["ct"])?;
-    s.ask("an old epoch", HEARTBEAT, 1, &beat("ct", "a", 1))?;
-    s.ask("a coming epoch", HEARTBEAT, 1, &beat("ct", "a", 4))?;
-    s.ask("the epoch before", HEARTBEAT, 1, &owning(beat("ct", "a", 2), &id, &[0]))?;
-    let full = joining("ct", "a", &["ct", "cu"]);
-    let full = owning(with(full, "MemberEpoch", 3.into()), &id, &[0, 1]);
-    s.ask("a wants another topic, too", HEARTBEAT, 1, &full)?;
-    s.ask("a says what it has", HEARTBEAT, 1, &owning(beat("ct", "a", 3), &other, &[0]))?;
+    s.call("an old epoch", HEARTBEAT, 1, &heartbeat_body("ct", "a", 1))?;
+    s.call("a coming epoch", HEARTBEAT, 1, &heartbeat_body("ct", "a", 4))?;
+    s.call("the epoch before", HEARTBEAT, 1, &with_owned(heartbeat_body("ct", "a", 2), &id, &[0]))?;
+    let full = join_body("ct", "a", &["ct", "cu"]);
+    let full = with_owned(with(full, "MemberEpoch", 3.into()), &id, &[0, 1]);
+    s.call("a wants another topic, too", HEARTBEAT, 1, &full)?;
+    s.call(
+        "a says what it has",
+        HEARTBEAT,
+        1,
+        &with_owned(heartbeat_body("ct", "a", 3), &other, &[0]),
+    )?;
     describe(s, "two topics", &["ct"])?;
-    s.ask("a has another rack", HEARTBEAT, 1, &with(beat("ct", "a", 4), "RackId", "r".into()))?;
-    s.ask("nobody", HEARTBEAT, 1, &beat("ct", "nobody", 3))?;
-    s.ask("nobody leaves", HEARTBEAT, 1, &beat("ct", "nobody", -1))?;
+    s.call(
+        "a has another rack",
+        HEARTBEAT,
+        1,
+        &with(heartbeat_body("ct", "a", 4), "RackId", "r".into()),
+    )?;
+    s.call("nobody", HEARTBEAT, 1, &heartbeat_body("ct", "nobody", 3))?;
+    s.call("nobody leaves", HEARTBEAT, 1, &heartbeat_body("ct", "nobody", -1))?;
     for v in versions("ListGroups").iter() {
-        s.ask("list", "ListGroups", v, &json!({"StatesFilter": []}))?;
+        s.call("list", "ListGroups", v, &json!({"StatesFilter": []}))?;
     }
     for filter in ["consumer", "Classic", "other"] {
-        let asked = json!({"StatesFilter": [], "TypesFilter": [filter]});
-        s.ask(&format!("list {filter}"), "ListGroups", 5, &asked)?;
+        let request = json!({"StatesFilter": [], "TypesFilter": [filter]});
+        s.call(&format!("list {filter}"), "ListGroups", 5, &request)?;
     }
-    s.ask("delete", "DeleteGroups", 2, &json!({"GroupsNames": ["ct"]}))?;
-    s.ask("b leaves", HEARTBEAT, 1, &beat("ct", "b", -1))?;
-    s.ask("a leaves", HEARTBEAT, 1, &beat("ct", "a", -1))?;
+    s.call("delete", "DeleteGroups", 2, &json!({"GroupsNames": ["ct"]}))?;
+    s.call("b leaves", HEARTBEAT, 1, &heartbeat_body("ct", "b", -1))?;
+    s.call("a leaves", HEARTBEAT, 1, &heartbeat_body("ct", "a", -1))?;
     describe(s, "empty", &["ct"])?;
-    s.ask("delete, empty", "DeleteGroups", 2, &json!({"GroupsNames": ["ct"]}))?;
+    s.call("delete, empty", "DeleteGroups", 2, &json!({"GroupsNames": ["ct"]}))?;
     describe(s, "deleted", &["ct"])
 }
 
 fn static_consumers(s: &mut Session) -> Result<()> {
-    topic(s, "cs", 2)?;
-    group(s, "cs")?;
-    s.mind_words();
-    let fixed = |body| with(body, "InstanceId", "i".into());
-    s.ask("a joins", HEARTBEAT, 1, &fixed(joining("cs", "a", &["cs"])))?;
-    s.ask("b joins in its place", HEARTBEAT, 1, &fixed(joining("cs", "b", &["cs"])))?;
-    s.ask("b beats", HEARTBEAT, 1, &fixed(beat("cs", "b", 2)))?;
-    let unknown = with(beat("cs", "a", 2), "InstanceId", "j".into());
-    s.ask("an unknown instance", HEARTBEAT, 1, &unknown)?;
-    s.ask("a leaves for a while", HEARTBEAT, 1, &fixed(beat("cs", "a", -2)))?;
+    create_topic(s, "cs", 2)?;
+    configure_group(s, "cs")?;
+    s.compare_error_messages();
+    let with_instance = |body| with(body, "InstanceId", "i".into());
+    s.call("a joins", HEARTBEAT, 1, &with_instance(join_body("cs", "a", &["cs"])))?;
+    s.call("b joins in its place", HEARTBEAT, 1, &with_instance(join_body("cs", "b", &["cs"])))?;
+    s.call("b beats", HEARTBEAT, 1, &with_instance(heartbeat_body("cs", "b", 2)))?;
+    let unknown = with(heartbeat_body("cs", "a", 2), "InstanceId", "j".into());
+    s.call("an unknown instance", HEARTBEAT, 1, &unknown)?;
+    s.call("a leaves for a while", HEARTBEAT, 1, &with_instance(heartbeat_body("cs", "a", -2)))?;
     describe(s, "left for a while", &["cs"])?;
-    s.ask("b joins", HEARTBEAT, 1, &fixed(joining("cs", "b", &["cs"])))?;
-    s.ask("a comes back", HEARTBEAT, 1, &fixed(beat("cs", "a", 2)))?;
-    s.ask("a leaves", HEARTBEAT, 1, &fixed(beat("cs", "a", -1)))?;
+    s.call("b joins", HEARTBEAT, 1, &with_instance(join_body("cs", "b", &["cs"])))?;
+    s.call("a comes back", HEARTBEAT, 1, &with_instance(heartbeat_body("cs", "a", 2)))?;
+    s.call("a leaves", HEARTBEAT, 1, &with_instance(heartbeat_body("cs", "a", -1)))?;
     describe(s, "b instead of a", &["cs"])?;
-    s.ask("b leaves", HEARTBEAT, 1, &fixed(beat("cs", "b", -1))).map(drop)
+    s.call("b leaves", HEARTBEAT, 1, &with_instance(heartbeat_body("cs", "b", -1))).map(drop)
 }
 
 fn offsets(s: &mut Session) -> Result<()> {
-    let id = topic(s, "co", 1)?;
-    group(s, "co")?;
-    s.ask("joins", HEARTBEAT, 1, &joining("co", "a", &["co"]))?;
+    let id = create_topic(s, "co", 1)?;
+    configure_group(s, "co")?;
+    s.call("joins", HEARTBEAT, 1, &join_body("co", "a", &["co"]))?;
     let offset = json!({"PartitionIndex": 0, "CommittedOffset": 3, "CommittedMetadata": null});
     let topics = json!([{"Name": "co", "TopicId": id, "Partitions": [offset]}]);
     let members = [("itself", "a", 2), ("an old epoch", "a", 1), ("a coming epoch", "a", 3)];
@@ -162,55 +182,55 @@ fn offsets(s: &mut Session) -> Result<()> {
     for (label, member, epoch) in members.into_iter().chain(others) {
         for v in versions("OffsetCommit").iter() {
             let body = json!({"GroupId": "co", "GenerationIdOrMemberEpoch": epoch, "MemberId": member, "Topics": topics});
-            s.ask(label, "OffsetCommit", v, &body)?;
+            s.call(label, "OffsetCommit", v, &body)?;
         }
         for v in 9..=10 {
             let member = if member.is_empty() { Value::Null } else { member.into() };
             let group =
                 json!({"GroupId": "co", "MemberId": member, "MemberEpoch": epoch, "Topics": null});
-            s.ask(label, "OffsetFetch", v, &json!({"Groups": [group]}))?;
+            s.call(label, "OffsetFetch", v, &json!({"Groups": [group]}))?;
         }
     }
-    let forget =
+    let delete =
         json!({"GroupId": "co", "Topics": [{"Name": "co", "Partitions": [{"PartitionIndex": 0}]}]});
-    s.ask("delete offsets", "OffsetDelete", 0, &forget)?;
-    s.ask("leaves", HEARTBEAT, 1, &beat("co", "a", -1))?;
-    s.ask("delete offsets, empty", "OffsetDelete", 0, &forget)?;
-    s.ask("what is left", "OffsetFetch", 7, &json!({"GroupId": "co", "Topics": null})).map(drop)
+    s.call("delete offsets", "OffsetDelete", 0, &delete)?;
+    s.call("leaves", HEARTBEAT, 1, &heartbeat_body("co", "a", -1))?;
+    s.call("delete offsets, empty", "OffsetDelete", 0, &delete)?;
+    s.call("what is left", "OffsetFetch", 7, &json!({"GroupId": "co", "Topics": null})).map(drop)
 }
 
-fn join(group: &str, member: &str) -> Value {
-    // The topic `up`, and nothing else.
+fn classic_join_body(group: &str, member: &str) -> Value {
+    // The metadata is a subscription to topic `up` only.
     let protocol = json!({"Name": "range", "Metadata": "00010000000100027570ffffffff00000000"});
     json!({"GroupId": group, "SessionTimeoutMs": 30000, "RebalanceTimeoutMs": 30000, "MemberId": member,
         "ProtocolType": "consumer", "Protocols": [protocol]})
 }
 
 fn classic_requests(s: &mut Session) -> Result<()> {
-    topic(s, "cc", 2)?;
-    group(s, "cc")?;
-    s.ask("joins", HEARTBEAT, 1, &joining("cc", "a", &["cc"]))?;
+    create_topic(s, "cc", 2)?;
+    configure_group(s, "cc")?;
+    s.call("joins", HEARTBEAT, 1, &join_body("cc", "a", &["cc"]))?;
     let member = json!({"GroupId": "cc", "GenerationId": 2, "MemberId": "a"});
-    s.ask("heartbeat", "Heartbeat", 4, &member)?;
+    s.call("heartbeat", "Heartbeat", 4, &member)?;
     let sync =
         with(with(member, "ProtocolType", "consumer".into()), "ProtocolName", "range".into());
-    s.ask("sync", "SyncGroup", 5, &with(sync, "Assignments", json!([])))?;
-    s.mind_words();
+    s.call("sync", "SyncGroup", 5, &with(sync, "Assignments", json!([])))?;
+    s.compare_error_messages();
     for v in 5..=6 {
-        s.ask("describe", "DescribeGroups", v, &json!({"Groups": ["cc"]}))?;
+        s.call("describe", "DescribeGroups", v, &json!({"Groups": ["cc"]}))?;
     }
-    let odd = with(join("cc", "x"), "ProtocolType", "connect".into());
-    s.ask("another protocol", "JoinGroup", 9, &odd)?;
-    s.ask("leave", "LeaveGroup", 5, &json!({"GroupId": "cc", "Members": [{"MemberId": "a"}]}))?;
-    s.ask("leaves", HEARTBEAT, 1, &beat("cc", "a", -1))?;
+    let odd = with(classic_join_body("cc", "x"), "ProtocolType", "connect".into());
+    s.call("another protocol", "JoinGroup", 9, &odd)?;
+    s.call("leave", "LeaveGroup", 5, &json!({"GroupId": "cc", "Members": [{"MemberId": "a"}]}))?;
+    s.call("leaves", HEARTBEAT, 1, &heartbeat_body("cc", "a", -1))?;
     describe(s, "empty", &["cc"]).map(drop)
 }
 
-/// A consumer of the classic protocol, then one of the new one beside it, then the first alone.
+/// A classic consumer joins, then a consumer of the new protocol joins and leaves.
 fn upgrade(s: &mut Session) -> Result<()> {
-    topic(s, "up", 2)?;
-    group(s, "up")?;
-    let first = s.join_named("old joins", 3, &join("up", ""), "old")?;
+    create_topic(s, "up", 2)?;
+    configure_group(s, "up")?;
+    let first = s.join_named("old joins", 3, &classic_join_body("up", ""), "old")?;
     let old = first["MemberId"].as_str().unwrap_or_default().to_owned();
     let both =
         concat!("0001", "00000001", "00027570", "00000002", "00000000", "00000001", "ffffffff");
@@ -221,18 +241,18 @@ fn upgrade(s: &mut Session) -> Result<()> {
     };
     let heartbeat =
         |generation: i32| json!({"GroupId": "up", "GenerationId": generation, "MemberId": old});
-    s.ask("old syncs", "SyncGroup", 5, &sync(1, Some(both)))?;
-    s.ask("new joins", HEARTBEAT, 1, &joining("up", "new", &["up"]))?;
+    s.call("old syncs", "SyncGroup", 5, &sync(1, Some(both)))?;
+    s.call("new joins", HEARTBEAT, 1, &join_body("up", "new", &["up"]))?;
     describe(s, "both", &["up"])?;
-    s.ask("old beats", "Heartbeat", 4, &heartbeat(1))?;
-    s.ask("old joins again", "JoinGroup", 9, &join("up", &old))?;
-    s.ask("old syncs again", "SyncGroup", 5, &sync(2, None))?;
-    s.ask("old beats again", "Heartbeat", 4, &heartbeat(2))?;
-    s.ask("new beats", HEARTBEAT, 1, &beat("up", "new", 2))?;
+    s.call("old beats", "Heartbeat", 4, &heartbeat(1))?;
+    s.call("old joins again", "JoinGroup", 9, &classic_join_body("up", &old))?;
+    s.call("old syncs again", "SyncGroup", 5, &sync(2, None))?;
+    s.call("old beats again", "Heartbeat", 4, &heartbeat(2))?;
+    s.call("new beats", HEARTBEAT, 1, &heartbeat_body("up", "new", 2))?;
     describe(s, "both have theirs", &["up"])?;
-    s.ask("new leaves", HEARTBEAT, 1, &beat("up", "new", -1))?;
-    s.ask("the group is a classic one", "DescribeGroups", 6, &json!({"Groups": ["up"]}))?;
-    s.ask("old has to join", "Heartbeat", 4, &heartbeat(2))?;
-    s.ask("old leaves", "LeaveGroup", 5, &json!({"GroupId": "up", "Members": [{"MemberId": old}]}))
+    s.call("new leaves", HEARTBEAT, 1, &heartbeat_body("up", "new", -1))?;
+    s.call("the group is a classic one", "DescribeGroups", 6, &json!({"Groups": ["up"]}))?;
+    s.call("old has to join", "Heartbeat", 4, &heartbeat(2))?;
+    s.call("old leaves", "LeaveGroup", 5, &json!({"GroupId": "up", "Members": [{"MemberId": old}]}))
         .map(drop)
 }

@@ -1,12 +1,12 @@
-//! SCRAM credentials: made, replaced and deleted, rightly and wrongly.
+//! Scenarios that create, replace and delete SCRAM credentials with valid and invalid requests.
 //!
-//! Owns the questions about users' passwords. Never logs in with one: the integration tests do.
-//! Invariant: what a request has left behind is described before the next one.
+//! All credentials are described after each change. Authenticating with them is covered by the integration
+//! tests.
 
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{Scenario, caught_up};
+use super::{Scenario, wait_for_metadata};
 use crate::session::Session;
 
 pub(super) const SCENARIOS: &[Scenario] = &[("credentials", credentials)];
@@ -14,7 +14,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[("credentials", credentials)];
 const SHA_256: i8 = 1;
 const SHA_512: i8 = 2;
 
-fn put(user: &str, mechanism: i8, iterations: i32) -> Value {
+fn upsert(user: &str, mechanism: i8, iterations: i32) -> Value {
     let salted = if mechanism == SHA_512 { 64 } else { 32 };
     json!({"Name": user, "Mechanism": mechanism, "Iterations": iterations, "Salt": "0102",
         "SaltedPassword": "03".repeat(salted)})
@@ -25,12 +25,12 @@ fn delete(user: &str, mechanism: i8) -> Value {
 }
 
 fn credentials(s: &mut Session) -> Result<()> {
-    s.mind_words();
+    s.compare_error_messages();
     for (label, deletions, upsertions) in steps() {
         let body = json!({"Deletions": deletions, "Upsertions": upsertions});
-        s.ask(label, "AlterUserScramCredentials", 0, &body)?;
-        caught_up(s)?;
-        s.ask(
+        s.call(label, "AlterUserScramCredentials", 0, &body)?;
+        wait_for_metadata(s)?;
+        s.call(
             &format!("{label}: all"),
             "DescribeUserScramCredentials",
             0,
@@ -43,55 +43,59 @@ fn credentials(s: &mut Session) -> Result<()> {
         ("twice", json!([{"Name": "ann"}, {"Name": "ann"}])),
         ("no name", json!([{"Name": ""}])),
     ] {
-        s.ask(label, "DescribeUserScramCredentials", 0, &json!({"Users": users}))?;
+        s.call(label, "DescribeUserScramCredentials", 0, &json!({"Users": users}))?;
     }
     Ok(())
 }
 
 fn steps() -> Vec<(&'static str, Value, Value)> {
     let with = |user: &str, field: &str, value: &str| {
-        let mut one = put(user, SHA_256, 4096);
+        let mut one = upsert(user, SHA_256, 4096);
         one[field] = value.into();
         one
     };
     vec![
         ("nothing", json!([]), json!([])),
-        ("new", json!([]), json!([put("ann", SHA_256, 4096)])),
-        ("a second mechanism", json!([]), json!([put("ann", SHA_512, 8192)])),
-        ("replaced", json!([]), json!([put("ann", SHA_256, 16384)])),
-        ("too few iterations", json!([]), json!([put("bob", SHA_256, 4095)])),
-        ("too few for the other", json!([]), json!([put("bob", SHA_512, 4095)])),
-        ("too many iterations", json!([]), json!([put("bob", SHA_256, 16385)])),
-        ("no iterations", json!([]), json!([put("bob", SHA_256, 0)])),
-        ("negative iterations", json!([]), json!([put("bob", SHA_256, -1)])),
-        ("no name", json!([]), json!([put("", SHA_256, 4096)])),
-        ("mechanism 0", json!([]), json!([put("bob", 0, 4096)])),
-        ("mechanism 9", json!([]), json!([put("bob", 9, 4096)])),
+        ("new", json!([]), json!([upsert("ann", SHA_256, 4096)])),
+        ("a second mechanism", json!([]), json!([upsert("ann", SHA_512, 8192)])),
+        ("replaced", json!([]), json!([upsert("ann", SHA_256, 16384)])),
+        ("too few iterations", json!([]), json!([upsert("bob", SHA_256, 4095)])),
+        ("too few for the other", json!([]), json!([upsert("bob", SHA_512, 4095)])),
+        ("too many iterations", json!([]), json!([upsert("bob", SHA_256, 16385)])),
+        ("no iterations", json!([]), json!([upsert("bob", SHA_256, 0)])),
+        ("negative iterations", json!([]), json!([upsert("bob", SHA_256, -1)])),
+        ("no name", json!([]), json!([upsert("", SHA_256, 4096)])),
+        ("mechanism 0", json!([]), json!([upsert("bob", 0, 4096)])),
+        ("mechanism 9", json!([]), json!([upsert("bob", 9, 4096)])),
         ("no salt", json!([]), json!([with("bob", "Salt", "")])),
         ("no password", json!([]), json!([with("bob", "SaltedPassword", "")])),
         ("a short password", json!([]), json!([with("eve", "SaltedPassword", "03")])),
-        ("odd name", json!([]), json!([put("zoë, =x", SHA_256, 4096)])),
-        ("twice", json!([]), json!([put("bob", SHA_256, 4096), put("bob", SHA_256, 5000)])),
+        ("odd name", json!([]), json!([upsert("zoë, =x", SHA_256, 4096)])),
+        ("twice", json!([]), json!([upsert("bob", SHA_256, 4096), upsert("bob", SHA_256, 5000)])),
         (
             "twice, and another user",
             json!([]),
             json!([
-                put("bob", SHA_256, 4096),
-                put("carl", SHA_256, 4096),
-                put("bob", SHA_256, 4096)
+                upsert("bob", SHA_256, 4096),
+                upsert("carl", SHA_256, 4096),
+                upsert("bob", SHA_256, 4096)
             ]),
         ),
         (
             "both mechanisms of one",
             json!([]),
-            json!([put("bob", SHA_256, 4096), put("bob", SHA_512, 4096)]),
+            json!([upsert("bob", SHA_256, 4096), upsert("bob", SHA_512, 4096)]),
         ),
         (
             "one of two wrong",
             json!([]),
-            json!([put("dora", SHA_256, 1), put("dora", SHA_512, 4096)]),
+            json!([upsert("dora", SHA_256, 1), upsert("dora", SHA_512, 4096)]),
         ),
-        ("one user wrong", json!([]), json!([put("emil", SHA_256, 1), put("fred", SHA_256, 4096)])),
+        (
+            "one user wrong",
+            json!([]),
+            json!([upsert("emil", SHA_256, 1), upsert("fred", SHA_256, 4096)]),
+        ),
         ("unknown user away", json!([delete("nobody", SHA_256)]), json!([])),
         ("no name away", json!([delete("", SHA_256)]), json!([])),
         ("mechanism 0 away", json!([delete("ann", 0)]), json!([])),
@@ -99,8 +103,12 @@ fn steps() -> Vec<(&'static str, Value, Value)> {
         ("away", json!([delete("ann", SHA_512)]), json!([])),
         ("away again", json!([delete("ann", SHA_512)]), json!([])),
         ("twice away", json!([delete("bob", SHA_256), delete("bob", SHA_256)]), json!([])),
-        ("away and new", json!([delete("bob", SHA_256)]), json!([put("bob", SHA_256, 4096)])),
-        ("one away, one new", json!([delete("bob", SHA_256)]), json!([put("bob", SHA_512, 6000)])),
+        ("away and new", json!([delete("bob", SHA_256)]), json!([upsert("bob", SHA_256, 4096)])),
+        (
+            "one away, one new",
+            json!([delete("bob", SHA_256)]),
+            json!([upsert("bob", SHA_512, 6000)]),
+        ),
         (
             "one known, one not",
             json!([delete("bob", SHA_512), delete("nobody", SHA_512)]),

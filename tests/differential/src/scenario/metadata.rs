@@ -1,11 +1,9 @@
-//! Metadata, DescribeCluster and DescribeTopicPartitions.
-//!
-//! Owns what clients learn about brokers and topics.
+//! Scenarios for Metadata, DescribeCluster and DescribeTopicPartitions.
 
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{Scenario, latest, settle, topic, versions};
+use super::{Scenario, create_topic, latest_version, versions, wait_for_topic};
 use crate::session::Session;
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -23,45 +21,45 @@ fn named(names: &[&str]) -> Value {
 
 fn empty(s: &mut Session) -> Result<()> {
     for v in versions("Metadata").iter() {
-        s.ask("none asked", "Metadata", v, &json!({"Topics": []}))?;
+        s.call("none asked", "Metadata", v, &json!({"Topics": []}))?;
         if v >= 1 {
-            s.ask("all", "Metadata", v, &json!({"Topics": null}))?;
+            s.call("all", "Metadata", v, &json!({"Topics": null}))?;
         }
     }
     Ok(())
 }
 
 fn topics(s: &mut Session) -> Result<()> {
-    topic(s, "md-one", 1)?;
-    topic(s, "md-three", 3)?;
+    create_topic(s, "md-one", 1)?;
+    create_topic(s, "md-three", 3)?;
     let long = "x".repeat(250);
     for v in versions("Metadata").iter().filter(|v| *v >= 4) {
         let base =
             |names: &[&str]| json!({"Topics": named(names), "AllowAutoTopicCreation": false});
-        s.ask("two", "Metadata", v, &base(&["md-one", "md-three"]))?;
-        s.ask("twice the same", "Metadata", v, &base(&["md-one", "md-one"]))?;
-        s.ask("unknown", "Metadata", v, &base(&["md-nowhere", "md-one"]))?;
-        s.ask("bad names", "Metadata", v, &base(&["a/b", ".", "..", &long, ""]))?;
+        s.call("two", "Metadata", v, &base(&["md-one", "md-three"]))?;
+        s.call("twice the same", "Metadata", v, &base(&["md-one", "md-one"]))?;
+        s.call("unknown", "Metadata", v, &base(&["md-nowhere", "md-one"]))?;
+        s.call("bad names", "Metadata", v, &base(&["a/b", ".", "..", &long, ""]))?;
         if v >= 8 {
             let mut body = base(&["md-one"]);
             body["IncludeTopicAuthorizedOperations"] = true.into();
             if v <= 10 {
                 body["IncludeClusterAuthorizedOperations"] = true.into();
             }
-            s.ask("operations", "Metadata", v, &body)?;
+            s.call("operations", "Metadata", v, &body)?;
         }
     }
     for v in 0..=3 {
-        s.ask("one", "Metadata", v, &json!({"Topics": named(&["md-one"])}))?;
+        s.call("one", "Metadata", v, &json!({"Topics": named(&["md-one"])}))?;
     }
     Ok(())
 }
 
 fn ids(s: &mut Session) -> Result<()> {
-    let id = topic(s, "md-id", 2)?;
+    let id = create_topic(s, "md-id", 2)?;
     let unknown = "0123456789abcdef0123456789abcdef";
     let zero = "0".repeat(32);
-    for v in 10..=latest("Metadata") {
+    for v in 10..=latest_version("Metadata") {
         for (label, topics) in [
             ("by id", json!([{"Name": null, "TopicId": id}])),
             ("unknown id", json!([{"Name": null, "TopicId": unknown}])),
@@ -69,7 +67,7 @@ fn ids(s: &mut Session) -> Result<()> {
             ("both", json!([{"Name": "md-id", "TopicId": id}])),
             ("mixed", json!([{"Name": null, "TopicId": id}, {"Name": "md-id"}])),
         ] {
-            s.ask(
+            s.call(
                 label,
                 "Metadata",
                 v,
@@ -81,13 +79,13 @@ fn ids(s: &mut Session) -> Result<()> {
 }
 
 fn auto_create(s: &mut Session) -> Result<()> {
-    for v in [0, 4, 9, latest("Metadata")] {
+    for v in [0, 4, 9, latest_version("Metadata")] {
         let name = format!("md-auto-{v}");
-        s.ask("asked for", "Metadata", v, &json!({"Topics": named(&[&name])}))?;
-        settle(s, &name, 1)?;
-        s.ask("is there", "Metadata", v, &json!({"Topics": named(&[&name])}))?;
+        s.call("asked for", "Metadata", v, &json!({"Topics": named(&[&name])}))?;
+        wait_for_topic(s, &name, 1)?;
+        s.call("is there", "Metadata", v, &json!({"Topics": named(&[&name])}))?;
     }
-    s.ask("bad name", "Metadata", 9, &json!({"Topics": named(&["no/no"])}))?;
+    s.call("bad name", "Metadata", 9, &json!({"Topics": named(&["no/no"])}))?;
     Ok(())
 }
 
@@ -95,11 +93,11 @@ fn describe_cluster(s: &mut Session) -> Result<()> {
     for v in versions("DescribeCluster").iter() {
         for operations in [false, true] {
             let mut body = json!({"IncludeClusterAuthorizedOperations": operations});
-            s.ask("brokers", "DescribeCluster", v, &body)?;
+            s.call("brokers", "DescribeCluster", v, &body)?;
             if v >= 1 {
                 for kind in [0, 2, 3] {
                     body["EndpointType"] = kind.into();
-                    s.ask(&format!("endpoints {kind}"), "DescribeCluster", v, &body)?;
+                    s.call(&format!("endpoints {kind}"), "DescribeCluster", v, &body)?;
                 }
             }
         }
@@ -108,23 +106,24 @@ fn describe_cluster(s: &mut Session) -> Result<()> {
 }
 
 fn describe_topic_partitions(s: &mut Session) -> Result<()> {
-    topic(s, "dtp-a", 5)?;
-    topic(s, "dtp-b", 1)?;
-    let ask = |names: &[&str], limit: i32, cursor: Value| json!({"Topics": named(names), "ResponsePartitionLimit": limit, "Cursor": cursor});
-    let at = |name: &str, partition: i32| json!({"TopicName": name, "PartitionIndex": partition});
+    create_topic(s, "dtp-a", 5)?;
+    create_topic(s, "dtp-b", 1)?;
+    let request = |names: &[&str], limit: i32, cursor: Value| json!({"Topics": named(names), "ResponsePartitionLimit": limit, "Cursor": cursor});
+    let cursor_at =
+        |name: &str, partition: i32| json!({"TopicName": name, "PartitionIndex": partition});
     for (label, body) in [
-        ("two", ask(&["dtp-a", "dtp-b"], 100, Value::Null)),
-        ("limit", ask(&["dtp-a", "dtp-b"], 3, Value::Null)),
-        ("cursor", ask(&["dtp-a", "dtp-b"], 100, at("dtp-a", 3))),
-        ("cursor at the next topic", ask(&["dtp-a", "dtp-b"], 100, at("dtp-b", 0))),
-        ("cursor beyond", ask(&["dtp-a", "dtp-b"], 100, at("dtp-z", 0))),
-        ("negative cursor", ask(&["dtp-a"], 100, at("dtp-a", -1))),
-        ("limit of zero", ask(&["dtp-a"], 0, Value::Null)),
-        ("unknown", ask(&["dtp-none", "dtp-b"], 100, Value::Null)),
-        ("bad name", ask(&["a/b"], 100, Value::Null)),
-        ("twice", ask(&["dtp-b", "dtp-b"], 100, Value::Null)),
+        ("two", request(&["dtp-a", "dtp-b"], 100, Value::Null)),
+        ("limit", request(&["dtp-a", "dtp-b"], 3, Value::Null)),
+        ("cursor", request(&["dtp-a", "dtp-b"], 100, cursor_at("dtp-a", 3))),
+        ("cursor at the next topic", request(&["dtp-a", "dtp-b"], 100, cursor_at("dtp-b", 0))),
+        ("cursor beyond", request(&["dtp-a", "dtp-b"], 100, cursor_at("dtp-z", 0))),
+        ("negative cursor", request(&["dtp-a"], 100, cursor_at("dtp-a", -1))),
+        ("limit of zero", request(&["dtp-a"], 0, Value::Null)),
+        ("unknown", request(&["dtp-none", "dtp-b"], 100, Value::Null)),
+        ("bad name", request(&["a/b"], 100, Value::Null)),
+        ("twice", request(&["dtp-b", "dtp-b"], 100, Value::Null)),
     ] {
-        s.ask(label, "DescribeTopicPartitions", 0, &body)?;
+        s.call(label, "DescribeTopicPartitions", 0, &body)?;
     }
     Ok(())
 }

@@ -1,12 +1,11 @@
-//! Produce: every version, codec and acks, and every way in which a batch may be wrong.
+//! Scenarios for Produce: every version, codec and acks value, and every kind of invalid batch.
 //!
-//! Owns the validator's cases. Invariant: after the wrong ones each topic is read back, so that
-//! nothing refused was kept.
+//! Each topic is read back after the invalid batches, to check that no rejected batch was stored.
 
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{Scenario, latest, produce_body, topic, topic_with, versions};
+use super::{Scenario, create_topic, create_topic_with, latest_version, produce_body, versions};
 use crate::batch::{Batch, CODECS, Record, time};
 use crate::codec::hex;
 use crate::session::Session;
@@ -15,31 +14,31 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     ("produce-codecs", codecs),
     ("produce-unsupported", unsupported),
     ("produce-routing", routing),
-    ("produce-wrong-batches", wrong_batches),
-    ("produce-accepted-oddities", oddities),
-    ("produce-topic-settings", settings),
+    ("produce-wrong-batches", invalid_batches),
+    ("produce-accepted-oddities", unusual_batches),
+    ("produce-topic-settings", topic_configs),
     ("produce-old-formats", old_formats),
 ];
 
-/// Reads a partition back, uncompressed summary of every batch.
+/// Fetches a whole partition, which records a summary of every batch.
 fn read_back(s: &mut Session, label: &str, topic: &str, partition: i32) -> Result<()> {
     let fetch = json!({"ReplicaId": -1, "MaxWaitMs": 10, "MinBytes": 0, "MaxBytes": 10_000_000, "Topics": [
         {"Topic": topic, "Partitions": [{"Partition": partition, "FetchOffset": 0, "PartitionMaxBytes": 10_000_000}]}]});
-    s.ask(label, "Fetch", 11, &fetch).map(drop)
+    s.call(label, "Fetch", 11, &fetch).map(drop)
 }
 
 fn codecs(s: &mut Session) -> Result<()> {
-    let id = topic(s, "pr-codecs", 1)?;
+    let id = create_topic(s, "pr-codecs", 1)?;
     for v in versions("Produce").iter().filter(|v| *v >= 3) {
         for (codec, number) in CODECS {
             for acks in [1, -1] {
-                let records = Batch::of(3).with(|b| b.attributes = number).hex();
+                let records = Batch::new(3).with(|b| b.attributes = number).hex();
                 let mut body = produce_body("pr-codecs", 0, &records);
                 body["Acks"] = acks.into();
                 if v >= 13 {
                     body["TopicData"][0]["TopicId"] = id.clone().into();
                 }
-                s.ask(&format!("{codec} acks {acks}"), "Produce", v, &body)?;
+                s.call(&format!("{codec} acks {acks}"), "Produce", v, &body)?;
             }
         }
     }
@@ -47,41 +46,41 @@ fn codecs(s: &mut Session) -> Result<()> {
 }
 
 fn unsupported(s: &mut Session) -> Result<()> {
-    topic(s, "pr-unsupported", 1)?;
+    create_topic(s, "pr-unsupported", 1)?;
     for v in 0..=2 {
-        s.ask(
+        s.call(
             "advertised only",
             "Produce",
             v,
-            &produce_body("pr-unsupported", 0, &Batch::of(1).hex()),
+            &produce_body("pr-unsupported", 0, &Batch::new(1).hex()),
         )?;
     }
     Ok(())
 }
 
 fn routing(s: &mut Session) -> Result<()> {
-    let id = topic(s, "pr-routing", 2)?;
-    let good = Batch::of(1).hex();
+    let id = create_topic(s, "pr-routing", 2)?;
+    let good = Batch::new(1).hex();
     for v in [3, 7, 9, 12] {
-        s.ask("unknown topic", "Produce", v, &produce_body("pr-nowhere", 0, &good))?;
-        s.ask("unknown partition", "Produce", v, &produce_body("pr-routing", 7, &good))?;
-        s.ask("negative partition", "Produce", v, &produce_body("pr-routing", -1, &good))?;
-        s.ask("bad name", "Produce", v, &produce_body("a/b", 0, &good))?;
+        s.call("unknown topic", "Produce", v, &produce_body("pr-nowhere", 0, &good))?;
+        s.call("unknown partition", "Produce", v, &produce_body("pr-routing", 7, &good))?;
+        s.call("negative partition", "Produce", v, &produce_body("pr-routing", -1, &good))?;
+        s.call("bad name", "Produce", v, &produce_body("a/b", 0, &good))?;
         let mut acks = produce_body("pr-routing", 0, &good);
         for wrong in [2, -2] {
             acks["Acks"] = wrong.into();
-            s.ask(&format!("acks {wrong}"), "Produce", v, &acks)?;
+            s.call(&format!("acks {wrong}"), "Produce", v, &acks)?;
         }
-        s.ask("nothing", "Produce", v, &json!({"Acks": -1, "TimeoutMs": 1000, "TopicData": []}))?;
+        s.call("nothing", "Produce", v, &json!({"Acks": -1, "TimeoutMs": 1000, "TopicData": []}))?;
         let part = |index: i32| json!({"Index": index, "Records": good});
         let several = json!({"Acks": -1, "TimeoutMs": 1000, "TopicData": [
             {"Name": "pr-routing", "PartitionData": [part(0), part(1), part(9)]},
             {"Name": "pr-nowhere", "PartitionData": [part(0)]}]});
-        s.ask("several", "Produce", v, &several)?;
-        s.ask("no records", "Produce", v, &produce_body("pr-routing", 0, ""))?;
+        s.call("several", "Produce", v, &several)?;
+        s.call("no records", "Produce", v, &produce_body("pr-routing", 0, ""))?;
         let mut null = produce_body("pr-routing", 0, "");
         null["TopicData"][0]["PartitionData"][0]["Records"] = Value::Null;
-        s.ask_briefly("null records", "Produce", v, &null)?;
+        s.call_with_short_timeout("null records", "Produce", v, &null)?;
     }
     let by_id = |id: &str| {
         let mut body = produce_body("", 0, &good);
@@ -89,16 +88,16 @@ fn routing(s: &mut Session) -> Result<()> {
             json!({"TopicId": id, "PartitionData": [{"Index": 0, "Records": good}]});
         body
     };
-    let v = latest("Produce");
-    s.ask("by id", "Produce", v, &by_id(&id))?;
-    s.ask("unknown id", "Produce", v, &by_id("0123456789abcdef0123456789abcdef"))?;
-    s.ask("no id", "Produce", v, &by_id(&"0".repeat(32)))?;
+    let v = latest_version("Produce");
+    s.call("by id", "Produce", v, &by_id(&id))?;
+    s.call("unknown id", "Produce", v, &by_id("0123456789abcdef0123456789abcdef"))?;
+    s.call("no id", "Produce", v, &by_id(&"0".repeat(32)))?;
     read_back(s, "after", "pr-routing", 0)
 }
 
-fn wrong_batches(s: &mut Session) -> Result<()> {
-    topic(s, "pr-wrong", 1)?;
-    let b = || Batch::of(3);
+fn invalid_batches(s: &mut Session) -> Result<()> {
+    create_topic(s, "pr-wrong", 1)?;
+    let b = || Batch::new(3);
     let cut = |bytes: Vec<u8>, by: usize| hex(&bytes[..bytes.len() - by]);
     let cases: Vec<(&str, String)> = vec![
         ("crc", b().with(|b| b.crc_error = 1).hex()),
@@ -117,7 +116,7 @@ fn wrong_batches(s: &mut Session) -> Result<()> {
         ("gap", b().with(|b| b.records[2].offset_delta = 5).hex()),
         ("base offset", b().with(|b| b.base_offset = 5).hex()),
         ("empty batch", b().with(|b| b.records.clear()).hex()),
-        ("two batches", Batch::of(1).hex() + &Batch::of(1).hex()),
+        ("two batches", Batch::new(1).hex() + &Batch::new(1).hex()),
         ("control flag", b().with(|b| b.attributes = 0x20).hex()),
         ("transactional without an id", b().with(|b| b.attributes = 0x10).hex()),
         ("append time flag", b().with(|b| b.attributes = 8).hex()),
@@ -151,11 +150,11 @@ fn wrong_batches(s: &mut Session) -> Result<()> {
     ];
     for v in [3, 8, 12] {
         for (label, records) in &cases {
-            s.ask(label, "Produce", v, &produce_body("pr-wrong", 0, records))?;
+            s.call(label, "Produce", v, &produce_body("pr-wrong", 0, records))?;
         }
     }
     for v in [3, 6] {
-        s.ask(
+        s.call(
             "zstd too early",
             "Produce",
             v,
@@ -165,9 +164,9 @@ fn wrong_batches(s: &mut Session) -> Result<()> {
     read_back(s, "what was kept", "pr-wrong", 0)
 }
 
-fn oddities(s: &mut Session) -> Result<()> {
-    topic(s, "pr-odd", 1)?;
-    let b = || Batch::of(3);
+fn unusual_batches(s: &mut Session) -> Result<()> {
+    create_topic(s, "pr-odd", 1)?;
+    let b = || Batch::new(3);
     let plain = |key: Option<&[u8]>, value: Option<&[u8]>| Record {
         offset_delta: 0,
         timestamp_delta: 0,
@@ -192,27 +191,27 @@ fn oddities(s: &mut Session) -> Result<()> {
         ("900 kB", b().with(|b| b.records = vec![plain(None, Some(&vec![7; 900_000]))]).hex()),
         ("too large", b().with(|b| b.records = vec![plain(None, Some(&vec![7; 1_100_000]))]).hex()),
     ] {
-        s.ask(label, "Produce", 9, &produce_body("pr-odd", 0, &records))?;
+        s.call(label, "Produce", 9, &produce_body("pr-odd", 0, &records))?;
     }
     read_back(s, "what was kept", "pr-odd", 0)
 }
 
-fn settings(s: &mut Session) -> Result<()> {
-    topic_with(s, "pr-append", 1, &[("message.timestamp.type", "LogAppendTime")])?;
-    topic_with(s, "pr-compact", 1, &[("cleanup.policy", "compact")])?;
-    topic_with(
+fn topic_configs(s: &mut Session) -> Result<()> {
+    create_topic_with(s, "pr-append", 1, &[("message.timestamp.type", "LogAppendTime")])?;
+    create_topic_with(s, "pr-compact", 1, &[("cleanup.policy", "compact")])?;
+    create_topic_with(
         s,
         "pr-bounds",
         1,
         &[("message.timestamp.before.max.ms", "1000"), ("message.timestamp.after.max.ms", "1000")],
     )?;
-    topic_with(s, "pr-small", 1, &[("max.message.bytes", "200")])?;
-    let b = || Batch::of(2);
+    create_topic_with(s, "pr-small", 1, &[("max.message.bytes", "200")])?;
+    let b = || Batch::new(2);
     let keyless = b().with(|b| b.records[1].key = None);
     let minus = b()
         .with(|b| (b.base_timestamp, b.max_timestamp) = (-1, Some(-1)))
         .with(|b| b.records.iter_mut().for_each(|r| r.timestamp_delta = 0));
-    let many = Batch::of(20);
+    let many = Batch::new(20);
     for (label, topic, batch) in [
         ("append time", "pr-append", b()),
         ("append time, compressed", "pr-append", b().with(|b| b.attributes = 1)),
@@ -223,23 +222,28 @@ fn settings(s: &mut Session) -> Result<()> {
         ("outside of the bounds", "pr-bounds", b()),
         ("timestamp -1", "pr-bounds", minus),
         ("too large", "pr-small", many),
-        ("small enough", "pr-small", Batch::of(1)),
+        ("small enough", "pr-small", Batch::new(1)),
     ] {
         for v in [7, 9] {
-            s.ask(label, "Produce", v, &produce_body(topic, 0, &batch.hex()))?;
+            s.call(label, "Produce", v, &produce_body(topic, 0, &batch.hex()))?;
         }
     }
     for (codec, _) in CODECS {
         let name = format!("pr-to-{codec}");
         let codec = if codec == "none" { "uncompressed" } else { codec };
-        topic_with(s, &name, 1, &[("compression.type", codec)])?;
+        create_topic_with(s, &name, 1, &[("compression.type", codec)])?;
         for (label, from) in CODECS {
-            let records = Batch::of(3).with(|b| b.attributes = from).hex();
-            s.ask(&format!("{label} to {codec}"), "Produce", 9, &produce_body(&name, 0, &records))?;
+            let records = Batch::new(3).with(|b| b.attributes = from).hex();
+            s.call(
+                &format!("{label} to {codec}"),
+                "Produce",
+                9,
+                &produce_body(&name, 0, &records),
+            )?;
         }
         let fetch = json!({"ReplicaId": -1, "MaxWaitMs": 10, "MinBytes": 0, "MaxBytes": 10_000_000, "Topics": [
             {"Topic": name, "Partitions": [{"Partition": 0, "FetchOffset": 0, "PartitionMaxBytes": 10_000_000}]}]});
-        s.ask("recompressed", "Fetch", 11, &fetch)?;
+        s.call("recompressed", "Fetch", 11, &fetch)?;
     }
     read_back(s, "append time", "pr-append", 0)?;
     read_back(s, "compact", "pr-compact", 0)?;
@@ -249,9 +253,9 @@ fn settings(s: &mut Session) -> Result<()> {
 
 /// Messages of magic 0 and 1, which only old Produce versions may carry.
 fn old_formats(s: &mut Session) -> Result<()> {
-    topic(s, "pr-old", 1)?;
-    // offset, size, crc (wrong on purpose is not needed: the version alone decides), magic,
-    // attributes, [time], key, value.
+    create_topic(s, "pr-old", 1)?;
+    // Layout: offset, size, CRC (a valid one, because the version alone decides), magic, attributes,
+    // timestamp (magic 1 only), key, value.
     let message = |magic: u8| {
         let mut body = vec![magic, 0];
         if magic == 1 {
@@ -270,7 +274,7 @@ fn old_formats(s: &mut Session) -> Result<()> {
     };
     for v in [3, 9] {
         for magic in [0, 1] {
-            s.ask(
+            s.call(
                 &format!("magic {magic}"),
                 "Produce",
                 v,

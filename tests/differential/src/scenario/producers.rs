@@ -1,11 +1,11 @@
-//! InitProducerId, the idempotent producer, DescribeProducers.
+//! Scenarios for InitProducerId, DescribeProducers, and the sequences and epochs of idempotent producers.
 //!
-//! Owns sequences and epochs. Transactions have scenarios of their own.
+//! Transactions have separate scenarios.
 
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{Scenario, produce_body, topic, until, versions};
+use super::{Scenario, create_topic, produce_body, versions, wait_until};
 use crate::batch::Batch;
 use crate::session::Session;
 
@@ -14,17 +14,17 @@ pub(super) const SCENARIOS: &[Scenario] =
 
 fn init(s: &mut Session) -> Result<()> {
     let plain = json!({"TransactionalId": null, "TransactionTimeoutMs": 60000});
-    until("the first block of producer ids", || {
-        Ok(s.quietly("InitProducerId", 4, &plain)?["ErrorCode"] == 0)
+    wait_until("the first block of producer ids", || {
+        Ok(s.call_unrecorded("InitProducerId", 4, &plain)?["ErrorCode"] == 0)
     })?;
     for v in versions("InitProducerId").iter() {
         let body = |id: Value, producer: i64, epoch: i16| json!({"TransactionalId": id, "TransactionTimeoutMs": 60000, "ProducerId": producer, "ProducerEpoch": epoch});
-        s.ask("new", "InitProducerId", v, &body(Value::Null, -1, -1))?;
-        s.ask("empty transactional id", "InitProducerId", v, &body("".into(), -1, -1))?;
+        s.call("new", "InitProducerId", v, &body(Value::Null, -1, -1))?;
+        s.call("empty transactional id", "InitProducerId", v, &body("".into(), -1, -1))?;
         if v >= 3 {
-            s.ask("only an id", "InitProducerId", v, &body(Value::Null, 5, -1))?;
-            s.ask("only an epoch", "InitProducerId", v, &body(Value::Null, -1, 5))?;
-            s.ask("both", "InitProducerId", v, &body(Value::Null, 5, 5))?;
+            s.call("only an id", "InitProducerId", v, &body(Value::Null, 5, -1))?;
+            s.call("only an epoch", "InitProducerId", v, &body(Value::Null, -1, 5))?;
+            s.call("both", "InitProducerId", v, &body(Value::Null, 5, 5))?;
         }
     }
     Ok(())
@@ -32,15 +32,15 @@ fn init(s: &mut Session) -> Result<()> {
 
 fn new_producer(s: &mut Session) -> Result<i64> {
     let body = json!({"TransactionalId": null, "TransactionTimeoutMs": 60000});
-    Ok(s.quietly("InitProducerId", 4, &body)?["ProducerId"].as_i64().unwrap_or(-1))
+    Ok(s.call_unrecorded("InitProducerId", 4, &body)?["ProducerId"].as_i64().unwrap_or(-1))
 }
 
 fn idempotence(s: &mut Session) -> Result<()> {
-    topic(s, "idem", 2)?;
+    create_topic(s, "idem", 2)?;
     let id = new_producer(s)?;
     let other = new_producer(s)?;
     let from = |id: i64, epoch: i16, sequence: i32, count: usize| {
-        let records = Batch::of(count).with(|b| b.producer = (id, epoch, sequence)).hex();
+        let records = Batch::new(count).with(|b| b.producer = (id, epoch, sequence)).hex();
         produce_body("idem", 0, &records)
     };
     for v in [7, 9, 12] {
@@ -72,7 +72,7 @@ fn idempotence(s: &mut Session) -> Result<()> {
             ("after the wrap", from(other, epoch, 1, 1)),
         ];
         for (label, body) in steps {
-            s.ask(label, "Produce", v, &body)?;
+            s.call(label, "Produce", v, &body)?;
         }
     }
     let wrap = new_producer(s)?;
@@ -82,23 +82,23 @@ fn idempotence(s: &mut Session) -> Result<()> {
         ("behind the wrap", 2, 1),
         ("over the wrap again", i32::MAX, 3),
     ] {
-        s.ask(label, "Produce", 9, &from(wrap, 0, sequence, count))?;
+        s.call(label, "Produce", 9, &from(wrap, 0, sequence, count))?;
     }
-    let records = Batch::of(1).with(|b| b.producer = (id, 50, 0));
+    let records = Batch::new(1).with(|b| b.producer = (id, 50, 0));
     let transactional = records.with(|b| b.attributes = 0x10).hex();
-    s.ask("transactional flag", "Produce", 9, &produce_body("idem", 1, &transactional))?;
+    s.call("transactional flag", "Produce", 9, &produce_body("idem", 1, &transactional))?;
     let fetch = json!({"ReplicaId": -1, "MaxWaitMs": 10, "MinBytes": 0, "MaxBytes": 1_000_000, "Topics": [
         {"Topic": "idem", "Partitions": [{"Partition": 0, "FetchOffset": 0, "PartitionMaxBytes": 1_000_000}]}]});
-    s.ask("what was kept", "Fetch", 11, &fetch)?;
+    s.call("what was kept", "Fetch", 11, &fetch)?;
     Ok(())
 }
 
 fn describe(s: &mut Session) -> Result<()> {
-    topic(s, "dpr", 2)?;
+    create_topic(s, "dpr", 2)?;
     let id = new_producer(s)?;
     for (sequence, count) in [(0, 2), (2, 3)] {
-        let records = Batch::of(count).with(|b| b.producer = (id, 4, sequence)).hex();
-        s.quietly("Produce", 9, &produce_body("dpr", 0, &records))?;
+        let records = Batch::new(count).with(|b| b.producer = (id, 4, sequence)).hex();
+        s.call_unrecorded("Produce", 9, &produce_body("dpr", 0, &records))?;
     }
     for (label, topics) in [
         ("both partitions", json!([{"Name": "dpr", "PartitionIndexes": [0, 1]}])),
@@ -107,7 +107,7 @@ fn describe(s: &mut Session) -> Result<()> {
         ("bad name", json!([{"Name": "a/b", "PartitionIndexes": [0]}])),
         ("none", json!([])),
     ] {
-        s.ask(label, "DescribeProducers", 0, &json!({"Topics": topics}))?;
+        s.call(label, "DescribeProducers", 0, &json!({"Topics": topics}))?;
     }
     Ok(())
 }

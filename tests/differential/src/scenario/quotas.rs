@@ -1,12 +1,11 @@
-//! Client quotas: whom they are for, what they limit, and how they are found again.
+//! Scenarios for AlterClientQuotas and DescribeClientQuotas: entities, values and filters.
 //!
-//! Owns the questions about limits. Never goes over one: the integration tests do.
-//! Invariant: what a request has left behind is described before the next one.
+//! All quotas are described after each change. Exceeding a quota is covered by the integration tests.
 
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{Scenario, caught_up, versions};
+use super::{Scenario, versions, wait_for_metadata};
 use crate::session::Session;
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -16,7 +15,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     ("quota-filters", filters),
 ];
 
-/// A part of whom a quota is for; without a name the default.
+/// One component of a quota entity. No name means the default entity.
 fn part(kind: &str, name: Option<&str>) -> Value {
     json!({"EntityType": kind, "EntityName": name})
 }
@@ -29,22 +28,22 @@ fn remove(key: &str) -> Value {
     json!({"Key": key, "Value": 0.0, "Remove": true})
 }
 
-/// Asks for a change, first without making it, and shows all quotas then.
+/// Sends a change as validate-only and then for real, and describes all quotas afterwards.
 fn alter(s: &mut Session, label: &str, entries: &Value) -> Result<()> {
     for v in versions("AlterClientQuotas").iter() {
         for (dry, how) in [(true, ", dry"), (false, "")] {
             let body = json!({"Entries": entries, "ValidateOnly": dry});
-            s.ask(&format!("{label}{how}"), "AlterClientQuotas", v, &body)?;
+            s.call(&format!("{label}{how}"), "AlterClientQuotas", v, &body)?;
         }
     }
-    caught_up(s)?;
+    wait_for_metadata(s)?;
     let all = json!({"Components": [], "Strict": false});
-    s.ask(&format!("{label}: all"), "DescribeClientQuotas", 1, &all)?;
+    s.call(&format!("{label}: all"), "DescribeClientQuotas", 1, &all)?;
     Ok(())
 }
 
 fn entities(s: &mut Session) -> Result<()> {
-    s.mind_words();
+    s.compare_error_messages();
     let (ann, app) = (part("user", Some("ann")), part("client-id", Some("app")));
     for (label, entity) in [
         ("user", json!([ann])),
@@ -82,7 +81,7 @@ fn entities(s: &mut Session) -> Result<()> {
 }
 
 fn values(s: &mut Session) -> Result<()> {
-    s.mind_words();
+    s.compare_error_messages();
     for (label, ops) in [
         ("nothing", json!([])),
         ("consumer", json!([set("consumer_byte_rate", 1e9)])),
@@ -110,14 +109,14 @@ fn values(s: &mut Session) -> Result<()> {
     }
     for (label, value) in [("a part of a connection", 1_000_000.5), ("no connection", 0.0)] {
         let ops = json!([set("connection_creation_rate", value)]);
-        // An address that nobody comes from (RFC 5737).
+        // A documentation address that no client has (RFC 5737).
         alter(s, label, &json!([{"Entity": [part("ip", Some("192.0.2.1"))], "Ops": ops}]))?;
     }
     Ok(())
 }
 
 fn entries(s: &mut Session) -> Result<()> {
-    s.mind_words();
+    s.compare_error_messages();
     let entry = |user: &str, op: Value| json!({"Entity": [part("user", Some(user))], "Ops": [op]});
     let good = |user: &str, value: f64| entry(user, set("producer_byte_rate", value));
     alter(s, "none", &json!([]))?;
@@ -127,9 +126,9 @@ fn entries(s: &mut Session) -> Result<()> {
     alter(s, "one away", &json!([entry("dora", remove("producer_byte_rate")), good("fred", 1e9)]))
 }
 
-/// Finds what the scenarios before have left.
+/// Describes the quotas that the previous scenarios have set.
 fn filters(s: &mut Session) -> Result<()> {
-    s.mind_words();
+    s.compare_error_messages();
     const EXACT: i8 = 0;
     const DEFAULT: i8 = 1;
     const ANY: i8 = 2;
@@ -157,7 +156,7 @@ fn filters(s: &mut Session) -> Result<()> {
             for strict in [false, true] {
                 let body = json!({"Components": components, "Strict": strict});
                 let label = if strict { format!("{label}, strict") } else { label.to_owned() };
-                s.ask(&label, "DescribeClientQuotas", v, &body)?;
+                s.call(&label, "DescribeClientQuotas", v, &body)?;
             }
         }
     }

@@ -1,7 +1,6 @@
-//! ACLs, delegation tokens, quotas and SCRAM credentials, as a cluster answers that has none.
+//! Scenarios for the ACL, delegation token, quota and SCRAM APIs on a cluster without an authorizer or SASL.
 //!
-//! Owns the questions of security. Kafka runs without an authorizer and without SASL here.
-//! Invariant: refusals have Kafka's words, too.
+//! The error messages must match Kafka's too.
 
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -18,7 +17,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     ("scram-credentials", credentials),
 ];
 
-/// What is wrong or right with an ACL: resource type, pattern type, operation, permission.
+/// Valid and invalid ACLs: resource type, pattern type, operation, permission.
 const ACLS: [(&str, [i8; 4]); 9] = [
     ("topic", [2, 3, 3, 3]),
     ("prefix", [2, 4, 3, 3]),
@@ -38,49 +37,49 @@ fn acls(s: &mut Session) -> Result<()> {
         {
             let body = json!({"ResourceTypeFilter": kind, "ResourceNameFilter": null, "PatternTypeFilter": 3,
                 "PrincipalFilter": null, "HostFilter": null, "Operation": operation, "PermissionType": 1});
-            s.ask(label, "DescribeAcls", v, &body)?;
+            s.call(label, "DescribeAcls", v, &body)?;
         }
     }
     Ok(())
 }
 
 fn acl_creations(s: &mut Session) -> Result<()> {
-    s.mind_words();
+    s.compare_error_messages();
     let creation = |[kind, pattern, operation, permission]: [i8; 4], principal: &str| {
         json!({"ResourceType": kind, "ResourceName": "t", "ResourcePatternType": pattern,
             "Principal": principal, "Host": "*", "Operation": operation, "PermissionType": permission})
     };
     let good = || creation(ACLS[0].1, "User:a");
     for v in versions("CreateAcls").iter() {
-        let mut ask = |label: &str, creations: Value| {
-            s.ask(label, "CreateAcls", v, &json!({"Creations": creations}))
+        let mut call = |label: &str, creations: Value| {
+            s.call(label, "CreateAcls", v, &json!({"Creations": creations}))
         };
         for (label, acl) in ACLS {
-            ask(label, json!([creation(acl, "User:a")]))?;
+            call(label, json!([creation(acl, "User:a")]))?;
         }
-        ask("none", json!([]))?;
-        ask("two", json!([good(), good()]))?;
-        ask("no principal", json!([creation(ACLS[0].1, "")]))?;
-        ask("one of two wrong", json!([good(), creation(ACLS[4].1, "User:a")]))?;
+        call("none", json!([]))?;
+        call("two", json!([good(), good()]))?;
+        call("no principal", json!([creation(ACLS[0].1, "")]))?;
+        call("one of two wrong", json!([good(), creation(ACLS[4].1, "User:a")]))?;
     }
     Ok(())
 }
 
 fn acl_deletions(s: &mut Session) -> Result<()> {
-    s.mind_words();
+    s.compare_error_messages();
     let filter = |[kind, pattern, operation, permission]: [i8; 4]| {
         json!({"ResourceTypeFilter": kind, "ResourceNameFilter": null, "PatternTypeFilter": pattern,
             "PrincipalFilter": null, "HostFilter": null, "Operation": operation, "PermissionType": permission})
     };
     for v in versions("DeleteAcls").iter() {
-        let mut ask = |label: &str, filters: Value| {
-            s.ask(label, "DeleteAcls", v, &json!({"Filters": filters}))
+        let mut call = |label: &str, filters: Value| {
+            s.call(label, "DeleteAcls", v, &json!({"Filters": filters}))
         };
         for (label, acl) in ACLS {
-            ask(label, json!([filter(acl)]))?;
+            call(label, json!([filter(acl)]))?;
         }
-        ask("none", json!([]))?;
-        ask("two", json!([filter(ACLS[0].1), filter(ACLS[2].1)]))?;
+        call("none", json!([]))?;
+        call("two", json!([filter(ACLS[0].1), filter(ACLS[2].1)]))?;
     }
     Ok(())
 }
@@ -92,32 +91,32 @@ fn tokens(s: &mut Session) -> Result<()> {
             [("plain", json!([]), -1), ("renewer", alice(), 1000), ("negative", json!([]), -7)]
         {
             let body = json!({"Renewers": renewers, "MaxLifetimeMs": lifetime});
-            s.ask(label, "CreateDelegationToken", v, &body)?;
+            s.call(label, "CreateDelegationToken", v, &body)?;
         }
         if v >= 3 {
             let body = json!({"OwnerPrincipalType": "User", "OwnerPrincipalName": "alice",
                 "Renewers": [], "MaxLifetimeMs": -1});
-            s.ask("for alice", "CreateDelegationToken", v, &body)?;
+            s.call("for alice", "CreateDelegationToken", v, &body)?;
         }
     }
     for (api, period) in
         [("RenewDelegationToken", "RenewPeriodMs"), ("ExpireDelegationToken", "ExpiryTimePeriodMs")]
     {
         for v in versions(api).iter() {
-            s.ask("unknown token", api, v, &json!({"Hmac": "0102", period: -1}))?;
-            s.ask("no token", api, v, &json!({"Hmac": "", period: 1000}))?;
+            s.call("unknown token", api, v, &json!({"Hmac": "0102", period: -1}))?;
+            s.call("no token", api, v, &json!({"Hmac": "", period: 1000}))?;
         }
     }
     for v in versions("DescribeDelegationToken").iter() {
         for (label, owners) in [("all", Value::Null), ("none", json!([])), ("alice", alice())] {
-            s.ask(label, "DescribeDelegationToken", v, &json!({"Owners": owners}))?;
+            s.call(label, "DescribeDelegationToken", v, &json!({"Owners": owners}))?;
         }
     }
     Ok(())
 }
 
 fn quotas(s: &mut Session) -> Result<()> {
-    s.mind_words();
+    s.compare_error_messages();
     let part = |entity: &str, kind: i8, name: Option<&str>| json!({"EntityType": entity, "MatchType": kind, "Match": name});
     for v in versions("DescribeClientQuotas").iter() {
         for (label, components) in [
@@ -140,7 +139,7 @@ fn quotas(s: &mut Session) -> Result<()> {
             for strict in [false, true] {
                 let body = json!({"Components": components, "Strict": strict});
                 let label = if strict { format!("{label}, strict") } else { label.to_owned() };
-                s.ask(&label, "DescribeClientQuotas", v, &body)?;
+                s.call(&label, "DescribeClientQuotas", v, &body)?;
             }
         }
     }
@@ -148,7 +147,7 @@ fn quotas(s: &mut Session) -> Result<()> {
 }
 
 fn credentials(s: &mut Session) -> Result<()> {
-    s.mind_words();
+    s.compare_error_messages();
     for v in versions("DescribeUserScramCredentials").iter() {
         for (label, users) in [
             ("all", Value::Null),
@@ -157,7 +156,7 @@ fn credentials(s: &mut Session) -> Result<()> {
             ("twice", json!([{"Name": "alice"}, {"Name": "bob"}, {"Name": "alice"}])),
             ("no name", json!([{"Name": ""}])),
         ] {
-            s.ask(label, "DescribeUserScramCredentials", v, &json!({"Users": users}))?;
+            s.call(label, "DescribeUserScramCredentials", v, &json!({"Users": users}))?;
         }
     }
     Ok(())

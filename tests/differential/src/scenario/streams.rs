@@ -1,35 +1,38 @@
-//! Groups of the streams protocol: StreamsGroupHeartbeat, StreamsGroupDescribe and
+//! Scenarios for the lifecycle of streams groups: StreamsGroupHeartbeat, StreamsGroupDescribe and
 //! StreamsGroupTopologyDescriptionUpdate.
 //!
-//! Owns their life step by step. Groups wait for no further member and have an assignment interval of 0, so that
-//! no step depends on time.
+//! The groups have no initial rebalance delay and an assignment interval of 0, so that no step depends on
+//! time.
 
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{BARRIER, Scenario, caught_up, coordinator, topic};
+use super::{BARRIER, Scenario, create_topic, wait_for_coordinator, wait_for_metadata};
 use crate::session::Session;
 
-pub(super) const SCENARIOS: &[Scenario] =
-    &[("streams-wrong", wrong), ("streams", two_threads), ("streams-static", static_threads)];
+pub(super) const SCENARIOS: &[Scenario] = &[
+    ("streams-wrong", invalid_requests),
+    ("streams", two_threads),
+    ("streams-static", static_threads),
+];
 
 const HEARTBEAT: &str = "StreamsGroupHeartbeat";
 
-/// A group whose assignments follow every change at once.
-fn group(s: &mut Session, group: &str) -> Result<()> {
-    // It is there from the second group on.
-    let _once = topic(s, BARRIER, 1);
-    coordinator(s, group)?;
+/// Configures a group to recompute its assignment immediately after every change.
+fn configure_group(s: &mut Session, group: &str) -> Result<()> {
+    // The topic already exists after the first call.
+    let _once = create_topic(s, BARRIER, 1);
+    wait_for_coordinator(s, group)?;
     let config = |name: &str| json!({"Name": name, "ConfigOperation": 0, "Value": "0"});
     let configs =
         [config("streams.assignment.interval.ms"), config("streams.initial.rebalance.delay.ms")];
-    let of_group = json!({"ResourceType": 32, "ResourceName": group, "Configs": configs});
-    let change = json!({"Resources": [of_group], "ValidateOnly": false});
-    s.quietly("IncrementalAlterConfigs", 1, &change)?;
-    caught_up(s)
+    let resource = json!({"ResourceType": 32, "ResourceName": group, "Configs": configs});
+    let change = json!({"Resources": [resource], "ValidateOnly": false});
+    s.call_unrecorded("IncrementalAlterConfigs", 1, &change)?;
+    wait_for_metadata(s)
 }
 
-fn beat(group: &str, member: &str, epoch: i32) -> Value {
+fn heartbeat_body(group: &str, member: &str, epoch: i32) -> Value {
     json!({"GroupId": group, "MemberId": member, "MemberEpoch": epoch, "EndpointInformationEpoch": 0,
         "RebalanceTimeoutMs": -1})
 }
@@ -39,7 +42,7 @@ fn with(mut body: Value, field: &str, value: Value) -> Value {
     body
 }
 
-fn owning(body: Value, partitions: &[i32]) -> Value {
+fn with_tasks(body: Value, partitions: &[i32]) -> Value {
     let tasks = match partitions {
         [] => json!([]),
         some => json!([{"SubtopologyId": "0", "Partitions": some}]),
@@ -48,7 +51,7 @@ fn owning(body: Value, partitions: &[i32]) -> Value {
     with(with(body, "StandbyTasks", json!([])), "WarmupTasks", json!([]))
 }
 
-/// Tasks that read a topic and keep their state in another.
+/// A topology with one source topic and one changelog topic.
 fn topology(source: &str, changelog: &str) -> Value {
     let changelog =
         json!({"Name": changelog, "Partitions": 0, "ReplicationFactor": 1, "TopicConfigs": []});
@@ -58,22 +61,22 @@ fn topology(source: &str, changelog: &str) -> Value {
     json!({"Epoch": 0, "Subtopologies": [subtopology]})
 }
 
-fn joining(group: &str, member: &str, topology: Value) -> Value {
-    let body = owning(beat(group, member, 0), &[]);
+fn join_body(group: &str, member: &str, topology: Value) -> Value {
+    let body = with_tasks(heartbeat_body(group, member, 0), &[]);
     let body = with(with(body, "RebalanceTimeoutMs", 30_000.into()), "Topology", topology);
     with(with(body, "ProcessId", format!("of {member}").into()), "ClientTags", json!([]))
 }
 
 fn describe(s: &mut Session, label: &str, groups: &[&str]) -> Result<()> {
-    let asked = json!({"GroupIds": groups, "IncludeAuthorizedOperations": true});
-    s.ask(label, "StreamsGroupDescribe", 1, &asked).map(drop)
+    let request = json!({"GroupIds": groups, "IncludeAuthorizedOperations": true});
+    s.call(label, "StreamsGroupDescribe", 1, &request).map(drop)
 }
 
-fn wrong(s: &mut Session) -> Result<()> {
-    topic(s, "sw", 1)?;
-    group(s, "sw")?;
-    s.mind_words();
-    let join = || joining("sw", "m", topology("sw", "sw-c"));
+fn invalid_requests(s: &mut Session) -> Result<()> {
+    create_topic(s, "sw", 1)?;
+    configure_group(s, "sw")?;
+    s.compare_error_messages();
+    let join = || join_body("sw", "m", topology("sw", "sw-c"));
     let mut counted = topology("sw", "sw-c");
     counted["Subtopologies"][0]["StateChangelogTopics"][0]["Partitions"] = 2.into();
     let mut matching = topology("sw", "sw-c");
@@ -85,72 +88,72 @@ fn wrong(s: &mut Session) -> Result<()> {
         ("empty rack id", with(join(), "RackId", "".into())),
         ("no rebalance timeout", with(join(), "RebalanceTimeoutMs", (-1).into())),
         ("no topology", with(join(), "Topology", Value::Null)),
-        ("joins with tasks", owning(join(), &[0])),
-        ("one kind of tasks", with(beat("sw", "m", 2), "ActiveTasks", json!([]))),
+        ("joins with tasks", with_tasks(join(), &[0])),
+        ("one kind of tasks", with(heartbeat_body("sw", "m", 2), "ActiveTasks", json!([]))),
         ("a counted changelog", with(join(), "Topology", counted)),
         ("a regular expression", with(join(), "Topology", matching)),
         ("an internal topic", with(join(), "Topology", topology("__consumer_offsets", "sw-c"))),
         ("a strange name", with(join(), "Topology", topology("a b", "sw-c"))),
-        ("epoch -3", beat("sw", "m", -3)),
-        ("leaves for a while without an instance id", beat("sw", "m", -2)),
-        ("unknown group", beat("sw", "m", 3)),
-        ("leaves an unknown group", beat("sw", "m", -1)),
+        ("epoch -3", heartbeat_body("sw", "m", -3)),
+        ("leaves for a while without an instance id", heartbeat_body("sw", "m", -2)),
+        ("unknown group", heartbeat_body("sw", "m", 3)),
+        ("leaves an unknown group", heartbeat_body("sw", "m", -1)),
     ] {
-        s.ask(label, HEARTBEAT, 1, &body)?;
+        s.call(label, HEARTBEAT, 1, &body)?;
     }
     describe(s, "unknown group", &["sw", ""])?;
     let described = json!({"GroupId": "sw", "MemberId": "m", "TopologyEpoch": 0,
         "TopologyDescription": {"Subtopologies": [], "GlobalStores": []}});
-    s.ask("a description", "StreamsGroupTopologyDescriptionUpdate", 0, &described).map(drop)
+    s.call("a description", "StreamsGroupTopologyDescriptionUpdate", 0, &described).map(drop)
 }
 
 fn two_threads(s: &mut Session) -> Result<()> {
-    topic(s, "st", 2)?;
-    topic(s, "st-c", 2)?;
-    group(s, "st")?;
-    s.mind_words();
-    let join = |member| joining("st", member, topology("st", "st-c"));
-    s.ask("a joins", HEARTBEAT, 1, &join("a"))?;
-    s.ask("a beats", HEARTBEAT, 0, &beat("st", "a", 2))?;
+    create_topic(s, "st", 2)?;
+    create_topic(s, "st-c", 2)?;
+    configure_group(s, "st")?;
+    s.compare_error_messages();
+    let join = |member| join_body("st", member, topology("st", "st-c"));
+    s.call("a joins", HEARTBEAT, 1, &join("a"))?;
+    s.call("a beats", HEARTBEAT, 0, &heartbeat_body("st", "a", 2))?;
     describe(s, "one member", &["st"])?;
-    let other = joining("st", "x", topology("st", "st-d"));
-    s.ask("another topology", HEARTBEAT, 1, &other)?;
-    s.ask("b joins", HEARTBEAT, 1, &join("b"))?;
-    s.ask("a is to give back", HEARTBEAT, 1, &owning(beat("st", "a", 2), &[0, 1]))?;
-    s.ask("b waits", HEARTBEAT, 1, &beat("st", "b", 3))?;
+    let other = join_body("st", "x", topology("st", "st-d"));
+    s.call("another topology", HEARTBEAT, 1, &other)?;
+    s.call("b joins", HEARTBEAT, 1, &join("b"))?;
+    s.call("a is to give back", HEARTBEAT, 1, &with_tasks(heartbeat_body("st", "a", 2), &[0, 1]))?;
+    s.call("b waits", HEARTBEAT, 1, &heartbeat_body("st", "b", 3))?;
     describe(s, "on the way", &["st"])?;
-    s.ask("a has given back", HEARTBEAT, 1, &owning(beat("st", "a", 2), &[0]))?;
-    s.ask("b gets it", HEARTBEAT, 1, &beat("st", "b", 3))?;
+    s.call("a has given back", HEARTBEAT, 1, &with_tasks(heartbeat_body("st", "a", 2), &[0]))?;
+    s.call("b gets it", HEARTBEAT, 1, &heartbeat_body("st", "b", 3))?;
     describe(s, "two members", &["st"])?;
-    s.ask("an old epoch", HEARTBEAT, 1, &beat("st", "a", 1))?;
-    s.ask("a coming epoch", HEARTBEAT, 1, &beat("st", "a", 9))?;
-    s.ask("a strange task", HEARTBEAT, 1, &owning(beat("st", "a", 3), &[7]))?;
-    s.ask("nobody", HEARTBEAT, 1, &beat("st", "nobody", 3))?;
-    let asked = json!({"StatesFilter": [], "TypesFilter": ["streams"]});
-    s.ask("list", "ListGroups", 5, &asked)?;
-    s.ask("delete", "DeleteGroups", 2, &json!({"GroupsNames": ["st"]}))?;
-    let end = with(beat("st", "b", 3), "ShutdownApplication", true.into());
-    s.ask("the application ends", HEARTBEAT, 1, &end)?;
-    s.ask("a hears of it", HEARTBEAT, 1, &beat("st", "a", 3))?;
-    s.ask("b leaves", HEARTBEAT, 1, &beat("st", "b", -1))?;
-    s.ask("a leaves", HEARTBEAT, 1, &beat("st", "a", -1))?;
+    s.call("an old epoch", HEARTBEAT, 1, &heartbeat_body("st", "a", 1))?;
+    s.call("a coming epoch", HEARTBEAT, 1, &heartbeat_body("st", "a", 9))?;
+    s.call("a strange task", HEARTBEAT, 1, &with_tasks(heartbeat_body("st", "a", 3), &[7]))?;
+    s.call("nobody", HEARTBEAT, 1, &heartbeat_body("st", "nobody", 3))?;
+    let request = json!({"StatesFilter": [], "TypesFilter": ["streams"]});
+    s.call("list", "ListGroups", 5, &request)?;
+    s.call("delete", "DeleteGroups", 2, &json!({"GroupsNames": ["st"]}))?;
+    let end = with(heartbeat_body("st", "b", 3), "ShutdownApplication", true.into());
+    s.call("the application ends", HEARTBEAT, 1, &end)?;
+    s.call("a hears of it", HEARTBEAT, 1, &heartbeat_body("st", "a", 3))?;
+    s.call("b leaves", HEARTBEAT, 1, &heartbeat_body("st", "b", -1))?;
+    s.call("a leaves", HEARTBEAT, 1, &heartbeat_body("st", "a", -1))?;
     describe(s, "empty", &["st"])?;
-    s.ask("delete, empty", "DeleteGroups", 2, &json!({"GroupsNames": ["st"]}))?;
+    s.call("delete, empty", "DeleteGroups", 2, &json!({"GroupsNames": ["st"]}))?;
     describe(s, "deleted", &["st"])
 }
 
 fn static_threads(s: &mut Session) -> Result<()> {
-    topic(s, "ss", 1)?;
-    topic(s, "ss-c", 1)?;
-    group(s, "ss")?;
-    s.mind_words();
-    let fixed = |body| with(with(body, "InstanceId", "i".into()), "ProcessId", "p".into());
-    let join = |member| fixed(joining("ss", member, topology("ss", "ss-c")));
-    s.ask("a joins", HEARTBEAT, 1, &join("a"))?;
-    s.ask("b joins in its place", HEARTBEAT, 1, &join("b"))?;
-    s.ask("a leaves for a while", HEARTBEAT, 1, &fixed(beat("ss", "a", -2)))?;
-    s.ask("b joins", HEARTBEAT, 1, &join("b"))?;
-    s.ask("a comes back", HEARTBEAT, 1, &fixed(beat("ss", "a", 2)))?;
+    create_topic(s, "ss", 1)?;
+    create_topic(s, "ss-c", 1)?;
+    configure_group(s, "ss")?;
+    s.compare_error_messages();
+    let with_instance = |body| with(with(body, "InstanceId", "i".into()), "ProcessId", "p".into());
+    let join = |member| with_instance(join_body("ss", member, topology("ss", "ss-c")));
+    s.call("a joins", HEARTBEAT, 1, &join("a"))?;
+    s.call("b joins in its place", HEARTBEAT, 1, &join("b"))?;
+    s.call("a leaves for a while", HEARTBEAT, 1, &with_instance(heartbeat_body("ss", "a", -2)))?;
+    s.call("b joins", HEARTBEAT, 1, &join("b"))?;
+    s.call("a comes back", HEARTBEAT, 1, &with_instance(heartbeat_body("ss", "a", 2)))?;
     describe(s, "b instead of a", &["ss"])?;
-    s.ask("b leaves", HEARTBEAT, 1, &fixed(beat("ss", "b", -1))).map(drop)
+    s.call("b leaves", HEARTBEAT, 1, &with_instance(heartbeat_body("ss", "b", -1))).map(drop)
 }

@@ -1,23 +1,24 @@
-//! Transactions, from the first id to the last marker, in both protocols, with everything out of turn.
+//! Scenarios for transactions in both protocol versions, from InitProducerId to the markers, including
+//! out-of-order requests.
 //!
-//! Owns what clients, readers and operators see of a transaction in each of its states. Never waits for a
-//! timeout. Invariant: an answer is asked for only once the state before it is settled on both sides.
+//! They compare what producers, consumers and admin clients see in each transaction state, and never wait for
+//! a timeout. Invariant: a request is sent only after the previous state transition has completed.
 
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{Scenario, coordinator, produce_body, topic, until};
+use super::{Scenario, create_topic, produce_body, wait_for_coordinator, wait_until};
 use crate::batch::Batch;
 use crate::session::Session;
 
 pub(super) const SCENARIOS: &[Scenario] = &[
-    ("transactions-1", |s| one_after_another(s, &FIRST)),
-    ("transactions-2", |s| one_after_another(s, &SECOND)),
-    ("transactions-refused", refused),
+    ("transactions-1", |s| commit_and_abort(s, &V1)),
+    ("transactions-2", |s| commit_and_abort(s, &V2)),
+    ("transactions-refused", invalid_requests),
     ("transactions-fenced", fenced),
 ];
 
-/// What clients of one protocol send.
+/// The API versions that clients of one transaction protocol use.
 struct Protocol {
     name: &'static str,
     produce: i16,
@@ -25,30 +26,30 @@ struct Protocol {
     add_offsets: i16,
     commit_offsets: i16,
     end: i16,
-    /// Partitions join by being written to (KIP-890).
-    joins: bool,
+    /// A Produce request adds its partitions to the transaction (KIP-890).
+    adds_implicitly: bool,
 }
 
-const FIRST: Protocol = Protocol {
+const V1: Protocol = Protocol {
     name: "txn-one",
     produce: 9,
     add_partitions: 3,
     add_offsets: 3,
     commit_offsets: 3,
     end: 3,
-    joins: false,
+    adds_implicitly: false,
 };
-const SECOND: Protocol = Protocol {
+const V2: Protocol = Protocol {
     name: "txn-two",
     produce: 12,
     add_partitions: 3,
     add_offsets: 4,
     commit_offsets: 5,
     end: 5,
-    joins: true,
+    adds_implicitly: true,
 };
 
-/// A producer with its transactional id, as its coordinator has told it.
+/// A transactional producer, with the id and epoch from its coordinator.
 #[derive(Clone, Copy)]
 struct Producer<'a> {
     name: &'a str,
@@ -59,11 +60,11 @@ struct Producer<'a> {
 
 impl<'a> Producer<'a> {
     fn new(s: &mut Session, name: &'a str) -> Result<Self> {
-        settled(s, name)?;
+        wait_for_stable_state(s, name)?;
         let body = json!({"TransactionalId": name, "TransactionTimeoutMs": 600_000, "ProducerId": -1, "ProducerEpoch": -1});
-        let answer = s.ask("a new start", "InitProducerId", 4, &body)?;
+        let response = s.call("a new start", "InitProducerId", 4, &body)?;
         let [id, epoch] =
-            ["ProducerId", "ProducerEpoch"].map(|of| answer[of].as_i64().unwrap_or(-1));
+            ["ProducerId", "ProducerEpoch"].map(|of| response[of].as_i64().unwrap_or(-1));
         Ok(Self { name, id, epoch, sequence: 0 })
     }
 
@@ -84,7 +85,7 @@ impl<'a> Producer<'a> {
 
     fn records(&mut self, topic: &str, partition: i32, count: i32) -> Value {
         let epoch = i16::try_from(self.epoch).unwrap_or(-1);
-        let batch = Batch::of(usize::try_from(count).unwrap_or(0))
+        let batch = Batch::new(usize::try_from(count).unwrap_or(0))
             .with(|b| (b.producer, b.attributes) = ((self.id, epoch, self.sequence), 0x10));
         self.sequence += count;
         let mut body = produce_body(topic, partition, &batch.hex());
@@ -103,80 +104,81 @@ impl<'a> Producer<'a> {
     }
 }
 
-/// Waits until a transaction is as its coordinator leaves it, and that is there.
-fn settled(s: &mut Session, name: &str) -> Result<()> {
-    until("the first block of producer ids", || {
-        s.quietly("FindCoordinator", 3, &json!({"Key": "txn-first", "KeyType": 1}))?;
+/// Waits until the coordinator is available and the transaction is in no transitional state.
+fn wait_for_stable_state(s: &mut Session, name: &str) -> Result<()> {
+    wait_until("the first block of producer ids", || {
+        s.call_unrecorded("FindCoordinator", 3, &json!({"Key": "txn-first", "KeyType": 1}))?;
         let body = json!({"TransactionalId": "txn-first", "TransactionTimeoutMs": 60_000});
-        Ok(s.quietly("InitProducerId", 4, &body)?["ErrorCode"] == 0)
+        Ok(s.call_unrecorded("InitProducerId", 4, &body)?["ErrorCode"] == 0)
     })?;
-    until(name, || {
-        s.quietly("FindCoordinator", 3, &json!({"Key": name, "KeyType": 1}))?;
-        let answer = s.quietly("DescribeTransactions", 0, &json!({"TransactionalIds": [name]}))?;
-        let state = &answer["TransactionStates"][0];
-        let on_its_way = ["PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
-        let moves = on_its_way.iter().any(|of| state["TransactionState"] == *of);
-        Ok([0, 105].iter().any(|code| state["ErrorCode"] == *code) && !moves)
+    wait_until(name, || {
+        s.call_unrecorded("FindCoordinator", 3, &json!({"Key": name, "KeyType": 1}))?;
+        let response =
+            s.call_unrecorded("DescribeTransactions", 0, &json!({"TransactionalIds": [name]}))?;
+        let state = &response["TransactionStates"][0];
+        let transitional = ["PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
+        let in_transition = transitional.iter().any(|of| state["TransactionState"] == *of);
+        Ok([0, 105].iter().any(|code| state["ErrorCode"] == *code) && !in_transition)
     })
 }
 
-/// What readers, groups and operators are told now.
-fn look(s: &mut Session, protocol: &Protocol, group: &str) -> Result<()> {
+/// Records the current state as consumers, groups and admin clients see it.
+fn record_state(s: &mut Session, protocol: &Protocol, group: &str) -> Result<()> {
     let name = protocol.name;
     for isolation in [0, 1] {
         let label = ["uncommitted", "committed"][usize::from(isolation == 1)];
         let fetch = json!({"ReplicaId": -1, "MaxWaitMs": 10, "MinBytes": 0, "MaxBytes": 1_000_000, "IsolationLevel": isolation,
             "Topics": [{"Topic": name, "Partitions": [{"Partition": 0, "FetchOffset": 0, "PartitionMaxBytes": 1_000_000}]}]});
-        s.ask(label, "Fetch", 11, &fetch)?;
+        s.call(label, "Fetch", 11, &fetch)?;
         let ends = json!({"ReplicaId": -1, "IsolationLevel": isolation,
             "Topics": [{"Name": name, "Partitions": [{"PartitionIndex": 0, "Timestamp": -1}]}]});
-        s.ask(label, "ListOffsets", 7, &ends)?;
+        s.call(label, "ListOffsets", 7, &ends)?;
     }
     for stable in [false, true] {
         let offsets = json!({"GroupId": group, "RequireStable": stable, "Topics": [{"Name": name, "PartitionIndexes": [0]}]});
-        s.ask(if stable { "stable" } else { "any" }, "OffsetFetch", 7, &offsets)?;
+        s.call(if stable { "stable" } else { "any" }, "OffsetFetch", 7, &offsets)?;
     }
-    s.ask("one", "DescribeTransactions", 0, &json!({"TransactionalIds": [name]}))?;
+    s.call("one", "DescribeTransactions", 0, &json!({"TransactionalIds": [name]}))?;
     let topics = json!({"Topics": [{"Name": name, "PartitionIndexes": [0]}]});
-    s.ask("of the topic", "DescribeProducers", 0, &topics)?;
+    s.call("of the topic", "DescribeProducers", 0, &topics)?;
     let list = json!({"StateFilters": [], "ProducerIdFilters": [], "DurationFilter": -1, "TransactionalIdPattern": format!("{name}.*")});
-    s.ask("by name", "ListTransactions", 2, &list)?;
+    s.call("by name", "ListTransactions", 2, &list)?;
     Ok(())
 }
 
-fn one_after_another(s: &mut Session, protocol: &Protocol) -> Result<()> {
+fn commit_and_abort(s: &mut Session, protocol: &Protocol) -> Result<()> {
     let name = protocol.name;
     let group = format!("{name}-group");
-    topic(s, name, 2)?;
-    coordinator(s, &group)?;
+    create_topic(s, name, 2)?;
+    wait_for_coordinator(s, &group)?;
     let mut producer = Producer::new(s, name)?;
-    s.ask("an end of nothing", "EndTxn", protocol.end, &producer.end(true))?;
-    settled(s, name)?;
+    s.call("an end of nothing", "EndTxn", protocol.end, &producer.end(true))?;
+    wait_for_stable_state(s, name)?;
     producer = Producer::new(s, name)?;
     for (round, commit) in [true, false, true].into_iter().enumerate() {
-        if !protocol.joins {
+        if !protocol.adds_implicitly {
             let body = producer.partitions(name, &[0]);
-            s.ask("partitions", "AddPartitionsToTxn", protocol.add_partitions, &body)?;
-            s.ask("partitions again", "AddPartitionsToTxn", protocol.add_partitions, &body)?;
+            s.call("partitions", "AddPartitionsToTxn", protocol.add_partitions, &body)?;
+            s.call("partitions again", "AddPartitionsToTxn", protocol.add_partitions, &body)?;
         }
         let records = producer.records(name, 0, 2);
-        s.ask("records", "Produce", protocol.produce, &records)?;
-        s.ask("records again", "Produce", protocol.produce, &records)?;
-        if !protocol.joins {
+        s.call("records", "Produce", protocol.produce, &records)?;
+        s.call("records again", "Produce", protocol.produce, &records)?;
+        if !protocol.adds_implicitly {
             let mut body = producer.body();
             body["GroupId"] = group.clone().into();
-            s.ask("a group", "AddOffsetsToTxn", protocol.add_offsets, &body)?;
+            s.call("a group", "AddOffsetsToTxn", protocol.add_offsets, &body)?;
         }
         let offsets = producer.offsets(&group, name, 10 + i64::try_from(round)?);
-        s.ask("offsets", "TxnOffsetCommit", protocol.commit_offsets, &offsets)?;
-        look(s, protocol, &group)?;
-        let ended = s.ask("the end", "EndTxn", protocol.end, &producer.end(commit))?;
-        settled(s, name)?;
-        look(s, protocol, &group)?;
-        s.ask("the end again", "EndTxn", protocol.end, &producer.end(commit))?;
-        s.ask("the other end", "EndTxn", protocol.end, &producer.end(!commit))?;
-        settled(s, name)?;
-        if protocol.joins {
+        s.call("offsets", "TxnOffsetCommit", protocol.commit_offsets, &offsets)?;
+        record_state(s, protocol, &group)?;
+        let ended = s.call("the end", "EndTxn", protocol.end, &producer.end(commit))?;
+        wait_for_stable_state(s, name)?;
+        record_state(s, protocol, &group)?;
+        s.call("the end again", "EndTxn", protocol.end, &producer.end(commit))?;
+        s.call("the other end", "EndTxn", protocol.end, &producer.end(!commit))?;
+        wait_for_stable_state(s, name)?;
+        if protocol.adds_implicitly {
             producer.id = ended["ProducerId"].as_i64().unwrap_or(producer.id);
             producer.epoch = ended["ProducerEpoch"].as_i64().unwrap_or(producer.epoch);
             producer.sequence = 0;
@@ -185,10 +187,10 @@ fn one_after_another(s: &mut Session, protocol: &Protocol) -> Result<()> {
     Ok(())
 }
 
-fn refused(s: &mut Session) -> Result<()> {
+fn invalid_requests(s: &mut Session) -> Result<()> {
     let name = "txn-refused";
-    topic(s, name, 1)?;
-    settled(s, name)?;
+    create_topic(s, name, 1)?;
+    wait_for_stable_state(s, name)?;
     for (label, id, timeout) in [
         ("no time", name, 0),
         ("less than none", name, -1),
@@ -196,11 +198,11 @@ fn refused(s: &mut Session) -> Result<()> {
         ("an empty id", "", 60_000),
     ] {
         let body = json!({"TransactionalId": id, "TransactionTimeoutMs": timeout, "ProducerId": -1, "ProducerEpoch": -1});
-        s.ask(label, "InitProducerId", 4, &body)?;
+        s.call(label, "InitProducerId", 4, &body)?;
     }
-    let nobody = Producer { name, id: 4_000, epoch: 0, sequence: 0 };
-    for producer in [nobody, Producer::new(s, name)?] {
-        let whose = if producer.id == nobody.id { "nobody" } else { "somebody" };
+    let unknown = Producer { name, id: 4_000, epoch: 0, sequence: 0 };
+    for producer in [unknown, Producer::new(s, name)?] {
+        let prefix = if producer.id == unknown.id { "nobody" } else { "somebody" };
         for (label, topic, partitions) in [
             ("no such topic", "txn-nowhere", vec![0]),
             ("no such partition", name, vec![0, 7]),
@@ -209,65 +211,65 @@ fn refused(s: &mut Session) -> Result<()> {
         ] {
             let body = producer.partitions(topic, &partitions);
             for version in [0, 3] {
-                s.ask(&format!("{whose}: {label}"), "AddPartitionsToTxn", version, &body)?;
+                s.call(&format!("{prefix}: {label}"), "AddPartitionsToTxn", version, &body)?;
             }
         }
         for version in [0, 3, 5] {
             let records = { producer }.records(name, 0, 1);
-            s.ask(&format!("{whose}: not added"), "Produce", 7 + version, &records)?;
-            s.ask(&format!("{whose}: nothing to end"), "EndTxn", version, &producer.end(true))?;
-            settled(s, name)?;
+            s.call(&format!("{prefix}: not added"), "Produce", 7 + version, &records)?;
+            s.call(&format!("{prefix}: nothing to end"), "EndTxn", version, &producer.end(true))?;
+            wait_for_stable_state(s, name)?;
         }
         let mut body = producer.body();
         body["GroupId"] = "".into();
-        s.ask(&format!("{whose}: no group"), "AddOffsetsToTxn", 3, &body)?;
+        s.call(&format!("{prefix}: no group"), "AddOffsetsToTxn", 3, &body)?;
     }
-    s.ask("nobody", "DescribeTransactions", 0, &json!({"TransactionalIds": ["txn-nobody", ""]}))?;
+    s.call("nobody", "DescribeTransactions", 0, &json!({"TransactionalIds": ["txn-nobody", ""]}))?;
     for (label, states, pattern) in [
         ("a state that is none", json!(["Napping"]), Value::Null),
         ("a pattern that is none", json!([]), "txn-(".into()),
         ("by state", json!(["Ongoing"]), "txn-refused".into()),
     ] {
         let body = json!({"StateFilters": states, "ProducerIdFilters": [], "DurationFilter": -1, "TransactionalIdPattern": pattern});
-        s.ask(label, "ListTransactions", 2, &body)?;
+        s.call(label, "ListTransactions", 2, &body)?;
     }
     Ok(())
 }
 
-/// One start after another, of which only the last may do anything.
+/// Initializes the same transactional id again, which fences the earlier producer.
 fn fenced(s: &mut Session) -> Result<()> {
     let name = "txn-fenced";
-    topic(s, name, 1)?;
+    create_topic(s, name, 1)?;
     let mut first = Producer::new(s, name)?;
-    s.ask("the first adds", "AddPartitionsToTxn", 3, &first.partitions(name, &[0]))?;
-    s.ask("the first writes", "Produce", 9, &first.records(name, 0, 1))?;
-    // The transaction that is open is aborted for the newcomer, who is asked to come again.
-    let again = json!({"TransactionalId": name, "TransactionTimeoutMs": 600_000, "ProducerId": -1, "ProducerEpoch": -1});
-    s.ask("another start", "InitProducerId", 4, &again)?;
-    settled(s, name)?;
+    s.call("the first adds", "AddPartitionsToTxn", 3, &first.partitions(name, &[0]))?;
+    s.call("the first writes", "Produce", 9, &first.records(name, 0, 1))?;
+    // The coordinator aborts the open transaction, and the new producer has to retry.
+    let init = json!({"TransactionalId": name, "TransactionTimeoutMs": 600_000, "ProducerId": -1, "ProducerEpoch": -1});
+    s.call("another start", "InitProducerId", 4, &init)?;
+    wait_for_stable_state(s, name)?;
     let mut second = Producer::new(s, name)?;
     for version in [0, 3] {
         let body = first.partitions(name, &[0]);
-        s.ask("too late to add", "AddPartitionsToTxn", version, &body)?;
+        s.call("too late to add", "AddPartitionsToTxn", version, &body)?;
     }
     for version in [0, 2, 3, 5] {
-        s.ask("too late to end", "EndTxn", version, &first.end(true))?;
+        s.call("too late to end", "EndTxn", version, &first.end(true))?;
     }
-    s.ask("too late to write", "Produce", 9, &first.records(name, 0, 1))?;
+    s.call("too late to write", "Produce", 9, &first.records(name, 0, 1))?;
     let mut body = first.body();
     body["GroupId"] = "txn-fenced-group".into();
-    s.ask("too late for a group", "AddOffsetsToTxn", 3, &body)?;
+    s.call("too late for a group", "AddOffsetsToTxn", 3, &body)?;
     for version in [3, 4] {
         let mut body = first.body();
         body["TransactionTimeoutMs"] = 600_000.into();
-        s.ask("too late to go on", "InitProducerId", version, &body)?;
+        s.call("too late to go on", "InitProducerId", version, &body)?;
     }
-    s.ask("the second adds", "AddPartitionsToTxn", 3, &second.partitions(name, &[0]))?;
-    s.ask("the second writes", "Produce", 9, &second.records(name, 0, 1))?;
-    s.ask("the second ends", "EndTxn", 3, &second.end(true))?;
-    settled(s, name)?;
+    s.call("the second adds", "AddPartitionsToTxn", 3, &second.partitions(name, &[0]))?;
+    s.call("the second writes", "Produce", 9, &second.records(name, 0, 1))?;
+    s.call("the second ends", "EndTxn", 3, &second.end(true))?;
+    wait_for_stable_state(s, name)?;
     let fetch = json!({"ReplicaId": -1, "MaxWaitMs": 10, "MinBytes": 0, "MaxBytes": 1_000_000, "IsolationLevel": 1, "Topics": [
         {"Topic": name, "Partitions": [{"Partition": 0, "FetchOffset": 0, "PartitionMaxBytes": 1_000_000}]}]});
-    s.ask("what is left", "Fetch", 11, &fetch)?;
+    s.call("what is left", "Fetch", 11, &fetch)?;
     Ok(())
 }

@@ -1,6 +1,4 @@
-//! The first example of `docs/testing.md`, as it stands there.
-//!
-//! Owns: that it runs. Never: anything that the page lacks.
+//! Runs the first example of `docs/testing.md`. The code must match the page exactly.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! `settled` for each kind of group, with members that fetch only when the test tells them to.
+//! Tests when `settled` returns, warns or fails for each kind of group.
 //!
-//! Owns: when the control returns, warns or fails. Never: a real client library (`tests/packages`).
+//! The members fetch only when the test makes them. Real client libraries are covered in `tests/packages`.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use ottla_client::fetcher::Place;
+use ottla_client::fetcher::FetchPosition;
 use ottla_client::producer::{Producer, ProducerSettings, Target, TransactionSettings};
 use ottla_client::text;
 use ottla_harness::{Settled, TestCluster, on};
 use ottla_protocol::model::{Timestamp, Uuid};
 use ottla_protocol::records::NewRecord;
 
-use super::{beat_consumer, beat_streams, client, member, now, until_it_has};
+use super::{await_partitions, client, consumer_heartbeat, member, now, streams_heartbeat};
 
 /// Fetches partitions of `orders` once, on a new connection.
 pub(super) async fn fetch(cluster: &TestCluster, id: &str, partitions: &[i32]) {
@@ -31,7 +31,7 @@ pub(super) async fn fetch(cluster: &TestCluster, id: &str, partitions: &[i32]) {
         };
         FetchRequest::default().with_topics(vec![topic])
     };
-    client.broker::<FetchRequest>(1, build).await.unwrap();
+    client.send_to::<FetchRequest>(1, build).await.unwrap();
 }
 
 async fn start() -> TestCluster {
@@ -47,7 +47,7 @@ async fn start() -> TestCluster {
 }
 
 /// The warning or the error of a single check of group `shop`; empty if it is settled.
-async fn complaint(cluster: &TestCluster, lag: Option<i64>) -> String {
+async fn unsettled_reason(cluster: &TestCluster, lag: Option<i64>) -> String {
     let wanted = Settled { group: "shop".to_owned(), members: None, lag };
     match cluster.settled_within(&wanted, Duration::ZERO).await {
         Ok(warning) => warning.unwrap_or_default(),
@@ -55,19 +55,19 @@ async fn complaint(cluster: &TestCluster, lag: Option<i64>) -> String {
     }
 }
 
-async fn assert_complains(cluster: &TestCluster, lag: Option<i64>, part: &str) {
-    let complaint = complaint(cluster, lag).await;
-    assert!(complaint.contains(part), "{part:?} is not in {complaint:?}");
+async fn assert_unsettled(cluster: &TestCluster, lag: Option<i64>, part: &str) {
+    let reason = unsettled_reason(cluster, lag).await;
+    assert!(reason.contains(part), "{part:?} is not in {reason:?}");
 }
 
 /// For a group whose only member, `a`, has just been assigned both partitions.
 async fn settles_with_the_last_fetch(cluster: &TestCluster) {
-    assert_complains(cluster, None, "client a has not fetched orders-0").await;
+    assert_unsettled(cluster, None, "client a has not fetched orders-0").await;
     fetch(cluster, "a", &[0]).await;
     fetch(cluster, "other", &[1]).await;
-    assert_complains(cluster, None, "client a has not fetched orders-1").await;
+    assert_unsettled(cluster, None, "client a has not fetched orders-1").await;
     fetch(cluster, "a", &[1]).await;
-    assert_eq!(complaint(cluster, None).await, "");
+    assert_eq!(unsettled_reason(cluster, None).await, "");
 }
 
 #[tokio::test]
@@ -86,17 +86,17 @@ async fn members_of_consumer_and_streams_groups_have_to_fetch_after_their_assign
     for is_streams in [false, true] {
         let cluster = start().await;
         let (one, topic) = (client(&cluster, "a").await, Cell::new(Uuid::nil()));
-        assert_complains(&cluster, None, "it does not exist").await;
-        // By the previous owner of the partitions, which had the same client id.
+        assert_unsettled(&cluster, None, "it does not exist").await;
+        // Simulates a fetch by the partitions' previous owner, which had the same client id.
         fetch(&cluster, "a", &[0, 1]).await;
-        let beat = async |place| {
+        let heartbeat = async |state| {
             if is_streams {
-                beat_streams(&one, place).await
+                streams_heartbeat(&one, state).await
             } else {
-                beat_consumer(&one, place, &topic).await
+                consumer_heartbeat(&one, state, &topic).await
             }
         };
-        until_it_has(2, &mut (0, vec![]), beat).await;
+        await_partitions(2, &mut (0, vec![]), heartbeat).await;
         settles_with_the_last_fetch(&cluster).await;
     }
 }
@@ -108,9 +108,9 @@ async fn a_fetch_by_another_group_with_the_same_client_id_is_not_enough() {
         member(&cluster, "a", group, 30).await.join().await.unwrap();
     }
     fetch(&cluster, "a", &[0, 1]).await;
-    assert_complains(&cluster, None, "here or in audit, has not fetched orders-0").await;
+    assert_unsettled(&cluster, None, "here or in audit, has not fetched orders-0").await;
     fetch(&cluster, "a", &[0, 1]).await;
-    assert_eq!(complaint(&cluster, None).await, "");
+    assert_eq!(unsettled_reason(&cluster, None).await, "");
 }
 
 #[tokio::test]
@@ -118,13 +118,13 @@ async fn a_group_without_partitions_gets_a_warning() {
     let cluster = TestCluster::builder().config("auto.create.topics.enable", "false");
     let cluster = cluster.start().await.unwrap();
     let one = client(&cluster, "a").await;
-    assert_complains(&cluster, None, "it does not exist").await;
-    beat_consumer(&one, (0, vec![]), &Cell::new(Uuid::nil())).await;
-    assert_complains(&cluster, Some(0), "no member has a partition").await;
+    assert_unsettled(&cluster, None, "it does not exist").await;
+    consumer_heartbeat(&one, (0, vec![]), &Cell::new(Uuid::nil())).await;
+    assert_unsettled(&cluster, Some(0), "no member has a partition").await;
 }
 
 #[tokio::test]
-async fn markers_and_aborted_records_are_no_lag() {
+async fn markers_and_aborted_records_do_not_count_as_lag() {
     let cluster = start().await;
     let mut member = member(&cluster, "a", "shop", 30).await;
     member.join().await.unwrap();
@@ -137,17 +137,20 @@ async fn markers_and_aborted_records_are_no_lag() {
     let record = || NewRecord { value: Some(b"a"), ..NewRecord::at(Timestamp(now())) };
     producer.push("orders", Target::Partition(0), record()).await.unwrap();
     producer.commit().await.unwrap();
-    assert_complains(&cluster, Some(0), "orders-0 is committed up to 0 of").await;
-    assert_eq!(complaint(&cluster, Some(1)).await, "");
+    assert_unsettled(&cluster, Some(0), "orders-0 is committed up to 0 of").await;
+    assert_eq!(unsettled_reason(&cluster, Some(1)).await, "");
 
-    member.commit(&BTreeMap::from([(("orders".to_owned(), 0), Place::at(1))])).await.unwrap();
-    assert_eq!(complaint(&cluster, Some(0)).await, "");
+    member
+        .commit(&BTreeMap::from([(("orders".to_owned(), 0), FetchPosition::at(1))]))
+        .await
+        .unwrap();
+    assert_eq!(unsettled_reason(&cluster, Some(0)).await, "");
     producer.push("orders", Target::Partition(0), record()).await.unwrap();
     producer.flush().await.unwrap();
     while cluster.records("orders").await.unwrap().len() < 2 {
         tokio::task::yield_now().await;
     }
-    assert_complains(&cluster, Some(0), "orders-0 is committed up to 1 of 3").await;
+    assert_unsettled(&cluster, Some(0), "orders-0 is committed up to 1 of 3").await;
     cluster.later_for_transaction(2 * timeout, "copier").await.unwrap();
     let read_to_end = Settled { group: "shop".to_owned(), members: None, lag: Some(0) };
     cluster.settled(&read_to_end).await.unwrap();

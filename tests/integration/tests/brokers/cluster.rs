@@ -1,6 +1,6 @@
-//! Three brokers as one cluster: what was acknowledged stays, whoever dies.
+//! Tests a three-broker cluster over sockets: acknowledged data must survive the loss of any broker.
 //!
-//! Owns: the cluster's promises, over sockets. Never: what single brokers do.
+//! Single-broker behaviour is tested in other modules.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -8,11 +8,11 @@ use ottla_harness::TestCluster;
 use ottla_integration::group::{
     JOIN_GROUP, Member, REBALANCE_IN_PROGRESS, UNKNOWN_MEMBER_ID, coordinator_of, two_members,
 };
-use ottla_integration::{ask, logged, start, until};
+use ottla_integration::{assert_served, init_logging, start_with_retries, wait_until};
 use serde_json::{Value, json};
 
-async fn three() -> TestCluster {
-    logged();
+async fn three_brokers() -> TestCluster {
+    init_logging();
     let builder = TestCluster::builder().brokers(3);
     builder.topic_with("t", |topic| topic.partitions(3).replicas(3)).start().await.unwrap()
 }
@@ -26,8 +26,8 @@ async fn values(cluster: &TestCluster, topic: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn records_outlive_the_leader_that_took_them() {
-    let mut cluster = three().await;
+async fn acknowledged_records_survive_the_loss_of_the_leader() {
+    let mut cluster = three_brokers().await;
     cluster.produce("t", 0, &[(b"k", b"a")]).await.unwrap();
     let leader = cluster.leader("t", 0).await.unwrap();
     cluster.kill(leader);
@@ -55,7 +55,7 @@ fn create(address: &str, name: &str, replicas: i16) -> Value {
         "Name": name, "NumPartitions": 1, "ReplicationFactor": replicas, "Assignments": [], "Configs": [],
     });
     let body = json!({"Topics": [topic], "timeoutMs": 30_000, "validateOnly": false});
-    ask(address, CREATE_TOPICS, 5, &body)["Topics"][0]["ErrorCode"].clone()
+    assert_served(address, CREATE_TOPICS, 5, &body)["Topics"][0]["ErrorCode"].clone()
 }
 
 fn partition_of(address: &str, topic: &str) -> Option<Value> {
@@ -65,8 +65,8 @@ fn partition_of(address: &str, topic: &str) -> Option<Value> {
         "IncludeClusterAuthorizedOperations": false,
         "IncludeTopicAuthorizedOperations": false,
     });
-    let answer = ask(address, METADATA, 8, &body);
-    let topic = answer["Topics"][0].clone();
+    let response = assert_served(address, METADATA, 8, &body);
+    let topic = response["Topics"][0].clone();
     (topic["ErrorCode"] == 0).then(|| topic["Partitions"][0].clone())
 }
 
@@ -75,8 +75,8 @@ fn other_than(cluster: &TestCluster, nodes: &[i32]) -> i32 {
 }
 
 #[tokio::test]
-async fn any_broker_passes_a_topic_on_to_the_controller_and_shows_it_then() {
-    let cluster = three().await;
+async fn any_broker_forwards_create_topics_and_then_lists_the_topic() {
+    let cluster = three_brokers().await;
     let controller = cluster.controller().await.unwrap();
     let other = other_than(&cluster, &[controller]);
     assert_eq!(create(cluster.address_of(other), "u", 3), 0);
@@ -90,14 +90,14 @@ async fn any_broker_passes_a_topic_on_to_the_controller_and_shows_it_then() {
 }
 
 #[tokio::test]
-async fn another_controller_goes_on_where_one_died() {
-    let mut cluster = three().await;
+async fn a_new_controller_takes_over_after_a_crash() {
+    let mut cluster = three_brokers().await;
     let controller = cluster.controller().await.unwrap();
     cluster.kill(controller);
     let other = other_than(&cluster, &[]);
-    let code = until("a topic", || {
+    let code = wait_until("a topic", || {
         let code = create(cluster.address_of(other), "u", 2);
-        // The broker that died is placed upon until it is fenced, or nobody decides yet.
+        // May need retries: the dead broker gets replicas until it is fenced, or there is no controller yet.
         (code == 0 || code == 36).then_some(code)
     });
     assert!(code == 0 || code == 36, "{code}");
@@ -106,20 +106,24 @@ async fn another_controller_goes_on_where_one_died() {
     assert!(partition_of(cluster.address_of(controller), "u").is_some());
     let topics =
         json!([{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]);
-    let quorum =
-        ask(cluster.address_of(controller), DESCRIBE_QUORUM, 1, &json!({"Topics": topics}));
+    let quorum = assert_served(
+        cluster.address_of(controller),
+        DESCRIBE_QUORUM,
+        1,
+        &json!({"Topics": topics}),
+    );
     let voters = &quorum["Topics"][0]["Partitions"][0]["CurrentVoters"];
     assert_eq!(voters.as_array().unwrap().len(), 3, "{quorum}");
 }
 
 #[tokio::test]
 async fn a_controller_cut_off_from_the_others_tries_until_the_deadline() {
-    let mut cluster = three().await;
-    // Of a later term: no entry of its own waits to be committed.
+    let mut cluster = three_brokers().await;
+    // Uses a controller of a later term, which has no uncommitted entry of its own.
     let first = cluster.controller().await.unwrap();
     cluster.kill(first);
-    let alone = until("another controller", || {
-        let described = ask(
+    let alone = wait_until("another controller", || {
+        let described = assert_served(
             cluster.address_of(other_than(&cluster, &[])),
             METADATA,
             8,
@@ -132,16 +136,16 @@ async fn a_controller_cut_off_from_the_others_tries_until_the_deadline() {
             described["ControllerId"].as_i64().and_then(|id| i32::try_from(id).ok())?;
         cluster.running().contains(&controller).then_some(controller)
     });
-    start(&mut cluster, first).await;
+    start_with_retries(&mut cluster, first).await;
     assert_eq!(cluster.controller().await.unwrap(), alone);
     cluster.running().into_iter().filter(|node| *node != alone).for_each(|node| cluster.kill(node));
     let address = cluster.address_of(alone);
-    // By then it has stepped down.
-    until("nobody has answered it for long", || {
+    // The controller has stepped down by the end of this wait.
+    wait_until("nobody has answered it for long", || {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
-        let asked =
+        let topics =
             json!([{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]);
-        let quorum = ask(address, DESCRIBE_QUORUM, 1, &json!({"Topics": asked}));
+        let quorum = assert_served(address, DESCRIBE_QUORUM, 1, &json!({"Topics": topics}));
         let voters = quorum["Topics"][0]["Partitions"][0]["CurrentVoters"].as_array()?.clone();
         let mut others = voters.iter().filter(|voter| voter["ReplicaId"] != alone);
         let silent = |voter: &Value| {
@@ -154,35 +158,35 @@ async fn a_controller_cut_off_from_the_others_tries_until_the_deadline() {
         "Name": "u", "NumPartitions": 1, "ReplicationFactor": 1, "Assignments": [], "Configs": [],
     });
     let body = json!({"Topics": [topic], "timeoutMs": 1_000, "validateOnly": false});
-    let answer = ask(address, CREATE_TOPICS, 5, &body);
-    assert_eq!(answer["Topics"][0]["ErrorCode"], 7, "REQUEST_TIMED_OUT: {answer}");
+    let response = assert_served(address, CREATE_TOPICS, 5, &body);
+    assert_eq!(response["Topics"][0]["ErrorCode"], 7, "REQUEST_TIMED_OUT: {response}");
 }
 
 #[tokio::test]
 async fn the_wrong_broker_names_the_leader() {
-    let cluster = three().await;
+    let cluster = three_brokers().await;
     let leader = cluster.leader("t", 0).await.unwrap();
     let other = other_than(&cluster, &[leader]);
     let body = json!({
         "TransactionalId": null, "Acks": -1, "TimeoutMs": 1000,
         "TopicData": [{"Name": "t", "PartitionData": [{"Index": 0, "Records": ""}]}],
     });
-    let answer = ask(cluster.address_of(other), PRODUCE, 10, &body);
-    let partition = &answer["Responses"][0]["PartitionResponses"][0];
-    assert_eq!(partition["ErrorCode"], 6, "{answer}");
-    assert_eq!(partition["CurrentLeader"]["LeaderId"], leader, "{answer}");
-    assert_eq!(answer["NodeEndpoints"][0]["NodeId"], leader, "{answer}");
+    let response = assert_served(cluster.address_of(other), PRODUCE, 10, &body);
+    let partition = &response["Responses"][0]["PartitionResponses"][0];
+    assert_eq!(partition["ErrorCode"], 6, "{response}");
+    assert_eq!(partition["CurrentLeader"]["LeaderId"], leader, "{response}");
+    assert_eq!(response["NodeEndpoints"][0]["NodeId"], leader, "{response}");
 }
 
 #[tokio::test]
 async fn members_and_their_assignments_outlive_their_coordinator() {
-    let mut cluster = three().await;
-    let stranger = json!({"GenerationId": 1, "MemberId": "nobody"});
+    let mut cluster = three_brokers().await;
+    let unknown_member = json!({"GenerationId": 1, "MemberId": "nobody"});
     // A coordinator that has loaded the group's partition.
     let loaded = |from: &str, not: Option<i32>| {
-        until("a coordinator", || {
+        wait_until("a coordinator", || {
             let (node, address) = coordinator_of(from).filter(|(node, _)| Some(*node) != not)?;
-            let code = Member::open(&address).heartbeat(&stranger);
+            let code = Member::open(&address).heartbeat(&unknown_member);
             (code == UNKNOWN_MEMBER_ID).then_some((node, address))
         })
     };
@@ -192,41 +196,43 @@ async fn members_and_their_assignments_outlive_their_coordinator() {
     cluster.kill(first);
     let survivor = cluster.address_of(other_than(&cluster, &[])).to_owned();
     let (_, address) = loaded(&survivor, Some(first));
-    let mut again = Member::open(&address);
-    assert_eq!(again.heartbeat(&leader), 0, "both are still in their generation");
-    assert_eq!(again.heartbeat(&follower), 0);
-    assert_eq!(again.sync(&leader, json!([]))["Assignment"], "aa");
-    assert_eq!(again.sync(&follower, json!([]))["Assignment"], "bb");
-    assert_eq!(again.committed(), 42);
-    assert_eq!(again.commit(&follower, 43), 0);
-    assert_eq!(again.committed(), 43);
+    let mut reconnected = Member::open(&address);
+    assert_eq!(reconnected.heartbeat(&leader), 0, "both are still in their generation");
+    assert_eq!(reconnected.heartbeat(&follower), 0);
+    assert_eq!(reconnected.sync(&leader, json!([]))["Assignment"], "aa");
+    assert_eq!(reconnected.sync(&follower, json!([]))["Assignment"], "bb");
+    assert_eq!(reconnected.committed(), 42);
+    assert_eq!(reconnected.commit(&follower, 43), 0);
+    assert_eq!(reconnected.committed(), 43);
     // The next generation is a new one.
     let mut newcomer = Member::open(&address);
     let third = newcomer.join("");
-    until("the rebalance", || (again.heartbeat(&leader) == REBALANCE_IN_PROGRESS).then_some(()));
+    wait_until("the rebalance", || {
+        (reconnected.heartbeat(&leader) == REBALANCE_IN_PROGRESS).then_some(())
+    });
     let ids = [&leader, &follower].map(|joined| joined["MemberId"].as_str().unwrap());
-    let [one, two] = ids.map(|id| again.join(id));
+    let [one, two] = ids.map(|id| reconnected.join(id));
     assert_eq!(newcomer.0.receive(JOIN_GROUP, 2, third)["GenerationId"], 3);
     for correlation in [one, two] {
-        assert_eq!(again.0.receive(JOIN_GROUP, 2, correlation)["GenerationId"], 3);
+        assert_eq!(reconnected.0.receive(JOIN_GROUP, 2, correlation)["GenerationId"], 3);
     }
 }
 
-/// Where a partition's log starts, by the broker that leads it.
+/// A partition's log start offset, or `None` if this broker does not lead it.
 fn log_start(address: &str, topic: &str) -> Option<Value> {
     let partition = json!({"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": -2});
     let body = json!({
         "ReplicaId": -1, "IsolationLevel": 0,
         "Topics": [{"Name": topic, "Partitions": [partition]}],
     });
-    let answer = ask(address, LIST_OFFSETS, 6, &body);
-    let partition = answer["Topics"][0]["Partitions"][0].clone();
+    let response = assert_served(address, LIST_OFFSETS, 6, &body);
+    let partition = response["Topics"][0]["Partitions"][0].clone();
     (partition["ErrorCode"] == 0).then(|| partition["Offset"].clone())
 }
 
 #[tokio::test]
 async fn deleted_records_are_deleted_on_every_replica() {
-    let mut cluster = three().await;
+    let mut cluster = three_brokers().await;
     for value in [b"a", b"b", b"c"] {
         cluster.produce("t", 0, &[(b"k", value)]).await.unwrap();
     }
@@ -234,9 +240,13 @@ async fn deleted_records_are_deleted_on_every_replica() {
     let delete = |address: &str, offset: i64| {
         let partition = json!({"PartitionIndex": 0, "Offset": offset});
         let topics = json!([{"Name": "t", "Partitions": [partition]}]);
-        let answer =
-            ask(address, DELETE_RECORDS, 1, &json!({"Topics": topics, "TimeoutMs": 30_000}));
-        let partition = answer["Topics"][0]["Partitions"][0].clone();
+        let response = assert_served(
+            address,
+            DELETE_RECORDS,
+            1,
+            &json!({"Topics": topics, "TimeoutMs": 30_000}),
+        );
+        let partition = response["Topics"][0]["Partitions"][0].clone();
         (partition["ErrorCode"].clone(), partition["LowWatermark"].clone())
     };
     let address = cluster.address_of(leader).to_owned();
@@ -248,10 +258,10 @@ async fn deleted_records_are_deleted_on_every_replica() {
     cluster.kill(leader);
     assert_eq!(cluster.produce("t", 0, &[(b"k", b"d")]).await.unwrap(), 3);
     let next = cluster.leader("t", 0).await.unwrap();
-    let start = until("the next leader", || log_start(cluster.address_of(next), "t"));
+    let start = wait_until("the next leader", || log_start(cluster.address_of(next), "t"));
     assert_eq!(start, 2);
     let address = cluster.address_of(next).to_owned();
-    let all = until("all to be deleted", || {
+    let all = wait_until("all to be deleted", || {
         let (code, low) = delete(&address, -1);
         (code == 0).then_some(low)
     });
@@ -261,9 +271,9 @@ async fn deleted_records_are_deleted_on_every_replica() {
 
 #[tokio::test]
 async fn committed_offsets_outlive_their_coordinator() {
-    let mut cluster = three().await;
+    let mut cluster = three_brokers().await;
     let first = cluster.address_of(1).to_owned();
-    let (coordinator, address) = until("a coordinator", || coordinator_of(&first));
+    let (coordinator, address) = wait_until("a coordinator", || coordinator_of(&first));
     let commit = json!({
         "GroupId": "g", "GenerationIdOrMemberEpoch": -1, "MemberId": "", "GroupInstanceId": null,
         "Topics": [{"Name": "t", "Partitions": [{
@@ -271,27 +281,27 @@ async fn committed_offsets_outlive_their_coordinator() {
             "CommittedMetadata": "",
         }]}],
     });
-    until("a commit", || {
-        let answer = ask(&address, OFFSET_COMMIT, 7, &commit);
-        (answer["Topics"][0]["Partitions"][0]["ErrorCode"] == 0).then_some(())
+    wait_until("a commit", || {
+        let response = assert_served(&address, OFFSET_COMMIT, 7, &commit);
+        (response["Topics"][0]["Partitions"][0]["ErrorCode"] == 0).then_some(())
     });
     cluster.kill(coordinator);
     let survivor = cluster.address_of(other_than(&cluster, &[])).to_owned();
     let fetch = json!({
         "GroupId": "g", "Topics": [{"Name": "t", "PartitionIndexes": [0]}], "RequireStable": true,
     });
-    let offset = until("the offset", || {
+    let offset = wait_until("the offset", || {
         let (_, address) = coordinator_of(&survivor).filter(|(node, _)| *node != coordinator)?;
-        let answer = ask(&address, OFFSET_FETCH, 7, &fetch);
-        (answer["ErrorCode"] == 0)
-            .then(|| answer["Topics"][0]["Partitions"][0]["CommittedOffset"].clone())
+        let response = assert_served(&address, OFFSET_FETCH, 7, &fetch);
+        (response["ErrorCode"] == 0)
+            .then(|| response["Topics"][0]["Partitions"][0]["CommittedOffset"].clone())
     });
     assert_eq!(offset, 42);
 }
 
 #[tokio::test]
 async fn a_partition_grows_from_one_replica_to_three_and_shrinks_again() {
-    let mut cluster = three().await;
+    let mut cluster = three_brokers().await;
     assert_eq!(create(cluster.address_of(1), "solo", 1), 0);
     cluster.produce("solo", 0, &[(b"k", b"a")]).await.unwrap();
     let first = cluster.leader("solo", 0).await.unwrap();
@@ -300,12 +310,12 @@ async fn a_partition_grows_from_one_replica_to_three_and_shrinks_again() {
         let body = json!({"TimeoutMs": 30_000, "Topics": [{
             "Name": "solo", "Partitions": [{"PartitionIndex": 0, "Replicas": replicas}],
         }]});
-        let answer = ask(&address, ALTER_REASSIGNMENTS, 0, &body);
-        assert_eq!(answer["Responses"][0]["Partitions"][0]["ErrorCode"], 0, "{answer}");
-        until("the end of the move", || {
+        let response = assert_served(&address, ALTER_REASSIGNMENTS, 0, &body);
+        assert_eq!(response["Responses"][0]["Partitions"][0]["ErrorCode"], 0, "{response}");
+        wait_until("the end of the move", || {
             let all = json!({"TimeoutMs": 30_000, "Topics": null});
-            let under_way = ask(&address, LIST_REASSIGNMENTS, 0, &all);
-            under_way["Topics"].as_array().unwrap().is_empty().then_some(())
+            let ongoing = assert_served(&address, LIST_REASSIGNMENTS, 0, &all);
+            ongoing["Topics"].as_array().unwrap().is_empty().then_some(())
         });
     };
     let (second, third) = (first % 3 + 1, (first + 1) % 3 + 1);
@@ -319,10 +329,11 @@ async fn a_partition_grows_from_one_replica_to_three_and_shrinks_again() {
     cluster.produce("solo", 0, &[(b"k", b"d")]).await.unwrap();
     assert_eq!(cluster.leader("solo", 0).await.unwrap(), second);
     assert_eq!(values(&cluster, "solo").await, ["a", "b", "c", "d"]);
-    // Alone it remains what it was: it goes on in later epochs, with what it acknowledged alone.
+    // With one replica it is still the same Raft group: epochs keep increasing, and acknowledged records are
+    // kept.
     let epoch = |cluster: &TestCluster| {
         let address = cluster.address_of(second);
-        until("a leader", || {
+        wait_until("a leader", || {
             let seen = partition_of(address, "solo")?;
             (seen["LeaderId"] == second).then(|| seen["LeaderEpoch"].as_i64().unwrap())
         })
@@ -339,8 +350,8 @@ async fn a_partition_grows_from_one_replica_to_three_and_shrinks_again() {
 }
 
 #[tokio::test]
-async fn everything_is_there_after_all_were_stopped() {
-    let mut cluster = three().await;
+async fn data_survives_a_full_cluster_restart() {
+    let mut cluster = three_brokers().await;
     for partition in 0..3 {
         cluster.produce("t", partition, &[(b"k", b"v")]).await.unwrap();
     }
@@ -357,24 +368,24 @@ async fn everything_is_there_after_all_were_stopped() {
 }
 
 #[tokio::test]
-async fn what_cannot_work_is_said_with_its_cure() {
-    let cluster = three().await;
+async fn a_duplicate_node_id_is_named_in_the_startup_error() {
+    let cluster = three_brokers().await;
     let voters = cluster.config_of(1, "controller.quorum.voters").unwrap();
     // A second process with the id of one that is alive.
-    let twin = TestCluster::builder()
+    let duplicate = TestCluster::builder()
         .config("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0")
         .config("controller.listener.names", "CONTROLLER")
         .config("controller.quorum.voters", &voters)
         .config("node.id", "1")
         .start()
         .await;
-    let error = twin.unwrap_err().to_string();
+    let error = duplicate.unwrap_err().to_string();
     assert!(error.contains("node.id=1") || error.contains("node 1"), "{error}");
 }
 
 #[tokio::test]
-async fn the_preferred_replica_leads_again_when_it_is_asked_to() {
-    let mut cluster = three().await;
+async fn a_preferred_election_restores_the_preferred_leader() {
+    let mut cluster = three_brokers().await;
     let preferred = cluster.leader("t", 0).await.unwrap();
     let replicas = partition_of(cluster.address_of(1), "t").unwrap()["ReplicaNodes"].clone();
     assert_eq!(replicas[0], preferred, "the first of the list leads to begin with");
@@ -386,21 +397,21 @@ async fn the_preferred_replica_leads_again_when_it_is_asked_to() {
         "TopicPartitions": [{"Topic": "t", "Partitions": [0]}],
         "TimeoutMs": 30_000,
     });
-    until("the election", || {
-        let answer = ask(cluster.address_of(preferred), ELECT_LEADERS, 2, &body);
-        let code = &answer["ReplicaElectionResults"][0]["PartitionResult"][0]["ErrorCode"];
+    wait_until("the election", || {
+        let response = assert_served(cluster.address_of(preferred), ELECT_LEADERS, 2, &body);
+        let code = &response["ReplicaElectionResults"][0]["PartitionResult"][0]["ErrorCode"];
         (*code == 0 || *code == 84).then_some(())
     });
-    until("the leader", || {
+    wait_until("the leader", || {
         let partition = partition_of(cluster.address_of(preferred), "t")?;
         (partition["LeaderId"] == preferred).then_some(())
     });
 }
 
-/// Bytes of `__consumer_offsets-0` on a node's disk, but for its newest segment.
-fn closed_bytes(cluster: &TestCluster, node: i32) -> u64 {
-    let folder = cluster.data_dir_of(node).join("__consumer_offsets-0");
-    let Ok(files) = std::fs::read_dir(folder) else { return 0 };
+/// The size of `__consumer_offsets-0` on a node's disk, excluding the active segment.
+fn closed_segment_bytes(cluster: &TestCluster, node: i32) -> u64 {
+    let dir = cluster.data_dir_of(node).join("__consumer_offsets-0");
+    let Ok(files) = std::fs::read_dir(dir) else { return 0 };
     let mut logs: Vec<(String, u64)> = files
         .filter_map(|file| {
             let file = file.ok()?;
@@ -415,7 +426,7 @@ fn closed_bytes(cluster: &TestCluster, node: i32) -> u64 {
 
 #[tokio::test]
 async fn replicated_offsets_are_compacted_on_every_broker() {
-    logged();
+    init_logging();
     let cluster = TestCluster::builder()
         .brokers(3)
         .disk()
@@ -429,8 +440,8 @@ async fn replicated_offsets_are_compacted_on_every_broker() {
         .await
         .unwrap();
     let first = cluster.address_of(1);
-    let (_, mut coordinator) = until("a coordinator", || coordinator_of(first));
-    // Four segments: Kafka's smallest are a MiB.
+    let (_, mut coordinator) = wait_until("a coordinator", || coordinator_of(first));
+    // Fills four segments of Kafka's minimum size, 1 MiB.
     let metadata = "m".repeat(4_000);
     for offset in 0..1_000 {
         let commit = json!({
@@ -440,34 +451,34 @@ async fn replicated_offsets_are_compacted_on_every_broker() {
                 "CommittedMetadata": metadata,
             }]}],
         });
-        until("a commit", || {
-            let answer = ask(&coordinator, OFFSET_COMMIT, 7, &commit);
-            let done = answer["Topics"][0]["Partitions"][0]["ErrorCode"] == 0;
+        wait_until("a commit", || {
+            let response = assert_served(&coordinator, OFFSET_COMMIT, 7, &commit);
+            let done = response["Topics"][0]["Partitions"][0]["ErrorCode"] == 0;
             if !done {
-                // A busy machine may have had another elected.
+                // On a busy machine the coordinator may have moved.
                 (_, coordinator) = coordinator_of(first)?;
             }
             done.then_some(())
         });
     }
     for node in 1..=3 {
-        until("a compacted log", || {
-            (1..500_000).contains(&closed_bytes(&cluster, node)).then_some(())
+        wait_until("a compacted log", || {
+            (1..500_000).contains(&closed_segment_bytes(&cluster, node)).then_some(())
         });
     }
     let fetch = json!({
         "GroupId": "g", "Topics": [{"Name": "t", "PartitionIndexes": [0]}], "RequireStable": true,
     });
-    let offset = until("the offset", || {
+    let offset = wait_until("the offset", || {
         let (_, coordinator) = coordinator_of(first)?;
-        let answer = ask(&coordinator, OFFSET_FETCH, 7, &fetch);
-        let partition = &answer["Topics"][0]["Partitions"][0];
-        (answer["ErrorCode"] == 0).then(|| partition["CommittedOffset"].clone())
+        let response = assert_served(&coordinator, OFFSET_FETCH, 7, &fetch);
+        let partition = &response["Topics"][0]["Partitions"][0];
+        (response["ErrorCode"] == 0).then(|| partition["CommittedOffset"].clone())
     });
     assert_eq!(offset, 999);
 }
 
-/// The leader of each partition of `t`, as one broker says.
+/// The leader of each partition of `t`, according to one broker.
 fn leaders(address: &str) -> Vec<i64> {
     partitions_of_t(address).iter().map(|of| of["LeaderId"].as_i64().unwrap()).collect()
 }
@@ -479,54 +490,54 @@ fn metadata_of_t(address: &str) -> Value {
         "IncludeClusterAuthorizedOperations": false,
         "IncludeTopicAuthorizedOperations": false,
     });
-    ask(address, METADATA, 8, &body)
+    assert_served(address, METADATA, 8, &body)
 }
 
 fn partitions_of_t(address: &str) -> Vec<Value> {
-    let answer = metadata_of_t(address);
-    let mut all = answer["Topics"][0]["Partitions"].as_array().unwrap().clone();
+    let response = metadata_of_t(address);
+    let mut all = response["Topics"][0]["Partitions"].as_array().unwrap().clone();
     all.sort_by_key(|of| of["PartitionIndex"].as_i64());
     all
 }
 
 #[tokio::test]
-async fn a_broker_that_stops_has_handed_over_before() {
-    let mut cluster = three().await;
-    let led = until("leaders", || {
+async fn a_broker_transfers_leadership_before_it_stops() {
+    let mut cluster = three_brokers().await;
+    let led = wait_until("leaders", || {
         let leaders = leaders(cluster.address_of(1));
         leaders.iter().all(|leader| *leader > 0).then_some(leaders)
     });
-    let gone = i32::try_from(led[0]).unwrap();
+    let stopped = i32::try_from(led[0]).unwrap();
     let begun = Instant::now();
-    cluster.stop_node(gone);
-    all_are_led(&cluster);
+    cluster.stop_node(stopped);
+    assert_all_have_leaders(&cluster);
     let controller = cluster.controller().await.unwrap();
-    assert_ne!(controller, gone);
+    assert_ne!(controller, stopped);
     let lists_it = || {
-        let answer = metadata_of_t(cluster.address_of(controller));
-        answer["Brokers"].as_array().unwrap().iter().any(|of| of["NodeId"] == gone)
+        let response = metadata_of_t(cluster.address_of(controller));
+        response["Brokers"].as_array().unwrap().iter().any(|of| of["NodeId"] == stopped)
     };
-    // A client that reads of new leaders and of a broker less at once is slow to follow.
+    // Clients are slow to switch if one Metadata response has both new leaders and a removed broker.
     let listed = lists_it();
     assert!(listed || begun.elapsed() >= Duration::from_secs(3), "gone at once");
-    until("a list without it", || (!lists_it()).then_some(()));
+    wait_until("a list without it", || (!lists_it()).then_some(()));
 }
 
-/// Nobody had to notice a silence first: the new leaders know at once.
-fn all_are_led(cluster: &TestCluster) {
+/// Asserts that the new leaders are in place immediately, without waiting for failure detection.
+fn assert_all_have_leaders(cluster: &TestCluster) {
     for partition in 0..3 {
         let leads = |node: &i32| leaders(cluster.address_of(*node))[partition] == i64::from(*node);
         assert!(cluster.running().iter().any(leads), "partition {partition}");
     }
 }
 
-/// Nothing is written meanwhile, so that a replica that came back hears nothing by itself; and yet it is
-/// the heir of what leaves next.
+/// Nothing is produced meanwhile, so a restarted replica receives no appends. It must still be able to take
+/// over from the next broker that stops.
 #[tokio::test]
-async fn brokers_restart_one_after_the_other_and_hand_over_each_time() {
-    let mut cluster = three().await;
-    for gone in [1, 2, 3, 1] {
-        until("everything in sync", || {
+async fn a_rolling_restart_transfers_leadership_each_time() {
+    let mut cluster = three_brokers().await;
+    for stopped in [1, 2, 3, 1] {
+        wait_until("everything in sync", || {
             let in_sync = |of: &Value| {
                 of["IsrNodes"].as_array().is_some_and(|isr| isr.len() == 3)
                     && of["LeaderId"].as_i64() > Some(0)
@@ -534,15 +545,15 @@ async fn brokers_restart_one_after_the_other_and_hand_over_each_time() {
             let shown = |node: &i32| partitions_of_t(cluster.address_of(*node)).iter().all(in_sync);
             cluster.running().iter().all(shown).then_some(())
         });
-        cluster.stop_node(gone);
-        all_are_led(&cluster);
-        cluster.start_node(gone).await.unwrap();
+        cluster.stop_node(stopped);
+        assert_all_have_leaders(&cluster);
+        cluster.start_node(stopped).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn leadership_goes_back_by_itself() {
-    logged();
+async fn leadership_returns_to_the_preferred_replica_automatically() {
+    init_logging();
     let builder = TestCluster::builder().brokers(3);
     let builder = builder.config("leader.imbalance.check.interval.seconds", "1");
     let builder = builder.topic_with("t", |topic| topic.partitions(3).replicas(3));
@@ -552,7 +563,7 @@ async fn leadership_goes_back_by_itself() {
     cluster.stop_node(preferred);
     assert_ne!(cluster.leader("t", 0).await.unwrap(), preferred);
     cluster.start_node(preferred).await.unwrap();
-    until("the balance", || {
+    wait_until("the balance", || {
         let all = partitions_of_t(cluster.address_of(preferred));
         all.iter().all(|of| of["LeaderId"] == of["ReplicaNodes"][0]).then_some(())
     });

@@ -1,17 +1,17 @@
-//! What /metrics says of a cluster, and what a throttle holds back.
+//! Tests the cluster metrics that Kafka dashboards read from /metrics, and replication throttling.
 //!
-//! Owns: the series that dashboards of Kafka clusters read. Never: how they are counted.
+//! How the metrics are counted is not tested here.
 
 use ottla_harness::TestCluster;
-use ottla_integration::http::{get, value};
+use ottla_integration::http::{get, metric_value};
 use ottla_integration::payload;
-use ottla_integration::{ask, group, logged, until};
+use ottla_integration::{assert_served, group, init_logging, wait_until};
 use serde_json::{Value, json};
 
 const ALTER_CONFIGS: i16 = 44;
 const ALTER_REASSIGNMENTS: i16 = 45;
 const LIST_REASSIGNMENTS: i16 = 46;
-/// Kinds of what has a config.
+/// Config resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
@@ -20,13 +20,13 @@ fn scrape(cluster: &TestCluster, node: i32) -> String {
 }
 
 fn sum(cluster: &TestCluster, series: &str) -> f64 {
-    let of = |node: i32| value(&scrape(cluster, node), series).unwrap_or(0.0);
+    let of = |node: i32| metric_value(&scrape(cluster, node), series).unwrap_or(0.0);
     cluster.running().into_iter().map(of).sum()
 }
 
 #[tokio::test]
-async fn a_cluster_says_how_it_is() {
-    logged();
+async fn metrics_report_the_state_of_the_cluster() {
+    init_logging();
     let mut cluster = TestCluster::builder()
         .brokers(3)
         .config("ottla.http.listener", "127.0.0.1:0")
@@ -42,7 +42,7 @@ async fn a_cluster_says_how_it_is() {
     let below = "kafka_server_replicamanager_underminisrpartitioncount";
     let offline = "kafka_controller_kafkacontroller_offlinepartitionscount";
     let active = "kafka_controller_kafkacontroller_activecontrollercount";
-    until("health", || (sum(&cluster, behind) + sum(&cluster, below) == 0.0).then_some(()));
+    wait_until("health", || (sum(&cluster, behind) + sum(&cluster, below) == 0.0).then_some(()));
     assert_eq!(sum(&cluster, active), 1.0);
     assert_eq!(sum(&cluster, offline), 0.0);
     assert_eq!(sum(&cluster, "kafka_server_replicamanager_leadercount"), 4.0);
@@ -58,36 +58,38 @@ async fn a_cluster_says_how_it_is() {
         ("under_replicated_partition", 0.0),
         ("current_offset", 1.0),
     ] {
-        assert_eq!(value(&at_leader, &of_t(name)), Some(expected), "{name}: {at_leader}");
+        assert_eq!(metric_value(&at_leader, &of_t(name)), Some(expected), "{name}: {at_leader}");
         let told = sum(&cluster, &of_t(name));
         assert_eq!(told, expected, "{name} is told by the leader alone");
     }
-    assert!(value(&at_leader, "ottla_elections_won_total").unwrap() >= 1.0);
+    assert!(metric_value(&at_leader, "ottla_elections_won_total").unwrap() >= 1.0);
     let controller = cluster.controller().await.unwrap();
-    let known = value(&at_leader, "kafka_server_raftmetrics_current_leader");
+    let known = metric_value(&at_leader, "kafka_server_raftmetrics_current_leader");
     assert_eq!(known, Some(f64::from(controller)));
 
     let dead = leader % 3 + 1;
     let round_trip = format!("ottla_peer_round_trip_seconds{{node=\"{dead}\"}}");
-    let took = until("a round trip", || value(&scrape(&cluster, leader), &round_trip));
+    let took = wait_until("a round trip", || metric_value(&scrape(&cluster, leader), &round_trip));
     assert!(took > 0.0, "{took}");
 
-    let shrinks = value(&at_leader, "kafka_server_replicamanager_isrshrinks_total").unwrap();
-    let expands = value(&at_leader, "kafka_server_replicamanager_isrexpands_total").unwrap();
+    let shrinks = metric_value(&at_leader, "kafka_server_replicamanager_isrshrinks_total").unwrap();
+    let expands = metric_value(&at_leader, "kafka_server_replicamanager_isrexpands_total").unwrap();
     cluster.kill(dead);
-    until("a replica that is missed", || (sum(&cluster, behind) == 1.0).then_some(()));
+    wait_until("a replica that is missed", || (sum(&cluster, behind) == 1.0).then_some(()));
     assert_eq!(sum(&cluster, below), 1.0);
-    until("its own partition to be offline", || (sum(&cluster, offline) == 1.0).then_some(()));
+    wait_until("its own partition to be offline", || (sum(&cluster, offline) == 1.0).then_some(()));
     cluster.start_node(dead).await.unwrap();
-    until("health again", || (sum(&cluster, behind) + sum(&cluster, offline) == 0.0).then_some(()));
+    wait_until("health again", || {
+        (sum(&cluster, behind) + sum(&cluster, offline) == 0.0).then_some(())
+    });
     let now = scrape(&cluster, leader);
-    assert!(value(&now, "kafka_server_replicamanager_isrshrinks_total").unwrap() > shrinks);
-    assert!(value(&now, "kafka_server_replicamanager_isrexpands_total").unwrap() > expands);
+    assert!(metric_value(&now, "kafka_server_replicamanager_isrshrinks_total").unwrap() > shrinks);
+    assert!(metric_value(&now, "kafka_server_replicamanager_isrexpands_total").unwrap() > expands);
 }
 
 #[tokio::test]
 async fn lag_covers_partitions_that_the_coordinator_does_not_hold() {
-    logged();
+    init_logging();
     let mut cluster = TestCluster::builder()
         .brokers(3)
         .config("ottla.http.listener", "127.0.0.1:0")
@@ -103,28 +105,28 @@ async fn lag_covers_partitions_that_the_coordinator_does_not_hold() {
     let offset = |index: i32| json!({"PartitionIndex": index, "CommittedOffset": 1});
     let commit = json!({"GroupId": "g", "GenerationIdOrMemberEpoch": -1, "MemberId": "",
         "Topics": [{"Name": "t", "Partitions": [offset(0), offset(1), offset(2)]}]});
-    let coordinator = until("a commit", || {
+    let coordinator = wait_until("a commit", || {
         let (node, address) = group::coordinator_of(cluster.address_of(1))?;
-        let answer = ask(&address, group::OFFSET_COMMIT, 7, &commit);
-        (answer["Topics"][0]["Partitions"][0]["ErrorCode"] == 0).then_some(node)
+        let response = assert_served(&address, group::OFFSET_COMMIT, 7, &commit);
+        (response["Topics"][0]["Partitions"][0]["ErrorCode"] == 0).then_some(node)
     });
     let lag = |index: i32| {
         format!("kafka_consumergroup_lag{{consumergroup=\"g\",topic=\"t\",partition=\"{index}\"}}")
     };
     let total = "kafka_consumergroup_lag_sum{consumergroup=\"g\",topic=\"t\"}";
     let unknown = "ottla_consumergroup_lag_unknown_partitions{consumergroup=\"g\",topic=\"t\"}";
-    until("the whole lag", || (sum(&cluster, total) == 6.0).then_some(()));
-    until("the lag of each partition, once", || {
+    wait_until("the whole lag", || (sum(&cluster, total) == 6.0).then_some(()));
+    wait_until("the lag of each partition, once", || {
         ([0, 1, 2].map(|index| sum(&cluster, &lag(index))) == [1.0, 2.0, 3.0]).then_some(())
     });
 
     cluster.kill(coordinator % 3 + 1);
-    let text = until("one partition without a lag", || {
+    let text = wait_until("one partition without a lag", || {
         let mut texts = cluster.running().into_iter().map(|node| scrape(&cluster, node));
-        texts.find(|text| value(text, unknown) == Some(1.0))
+        texts.find(|text| metric_value(text, unknown) == Some(1.0))
     });
-    assert_eq!(value(&text, total), None, "a partial sum");
-    assert_eq!((0..3).filter(|index| value(&text, &lag(*index)).is_some()).count(), 2);
+    assert_eq!(metric_value(&text, total), None, "a partial sum");
+    assert_eq!((0..3).filter(|index| metric_value(&text, &lag(*index)).is_some()).count(), 2);
 }
 
 fn configure(address: &str, kind: i8, name: &str, configs: &[(&str, Option<&str>)]) {
@@ -137,18 +139,18 @@ fn configure(address: &str, kind: i8, name: &str, configs: &[(&str, Option<&str>
         .collect();
     let resource = json!({"ResourceType": kind, "ResourceName": name, "Configs": configs});
     let body = json!({"Resources": [resource], "ValidateOnly": false});
-    let answer = ask(address, ALTER_CONFIGS, 1, &body);
-    assert_eq!(answer["Responses"][0]["ErrorCode"], 0, "{answer}");
+    let response = assert_served(address, ALTER_CONFIGS, 1, &body);
+    assert_eq!(response["Responses"][0]["ErrorCode"], 0, "{response}");
 }
 
 #[tokio::test]
-async fn no_follower_is_spared_for_as_long_as_producers_wait_for_all() {
+async fn there_is_no_spare_follower_while_min_isr_needs_all_replicas() {
     const ROUNDS_MAX: usize = 50;
-    logged();
+    init_logging();
     let cluster = TestCluster::builder()
         .brokers(3)
         .config("ottla.http.listener", "127.0.0.1:0")
-        // However slow this machine is, its records come in quick succession.
+        // Long enough that the appends count as frequent even on a slow machine.
         .config("ottla.replica.gather.ms", "1000")
         .topic_with("t", |topic| topic.replicas(3).config("min.insync.replicas", "3"))
         .start()
@@ -170,10 +172,11 @@ async fn no_follower_is_spared_for_as_long_as_producers_wait_for_all() {
     panic!("nobody is spared in {ROUNDS_MAX} rounds");
 }
 
-/// As `kafka-reassign-partitions --throttle` does it: rates of brokers, and replicas of the topic.
+/// Sets the throttle as `kafka-reassign-partitions --throttle` does: rates on the brokers, replicas on the
+/// topic.
 #[tokio::test]
-async fn a_throttled_move_waits_until_the_throttle_is_gone() {
-    logged();
+async fn a_throttled_reassignment_waits_until_the_throttle_is_removed() {
+    init_logging();
     let cluster = TestCluster::builder().brokers(3).topic("big", 1).start().await.unwrap();
     for _ in 0..8 {
         payload::produce_sized(&cluster, "big", 0, 1, 500_000).await;
@@ -199,22 +202,22 @@ async fn a_throttled_move_waits_until_the_throttle_is_gone() {
     let body = json!({"TimeoutMs": 30_000, "Topics": [{
         "Name": "big", "Partitions": [{"PartitionIndex": 0, "Replicas": [to]}],
     }]});
-    let answer = ask(&address, ALTER_REASSIGNMENTS, 0, &body);
-    assert_eq!(answer["Responses"][0]["Partitions"][0]["ErrorCode"], 0, "{answer}");
-    let under_way = || {
+    let response = assert_served(&address, ALTER_REASSIGNMENTS, 0, &body);
+    assert_eq!(response["Responses"][0]["Partitions"][0]["ErrorCode"], 0, "{response}");
+    let is_ongoing = || {
         let all = json!({"TimeoutMs": 30_000, "Topics": null});
-        let answer = ask(&address, LIST_REASSIGNMENTS, 0, &all);
-        !answer["Topics"].as_array().unwrap().is_empty()
+        let response = assert_served(&address, LIST_REASSIGNMENTS, 0, &all);
+        !response["Topics"].as_array().unwrap().is_empty()
     };
-    // What a move without a throttle has long done.
-    let mut looks = 0;
-    until("many looks", || {
-        assert!(under_way(), "the throttle held nothing back");
-        looks += 1;
-        (looks == 40).then_some(())
+    // Waits much longer than an unthrottled reassignment takes.
+    let mut polls = 0;
+    wait_until("many looks", || {
+        assert!(is_ongoing(), "the throttle held nothing back");
+        polls += 1;
+        (polls == 40).then_some(())
     });
     configure(&address, TOPIC, "big", &[(names[0], None), (names[1], None)]);
-    until("the end of the move", || (!under_way()).then_some(()));
+    wait_until("the end of the move", || (!is_ongoing()).then_some(()));
     assert_eq!(cluster.leader("big", 0).await.unwrap(), to);
     assert_eq!(payload::read_all(&cluster, "big").await.len(), 8);
 }

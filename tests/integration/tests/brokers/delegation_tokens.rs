@@ -1,7 +1,7 @@
-//! Delegation tokens: who gets one, who comes by it, and how it ends.
+//! Tests delegation tokens: creation, authentication, authorization and expiry, on one broker and on a
+//! cluster.
 //!
-//! Owns: the way of a token through a cluster, and the answers of a single broker to each who asks. Never: the
-//! rules of a token's time (`ottla_coordinator` has them).
+//! The rules for a token's lifetime are tested in `ottla_coordinator`.
 
 use std::time::{Duration, Instant};
 
@@ -15,9 +15,9 @@ use kafka_protocol::messages::{
     DescribeDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_gate::{Knock, Stream};
+use ottla_gate::{ClientSecurity, Stream};
 use ottla_harness::{Builder, TestCluster};
-use ottla_integration::typed::ask;
+use ottla_integration::typed::call;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::{Operation, PatternKind, Permission, ResourceKind};
 use ottla_security::sasl::Mechanism;
@@ -25,8 +25,8 @@ use ottla_security::sasl::client::Login;
 use ottla_security::sasl::scram::ScramHash;
 use tokio::net::TcpStream;
 
-/// Longer than any sound answer takes, however busy the machine is.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Longer than any correct response takes, even on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Users `admin`, `ann` and `bob`, whose passwords are their names.
 fn with_users() -> Builder {
@@ -42,27 +42,27 @@ fn with_users() -> Builder {
         .config("super.users", "User:admin")
 }
 
-async fn enter(address: &str, login: Login) -> std::io::Result<Stream> {
+async fn connect(address: &str, login: Login) -> std::io::Result<Stream> {
     let socket = TcpStream::connect(address).await?;
-    let knock = Knock { tls: None, login: Some(login) };
-    knock.enter("localhost", Stream::Tcp(socket)).await
+    let handshake = ClientSecurity { tls: None, login: Some(login) };
+    handshake.handshake("localhost", Stream::Tcp(socket)).await
 }
 
-async fn enter_as(address: &str, user: &str) -> Stream {
+async fn connect_as(address: &str, user: &str) -> Stream {
     let (user, secret) = (user.to_owned(), user.to_owned());
     let login = Login { mechanism: Mechanism::Plain, user, secret, is_delegated: false };
-    enter(address, login).await.unwrap()
+    connect(address, login).await.unwrap()
 }
 
-/// Comes by a token, as Java's clients do with `tokenauth="true"`.
-async fn enter_by(
+/// Authenticates with a token, as Java clients do with `tokenauth="true"`.
+async fn connect_with_token(
     address: &str,
     hash: ScramHash,
     token: &CreateDelegationTokenResponse,
 ) -> std::io::Result<Stream> {
     let (user, secret) = (token.token_id.to_string(), BASE64.encode(&token.hmac));
     let mechanism = Mechanism::Scram(hash);
-    enter(address, Login { mechanism, user, secret, is_delegated: true }).await
+    connect(address, Login { mechanism, user, secret, is_delegated: true }).await
 }
 
 fn text(text: &'static str) -> StrBytes {
@@ -84,46 +84,53 @@ fn code(code: i16) -> ErrorCode {
 }
 
 #[tokio::test]
-async fn a_token_opens_every_broker_until_it_is_taken_away() {
+async fn a_token_works_on_every_broker_until_it_is_expired() {
     let cluster = with_users()
         .brokers(3)
         .config("delegation.token.secret.key", "geheim")
         .start()
         .await
         .unwrap();
-    let mut ann = enter_as(cluster.address_of(1), "ann").await;
-    let made = ask(&mut ann, 3, &create()).await;
-    assert_eq!(code(made.error_code), ErrorCode::None);
-    assert_eq!((&*made.principal_name, &*made.token_requester_principal_name), ("ann", "ann"));
+    let mut ann = connect_as(cluster.address_of(1), "ann").await;
+    let created = call(&mut ann, 3, &create()).await;
+    assert_eq!(code(created.error_code), ErrorCode::None);
+    assert_eq!(
+        (&*created.principal_name, &*created.token_requester_principal_name),
+        ("ann", "ann")
+    );
     let began = Instant::now();
     for node in 1..=3 {
         let address = cluster.address_of(node);
-        // The broker that was asked shows it already; the others follow the log.
-        let mut entered = loop {
-            match enter_by(address, ScramHash::Sha512, &made).await {
-                Ok(entered) => break entered,
-                Err(error) => assert!(node != 1 && began.elapsed() < PATIENCE, "{node}: {error}"),
+        // The broker that handled the request knows the token already. The others learn it from the metadata
+        // log.
+        let mut stream = loop {
+            match connect_with_token(address, ScramHash::Sha512, &created).await {
+                Ok(stream) => break stream,
+                Err(error) => assert!(node != 1 && began.elapsed() < TIMEOUT, "{node}: {error}"),
             }
             // Paces a poll of the cluster.
             tokio::time::sleep(Duration::from_millis(20)).await;
         };
-        for refused in [
-            ask(&mut entered, 3, &create()).await.error_code,
-            ask(&mut entered, 2, &DescribeDelegationTokenRequest::default()).await.error_code,
+        for rejected in [
+            call(&mut stream, 3, &create()).await.error_code,
+            call(&mut stream, 2, &DescribeDelegationTokenRequest::default()).await.error_code,
         ] {
-            assert_eq!(code(refused), ErrorCode::DelegationTokenRequestNotAllowed, "{node}");
+            assert_eq!(code(rejected), ErrorCode::DelegationTokenRequestNotAllowed, "{node}");
         }
     }
-    let end = ExpireDelegationTokenRequest::default().with_hmac(made.hmac.clone());
-    let ended = ask(&mut ann, 2, &end.clone().with_expiry_time_period_ms(-1)).await;
+    let end = ExpireDelegationTokenRequest::default().with_hmac(created.hmac.clone());
+    let ended = call(&mut ann, 2, &end.clone().with_expiry_time_period_ms(-1)).await;
     assert_eq!(code(ended.error_code), ErrorCode::None);
-    assert!(enter_by(cluster.address_of(1), ScramHash::Sha256, &made).await.is_err(), "it is gone");
-    let again = ask(&mut ann, 2, &end).await;
+    assert!(
+        connect_with_token(cluster.address_of(1), ScramHash::Sha256, &created).await.is_err(),
+        "it is gone"
+    );
+    let again = call(&mut ann, 2, &end).await;
     assert_eq!(code(again.error_code), ErrorCode::DelegationTokenNotFound);
 }
 
-/// Whose tokens somebody is shown.
-async fn seen(stream: &mut Stream, owners: Option<&'static str>) -> Vec<String> {
+/// The owners of the tokens that this client can describe.
+async fn visible_owners(stream: &mut Stream, owners: Option<&'static str>) -> Vec<String> {
     let owner = |name| {
         DescribeDelegationTokenOwner::default()
             .with_principal_type(text("User"))
@@ -131,9 +138,9 @@ async fn seen(stream: &mut Stream, owners: Option<&'static str>) -> Vec<String> 
     };
     let owners = owners.map(|name| vec![owner(name)]);
     let request = DescribeDelegationTokenRequest::default().with_owners(owners);
-    let answer = ask(stream, 3, &request).await;
-    assert_eq!(code(answer.error_code), ErrorCode::None);
-    let names = answer.tokens.iter().map(|of| of.principal_name.to_string());
+    let response = call(stream, 3, &request).await;
+    assert_eq!(code(response.error_code), ErrorCode::None);
+    let names = response.tokens.iter().map(|of| of.principal_name.to_string());
     let mut names: Vec<String> = names.collect();
     names.sort();
     names
@@ -152,42 +159,45 @@ fn allow(operation: Operation) -> CreateAclsRequest {
 }
 
 #[tokio::test]
-async fn a_right_lets_somebody_make_and_see_the_tokens_of_others() {
+async fn acls_allow_creating_and_describing_other_users_tokens() {
     let cluster =
         with_users().config("delegation.token.secret.key", "geheim").start().await.unwrap();
     let address = cluster.address_of(1);
-    let mut admin = enter_as(address, "admin").await;
-    let mut ann = enter_as(address, "ann").await;
-    let mut bob = enter_as(address, "bob").await;
-    let denied = ask(&mut bob, 3, &create_for("ann")).await;
+    let mut admin = connect_as(address, "admin").await;
+    let mut ann = connect_as(address, "ann").await;
+    let mut bob = connect_as(address, "bob").await;
+    let denied = call(&mut bob, 3, &create_for("ann")).await;
     assert_eq!(code(denied.error_code), ErrorCode::DelegationTokenAuthorizationFailed);
     assert_eq!((&*denied.principal_name, denied.max_timestamp_ms), ("ann", -1));
-    ask(&mut admin, 2, &allow(Operation::CreateTokens)).await;
-    let made = ask(&mut bob, 3, &create_for("ann")).await;
-    assert_eq!(code(made.error_code), ErrorCode::None, "with the right");
-    assert_eq!((&*made.principal_name, &*made.token_requester_principal_name), ("ann", "bob"));
+    call(&mut admin, 2, &allow(Operation::CreateTokens)).await;
+    let created = call(&mut bob, 3, &create_for("ann")).await;
+    assert_eq!(code(created.error_code), ErrorCode::None, "with the right");
+    assert_eq!(
+        (&*created.principal_name, &*created.token_requester_principal_name),
+        ("ann", "bob")
+    );
 
-    let own = ask(&mut ann, 1, &create()).await;
+    let own = call(&mut ann, 1, &create()).await;
     assert_eq!(code(own.error_code), ErrorCode::None);
-    assert_eq!(seen(&mut ann, None).await, ["ann", "ann"]);
-    assert_eq!(seen(&mut bob, None).await, ["ann"], "he had one of them made");
-    ask(&mut admin, 2, &allow(Operation::DescribeTokens)).await;
-    assert_eq!(seen(&mut bob, None).await, ["ann", "ann"]);
-    assert_eq!(seen(&mut admin, Some("ann")).await, ["ann", "ann"]);
-    assert_eq!(seen(&mut admin, Some("rita")).await, Vec::<String>::new());
+    assert_eq!(visible_owners(&mut ann, None).await, ["ann", "ann"]);
+    assert_eq!(visible_owners(&mut bob, None).await, ["ann"], "he had one of them made");
+    call(&mut admin, 2, &allow(Operation::DescribeTokens)).await;
+    assert_eq!(visible_owners(&mut bob, None).await, ["ann", "ann"]);
+    assert_eq!(visible_owners(&mut admin, Some("ann")).await, ["ann", "ann"]);
+    assert_eq!(visible_owners(&mut admin, Some("rita")).await, Vec::<String>::new());
 
     let renew = RenewDelegationTokenRequest::default().with_renew_period_ms(-1);
-    let theirs = ask(&mut bob, 2, &renew.clone().with_hmac(made.hmac.clone())).await;
+    let theirs = call(&mut bob, 2, &renew.clone().with_hmac(created.hmac.clone())).await;
     assert_eq!(code(theirs.error_code), ErrorCode::DelegationTokenOwnerMismatch);
-    let renewed = ask(&mut ann, 2, &renew.with_hmac(made.hmac)).await;
+    let renewed = call(&mut ann, 2, &renew.with_hmac(created.hmac)).await;
     assert_eq!(code(renewed.error_code), ErrorCode::None);
     let team = CreatableRenewers::default().with_principal_type(text("Team"));
-    let wrong = ask(&mut ann, 3, &create().with_renewers(vec![team])).await;
+    let wrong = call(&mut ann, 3, &create().with_renewers(vec![team])).await;
     assert_eq!(code(wrong.error_code), ErrorCode::InvalidPrincipalType);
 }
 
 #[tokio::test]
-async fn a_token_ends_with_its_time_and_leaves_the_metadata() {
+async fn an_expired_token_is_removed_from_the_metadata() {
     let cluster = with_users()
         .config("delegation.token.secret.key", "geheim")
         .config("delegation.token.expiry.check.interval.ms", "50")
@@ -195,28 +205,28 @@ async fn a_token_ends_with_its_time_and_leaves_the_metadata() {
         .await
         .unwrap();
     let address = cluster.address_of(1);
-    let mut ann = enter_as(address, "ann").await;
-    let brief = ask(&mut ann, 3, &create().with_max_lifetime_ms(1)).await;
+    let mut ann = connect_as(address, "ann").await;
+    let brief = call(&mut ann, 3, &create().with_max_lifetime_ms(1)).await;
     assert_eq!(brief.max_timestamp_ms, brief.issue_timestamp_ms + 1);
     let began = Instant::now();
-    while !seen(&mut ann, None).await.is_empty() {
-        assert!(began.elapsed() < PATIENCE, "nobody takes it away");
+    while !visible_owners(&mut ann, None).await.is_empty() {
+        assert!(began.elapsed() < TIMEOUT, "nobody takes it away");
         // Paces a poll of the cluster.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert!(enter_by(address, ScramHash::Sha256, &brief).await.is_err());
+    assert!(connect_with_token(address, ScramHash::Sha256, &brief).await.is_err());
 }
 
 #[tokio::test]
 async fn without_a_key_there_are_no_tokens() {
     let cluster = with_users().start().await.unwrap();
-    let mut ann = enter_as(cluster.address_of(1), "ann").await;
+    let mut ann = connect_as(cluster.address_of(1), "ann").await;
     let disabled = ErrorCode::DelegationTokenAuthDisabled;
-    assert_eq!(code(ask(&mut ann, 3, &create()).await.error_code), disabled);
+    assert_eq!(code(call(&mut ann, 3, &create()).await.error_code), disabled);
     let renew = RenewDelegationTokenRequest::default();
-    assert_eq!(code(ask(&mut ann, 2, &renew).await.error_code), disabled);
+    assert_eq!(code(call(&mut ann, 2, &renew).await.error_code), disabled);
     let expire = ExpireDelegationTokenRequest::default();
-    assert_eq!(code(ask(&mut ann, 2, &expire).await.error_code), disabled);
+    assert_eq!(code(call(&mut ann, 2, &expire).await.error_code), disabled);
     let describe = DescribeDelegationTokenRequest::default();
-    assert_eq!(code(ask(&mut ann, 3, &describe).await.error_code), disabled);
+    assert_eq!(code(call(&mut ann, 3, &describe).await.error_code), disabled);
 }

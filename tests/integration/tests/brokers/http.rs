@@ -1,7 +1,6 @@
-//! The HTTP port of a single node.
+//! Tests a single node's HTTP port: health checks, and the topic and group metrics that dashboards read.
 //!
-//! Owns: health, and the series that dashboards read of topics and groups. Never: what only a cluster
-//! has (`cluster_metrics.rs`).
+//! Cluster metrics are tested in `cluster_metrics.rs`.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -9,8 +8,8 @@ use std::time::Duration;
 
 use ottla_harness::blocking::TestCluster;
 use ottla_integration::group::{self, Member};
-use ottla_integration::http::{get, value};
-use ottla_integration::until;
+use ottla_integration::http::{get, metric_value};
+use ottla_integration::wait_until;
 
 fn start() -> TestCluster {
     let builder = TestCluster::builder().topic("t", 1);
@@ -18,7 +17,7 @@ fn start() -> TestCluster {
 }
 
 #[test]
-fn a_ready_broker_says_so() {
+fn health_endpoints_report_a_ready_broker() {
     let cluster = start();
     let http = cluster.http_address().unwrap();
     for (path, status, body) in [
@@ -27,14 +26,14 @@ fn a_ready_broker_says_so() {
         ("/readyz?verbose", 200, "[+] metadata\n"),
         ("/elsewhere", 404, "/livez, /readyz and /metrics\n"),
     ] {
-        let answer = get(http, path);
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {answer}");
-        assert!(answer.contains(body), "{path}: {answer}");
+        let response = get(http, path);
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {response}");
+        assert!(response.contains(body), "{path}: {response}");
     }
 }
 
 #[test]
-fn a_scrape_tells_rates_sizes_offsets_and_lag() {
+fn a_scrape_reports_rates_sizes_offsets_and_lag() {
     let cluster = start();
     cluster.produce("t", 0, &[(b"k", b"1"), (b"k", b"2"), (b"k", b"3")]).unwrap();
     assert_eq!(cluster.records("t").unwrap().len(), 3);
@@ -43,7 +42,8 @@ fn a_scrape_tells_rates_sizes_offsets_and_lag() {
     assert_eq!(member.commit(&joined, 1), 0);
 
     let text = get(cluster.http_address().unwrap(), "/metrics");
-    let of = |series: &str| value(&text, series).unwrap_or_else(|| panic!("no {series}: {text}"));
+    let of =
+        |series: &str| metric_value(&text, series).unwrap_or_else(|| panic!("no {series}: {text}"));
     let topic =
         |name: &str| of(&format!("kafka_server_brokertopicmetrics_{name}_total{{topic=\"t\"}}"));
     assert_eq!((topic("messagesin"), topic("totalproducerequests")), (3.0, 1.0));
@@ -64,7 +64,7 @@ fn a_scrape_tells_rates_sizes_offsets_and_lag() {
 }
 
 #[test]
-fn the_port_answers_while_the_start_waits_for_others() {
+fn http_is_served_while_startup_waits_for_the_quorum() {
     let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let (http, own, missing) = (free().to_string(), free(), free());
     let builder = TestCluster::builder()
@@ -74,14 +74,14 @@ fn the_port_answers_while_the_start_waits_for_others() {
         .config("controller.quorum.voters", &format!("1@{own},2@{missing}"));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     let start = runtime.spawn(ottla_harness::Builder::start(builder));
-    until("the port to be bound", || std::net::TcpStream::connect(&http).ok());
+    wait_until("the port to be bound", || std::net::TcpStream::connect(&http).ok());
     assert!(get(&http, "/livez").starts_with("HTTP/1.1 200 "));
     for path in ["/readyz", "/metrics"] {
-        let answer = get(&http, path);
-        assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
+        let response = get(&http, path);
+        assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
         assert!(
-            answer.contains("waits for the nodes ") && answer.contains(&missing.to_string()),
-            "{answer}"
+            response.contains("waits for the nodes ") && response.contains(&missing.to_string()),
+            "{response}"
         );
     }
     assert!(!start.is_finished());
@@ -92,7 +92,8 @@ fn the_port_answers_while_the_start_waits_for_others() {
 fn a_scraper_gets_the_format_that_it_asks_for() {
     let cluster = start();
     let http = cluster.http_address().unwrap();
-    let ask = |headers: &str| ottla_integration::http::get_with(http, "/metrics", headers);
+    let scrape =
+        |headers: &str| ottla_integration::http::get_with_headers(http, "/metrics", headers);
     for (headers, kind, counter) in [
         ("", "text/plain; version=0.0.4", "# TYPE ottla_connections_refused_total counter\n"),
         (
@@ -101,11 +102,11 @@ fn a_scraper_gets_the_format_that_it_asks_for() {
             "# TYPE ottla_connections_refused counter\n",
         ),
     ] {
-        let answer = String::from_utf8(ask(headers)).unwrap();
-        assert!(answer.contains(kind) && answer.contains(counter), "{answer}");
-        assert!(answer.contains("\nottla_connections_refused_total 0\n"), "{answer}");
+        let response = String::from_utf8(scrape(headers)).unwrap();
+        assert!(response.contains(kind) && response.contains(counter), "{response}");
+        assert!(response.contains("\nottla_connections_refused_total 0\n"), "{response}");
     }
-    let packed = ask("Accept-Encoding: gzip, deflate\r\n");
+    let packed = scrape("Accept-Encoding: gzip, deflate\r\n");
     let head = packed.windows(4).position(|end| end == b"\r\n\r\n").unwrap();
     let (head, body) = packed.split_at(head + 4);
     assert!(String::from_utf8_lossy(head).contains("content-encoding: gzip"));
@@ -113,33 +114,35 @@ fn a_scraper_gets_the_format_that_it_asks_for() {
 }
 
 #[test]
-fn probes_that_stay_do_not_keep_the_next_one_out() {
+fn idle_probe_connections_do_not_block_new_ones() {
     let cluster = start();
     let http = cluster.http_address().unwrap();
-    let mut answer = [0; 15];
-    let _staying: Vec<_> = (0..100)
+    let mut response = [0; 15];
+    let _idle: Vec<_> = (0..100)
         .map(|index| {
             let mut stream = TcpStream::connect(http).unwrap();
             stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
             stream.write_all(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
-            stream.read_exact(&mut answer).unwrap_or_else(|error| panic!("probe {index}: {error}"));
-            assert_eq!(&answer, b"HTTP/1.1 200 OK");
+            stream
+                .read_exact(&mut response)
+                .unwrap_or_else(|error| panic!("probe {index}: {error}"));
+            assert_eq!(&response, b"HTTP/1.1 200 OK");
             stream
         })
         .collect();
 }
 
-/// A probe that waits for others restarts a broker that has nothing but work.
+/// A probe that had to wait for other clients would get a busy but healthy broker restarted.
 #[test]
-fn health_is_told_however_many_others_are_slow() {
+fn slow_clients_do_not_block_health_checks() {
     let builder = TestCluster::builder().config("ottla.http.listener", "127.0.0.1:0");
     let cluster = builder.config("ottla.console", "on").start_blocking().unwrap();
     let http = cluster.http_address().unwrap();
     let connect = || TcpStream::connect(http).unwrap();
-    // They say nothing, more than the port has connections.
+    // More idle clients than the port's connection limit.
     let _silent: Vec<_> = (0..80).map(|_| connect()).collect();
     assert!(get(http, "/livez").starts_with("HTTP/1.1 200 "));
-    // They begin a question to the console, and do not end it.
+    // These clients start a console request and never finish it.
     let half = format!(
         "POST /console/api/topics HTTP/1.1\r\nHost: {http}\r\nOrigin: http://{http}\r\n\
          Content-Type: application/json\r\nContent-Length: 2\r\n\r\n{{"
@@ -149,11 +152,11 @@ fn health_is_told_however_many_others_are_slow() {
         stream.write_all(half.as_bytes()).unwrap();
         stream.set_nonblocking(true).unwrap();
     }
-    let answer = |stream: &mut TcpStream| {
-        let mut begun = [0; 12];
-        stream.read_exact(&mut begun).ok().map(|()| begun)
+    let response = |stream: &mut TcpStream| {
+        let mut status_line = [0; 12];
+        stream.read_exact(&mut status_line).ok().map(|()| status_line)
     };
-    let refused = until("a refusal", || slow.iter_mut().find_map(answer));
-    assert_eq!(&refused, b"HTTP/1.1 503");
+    let rejected = wait_until("a refusal", || slow.iter_mut().find_map(response));
+    assert_eq!(&rejected, b"HTTP/1.1 503");
     assert!(get(http, "/readyz").starts_with("HTTP/1.1 200 "));
 }

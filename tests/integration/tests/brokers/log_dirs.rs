@@ -1,7 +1,7 @@
-//! Several log directories under a running broker, on a simulated disk that fails as it is told.
+//! Tests a running broker with several log directories on a simulated disk with injected faults.
 //!
-//! Owns: what clients see of a directory that fails, of a full one, of one that is away at the start, and of
-//! one that an earlier version wrote. Never: the rules of one log (`storage`), or of the controller (`coordinator`).
+//! Covers what clients see when a directory fails, is full, is unavailable at startup, or was written by an
+//! earlier version. A single log is tested in `storage`, and the controller in the coordinator crate.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -9,10 +9,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_differential::connection::{Connection, Reply, open_response};
+use ottla_differential::connection::{Connection, Received, decode_response};
 use ottla_harness::HarnessError;
 use ottla_harness::blocking::TestCluster;
-use ottla_integration::until;
+use ottla_integration::wait_until;
 use ottla_offline::dump::{Depth, Item, dump};
 use ottla_offline::verify::verify;
 use ottla_protocol::ErrorCode;
@@ -28,21 +28,21 @@ const ALTER_REPLICA_LOG_DIRS: i16 = 34;
 const DESCRIBE_LOG_DIRS: i16 = 35;
 const STORAGE_ERROR: i64 = 56;
 const LEADER_NOT_AVAILABLE: i64 = 5;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn ask(cluster: &TestCluster, key: i16, version: i16, body: &Value) -> Value {
+fn call(cluster: &TestCluster, key: i16, version: i16, body: &Value) -> Value {
     let mut connection = Connection::open(cluster.bootstrap()).unwrap();
     let correlation = connection.send(key, version, body).unwrap();
-    match connection.receive(PATIENCE).unwrap() {
-        Reply::Answer(frame) => open_response(key, version, correlation, &frame).unwrap(),
+    match connection.receive(TIMEOUT).unwrap() {
+        Received::Response(frame) => decode_response(key, version, correlation, &frame).unwrap(),
         other => panic!("key {key} v{version}: {other:?}"),
     }
 }
 
-/// Error and names of the topics of every log directory.
+/// The path, error code and topic names of every log directory.
 fn directories(cluster: &TestCluster) -> Vec<(String, i64, Vec<String>)> {
-    let answer = ask(cluster, DESCRIBE_LOG_DIRS, 4, &json!({"Topics": null}));
-    let mut all: Vec<_> = answer["Results"]
+    let response = call(cluster, DESCRIBE_LOG_DIRS, 4, &json!({"Topics": null}));
+    let mut all: Vec<_> = response["Results"]
         .as_array()
         .unwrap()
         .iter()
@@ -65,13 +65,13 @@ fn leadership(cluster: &TestCluster, topic: &str) -> (i64, i64, Value) {
         "IncludeClusterAuthorizedOperations": false,
         "IncludeTopicAuthorizedOperations": false,
     });
-    let answer = ask(cluster, METADATA, 9, &body);
-    let partition = &answer["Topics"][0]["Partitions"][0];
+    let response = call(cluster, METADATA, 9, &body);
+    let partition = &response["Topics"][0]["Partitions"][0];
     let number = |field: &str| partition[field].as_i64().unwrap();
     (number("LeaderId"), number("ErrorCode"), partition["OfflineReplicas"].clone())
 }
 
-/// The first of `topic`'s offsets, and the error of a fetch from there.
+/// The error codes of a ListOffsets by timestamp and of a Fetch from offset 0.
 fn read_errors(cluster: &TestCluster, topic: &str) -> (i64, i64) {
     let listed = json!({
         "ReplicaId": -1, "IsolationLevel": 0,
@@ -79,7 +79,7 @@ fn read_errors(cluster: &TestCluster, topic: &str) -> (i64, i64) {
             {"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": 0}
         ]}],
     });
-    let listed = ask(cluster, LIST_OFFSETS, 6, &listed);
+    let listed = call(cluster, LIST_OFFSETS, 6, &listed);
     let fetched = json!({
         "ReplicaId": -1, "MaxWaitMs": 0, "MinBytes": 1, "MaxBytes": 1_048_576, "IsolationLevel": 0,
         "SessionId": 0, "SessionEpoch": -1, "RackId": "", "ForgottenTopicsData": [],
@@ -88,7 +88,7 @@ fn read_errors(cluster: &TestCluster, topic: &str) -> (i64, i64) {
             "LogStartOffset": -1, "PartitionMaxBytes": 1_048_576,
         }]}],
     });
-    let fetched = ask(cluster, FETCH, 12, &fetched);
+    let fetched = call(cluster, FETCH, 12, &fetched);
     let code = |value: &Value| value["ErrorCode"].as_i64().unwrap();
     (code(&listed["Topics"][0]["Partitions"][0]), code(&fetched["Responses"][0]["Partitions"][0]))
 }
@@ -99,7 +99,7 @@ fn create(cluster: &TestCluster, topic: &str) -> i64 {
                     "Assignments": [], "Configs": []}],
         "timeoutMs": 30_000, "validateOnly": false,
     });
-    ask(cluster, CREATE_TOPICS, 5, &body)["Topics"][0]["ErrorCode"].as_i64().unwrap()
+    call(cluster, CREATE_TOPICS, 5, &body)["Topics"][0]["ErrorCode"].as_i64().unwrap()
 }
 
 /// A broker with the directories /d1 and /d2 of one disk, and topics a, b, c, d with a record each.
@@ -129,7 +129,7 @@ fn produce(cluster: &TestCluster, topic: &str) -> Result<i64, ErrorCode> {
 }
 
 /// Topics of /d1 and of /d2.
-fn placed(cluster: &TestCluster) -> [Vec<String>; 2] {
+fn topics_by_dir(cluster: &TestCluster) -> [Vec<String>; 2] {
     let found = directories(cluster);
     assert_eq!(found.iter().map(|dir| dir.1).collect::<Vec<_>>(), [0, 0], "{found:?}");
     let [first, second] = found.try_into().unwrap();
@@ -137,42 +137,46 @@ fn placed(cluster: &TestCluster) -> [Vec<String>; 2] {
     [first.2, second.2]
 }
 
-/// Waits until the cluster says that nobody leads `topic`.
+/// Waits until the metadata shows no leader for the topic.
 fn await_leaderless(cluster: &TestCluster, topic: &str) {
     let begin = std::time::Instant::now();
     while leadership(cluster, topic).0 != -1 {
-        assert!(begin.elapsed() < PATIENCE, "the cluster is never told");
+        assert!(begin.elapsed() < TIMEOUT, "the cluster is never told");
         std::thread::yield_now();
     }
 }
 
-fn check_failure(seed: u64, fault: OpMatcher, mut meet: impl FnMut(&TestCluster, &str) -> i64) {
+fn check_failure(seed: u64, fault: OpMatcher, mut trigger: impl FnMut(&TestCluster, &str) -> i64) {
     let (sim, mut cluster) = broker(seed);
-    let [well, doomed] = placed(&cluster);
+    let [healthy, failing] = topics_by_dir(&cluster);
     sim.fail_always(fault, DiskError::Io);
-    assert_eq!(meet(&cluster, &doomed[0]), STORAGE_ERROR);
-    for topic in &doomed {
+    assert_eq!(trigger(&cluster, &failing[0]), STORAGE_ERROR);
+    for topic in &failing {
         await_leaderless(&cluster, topic);
         assert_eq!(leadership(&cluster, topic), (-1, LEADER_NOT_AVAILABLE, json!([1])));
         assert_eq!(produce(&cluster, topic), Err(ErrorCode::KafkaStorageError), "{topic}");
         assert_eq!(read_errors(&cluster, topic), (STORAGE_ERROR, STORAGE_ERROR));
     }
-    for topic in &well {
+    for topic in &healthy {
         assert_eq!(leadership(&cluster, topic), (1, 0, json!([])));
         assert_eq!(produce(&cluster, topic), Ok(1));
         assert_eq!(cluster.records(topic).unwrap().len(), 2);
     }
-    let told = directories(&cluster);
-    assert_eq!((told[0].1, told[1].1), (0, STORAGE_ERROR));
+    let described = directories(&cluster);
+    assert_eq!((described[0].1, described[1].1), (0, STORAGE_ERROR));
     for topic in ["new-1", "new-2"] {
         assert_eq!(create(&cluster, topic), 0);
         assert_eq!(produce(&cluster, topic), Ok(0), "placed where it works");
     }
 
     sim.clear_faults();
-    assert_eq!(produce(&cluster, &doomed[0]), Err(ErrorCode::KafkaStorageError), "until a restart");
+    assert_eq!(
+        produce(&cluster, &failing[0]),
+        Err(ErrorCode::KafkaStorageError),
+        "until a restart"
+    );
     cluster.restart().unwrap();
-    for topic in &doomed {
+    for topic in &failing {
         assert_eq!(leadership(&cluster, topic), (1, 0, json!([])));
         let before = cluster.records(topic).unwrap().len();
         assert!((1..=6).contains(&before), "what was acknowledged is there");
@@ -180,47 +184,47 @@ fn check_failure(seed: u64, fault: OpMatcher, mut meet: impl FnMut(&TestCluster,
     }
 }
 
-fn produced(cluster: &TestCluster, topic: &str) -> i64 {
+fn produce_error(cluster: &TestCluster, topic: &str) -> i64 {
     produce(cluster, topic).map_or_else(|code| i64::from(code.code()), |_| 0)
 }
 
 #[test]
 fn a_directory_that_cannot_be_written_goes_offline_alone() {
-    check_failure(1, OpMatcher::op(Op::Write).on("/d2/"), produced);
+    check_failure(1, OpMatcher::op(Op::Write).on("/d2/"), produce_error);
 }
 
 #[test]
 fn a_directory_that_cannot_be_synced_goes_offline_alone_and_is_not_synced_again() {
     check_failure(2, OpMatcher::op(Op::SyncData).on("/d2/"), |cluster, topic| {
         // The first flushes of a log may sync the whole disk at once.
-        (0..5).map(|_| produced(cluster, topic)).find(|code| *code != 0).unwrap_or(0)
+        (0..5).map(|_| produce_error(cluster, topic)).find(|code| *code != 0).unwrap_or(0)
     });
 }
 
 #[test]
 fn a_directory_that_cannot_be_read_goes_offline_alone() {
     check_failure(3, OpMatcher::op(Op::Read).on("/d2/"), |cluster, topic| {
-        // A lookup by time reads the file; what was just written a fetch finds in memory.
+        // A lookup by timestamp reads the file, whereas a fetch finds recent batches in memory.
         read_errors(cluster, topic).0
     });
 }
 
 #[test]
-fn a_directory_that_is_gone_is_noticed_without_a_request() {
+fn a_deleted_directory_is_detected_without_a_request() {
     let (sim, cluster) = broker(4);
-    let [_, doomed] = placed(&cluster);
+    let [_, failing] = topics_by_dir(&cluster);
     ottla_storage::fs::FileSystem::remove_dir_all(&sim, "/d2".as_ref()).unwrap();
-    await_leaderless(&cluster, &doomed[0]);
-    assert_eq!(produce(&cluster, &doomed[0]), Err(ErrorCode::KafkaStorageError));
+    await_leaderless(&cluster, &failing[0]);
+    assert_eq!(produce(&cluster, &failing[0]), Err(ErrorCode::KafkaStorageError));
 }
 
 #[test]
-fn a_broker_ends_when_the_metadata_logs_directory_fails() {
+fn a_broker_halts_when_the_metadata_log_directory_fails() {
     let (sim, cluster) = broker(5);
-    let [doomed, _] = placed(&cluster);
+    let [failing, _] = topics_by_dir(&cluster);
     sim.fail_always(OpMatcher::op(Op::Write).on("/d1/"), DiskError::Io);
-    // The connection may end with the broker, before the answer.
-    let _refused = cluster.produce(&doomed[0], 0, &[(b"k", b"v")]);
+    // The broker may halt and close the connection before it responds.
+    let _rejected = cluster.produce(&failing[0], 0, &[(b"k", b"v")]);
     let reason = cluster.halted().unwrap();
     assert!(reason.contains("/d1") && reason.contains("__cluster_metadata"), "{reason}");
     assert!(Connection::open(cluster.bootstrap()).is_err(), "nothing is served any more");
@@ -229,18 +233,18 @@ fn a_broker_ends_when_the_metadata_logs_directory_fails() {
 #[test]
 fn a_broker_starts_without_a_directory_and_serves_the_others() {
     let (sim, mut cluster) = broker(6);
-    let [well, lost] = placed(&cluster);
+    let [healthy, lost] = topics_by_dir(&cluster);
     cluster.stop_for(|| sim.fail_always(OpMatcher::any().on("/d2"), DiskError::Io)).unwrap();
     for topic in &lost {
         assert_eq!(leadership(&cluster, topic), (-1, LEADER_NOT_AVAILABLE, json!([1])));
         assert_eq!(produce(&cluster, topic), Err(ErrorCode::KafkaStorageError));
         assert_eq!(read_errors(&cluster, topic), (STORAGE_ERROR, STORAGE_ERROR));
     }
-    for topic in &well {
+    for topic in &healthy {
         assert_eq!(produce(&cluster, topic), Ok(1));
     }
-    let told = directories(&cluster);
-    assert_eq!((told[0].1, told[1].1), (0, STORAGE_ERROR));
+    let described = directories(&cluster);
+    assert_eq!((described[0].1, described[1].1), (0, STORAGE_ERROR));
     assert_eq!(create(&cluster, "new"), 0);
     assert_eq!(produce(&cluster, "new"), Ok(0));
 
@@ -254,11 +258,11 @@ fn a_broker_starts_without_a_directory_and_serves_the_others() {
 #[test]
 fn a_broker_without_its_metadata_does_not_start_and_forgets_nothing() {
     let (sim, mut cluster) = broker(7);
-    let refused = cluster
+    let error = cluster
         .stop_for(|| sim.fail_always(OpMatcher::any().on("/d1"), DiskError::Io))
         .unwrap_err()
         .to_string();
-    assert!(refused.contains("__cluster_metadata") && refused.contains("/d1"), "{refused}");
+    assert!(error.contains("__cluster_metadata") && error.contains("/d1"), "{error}");
     cluster.stop_for(|| sim.clear_faults()).unwrap();
     for topic in ["a", "b", "c", "d"] {
         assert_eq!(produce(&cluster, topic), Ok(1));
@@ -266,7 +270,7 @@ fn a_broker_without_its_metadata_does_not_start_and_forgets_nothing() {
 }
 
 #[test]
-fn a_full_disk_refuses_appends_serves_reads_and_recovers() {
+fn a_full_disk_rejects_appends_serves_reads_and_recovers() {
     let sim = SimFileSystem::new(8, SimOptions::default());
     let mut cluster = TestCluster::builder()
         .file_system(Arc::new(sim.clone()), &["/d1"])
@@ -286,9 +290,9 @@ fn a_full_disk_refuses_appends_serves_reads_and_recovers() {
     assert_eq!(cluster.records("t").unwrap().len(), 2);
 }
 
-/// The record of the topic has found room, and its log has not.
+/// There is space for the topic's metadata record, but not for its log.
 #[test]
-fn a_topic_without_room_for_its_log_is_served_once_there_is_some() {
+fn a_topic_created_on_a_full_disk_is_served_once_space_is_free() {
     let sim = SimFileSystem::new(10, SimOptions::default());
     let mut cluster = TestCluster::builder()
         .file_system(Arc::new(sim.clone()), &["/d1", "/d2"])
@@ -299,21 +303,21 @@ fn a_topic_without_room_for_its_log_is_served_once_there_is_some() {
     assert_eq!(produce(&cluster, "late"), Err(ErrorCode::KafkaStorageError), "to be tried again");
     assert_eq!(leadership(&cluster, "late"), (1, 0, json!([])));
     sim.clear_faults();
-    until("the log", || produce(&cluster, "late").ok());
+    wait_until("the log", || produce(&cluster, "late").ok());
     cluster.restart().unwrap();
     assert!(!cluster.records("late").unwrap().is_empty());
 }
 
 fn alter(cluster: &TestCluster, path: &str, topic: &str) -> i64 {
     let body = json!({"Dirs": [{"Path": path, "Topics": [{"Name": topic, "Partitions": [0]}]}]});
-    let answer = ask(cluster, ALTER_REPLICA_LOG_DIRS, 2, &body);
-    answer["Results"][0]["Partitions"][0]["ErrorCode"].as_i64().unwrap()
+    let response = call(cluster, ALTER_REPLICA_LOG_DIRS, 2, &body);
+    response["Results"][0]["Partitions"][0]["ErrorCode"].as_i64().unwrap()
 }
 
 #[test]
 fn a_replica_moves_between_directories_while_it_is_used() {
     let (sim, mut cluster) = broker(9);
-    let [here, _] = placed(&cluster);
+    let [here, _] = topics_by_dir(&cluster);
     let topic = &here[0];
     assert_eq!(alter(&cluster, "/nowhere", topic), 57, "LOG_DIR_NOT_FOUND");
     assert_eq!(alter(&cluster, "/d2", "unknown"), 3, "UNKNOWN_TOPIC_OR_PARTITION");
@@ -324,7 +328,7 @@ fn a_replica_moves_between_directories_while_it_is_used() {
     let mut next = 1;
     while !directories(&cluster)[1].2.contains(topic) || directories(&cluster)[0].2.contains(topic)
     {
-        assert!(begin.elapsed() < PATIENCE, "it never moves");
+        assert!(begin.elapsed() < TIMEOUT, "it never moves");
         assert_eq!(produce(&cluster, topic), Ok(next), "nothing is refused meanwhile");
         next += 1;
     }
@@ -332,7 +336,7 @@ fn a_replica_moves_between_directories_while_it_is_used() {
     assert_eq!(cluster.records(topic).unwrap().len() as i64, next + 1);
     assert_eq!(leadership(&cluster, topic), (1, 0, json!([])));
 
-    // The controller knows where it is: without /d2 nobody leads it.
+    // The controller knows the new directory: without /d2 the partition has no leader.
     cluster.stop_for(|| sim.fail_always(OpMatcher::any().on("/d2"), DiskError::Io)).unwrap();
     assert_eq!(leadership(&cluster, topic), (-1, LEADER_NOT_AVAILABLE, json!([1])));
     assert_eq!(alter(&cluster, "/d1", topic), STORAGE_ERROR, "it cannot be read");
@@ -343,7 +347,7 @@ fn a_replica_moves_between_directories_while_it_is_used() {
 
 /// Otherwise a broker that is killed soon after each start has more to check every time.
 #[test]
-fn what_a_start_has_checked_is_noted_soon() {
+fn the_recovery_point_is_checkpointed_soon_after_startup() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = TestCluster::builder()
         .topic("t", 1)
@@ -356,7 +360,7 @@ fn what_a_start_has_checked_is_noted_soon() {
     cluster.kill(node);
     cluster.start_node(node).unwrap();
     let points = directory.path().join("recovery-point-offset-checkpoint");
-    until("the recovery point", || {
+    wait_until("the recovery point", || {
         let text = std::fs::read_to_string(&points).unwrap_or_default();
         text.lines().any(|line| line == "t 0 1").then_some(())
     });
@@ -364,8 +368,8 @@ fn what_a_start_has_checked_is_noted_soon() {
 
 const OFFSET_FETCH: i16 = 9;
 
-/// What a data directory holds, none of it damaged: records and producers.
-fn examined(path: &Path) -> (u64, usize) {
+/// Asserts that a data directory is not corrupt, and counts its records and producers.
+fn verify_and_count(path: &Path) -> (u64, usize) {
     let mut silent = |_| ControlFlow::Continue(());
     let report = verify(&OsFileSystem::new(), path, &mut silent).unwrap();
     assert!(report.findings.is_empty(), "{:?}", report.findings);
@@ -380,12 +384,12 @@ fn examined(path: &Path) -> (u64, usize) {
     (report.records, producers.len())
 }
 
-fn copy(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(|entry| entry.unwrap()) {
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            copy(&entry.path(), &target);
+            copy_dir(&entry.path(), &target);
         } else {
             std::fs::copy(entry.path(), target).unwrap();
         }
@@ -393,17 +397,17 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn what_an_earlier_version_wrote_is_all_there() {
+fn data_of_an_earlier_version_is_fully_readable() {
     for clean in [true, false] {
-        let folder = tempfile::tempdir().unwrap();
-        copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("earlier/format-1"), folder.path());
-        assert_eq!(examined(folder.path()), (53, 3));
+        let dir = tempfile::tempdir().unwrap();
+        copy_dir(&Path::new(env!("CARGO_MANIFEST_DIR")).join("earlier/format-1"), dir.path());
+        assert_eq!(verify_and_count(dir.path()), (53, 3));
         if !clean {
-            std::fs::remove_file(folder.path().join(".kafka_cleanshutdown")).unwrap();
+            std::fs::remove_file(dir.path().join(".kafka_cleanshutdown")).unwrap();
         }
         let cluster = TestCluster::builder()
-            .data_dir(folder.path())
-            // It grows older.
+            .data_dir(dir.path())
+            // The test data keeps ageing, so retention must not delete it.
             .config("log.retention.ms", "-1")
             .config("offsets.retention.minutes", "2000000000")
             .start_blocking()
@@ -423,16 +427,16 @@ fn what_an_earlier_version_wrote_is_all_there() {
         assert_eq!(values("orders"), orders.concat(), "clean: {clean}");
         let customers: Vec<_> = (0..6).map(|number| (0, format!("name {number}"))).collect();
         assert_eq!(values("customers"), customers, "clean: {clean}");
-        let wanted = json!({
+        let request = json!({
             "GroupId": "billing",
             "Topics": [{"Name": "orders", "PartitionIndexes": [0]}],
             "RequireStable": true,
         });
-        let answer = ask(&cluster, OFFSET_FETCH, 7, &wanted);
-        let committed = &answer["Topics"][0]["Partitions"][0]["CommittedOffset"];
-        assert_eq!(*committed, 7, "clean: {clean}, {answer}");
+        let response = call(&cluster, OFFSET_FETCH, 7, &request);
+        let committed = &response["Topics"][0]["Partitions"][0]["CommittedOffset"];
+        assert_eq!(*committed, 7, "clean: {clean}, {response}");
         cluster.produce("orders", 0, &[(b"k", b"more")]).unwrap();
         cluster.stop();
-        assert!(examined(folder.path()).0 > 53, "clean: {clean}");
+        assert!(verify_and_count(dir.path()).0 > 53, "clean: {clean}");
     }
 }

@@ -1,32 +1,32 @@
-//! Whole brokers in the process, a module for each subject.
+//! Integration tests with complete in-process brokers, one module per subject.
 //!
-//! One program, since each has a broker to be linked, and its last test keeps the other cores waiting. Those
-//! beside it count all allocations of their process, or read all that it logs.
+//! They share one test binary, because each binary has to link a broker and leaves cores idle during its last
+//! test. Only tests that count all allocations or capture all logs of their process have separate binaries.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
-mod answers;
+mod classic_groups;
 mod cluster;
 mod cluster_metrics;
-mod consumers;
+mod compatibility;
+mod consumer_groups;
 mod delegation_tokens;
-mod edge;
-mod groups;
 mod http;
+mod limits;
 mod log_dirs;
 mod metadata_log;
 mod monitoring;
-mod moving;
 mod payloads;
 mod producers;
 mod quorum;
 mod quotas;
+mod replica_identity;
 mod replicas;
 mod security;
-mod shares;
-mod stalls;
-mod streams;
-mod succession;
-mod tiers;
+mod security_migration;
+mod share_groups;
+mod stalled_disks;
+mod streams_groups;
+mod tiered_storage;
+mod transaction_markers;
 mod transactions;
-mod txn_partitions;

@@ -1,7 +1,7 @@
-//! The metadata log after it was shortened: topics and settings survive a restart from its snapshot.
+//! Tests that topics and configs survive a restart from a metadata snapshot.
 //!
-//! Owns: many small changes, until the log begins with a snapshot. Never: the rules of one change
-//! (`coordinator/controller`).
+//! The tests make many small changes, until the metadata log starts with a snapshot. Individual changes are
+//! tested in `coordinator/controller`.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ const DESCRIBE_CONFIGS: i16 = 32;
 const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 const DESCRIBE_QUORUM: i16 = 55;
 const TOPIC: i8 = 2;
-/// Numbers, so that a change can be repeated with another value.
+/// Numeric configs, so that a change can be repeated with another value.
 const KEYS: [&str; 10] = [
     "max.message.bytes",
     "retention.bytes",
@@ -27,8 +27,8 @@ const KEYS: [&str; 10] = [
     "min.compaction.lag.ms",
 ];
 const TOPICS: usize = 12;
-/// With the topics and keys enough for the log to be worth a snapshot: beyond the 2,000 records that a
-/// short log may have, and four times as long as what it says.
+/// Enough rounds to trigger a snapshot: the log must have over 2,000 records and be four times as long as its
+/// snapshot.
 const ROUNDS: i64 = 25;
 const BASE: i64 = 2_000_000;
 
@@ -45,22 +45,22 @@ fn change_all(client: &mut Client, value: i64) {
         |index| json!({"ResourceType": TOPIC, "ResourceName": topic(index), "Configs": configs});
     let resources: Vec<Value> = (0..TOPICS).map(resource).collect();
     let body = json!({"Resources": resources, "ValidateOnly": false});
-    let answer = client.ask(INCREMENTAL_ALTER_CONFIGS, 1, &body);
+    let answer = client.call(INCREMENTAL_ALTER_CONFIGS, 1, &body);
     for response in answer["Responses"].as_array().unwrap() {
         assert_eq!(response["ErrorCode"], 0, "{answer}");
     }
 }
 
-fn value_of(client: &mut Client, topic: &str, key: &str) -> Value {
+fn config_value(client: &mut Client, topic: &str, key: &str) -> Value {
     let resources =
         json!([{"ResourceType": TOPIC, "ResourceName": topic, "ConfigurationKeys": [key]}]);
     let body = json!({
         "Resources": resources, "IncludeSynonyms": false, "IncludeDocumentation": false});
-    let answer = client.ask(DESCRIBE_CONFIGS, 4, &body);
-    answer["Results"][0]["Configs"][0]["Value"].clone()
+    let response = client.call(DESCRIBE_CONFIGS, 4, &body);
+    response["Results"][0]["Configs"][0]["Value"].clone()
 }
 
-/// The offset at which the metadata log begins on disk, as the checkpoint has it.
+/// The metadata log's start offset according to the checkpoint file.
 fn log_start(directory: &Path) -> i64 {
     let text = std::fs::read_to_string(directory.join("log-start-offset-checkpoint"));
     let text = text.unwrap_or_default();
@@ -71,16 +71,16 @@ fn log_start(directory: &Path) -> i64 {
 fn metadata_log_end(client: &mut Client) -> i64 {
     let topics =
         json!([{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]);
-    let answer = client.ask(DESCRIBE_QUORUM, 1, &json!({"Topics": topics}));
-    answer["Topics"][0]["Partitions"][0]["HighWatermark"].as_i64().unwrap()
+    let response = client.call(DESCRIBE_QUORUM, 1, &json!({"Topics": topics}));
+    response["Topics"][0]["Partitions"][0]["HighWatermark"].as_i64().unwrap()
 }
 
 fn start(directory: &Path) -> TestCluster {
     TestCluster::builder().data_dir(directory).start_blocking().unwrap()
 }
 
-/// A cluster whose metadata log was shortened, with a topic from before and changes from after.
-fn shortened(directory: &Path) -> TestCluster {
+/// A cluster with a metadata snapshot, a topic created before it, and changes made after it.
+fn cluster_with_snapshot(directory: &Path) -> TestCluster {
     let mut builder = TestCluster::builder()
         .data_dir(directory)
         .topic_with("kept", |topic| topic.partitions(3).config("retention.ms", "777000"));
@@ -101,10 +101,10 @@ fn shortened(directory: &Path) -> TestCluster {
 
 fn check(cluster: &TestCluster) {
     let mut client = Client::open(cluster.bootstrap());
-    assert_eq!(value_of(&mut client, "kept", "retention.ms"), "777000");
+    assert_eq!(config_value(&mut client, "kept", "retention.ms"), "777000");
     for index in 0..TOPICS {
         for key in KEYS {
-            let value = value_of(&mut client, &topic(index), key);
+            let value = config_value(&mut client, &topic(index), key);
             assert_eq!(value, (BASE + ROUNDS).to_string(), "{key} of {}", topic(index));
         }
     }
@@ -118,7 +118,7 @@ fn check(cluster: &TestCluster) {
 #[test]
 fn topics_and_settings_survive_a_restart_from_a_snapshot_of_the_metadata() {
     let directory = tempfile::tempdir().unwrap();
-    let cluster = shortened(directory.path());
+    let cluster = cluster_with_snapshot(directory.path());
     cluster.stop();
     let begins = log_start(directory.path());
     assert!(begins > 2_000, "the log begins at {begins}: it was not shortened");
@@ -128,7 +128,7 @@ fn topics_and_settings_survive_a_restart_from_a_snapshot_of_the_metadata() {
 #[test]
 fn topics_and_settings_survive_a_crash_after_a_snapshot_of_the_metadata() {
     let directory = tempfile::tempdir().unwrap();
-    // Dropped without a word: the new start of the log need not be on the disk.
-    drop(shortened(directory.path()));
+    // No clean shutdown, so the new log start offset may not be on disk.
+    drop(cluster_with_snapshot(directory.path()));
     check(&start(directory.path()));
 }

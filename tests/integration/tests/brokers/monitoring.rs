@@ -1,6 +1,6 @@
-//! The dashboards and alert rules in `docker/monitoring`, beside what brokers tell.
+//! Checks that brokers export every series that the dashboards and alert rules in `docker/monitoring` use.
 //!
-//! Owns: that every series which they name is there. Never: a Prometheus.
+//! It does not run Prometheus.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,20 +9,20 @@ use ottla_differential::batch::Batch;
 use ottla_harness::{TestCluster, TopicBuilder};
 use ottla_integration::group::{self, Member};
 use ottla_integration::http::get;
-use ottla_integration::until;
+use ottla_integration::wait_until;
 use serde_json::json;
 
-/// How names of series begin that a broker tells.
-const OURS: [&str; 3] = ["kafka_", "ottla_", "process_"];
+/// The name prefixes of the series that a broker exports.
+const PREFIXES: [&str; 3] = ["kafka_", "ottla_", "process_"];
 
 fn names(text: &str) -> BTreeSet<String> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    let ours = words.filter(|word| OURS.iter().any(|prefix| word.starts_with(prefix)));
+    let ours = words.filter(|word| PREFIXES.iter().any(|prefix| word.starts_with(prefix)));
     ours.map(str::to_owned).collect()
 }
 
 /// Names of series that some broker has a value for.
-fn told(cluster: &TestCluster) -> BTreeSet<String> {
+fn exported_series(cluster: &TestCluster) -> BTreeSet<String> {
     let scrapes = cluster.running().into_iter().map(|node| {
         let scrape = get(cluster.http_address_of(node).unwrap(), "/metrics");
         let series = scrape.lines().filter(|line| !line.starts_with('#'));
@@ -31,21 +31,21 @@ fn told(cluster: &TestCluster) -> BTreeSet<String> {
     scrapes.reduce(|all: BTreeSet<String>, one| all.union(&one).cloned().collect()).unwrap()
 }
 
-/// A batch whose clock is a day ahead.
-fn refuse_one(cluster: &TestCluster) {
-    let batch = Batch::of(1).with(|batch| batch.records[0].timestamp_delta = 90_000_000);
+/// Produces a batch that is rejected because its timestamp is a day in the future.
+fn produce_invalid_batch(cluster: &TestCluster) {
+    let batch = Batch::new(1).with(|batch| batch.records[0].timestamp_delta = 90_000_000);
     let partition = json!({"Index": 0, "Records": batch.hex()});
     let body = json!({
         "TransactionalId": null, "Acks": -1, "TimeoutMs": 10_000,
         "TopicData": [{"Name": "t", "PartitionData": [partition]}],
     });
     for node in cluster.running() {
-        let _answer = ottla_integration::ask(cluster.address_of(node), 0, 8, &body);
+        let _response = ottla_integration::assert_served(cluster.address_of(node), 0, 8, &body);
     }
 }
 
 #[tokio::test]
-async fn every_series_of_dashboards_and_alerts_is_told() {
+async fn every_series_in_dashboards_and_alerts_is_exported() {
     let store = tempfile::TempDir::new().unwrap();
     let small = |topic: TopicBuilder| {
         topic.config("remote.storage.enable", "true").config("internal.segment.bytes", "100")
@@ -66,8 +66,8 @@ async fn every_series_of_dashboards_and_alerts_is_told() {
     for _ in 0..3 {
         cluster.produce("tiered", 0, &[(b"k", b"v")]).await.unwrap();
     }
-    refuse_one(&cluster);
-    let coordinator = until("a coordinator", || {
+    produce_invalid_batch(&cluster);
+    let coordinator = wait_until("a coordinator", || {
         let (_, address) = group::coordinator_of(cluster.address_of(1))?;
         let stranger = json!({"GenerationId": 1, "MemberId": "nobody"});
         let code = Member::open(&address).heartbeat(&stranger);
@@ -83,7 +83,7 @@ async fn every_series_of_dashboards_and_alerts_is_told() {
         .collect();
     assert!(wanted.len() > 30, "{wanted:?}");
     let missing = |wanted: &BTreeSet<String>| -> Vec<String> {
-        wanted.difference(&told(&cluster)).cloned().collect()
+        wanted.difference(&exported_series(&cluster)).cloned().collect()
     };
-    until("every series", || missing(&wanted).is_empty().then_some(()));
+    wait_until("every series", || missing(&wanted).is_empty().then_some(()));
 }

@@ -1,14 +1,14 @@
-//! One response with records of several topics delivers each record under its own topic and partition.
+//! Tests that a response with several topics returns each record under the right topic and partition.
 //!
-//! Owns: Fetch and ShareFetch of batches that have equal sizes and are too large to be copied into the response,
-//! from memory, from files and from tiered storage. Never: what a share group does with acknowledgements.
+//! Covers Fetch and ShareFetch from memory, files and tiered storage, with batches that have equal sizes and
+//! are too large to be copied into the response. Share acknowledgements are not tested here.
 
 use std::collections::BTreeMap;
 
 use ottla_harness::{Builder, TestCluster};
 use ottla_integration::group::coordinator_of;
-use ottla_integration::payload::{self, Read};
-use ottla_integration::{Client, ask, until};
+use ottla_integration::payload::{self, FetchedPayload};
+use ottla_integration::{Client, assert_served, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -28,10 +28,10 @@ const VALUE_BYTES: usize = 2_000;
 /// Each round writes one batch of one record to every partition.
 const ROUNDS: usize = 4;
 
-/// What was read of each partition.
-type Reads = BTreeMap<(&'static str, i64), Vec<Read>>;
+/// The payloads read from each partition.
+type Reads = BTreeMap<(&'static str, i64), Vec<FetchedPayload>>;
 
-async fn filled(builder: Builder, settings: &[(&str, &str)]) -> TestCluster {
+async fn start_with_records(builder: Builder, settings: &[(&str, &str)]) -> TestCluster {
     let builder = TOPICS.into_iter().fold(builder, |builder, name| {
         builder.topic_with(name, |topic| {
             settings
@@ -51,9 +51,9 @@ async fn filled(builder: Builder, settings: &[(&str, &str)]) -> TestCluster {
 }
 
 /// The topics with their ids, in descending order of id: the opposite of a ShareFetch response's order.
-fn topics(at: &str) -> Vec<(&'static str, Value)> {
+fn topics(address: &str) -> Vec<(&'static str, Value)> {
     let id = |name| {
-        let response = ask(at, METADATA, 12, &json!({"Topics": [{"Name": name}]}));
+        let response = assert_served(address, METADATA, 12, &json!({"Topics": [{"Name": name}]}));
         (name, response["Topics"][0]["TopicId"].clone())
     };
     let mut topics = TOPICS.map(id).to_vec();
@@ -64,17 +64,17 @@ fn topics(at: &str) -> Vec<(&'static str, Value)> {
 /// Sends requests until every record has come, and checks that each came once and in order.
 fn read_all(
     topics: &[(&'static str, Value)],
-    payloads: fn(&str, &Value) -> Vec<Read>,
+    payloads: fn(&str, &Value) -> Vec<FetchedPayload>,
     mut fetch: impl FnMut(&Reads) -> Value,
 ) {
     let mut reads = Reads::new();
-    until("all records", || {
+    wait_until("all records", || {
         let response = fetch(&reads);
         assert_eq!(response["ErrorCode"], 0, "{response}");
         for topic in response["Responses"].as_array().unwrap() {
-            let is_it =
+            let matches =
                 |(name, id): &&(&str, Value)| topic["Topic"] == *name || topic["TopicId"] == *id;
-            let (name, _) = topics.iter().find(is_it).unwrap();
+            let (name, _) = topics.iter().find(matches).unwrap();
             for partition in topic["Partitions"].as_array().unwrap() {
                 let index = partition["PartitionIndex"].as_i64().unwrap();
                 reads.entry((name, index)).or_default().extend(payloads(name, partition));
@@ -89,10 +89,10 @@ fn read_all(
     }
 }
 
-fn read_with_fetch(at: &str, version: i16) {
-    let topics = topics(at);
+fn read_with_fetch(address: &str, version: i16) {
+    let topics = topics(address);
     read_all(&topics, payload::fetched, |reads| {
-        let wanted = topics.iter().map(|(name, id)| {
+        let requested = topics.iter().map(|(name, id)| {
             let partitions = PARTITIONS.map(|index| {
                 let offset = reads.get(&(*name, i64::from(index))).map_or(0, Vec::len);
                 json!({
@@ -104,55 +104,55 @@ fn read_with_fetch(at: &str, version: i16) {
         });
         let request = json!({
             "ReplicaId": -1, "MaxWaitMs": 500, "MinBytes": 1, "MaxBytes": 1_000_000,
-            "SessionEpoch": -1, "Topics": wanted.collect::<Vec<_>>(),
+            "SessionEpoch": -1, "Topics": requested.collect::<Vec<_>>(),
         });
-        ask(at, FETCH, version, &request)
+        assert_served(address, FETCH, version, &request)
     });
 }
 
-fn read_with_share_fetch(at: &str) {
+fn read_with_share_fetch(address: &str) {
     let config =
         json!({"Name": "share.auto.offset.reset", "ConfigOperation": 0, "Value": "earliest"});
     let resource = json!({"ResourceType": 32, "ResourceName": "g", "Configs": [config]});
-    let altered = ask(at, ALTER_CONFIGS, 1, &json!({"Resources": [resource]}));
+    let altered = assert_served(address, ALTER_CONFIGS, 1, &json!({"Resources": [resource]}));
     assert_eq!(altered["Responses"][0]["ErrorCode"], 0, "{altered}");
-    until("an assignment of all topics", || {
+    wait_until("an assignment of all topics", || {
         let join = json!({"GroupId": "g", "MemberId": "m", "MemberEpoch": 0, "SubscribedTopicNames": TOPICS});
-        let response = ask(&coordinator_of(at)?.1, SHARE_HEARTBEAT, 1, &join);
+        let response = assert_served(&coordinator_of(address)?.1, SHARE_HEARTBEAT, 1, &join);
         (response["Assignment"]["TopicPartitions"].as_array()?.len() == TOPICS.len()).then_some(())
     });
-    let topics = topics(at);
+    let topics = topics(address);
     let partitions = PARTITIONS.map(|index| json!({"PartitionIndex": index}));
-    let wanted: Vec<Value> =
+    let requested: Vec<Value> =
         topics.iter().map(|(_, id)| json!({"TopicId": id, "Partitions": partitions})).collect();
-    let (mut client, mut epoch) = (Client::open(at), 0);
+    let (mut client, mut epoch) = (Client::open(address), 0);
     read_all(&topics, payload::acquired, |_| {
         // Few records at a time: the session starts each response at another partition.
         let request = json!({
             "GroupId": "g", "MemberId": "m", "ShareSessionEpoch": epoch, "MaxWaitMs": 500,
-            "MinBytes": 1, "MaxBytes": 1_000_000, "MaxRecords": 12, "BatchSize": 12, "Topics": wanted,
+            "MinBytes": 1, "MaxBytes": 1_000_000, "MaxRecords": 12, "BatchSize": 12, "Topics": requested,
         });
         epoch += 1;
-        client.ask(SHARE_FETCH, 1, &request)
+        client.call(SHARE_FETCH, 1, &request)
     });
 }
 
-fn read_in_every_way(at: &str) {
+fn read_in_every_way(address: &str) {
     // By topic name, and by topic id.
-    read_with_fetch(at, 12);
-    read_with_fetch(at, 13);
-    read_with_share_fetch(at);
+    read_with_fetch(address, 12);
+    read_with_fetch(address, 13);
+    read_with_share_fetch(address);
 }
 
 #[tokio::test]
 async fn records_from_memory_keep_their_topic() {
-    let cluster = filled(TestCluster::builder(), &[]).await;
+    let cluster = start_with_records(TestCluster::builder(), &[]).await;
     read_in_every_way(cluster.bootstrap());
 }
 
 #[tokio::test]
 async fn records_from_files_keep_their_topic() {
-    let mut cluster = filled(TestCluster::builder().disk(), &[]).await;
+    let mut cluster = start_with_records(TestCluster::builder().disk(), &[]).await;
     // Empties the cache of recent batches.
     cluster.restart().await.unwrap();
     read_in_every_way(cluster.bootstrap());
@@ -173,18 +173,18 @@ async fn records_from_tiered_storage_keep_their_topic() {
         ("internal.segment.bytes", "3000"),
         ("local.retention.bytes", "1"),
     ];
-    let cluster = filled(builder, &settings).await;
-    let at = cluster.bootstrap();
+    let cluster = start_with_records(builder, &settings).await;
+    let address = cluster.bootstrap();
     for (topic, index) in TOPICS.into_iter().flat_map(|topic| PARTITIONS.map(|of| (topic, of))) {
         let partition =
             json!({"PartitionIndex": index, "CurrentLeaderEpoch": -1, "Timestamp": EARLIEST_LOCAL});
         let request = json!({
             "ReplicaId": -1, "TimeoutMs": 20_000, "Topics": [{"Name": topic, "Partitions": [partition]}],
         });
-        until("the first records to leave the disk", || {
-            let response = ask(at, LIST_OFFSETS, 11, &request);
+        wait_until("the first records to leave the disk", || {
+            let response = assert_served(address, LIST_OFFSETS, 11, &request);
             (response["Topics"][0]["Partitions"][0]["Offset"].as_i64()? >= 2).then_some(())
         });
     }
-    read_in_every_way(at);
+    read_in_every_way(address);
 }

@@ -1,40 +1,41 @@
-//! Producers with an id over the wire, where Kafka's own answers would cost them their order.
+//! Tests idempotent producers in cases where Kafka's behaviour would reorder their batches.
 
 use ottla_differential::batch::Batch;
 use ottla_harness::{TestCluster, TopicBuilder};
-use ottla_integration::{Client, until};
+use ottla_integration::{Client, wait_until};
 use serde_json::{Value, json};
 
 const PRODUCE: i16 = 0;
 const METADATA: i16 = 3;
 const NOT_ENOUGH_REPLICAS: i64 = 19;
 
-/// A batch of one record; the topic takes it only where `acks` is 1.
+/// Produces one record. With too few in-sync replicas, the topic accepts it only if `acks` is 1.
 fn produce(client: &mut Client, acks: i16, sequence: i32) -> Value {
-    let batch = Batch::of(1).with(|batch| batch.producer = (7_000, 0, sequence));
+    let batch = Batch::new(1).with(|batch| batch.producer = (7_000, 0, sequence));
     let partition = json!({"Index": 0, "Records": batch.hex()});
     let body = json!({
         "TransactionalId": null, "Acks": acks, "TimeoutMs": 20_000,
         "TopicData": [{"Name": "t", "PartitionData": [partition]}],
     });
-    client.ask(PRODUCE, 9, &body)["Responses"][0]["PartitionResponses"][0].clone()
+    client.call(PRODUCE, 9, &body)["Responses"][0]["PartitionResponses"][0].clone()
 }
 
-/// It was sent ahead. Taken, it would stand before the first one, or that one could never be written.
+/// The second batch was pipelined. Accepting it would put it before the first one, or block the first one
+/// forever.
 #[tokio::test]
-async fn what_follows_a_refused_batch_is_not_written_before_it() {
+async fn a_batch_does_not_overtake_a_rejected_one() {
     let all = |topic: TopicBuilder| topic.replicas(3).config("min.insync.replicas", "3");
     let builder = TestCluster::builder().brokers(3).topic_with("t", all);
     let mut cluster = builder.start().await.unwrap();
     let leader = cluster.leader("t", 0).await.unwrap();
     cluster.kill(leader % 3 + 1);
     let mut client = Client::open(cluster.address_of(leader));
-    until("a replica less", || {
+    wait_until("a replica less", || {
         let body = json!({
             "Topics": [{"Name": "t"}], "AllowAutoTopicCreation": false,
             "IncludeClusterAuthorizedOperations": false, "IncludeTopicAuthorizedOperations": false,
         });
-        let told = client.ask(METADATA, 8, &body);
+        let told = client.call(METADATA, 8, &body);
         let in_sync = told["Topics"][0]["Partitions"][0]["IsrNodes"].as_array().unwrap().len();
         (in_sync == 2).then_some(())
     });
@@ -47,9 +48,9 @@ async fn what_follows_a_refused_batch_is_not_written_before_it() {
     }
 }
 
-/// As on Kafka: of one replica nobody can ask for two.
+/// As in Kafka, a partition with one replica never requires two.
 #[test]
-fn no_more_replicas_are_asked_for_than_there_are() {
+fn min_isr_is_capped_at_the_replication_factor() {
     let builder = TestCluster::builder().config("min.insync.replicas", "2").topic("t", 1);
     let cluster = builder.start_blocking().unwrap();
     let mut client = Client::open(cluster.bootstrap());

@@ -1,7 +1,7 @@
-//! Clients with quotas get the rate that they were given, and no more.
+//! Tests that clients get the rate of their quota, and no more.
 //!
-//! Owns: rates as clients see them, over minutes of a clock that these tests move: no machine is too slow for
-//! them. Never: the arithmetic (`ottla_security::quota`), or who has which quota (`tests/differential`).
+//! Rates are measured over minutes of a manual clock, so the machine's speed does not matter. The arithmetic
+//! is tested in `ottla_security::quota`, and quota entities in `tests/differential`.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_differential::batch::Batch;
-use ottla_differential::connection::{Reply, frame};
+use ottla_differential::connection::{Received, frame};
 use ottla_differential::schema::Schemas;
 use ottla_harness::Builder;
 use ottla_harness::blocking::TestCluster;
 use ottla_integration::Client;
-use ottla_integration::broker::Listening;
+use ottla_integration::broker::TestBroker;
 use ottla_platform::clock::{ManualClock, Sleep, TimeSource};
 use ottla_protocol::model::{MonoTime, Now};
 use serde_json::{Value, json};
@@ -25,56 +25,56 @@ const API_VERSIONS: i16 = 18;
 const CREATE_TOPICS: i16 = 19;
 const ALTER_CLIENT_QUOTAS: i16 = 49;
 
-/// Bytes in a second.
+/// Bytes per second.
 const LIMIT: f64 = 100_000.0;
-/// As far as a broker's own measure may be off in Kafka's system tests (`quota_test.py`).
+/// The deviation that Kafka's system tests allow for the rate that a broker measures (`quota_test.py`).
 const TOLERANCE: f64 = 0.05;
-/// The first windows let a burst pass, which counts for nothing here.
-const SETTLED: Duration = Duration::from_secs(30);
+/// The first quota windows allow a burst, which is not measured.
+const WARM_UP: Duration = Duration::from_secs(30);
 const MEASURED: Duration = Duration::from_secs(150);
 
-/// Takes records of any time: theirs is not the clock's.
-fn started(clock: &Arc<ManualClock>, builder: Builder) -> TestCluster {
+/// Starts a cluster that accepts any timestamp, because the records do not use the manual clock.
+fn start_cluster(clock: &Arc<ManualClock>, builder: Builder) -> TestCluster {
     let clock: Arc<ManualClock> = Arc::clone(clock);
     let any_time = i64::MAX.to_string();
     let builder = builder.config("log.message.timestamp.after.max.ms", &any_time);
     builder.clock(clock).start_blocking().unwrap()
 }
 
-/// One with several listeners.
-fn listening(clock: &Arc<ManualClock>, settings: &[&str]) -> Listening {
+/// Starts a broker with several listeners.
+fn start_broker(clock: &Arc<ManualClock>, settings: &[&str]) -> TestBroker {
     let clock: Arc<ManualClock> = Arc::clone(clock);
     let settings: Vec<String> = settings.iter().map(|&setting| setting.to_owned()).collect();
-    Listening::start(&settings, Some(clock)).unwrap()
+    TestBroker::start(&settings, Some(clock)).unwrap()
 }
 
-/// Gives every client id without one of its own a quota.
-fn limit(client: &mut Client, key: &str, value: f64) {
-    limit_of(client, ("client-id", None), key, value);
+/// Sets the default quota for client ids.
+fn set_default_quota(client: &mut Client, key: &str, value: f64) {
+    set_quota(client, ("client-id", None), key, value);
 }
 
-fn limit_of(client: &mut Client, (kind, name): (&str, Option<&str>), key: &str, value: f64) {
+fn set_quota(client: &mut Client, (kind, name): (&str, Option<&str>), key: &str, value: f64) {
     let entity = json!([{"EntityType": kind, "EntityName": name}]);
     let ops = json!([{"Key": key, "Value": value, "Remove": false}]);
     let body = json!({"Entries": [{"Entity": entity, "Ops": ops}], "ValidateOnly": false});
-    let told = client.ask(ALTER_CLIENT_QUOTAS, 1, &body);
-    assert_eq!(told["Entries"][0]["ErrorCode"], 0, "{told}");
+    let response = client.call(ALTER_CLIENT_QUOTAS, 1, &body);
+    assert_eq!(response["Entries"][0]["ErrorCode"], 0, "{response}");
 }
 
-/// Has a client do something again and again, as fast as it is let, and tells how much it did in a second.
-/// `turn` gives how much it was, and the answer.
-fn rate(clock: &ManualClock, mut turn: impl FnMut() -> (f64, Value)) -> f64 {
+/// Repeats a request as fast as throttling allows, and returns the rate per second. The closure returns the
+/// amount used and the response.
+fn measure_rate(clock: &ManualClock, mut send: impl FnMut() -> (f64, Value)) -> f64 {
     let (mut elapsed, mut done) = (Duration::ZERO, 0.0);
-    while elapsed < SETTLED + MEASURED {
-        let (amount, answer) = turn();
-        if elapsed >= SETTLED {
+    while elapsed < WARM_UP + MEASURED {
+        let (amount, response) = send();
+        if elapsed >= WARM_UP {
             done += amount;
         }
-        let pause = Duration::from_millis(answer["ThrottleTimeMs"].as_u64().unwrap());
+        let pause = Duration::from_millis(response["ThrottleTimeMs"].as_u64().unwrap());
         clock.advance(pause);
         elapsed += pause;
     }
-    done / (elapsed - SETTLED).as_secs_f64()
+    done / (elapsed - WARM_UP).as_secs_f64()
 }
 
 fn assert_near(rate: f64, limit: f64) {
@@ -82,7 +82,7 @@ fn assert_near(rate: f64, limit: f64) {
 }
 
 fn produce_body() -> Value {
-    let partition = json!({"Index": 0, "Records": Batch::of(500).hex()});
+    let partition = json!({"Index": 0, "Records": Batch::new(500).hex()});
     json!({"TransactionalId": null, "Acks": 1, "TimeoutMs": 10_000,
         "TopicData": [{"Name": "t", "PartitionData": [partition]}]})
 }
@@ -96,17 +96,17 @@ fn fetch_body(offset: i64, session: (i64, i32)) -> Value {
 #[test]
 fn a_producer_gets_its_rate() {
     let clock = Arc::new(ManualClock::default());
-    let cluster = started(&clock, TestCluster::builder().topic("t", 1));
+    let cluster = start_cluster(&clock, TestCluster::builder().topic("t", 1));
     let mut client = Client::open(cluster.bootstrap());
-    limit(&mut client, "producer_byte_rate", LIMIT);
+    set_default_quota(&mut client, "producer_byte_rate", LIMIT);
     let body = produce_body();
-    let schema = Schemas::get().named("Produce");
+    let schema = Schemas::get().request_by_name("Produce");
     let encoded = ottla_differential::codec::encode(schema, 9, &body).unwrap();
     let bytes = (frame(schema, 9, 1, &encoded).len() - 4) as f64;
-    let rate = rate(&clock, || {
-        let told = client.ask(PRODUCE, 9, &body);
-        assert_eq!(told["Responses"][0]["PartitionResponses"][0]["ErrorCode"], 0, "{told}");
-        (bytes, told)
+    let rate = measure_rate(&clock, || {
+        let response = client.call(PRODUCE, 9, &body);
+        assert_eq!(response["Responses"][0]["PartitionResponses"][0]["ErrorCode"], 0, "{response}");
+        (bytes, response)
     });
     assert_near(rate, LIMIT);
 }
@@ -114,60 +114,60 @@ fn a_producer_gets_its_rate() {
 #[test]
 fn a_consumer_gets_its_rate_and_nothing_while_it_is_over_it() {
     let clock = Arc::new(ManualClock::default());
-    let cluster = started(&clock, TestCluster::builder().topic("t", 1));
+    let cluster = start_cluster(&clock, TestCluster::builder().topic("t", 1));
     let mut client = Client::open(cluster.bootstrap());
-    client.ask(PRODUCE, 9, &produce_body());
-    client.ask(PRODUCE, 9, &produce_body());
-    limit(&mut client, "consumer_byte_rate", LIMIT);
+    client.call(PRODUCE, 9, &produce_body());
+    client.call(PRODUCE, 9, &produce_body());
+    set_default_quota(&mut client, "consumer_byte_rate", LIMIT);
     let mut refused = 0;
-    let rate = rate(&clock, || {
-        let told = client.ask(FETCH, 12, &fetch_body(0, (0, -1)));
-        let throttled = told["ThrottleTimeMs"] != 0;
-        let records = told["Responses"][0]["Partitions"][0]["Records"].as_str();
-        assert_eq!(records.is_none(), throttled, "an answer has records or a pause: {told}");
+    let rate = measure_rate(&clock, || {
+        let response = client.call(FETCH, 12, &fetch_body(0, (0, -1)));
+        let throttled = response["ThrottleTimeMs"] != 0;
+        let records = response["Responses"][0]["Partitions"][0]["Records"].as_str();
+        assert_eq!(records.is_none(), throttled, "an answer has records or a pause: {response}");
         refused += i32::from(throttled);
-        (records.map_or(0.0, |hex| hex.len() as f64 / 2.0), told)
+        (records.map_or(0.0, |hex| hex.len() as f64 / 2.0), response)
     });
     assert!(refused > 0);
     assert_near(rate, LIMIT);
 }
 
-/// What it was not given it is given later, though it asks only for news.
+/// Records that were withheld by throttling are returned by a later incremental fetch.
 #[test]
-fn a_session_outlives_a_pause() {
+fn a_fetch_session_survives_throttling() {
     let clock = Arc::new(ManualClock::default());
-    let cluster = started(&clock, TestCluster::builder().topic("t", 1));
+    let cluster = start_cluster(&clock, TestCluster::builder().topic("t", 1));
     let mut client = Client::open(cluster.bootstrap());
-    limit(&mut client, "consumer_byte_rate", 1_000.0);
-    client.ask(PRODUCE, 9, &produce_body());
-    // More than ten seconds' worth, but nobody could read on otherwise.
-    let opened = client.ask(FETCH, 12, &fetch_body(0, (0, 0)));
+    set_default_quota(&mut client, "consumer_byte_rate", 1_000.0);
+    client.call(PRODUCE, 9, &produce_body());
+    // The batch exceeds ten seconds of quota, but withholding it would block the consumer forever.
+    let opened = client.call(FETCH, 12, &fetch_body(0, (0, 0)));
     let session = opened["SessionId"].as_i64().unwrap();
     assert!(session > 0 && opened["ThrottleTimeMs"] == 0, "{opened}");
-    client.ask(PRODUCE, 9, &produce_body());
-    let news = |epoch: i32| {
+    client.call(PRODUCE, 9, &produce_body());
+    let incremental = |epoch: i32| {
         json!({"MaxWaitMs": 0, "MinBytes": 1, "MaxBytes": 50_000,
         "SessionId": session, "SessionEpoch": epoch})
     };
-    let paused = client.ask(FETCH, 12, &news(1));
+    let paused = client.call(FETCH, 12, &incremental(1));
     assert_eq!(paused["SessionId"], session, "{paused}");
     assert_eq!(paused["Responses"], json!([]), "{paused}");
     assert!(paused["ThrottleTimeMs"].as_u64().unwrap() > 0, "{paused}");
     clock.advance(Duration::from_millis(paused["ThrottleTimeMs"].as_u64().unwrap()));
-    limit(&mut client, "consumer_byte_rate", 1e9);
-    let given = client.ask(FETCH, 12, &news(2));
+    set_default_quota(&mut client, "consumer_byte_rate", 1e9);
+    let given = client.call(FETCH, 12, &incremental(2));
     assert!(given["Responses"][0]["Partitions"][0]["Records"].is_string(), "{given}");
 }
 
-/// Time goes on by a step whenever somebody looks at it: a request takes some, on every machine.
+/// A clock that advances on every read, so that a request takes time on every machine.
 #[derive(Debug, Default)]
-struct Ticking(ManualClock);
+struct TickingClock(ManualClock);
 
 const TICK: Duration = Duration::from_millis(1);
-/// More than a handler looks at the clock, with what else does meanwhile.
-const LOOKS_MAX: f64 = 10.0;
+/// An upper bound on the clock reads during one request, including those of other tasks.
+const CLOCK_READS_MAX: f64 = 10.0;
 
-impl TimeSource for Ticking {
+impl TimeSource for TickingClock {
     fn now(&self) -> Now {
         self.0.advance(TICK);
         self.0.now()
@@ -179,26 +179,26 @@ impl TimeSource for Ticking {
 }
 
 #[test]
-fn a_client_gets_its_share_of_the_time_of_processors() {
+fn a_client_gets_its_request_percentage() {
     const PERCENT: f64 = 5.0;
-    let clock = Arc::new(Ticking::default());
+    let clock = Arc::new(TickingClock::default());
     let cluster =
-        TestCluster::builder().clock(Arc::<Ticking>::clone(&clock)).start_blocking().unwrap();
+        TestCluster::builder().clock(Arc::<TickingClock>::clone(&clock)).start_blocking().unwrap();
     let mut client = Client::open(cluster.bootstrap());
-    limit(&mut client, "request_percentage", PERCENT);
-    let from = |clock: &Ticking| clock.0.now().mono.since_start();
+    set_default_quota(&mut client, "request_percentage", PERCENT);
+    let from = |clock: &TickingClock| clock.0.now().mono.since_start();
     let (mut requests, mut pauses, mut began) = (0.0, 0, from(&clock));
-    while from(&clock) < SETTLED + MEASURED {
-        let told = client.ask(
+    while from(&clock) < WARM_UP + MEASURED {
+        let response = client.call(
             API_VERSIONS,
             3,
             &json!({"ClientSoftwareName": "x", "ClientSoftwareVersion": "1"}),
         );
-        let pause = told["ThrottleTimeMs"].as_u64().unwrap();
+        let pause = response["ThrottleTimeMs"].as_u64().unwrap();
         assert!(pause <= 1_000, "no longer than a window: {pause} ms");
         pauses += i32::from(pause > 0);
         clock.0.advance(Duration::from_millis(pause));
-        if from(&clock) < SETTLED {
+        if from(&clock) < WARM_UP {
             (requests, began) = (0.0, from(&clock));
         } else {
             requests += 1.0;
@@ -206,81 +206,81 @@ fn a_client_gets_its_share_of_the_time_of_processors() {
     }
     let least = requests * TICK.as_secs_f64() / (from(&clock) - began).as_secs_f64() * 100.0;
     assert!(pauses > 0 && least < PERCENT * (1.0 + TOLERANCE), "{least} % of the time at least");
-    assert!(least * LOOKS_MAX > PERCENT, "{least} % is less than it may use");
+    assert!(least * CLOCK_READS_MAX > PERCENT, "{least} % is less than it may use");
 }
 
-/// Changes of partitions are counted one topic after the other; who is refused is told when to come again.
+/// Partition mutations are counted topic by topic. A rejected client gets a throttle time.
 #[test]
-fn changes_of_partitions_keep_their_rate() {
+fn partition_mutations_are_rate_limited() {
     let clock = Arc::new(ManualClock::default());
-    let cluster = started(&clock, TestCluster::builder());
+    let cluster = start_cluster(&clock, TestCluster::builder());
     let mut client = Client::open(cluster.bootstrap());
-    limit(&mut client, "controller_mutation_rate", 1.0);
+    set_default_quota(&mut client, "controller_mutation_rate", 1.0);
     let mut create = |version: i16, names: &[&str]| {
         let new = |name: &&str| json!({"Name": name, "NumPartitions": 6, "ReplicationFactor": 1});
         let topics: Vec<Value> = names.iter().map(new).collect();
-        let told =
-            client.ask(CREATE_TOPICS, version, &json!({"Topics": topics, "timeoutMs": 60_000}));
+        let response =
+            client.call(CREATE_TOPICS, version, &json!({"Topics": topics, "timeoutMs": 60_000}));
         let code = |name: &&str| {
-            let topics = told["Topics"].as_array().unwrap().iter();
+            let topics = response["Topics"].as_array().unwrap().iter();
             topics
                 .filter(|topic| topic["Name"] == **name)
                 .map(|topic| topic["ErrorCode"].as_i64().unwrap())
                 .next()
                 .unwrap()
         };
-        (names.iter().map(code).collect::<Vec<_>>(), told["ThrottleTimeMs"].as_u64().unwrap())
+        (names.iter().map(code).collect::<Vec<_>>(), response["ThrottleTimeMs"].as_u64().unwrap())
     };
-    // Eleven at once, and the last topic may go below nothing.
+    // The burst is eleven, and the last accepted topic may overdraw it.
     assert_eq!(create(7, &["a", "b", "c"]), (vec![0, 0, 89], 1_000));
     clock.advance(Duration::from_millis(1_000));
     assert_eq!(create(7, &["c"]), (vec![0], 0));
     clock.advance(Duration::from_millis(6_000));
-    // Who does not know that answer is served, and pauses for as long.
+    // An old client that does not know this error is served, and then throttled for as long.
     assert_eq!(create(5, &["d"]), (vec![0], 6_000));
 }
 
-/// Whoever asks the controller through another broker pauses there.
+/// The broker that forwards a request to the controller throttles the client.
 #[test]
-fn a_pause_that_the_controller_wants_is_kept_by_every_broker() {
+fn every_broker_enforces_the_controllers_throttle_time() {
     let cluster = TestCluster::builder().brokers(3).start_blocking().unwrap();
     let mut clients: Vec<Client> = cluster.bootstrap().split(',').map(Client::open).collect();
-    limit(&mut clients[0], "controller_mutation_rate", 1.0);
+    set_default_quota(&mut clients[0], "controller_mutation_rate", 1.0);
     assert_eq!(clients.len(), 3);
-    // Eleven at once, and one more; whoever comes next finds all used up.
+    // The first request exceeds the burst of eleven by one, so later clients find the quota exhausted.
     for (name, (count, client)) in ["a", "b", "c"].iter().zip([12, 1, 1].iter().zip(&mut clients)) {
         let topic = json!({"Name": name, "NumPartitions": count, "ReplicationFactor": 1});
         let body = json!({"Topics": [topic], "timeoutMs": 60_000});
-        let told = client.ask(CREATE_TOPICS, 5, &body);
-        let answered = Instant::now();
-        let pause = told["ThrottleTimeMs"].as_u64().unwrap();
-        assert!(pause > 500, "{told}");
-        client.ask(API_VERSIONS, 0, &json!({}));
-        let paused = answered.elapsed();
+        let response = client.call(CREATE_TOPICS, 5, &body);
+        let responded_at = Instant::now();
+        let pause = response["ThrottleTimeMs"].as_u64().unwrap();
+        assert!(pause > 500, "{response}");
+        client.call(API_VERSIONS, 0, &json!({}));
+        let paused = responded_at.elapsed();
         assert!(paused.as_millis() + 50 >= pause.into(), "{paused:?} instead of {pause} ms");
     }
 }
 
-/// A connection that has asked something.
-fn asking(address: &str) -> TcpStream {
+/// Connects and sends an ApiVersions request.
+fn connect_and_send(address: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.write_all(&frame(Schemas::get().named("ApiVersions"), 0, 1, &[])).unwrap();
+    stream.write_all(&frame(Schemas::get().request_by_name("ApiVersions"), 0, 1, &[])).unwrap();
     stream
 }
 
-/// The next byte, within a moment of the machine's time: `None` proves nothing by itself.
-fn answered(stream: &mut TcpStream) -> Option<usize> {
+/// Reads one byte with a short real-time timeout. `None` is no proof by itself.
+fn try_read(stream: &mut TcpStream) -> Option<usize> {
     stream.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
     stream.read(&mut [0]).ok()
 }
 
-/// Opens connections one after the other, moving time on while one waits; for how long they took.
-fn connect(clock: &ManualClock, address: &str, count: u32) -> Duration {
+/// Opens connections in sequence, advancing the clock while one waits. Returns the total time.
+fn time_connections(clock: &ManualClock, address: &str, count: u32) -> Duration {
     const STEP: Duration = Duration::from_millis(100);
     let began = clock.now().mono;
     for _ in 0..count {
-        let mut stream = asking(address);
-        while answered(&mut stream).is_none() {
+        let mut stream = connect_and_send(address);
+        while try_read(&mut stream).is_none() {
             clock.advance(STEP);
         }
     }
@@ -288,7 +288,7 @@ fn connect(clock: &ManualClock, address: &str, count: u32) -> Duration {
 }
 
 #[test]
-fn connections_come_no_faster_than_their_listener_lets_them() {
+fn a_listener_limits_its_connection_rate() {
     let clock = Arc::new(ManualClock::default());
     let settings = [
         "listeners=FAST://127.0.0.1:0,SLOW://127.0.0.1:0",
@@ -297,30 +297,30 @@ fn connections_come_no_faster_than_their_listener_lets_them() {
         "listener.name.slow.max.connection.creation.rate=2",
         "listener.name.slow.max.connections=1",
     ];
-    let broker = listening(&clock, &settings);
+    let broker = start_broker(&clock, &settings);
     let (fast, slow) = (broker.address("FAST"), broker.address("SLOW"));
-    // Ten seconds' worth come at once.
-    let span = connect(&clock, &slow, 40);
+    // The initial burst is ten seconds of the rate.
+    let span = time_connections(&clock, &slow, 40);
     assert!(span >= Duration::from_secs(9), "forty connections within {span:?}");
-    let mut first = asking(&slow);
-    while answered(&mut first) != Some(1) {
+    let mut first = connect_and_send(&slow);
+    while try_read(&mut first) != Some(1) {
         clock.advance(Duration::from_millis(100));
     }
-    let mut second = asking(&slow);
+    let mut second = connect_and_send(&slow);
     clock.advance(Duration::from_secs(60));
-    assert_eq!(answered(&mut second), None, "there is room for one");
-    for mut other in [(); 30].map(|()| asking(&fast)) {
+    assert_eq!(try_read(&mut second), None, "there is room for one");
+    for mut other in [(); 30].map(|()| connect_and_send(&fast)) {
         other.set_read_timeout(None).unwrap();
         assert_eq!(other.read(&mut [0]).unwrap(), 1, "the other listener has no limit");
     }
     drop(first);
-    while answered(&mut second) != Some(1) {
+    while try_read(&mut second) != Some(1) {
         clock.advance(Duration::from_secs(1));
     }
 }
 
 #[test]
-fn a_full_broker_has_room_for_whoever_administers_it() {
+fn the_inter_broker_listener_accepts_at_max_connections() {
     let clock = Arc::new(ManualClock::default());
     let settings = [
         "listeners=CLIENTS://127.0.0.1:0,BROKERS://127.0.0.1:0",
@@ -328,9 +328,9 @@ fn a_full_broker_has_room_for_whoever_administers_it() {
         "inter.broker.listener.name=BROKERS",
         "max.connections=2",
     ];
-    let broker = listening(&clock, &settings);
+    let broker = start_broker(&clock, &settings);
     let open = |listener: &str| Client::open(&broker.address(listener));
-    let ask = |client: &mut Client| client.ask(API_VERSIONS, 0, &json!({}));
+    let ask = |client: &mut Client| client.call(API_VERSIONS, 0, &json!({}));
     let (mut busy, mut idle) = (open("CLIENTS"), open("CLIENTS"));
     ask(&mut busy);
     clock.advance(Duration::from_secs(1));
@@ -338,40 +338,41 @@ fn a_full_broker_has_room_for_whoever_administers_it() {
     clock.advance(Duration::from_secs(1));
     ask(&mut busy);
     ask(&mut open("BROKERS"));
-    assert!(matches!(idle.reply(), Reply::Closed), "it was silent for longest");
+    assert!(matches!(idle.receive_frame(), Received::Closed), "it was silent for longest");
     ask(&mut busy);
 }
 
 #[test]
-fn an_address_that_connects_too_fast_is_cut_off_after_a_pause() {
+fn an_ip_over_its_connection_rate_is_closed_after_a_delay() {
     let clock = Arc::new(ManualClock::default());
-    let cluster = started(&clock, TestCluster::builder().config("max.connections", "30"));
+    let cluster = start_cluster(&clock, TestCluster::builder().config("max.connections", "30"));
     let mut client = Client::open(cluster.bootstrap());
-    limit_of(&mut client, ("ip", Some("127.0.0.1")), "connection_creation_rate", 1.0);
-    let mut streams: Vec<TcpStream> = (0..40).map(|_| asking(cluster.bootstrap())).collect();
+    set_quota(&mut client, ("ip", Some("127.0.0.1")), "connection_creation_rate", 1.0);
+    let mut streams: Vec<TcpStream> =
+        (0..40).map(|_| connect_and_send(cluster.bootstrap())).collect();
     let mut beyond = streams.split_off(10);
     for mut served in streams {
         served.set_read_timeout(None).unwrap();
         assert_eq!(served.read(&mut [0]).unwrap(), 1, "ten seconds' worth may come at once");
     }
-    assert!(beyond.iter_mut().all(|stream| answered(stream).is_none()));
-    // Those that wait for their end take no place.
-    let other = socket_from([127, 0, 0, 2], cluster.bootstrap());
+    assert!(beyond.iter_mut().all(|stream| try_read(stream).is_none()));
+    // Throttled connections that wait to be closed do not count towards `max.connections`.
+    let other = read_from_ip([127, 0, 0, 2], cluster.bootstrap());
     assert_eq!(other, 1);
     for mut stream in beyond {
-        while answered(&mut stream).is_none_or(|bytes| bytes > 0) {
+        while try_read(&mut stream).is_none_or(|bytes| bytes > 0) {
             clock.advance(Duration::from_millis(100));
         }
     }
 }
 
-/// What another address of this machine reads first.
-fn socket_from(source: [u8; 4], address: &str) -> usize {
+/// Sends a request from another local IP, and returns the size of a one-byte read of the response.
+fn read_from_ip(source: [u8; 4], address: &str) -> usize {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from((source, 0)).into()).unwrap();
     let target: SocketAddr = address.parse().unwrap();
     socket.connect(&target.into()).unwrap();
     let mut stream = TcpStream::from(socket);
-    stream.write_all(&frame(Schemas::get().named("ApiVersions"), 0, 1, &[])).unwrap();
+    stream.write_all(&frame(Schemas::get().request_by_name("ApiVersions"), 0, 1, &[])).unwrap();
     stream.read(&mut [0]).unwrap()
 }

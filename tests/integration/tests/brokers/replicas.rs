@@ -1,15 +1,15 @@
-//! Replicas as clients see them: who is in sync, who may be read, what acks mean.
+//! Tests replicated partitions as Kafka clients see them: the ISR, fetching from followers, and acks.
 //!
-//! Owns: Kafka's view of a replicated partition, over sockets. Never: who dies when (`cluster.rs`).
+//! Broker failures in general are tested in `cluster.rs`.
 
 use ottla_harness::TestCluster;
-use ottla_integration::{ask, logged, start, until};
+use ottla_integration::{assert_served, init_logging, start_with_retries, wait_until};
 use serde_json::{Value, json};
 
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
 const METADATA: i16 = 3;
-const EPOCHS: i16 = 23;
+const OFFSET_FOR_LEADER_EPOCH: i16 = 23;
 const ELECT_LEADERS: i16 = 43;
 
 const NONE: i64 = 0;
@@ -26,7 +26,7 @@ fn partition(address: &str, topic: &str) -> Value {
         "Topics": [{"Name": topic}], "AllowAutoTopicCreation": false,
         "IncludeClusterAuthorizedOperations": false, "IncludeTopicAuthorizedOperations": false,
     });
-    ask(address, METADATA, 8, &body)["Topics"][0]["Partitions"][0].clone()
+    assert_served(address, METADATA, 8, &body)["Topics"][0]["Partitions"][0].clone()
 }
 
 fn in_sync(address: &str, topic: &str) -> Vec<i64> {
@@ -48,23 +48,23 @@ fn fetch(address: &str, version: i16, rack: &str, offset: i64) -> Value {
     if version >= 11 {
         body["RackId"] = json!(rack);
     }
-    let answer = ask(address, FETCH, version, &body);
-    answer["Responses"][0]["Partitions"][0].clone()
+    let response = assert_served(address, FETCH, version, &body);
+    response["Responses"][0]["Partitions"][0].clone()
 }
 
-/// The error code of a produce of records that another one took.
+/// Produces previously fetched records and returns the error code.
 fn produce(address: &str, acks: i16, records: &Value, wait_ms: i32) -> i64 {
     let body = json!({
         "TransactionalId": null, "Acks": acks, "TimeoutMs": wait_ms,
         "TopicData": [{"Name": "t", "PartitionData": [{"Index": 0, "Records": records}]}],
     });
-    let answer = ask(address, PRODUCE, 8, &body);
-    answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"].as_i64().unwrap()
+    let response = assert_served(address, PRODUCE, 8, &body);
+    response["Responses"][0]["PartitionResponses"][0]["ErrorCode"].as_i64().unwrap()
 }
 
 #[tokio::test]
 async fn a_consumer_is_sent_to_an_in_sync_replica_in_its_rack() {
-    logged();
+    init_logging();
     let mut builder = TestCluster::builder().brokers(3).config(
         "replica.selector.class",
         "org.apache.kafka.common.replica.RackAwareReplicaSelector",
@@ -77,30 +77,30 @@ async fn a_consumer_is_sent_to_an_in_sync_replica_in_its_rack() {
     let leader = cluster.leader("t", 0).await.unwrap();
     let follower = leader % 3 + 1;
     let rack = ["a", "b", "c"][usize::try_from(follower - 1).unwrap()];
-    let own = ["a", "b", "c"][usize::try_from(leader - 1).unwrap()];
-    let (at, other) = (cluster.address_of(leader), cluster.address_of(follower));
+    let leader_rack = ["a", "b", "c"][usize::try_from(leader - 1).unwrap()];
+    let (address, other) = (cluster.address_of(leader), cluster.address_of(follower));
 
-    // The leader knows that the follower has it once it has heard of it.
-    let sent = until("a preferred replica", || {
-        let sent = fetch(at, 11, rack, 1);
+    // The leader redirects only after it has learned that the follower has the record.
+    let sent = wait_until("a preferred replica", || {
+        let sent = fetch(address, 11, rack, 1);
         (sent["PreferredReadReplica"] == follower).then_some(sent)
     });
     assert_eq!(sent["ErrorCode"], NONE, "{sent}");
     assert_eq!(sent["HighWatermark"], 1, "{sent}");
     assert_eq!(sent["Records"], "", "{sent}");
     for (what, version, rack, offset) in [
-        ("its own rack", 11, own, 0),
+        ("its own rack", 11, leader_rack, 0),
         ("no replica's rack", 11, "nowhere", 0),
         ("no rack", 11, "", 0),
         ("an offset that nobody has", 11, rack, 2),
     ] {
-        let told = fetch(at, version, rack, offset);
-        assert_eq!(told["PreferredReadReplica"], -1, "{what}: {told}");
+        let response = fetch(address, version, rack, offset);
+        assert_eq!(response["PreferredReadReplica"], -1, "{what}: {response}");
     }
-    let old = fetch(at, 10, rack, 0);
+    let old = fetch(address, 10, rack, 0);
     assert_ne!(old["Records"], "", "a client that cannot be sent away reads here: {old}");
 
-    let read = until("the follower to know what is committed", || {
+    let read = wait_until("the follower to know what is committed", || {
         let read = fetch(other, 11, rack, 0);
         (read["HighWatermark"] == 1).then_some(read)
     });
@@ -111,15 +111,15 @@ async fn a_consumer_is_sent_to_an_in_sync_replica_in_its_rack() {
     assert_eq!(fetch(other, 10, rack, 0)["ErrorCode"], NOT_LEADER_OR_FOLLOWER);
 
     cluster.kill(follower);
-    let at = cluster.address_of(leader);
-    until("the leader to serve those of the dead replica's rack", || {
-        (fetch(at, 11, rack, 0)["PreferredReadReplica"] == -1).then_some(())
+    let address = cluster.address_of(leader);
+    wait_until("the leader to serve those of the dead replica's rack", || {
+        (fetch(address, 11, rack, 0)["PreferredReadReplica"] == -1).then_some(())
     });
 }
 
-/// Nothing but suspicion takes a replica out of the ISR here.
-fn patient() -> ottla_harness::Builder {
-    logged();
+/// With these timeouts, a replica leaves the ISR only when its broker is suspected.
+fn with_long_timeouts() -> ottla_harness::Builder {
+    init_logging();
     TestCluster::builder()
         .brokers(3)
         .config("replica.lag.time.max.ms", "600000")
@@ -127,47 +127,49 @@ fn patient() -> ottla_harness::Builder {
 }
 
 #[tokio::test]
-async fn a_dead_broker_is_out_of_sync_at_once_and_in_again_when_it_is_back() {
-    let mut cluster = patient().topic_with("t", |topic| topic.replicas(3)).start().await.unwrap();
+async fn a_dead_broker_leaves_the_isr_at_once_and_rejoins_after_restart() {
+    let mut cluster =
+        with_long_timeouts().topic_with("t", |topic| topic.replicas(3)).start().await.unwrap();
     let leader = cluster.leader("t", 0).await.unwrap();
     assert_eq!(in_sync(cluster.address_of(leader), "t"), [1, 2, 3], "from the beginning");
     cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
     let leader = cluster.leader("t", 0).await.unwrap();
-    let at = cluster.address_of(leader).to_owned();
-    until("three in sync", || (in_sync(&at, "t") == [1, 2, 3]).then_some(()));
+    let address = cluster.address_of(leader).to_owned();
+    wait_until("three in sync", || (in_sync(&address, "t") == [1, 2, 3]).then_some(()));
     let dead = leader % 3 + 1;
     cluster.kill(dead);
     let left: Vec<i64> = (1..=3).filter(|node| *node != i64::from(dead)).collect();
-    until("two in sync", || (in_sync(&at, "t") == left).then_some(()));
+    wait_until("two in sync", || (in_sync(&address, "t") == left).then_some(()));
     cluster.produce("t", 0, &[(b"k", b"w")]).await.unwrap();
     cluster.start_node(dead).await.unwrap();
-    until("three in sync again", || (in_sync(&at, "t") == [1, 2, 3]).then_some(()));
+    wait_until("three in sync again", || (in_sync(&address, "t") == [1, 2, 3]).then_some(()));
 }
 
 #[tokio::test]
-async fn acks_all_waits_for_more_than_a_majority_where_the_topic_asks_for_it() {
+async fn acks_all_honours_a_min_isr_above_the_majority() {
     let all_three =
         |topic: ottla_harness::TopicBuilder| topic.replicas(3).config("min.insync.replicas", "3");
-    let mut cluster = patient().topic_with("t", all_three).start().await.unwrap();
+    let mut cluster = with_long_timeouts().topic_with("t", all_three).start().await.unwrap();
     cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
     let records = {
         let leader = cluster.leader("t", 0).await.unwrap();
         fetch(cluster.address_of(leader), 10, "", 0)["Records"].clone()
     };
-    // A replica dies: who produces before that is noticed is told afterwards that it was too few.
+    // A produce that arrives before a replica's death is detected fails with
+    // NOT_ENOUGH_REPLICAS_AFTER_APPEND.
     loop {
         let leader = cluster.leader("t", 0).await.unwrap();
-        let at = cluster.address_of(leader).to_owned();
-        until("three in sync", || (in_sync(&at, "t") == [1, 2, 3]).then_some(()));
-        assert_eq!(produce(&at, -1, &records, 60_000), NONE);
+        let address = cluster.address_of(leader).to_owned();
+        wait_until("three in sync", || (in_sync(&address, "t") == [1, 2, 3]).then_some(()));
+        assert_eq!(produce(&address, -1, &records, 60_000), NONE);
         let dead = leader % 3 + 1;
         cluster.kill(dead);
-        let code = produce(&at, -1, &records, 60_000);
-        until("two in sync", || (in_sync(&at, "t").len() == 2).then_some(()));
-        let end = fetch(&at, 10, "", 0)["HighWatermark"].clone();
-        assert_eq!(produce(&at, -1, &records, 60_000), NOT_ENOUGH_REPLICAS);
-        assert_eq!(fetch(&at, 10, "", 0)["HighWatermark"], end, "before it is appended");
-        assert_eq!(produce(&at, 1, &records, 60_000), NONE, "acks=1 asks for nobody else");
+        let code = produce(&address, -1, &records, 60_000);
+        wait_until("two in sync", || (in_sync(&address, "t").len() == 2).then_some(()));
+        let end = fetch(&address, 10, "", 0)["HighWatermark"].clone();
+        assert_eq!(produce(&address, -1, &records, 60_000), NOT_ENOUGH_REPLICAS);
+        assert_eq!(fetch(&address, 10, "", 0)["HighWatermark"], end, "before it is appended");
+        assert_eq!(produce(&address, 1, &records, 60_000), NONE, "acks=1 asks for nobody else");
         cluster.start_node(dead).await.unwrap();
         if code == NOT_ENOUGH_REPLICAS_AFTER_APPEND {
             return;
@@ -178,7 +180,8 @@ async fn acks_all_waits_for_more_than_a_majority_where_the_topic_asks_for_it() {
 
 #[tokio::test]
 async fn epochs_end_where_the_next_leader_began() {
-    let mut cluster = patient().topic_with("t", |topic| topic.replicas(3)).start().await.unwrap();
+    let mut cluster =
+        with_long_timeouts().topic_with("t", |topic| topic.replicas(3)).start().await.unwrap();
     let first = cluster.leader("t", 0).await.unwrap();
     let epoch = |cluster: &TestCluster, leader: i32| {
         partition(cluster.address_of(leader), "t")["LeaderEpoch"].as_i64().unwrap()
@@ -187,7 +190,7 @@ async fn epochs_end_where_the_next_leader_began() {
     cluster.produce("t", 0, &[(b"k", b"a"), (b"k", b"b")]).await.unwrap();
     cluster.kill(first);
     let any = cluster.address_of(cluster.running()[0]).to_owned();
-    let second = until("another leader", || {
+    let second = wait_until("another leader", || {
         let leader = partition(&any, "t")["LeaderId"].as_i64()?;
         i32::try_from(leader).ok().filter(|leader| *leader > 0 && *leader != first)
     });
@@ -200,8 +203,8 @@ async fn epochs_end_where_the_next_leader_began() {
         let partitions =
             json!([{"Partition": 0, "CurrentLeaderEpoch": current, "LeaderEpoch": asked}]);
         let body = json!({"ReplicaId": -1, "Topics": [{"Topic": "t", "Partitions": partitions}]});
-        let answer = ask(cluster.address_of(second), EPOCHS, 4, &body);
-        let found = &answer["Topics"][0]["Partitions"][0];
+        let response = assert_served(cluster.address_of(second), OFFSET_FOR_LEADER_EPOCH, 4, &body);
+        let found = &response["Topics"][0]["Partitions"][0];
         ["ErrorCode", "LeaderEpoch", "EndOffset"].map(|name| found[name].as_i64().unwrap())
     };
     assert_eq!(ends(-1, before), [NONE, before, 2], "where the first leader's records end");
@@ -212,20 +215,21 @@ async fn epochs_end_where_the_next_leader_began() {
 }
 
 #[tokio::test]
-async fn an_unclean_election_is_refused_while_the_controller_hears_of_a_replica() {
-    let mut cluster = patient().topic_with("t", |topic| topic.replicas(2)).start().await.unwrap();
+async fn an_unclean_election_is_rejected_while_a_dead_replica_is_unfenced() {
+    let mut cluster =
+        with_long_timeouts().topic_with("t", |topic| topic.replicas(2)).start().await.unwrap();
     cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
     let dead = cluster.leader("t", 0).await.unwrap();
     cluster.kill(dead);
     let asked = cluster.address_of(cluster.running()[0]).to_owned();
-    until("nobody to lead", || (partition(&asked, "t")["LeaderId"] == -1).then_some(()));
+    wait_until("nobody to lead", || (partition(&asked, "t")["LeaderId"] == -1).then_some(()));
     let body = json!({
         "ElectionType": 1, "TimeoutMs": 30_000,
         "TopicPartitions": [{"Topic": "t", "Partitions": [0]}],
     });
-    let refusal = until("an answer of the controller", || {
-        let answer = ask(&asked, ELECT_LEADERS, 2, &body);
-        let result = answer["ReplicaElectionResults"][0]["PartitionResult"][0].clone();
+    let refusal = wait_until("an answer of the controller", || {
+        let response = assert_served(&asked, ELECT_LEADERS, 2, &body);
+        let result = response["ReplicaElectionResults"][0]["PartitionResult"][0].clone();
         (result["ErrorCode"] == ELIGIBLE_LEADERS_NOT_AVAILABLE).then_some(result)
     });
     let words = refusal["ErrorMessage"].as_str().unwrap();
@@ -236,8 +240,9 @@ async fn an_unclean_election_is_refused_while_the_controller_hears_of_a_replica(
 }
 
 #[tokio::test]
-async fn a_partition_without_a_leader_keeps_its_epoch_and_no_dead_in_sync() {
-    let mut cluster = patient().topic_with("t", |topic| topic.replicas(2)).start().await.unwrap();
+async fn a_leaderless_partition_keeps_its_epoch_and_shrinks_its_isr() {
+    let mut cluster =
+        with_long_timeouts().topic_with("t", |topic| topic.replicas(2)).start().await.unwrap();
     cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
     let leader = cluster.leader("t", 0).await.unwrap();
     let before = partition(cluster.address_of(leader), "t");
@@ -245,10 +250,10 @@ async fn a_partition_without_a_leader_keeps_its_epoch_and_no_dead_in_sync() {
     let other = replicas.iter().filter_map(Value::as_i64).find(|id| *id != i64::from(leader));
     let other = i32::try_from(other.unwrap()).unwrap();
     cluster.kill(leader);
-    // It has heard of nobody who led.
+    // After a restart this replica has seen no leader.
     cluster.kill(other);
-    start(&mut cluster, other).await;
-    let now = until("the dead one is out of sync", || {
+    start_with_retries(&mut cluster, other).await;
+    let now = wait_until("the dead one is out of sync", || {
         let now = partition(cluster.address_of(other), "t");
         (now["IsrNodes"] == json!([other])).then_some(now)
     });

@@ -1,7 +1,7 @@
-//! Users of a broker that asks who they are: passwords, rights, certificates.
+//! End-to-end tests of authentication and authorization: passwords, ACLs and certificates.
 //!
-//! Owns: the way from an administrator who makes a user to what that user may do. Never: every API's rights
-//! (`ottla_rights` has that table), or the mechanisms' messages.
+//! They go from creating a user to checking what the user may do. The permissions of each API are tested in
+//! `ottla_rights`. The SASL messages are not tested here.
 
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
@@ -22,13 +22,13 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_broker::{Broker, BrokerOptions, Storage, host::Host};
 use ottla_config::loader::{self, Sources};
-use ottla_config::security::{ClientAuth, StoreConfig, StoreFormat, TlsConfig};
-use ottla_differential::scenario::rights;
+use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
+use ottla_differential::scenario::authorization;
 use ottla_differential::schema::Schemas;
 use ottla_gate::tls::{HostCheck, TlsClient};
-use ottla_gate::{Knock, Stream};
+use ottla_gate::{ClientSecurity, Stream};
 use ottla_harness::TestCluster;
-use ottla_integration::typed::ask;
+use ottla_integration::typed::call;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::{Operation, PatternKind, Permission, ResourceKind};
 use ottla_security::cluster_secret;
@@ -46,8 +46,8 @@ async fn start(settings: &[&str]) -> Broker {
 }
 
 async fn start_on(storage: Storage, settings: &[&str]) -> Broker {
-    let own = ["ottla.http.listener=", "offsets.topic.num.partitions=1"];
-    let settings = own.iter().chain(settings).map(|text| (*text).to_owned()).collect();
+    let defaults = ["ottla.http.listener=", "offsets.topic.num.partitions=1"];
+    let settings = defaults.iter().chain(settings).map(|text| (*text).to_owned()).collect();
     let config = loader::load(&Sources { settings, ..Sources::default() }).unwrap().layers();
     let host = Host::System;
     let options =
@@ -55,31 +55,34 @@ async fn start_on(storage: Storage, settings: &[&str]) -> Broker {
     Broker::start(options).await.unwrap()
 }
 
-async fn enter(broker: &Broker, knock: &Knock) -> std::io::Result<Stream> {
+async fn connect(broker: &Broker, handshake: &ClientSecurity) -> std::io::Result<Stream> {
     let socket = TcpStream::connect(broker.listeners()[0].1).await?;
-    knock.enter("localhost", Stream::Tcp(socket)).await
+    handshake.handshake("localhost", Stream::Tcp(socket)).await
 }
 
-fn as_user(mechanism: Mechanism, user: &str, password: &str) -> Knock {
+fn as_user(mechanism: Mechanism, user: &str, password: &str) -> ClientSecurity {
     let (user, secret) = (user.to_owned(), password.to_owned());
-    Knock { tls: None, login: Some(Login { mechanism, user, secret, is_delegated: false }) }
+    ClientSecurity {
+        tls: None,
+        login: Some(Login { mechanism, user, secret, is_delegated: false }),
+    }
 }
 
 fn topic(name: &'static str) -> TopicName {
     TopicName(StrBytes::from_static_str(name))
 }
 
-/// The code of the topic `orders` in an answer to whoever asks.
-async fn orders(stream: &mut Stream) -> ErrorCode {
-    let asked = MetadataRequestTopic::default().with_name(Some(topic("orders")));
-    let request = MetadataRequest::default().with_topics(Some(vec![asked]));
-    let answer = ask(stream, 9, &request).await;
-    ErrorCode::from_code(answer.topics[0].error_code)
+/// The error code for topic "orders" in this client's Metadata response.
+async fn orders_topic_error(stream: &mut Stream) -> ErrorCode {
+    let requested = MetadataRequestTopic::default().with_name(Some(topic("orders")));
+    let request = MetadataRequest::default().with_topics(Some(vec![requested]));
+    let response = call(stream, 9, &request).await;
+    ErrorCode::from_code(response.topics[0].error_code)
 }
 
 fn password(user: &'static str, password: &str) -> AlterUserScramCredentialsRequest {
     let hash = ScramHash::Sha256;
-    let salted = hash.salted(password, b"salt", NonZeroU32::new(4096).unwrap());
+    let salted = hash.salted_password(password, b"salt", NonZeroU32::new(4096).unwrap());
     let upsertion = ScramCredentialUpsertion::default()
         .with_name(StrBytes::from_static_str(user))
         .with_mechanism(hash.id())
@@ -102,7 +105,7 @@ fn allow(user: &'static str, operation: Operation) -> CreateAclsRequest {
 }
 
 #[tokio::test]
-async fn an_administrator_makes_a_user_and_gives_it_a_right() {
+async fn an_administrator_creates_a_user_and_grants_it_an_acl() {
     let broker = start(&[
         "listeners=SASL_PLAINTEXT://127.0.0.1:0",
         "security.inter.broker.protocol=SASL_PLAINTEXT",
@@ -113,39 +116,43 @@ async fn an_administrator_makes_a_user_and_gives_it_a_right() {
         "super.users=User:admin",
     ])
     .await;
-    assert!(enter(&broker, &as_user(Mechanism::Plain, "admin", "falsch")).await.is_err());
-    assert!(enter(&broker, &as_user(SCRAM, "ann", "anders")).await.is_err(), "nobody made her");
-    let mut admin = enter(&broker, &as_user(Mechanism::Plain, "admin", "geheim")).await.unwrap();
-    let made = ask(&mut admin, 0, &password("ann", "anders")).await;
+    assert!(connect(&broker, &as_user(Mechanism::Plain, "admin", "falsch")).await.is_err());
+    assert!(connect(&broker, &as_user(SCRAM, "ann", "anders")).await.is_err(), "nobody made her");
+    let mut admin = connect(&broker, &as_user(Mechanism::Plain, "admin", "geheim")).await.unwrap();
+    let made = call(&mut admin, 0, &password("ann", "anders")).await;
     assert_eq!(made.results[0].error_code, 0);
     let create = CreatableTopic::default()
         .with_name(topic("orders"))
         .with_num_partitions(1)
         .with_replication_factor(1);
     let create = CreateTopicsRequest::default().with_topics(vec![create]).with_timeout_ms(9_000);
-    assert_eq!(ask(&mut admin, 5, &create).await.topics[0].error_code, 0);
+    assert_eq!(call(&mut admin, 5, &create).await.topics[0].error_code, 0);
 
-    let mut ann = enter(&broker, &as_user(SCRAM, "ann", "anders")).await.unwrap();
-    assert_eq!(orders(&mut ann).await, ErrorCode::TopicAuthorizationFailed);
-    let own = ask(&mut ann, 2, &allow("User:ann", Operation::All)).await;
+    let mut ann = connect(&broker, &as_user(SCRAM, "ann", "anders")).await.unwrap();
+    assert_eq!(orders_topic_error(&mut ann).await, ErrorCode::TopicAuthorizationFailed);
+    let own = call(&mut ann, 2, &allow("User:ann", Operation::All)).await;
     assert_eq!(own.results[0].error_code, ErrorCode::ClusterAuthorizationFailed.code());
-    let given = ask(&mut admin, 2, &allow("User:ann", Operation::Read)).await;
+    let given = call(&mut admin, 2, &allow("User:ann", Operation::Read)).await;
     assert_eq!(given.results[0].error_code, 0);
-    assert_eq!(orders(&mut ann).await, ErrorCode::None, "the same connection has the new right");
-    let denied = ask(&mut ann, 5, &create).await;
+    assert_eq!(
+        orders_topic_error(&mut ann).await,
+        ErrorCode::None,
+        "the same connection has the new right"
+    );
+    let denied = call(&mut ann, 5, &create).await;
     assert_eq!(denied.topics[0].error_code, ErrorCode::TopicAuthorizationFailed.code());
     broker.shutdown().await;
 }
 
-fn store(name: &str) -> PathBuf {
+fn key_store_path(name: &str) -> PathBuf {
     let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../../broker/security/src/stores/files");
     Path::new(files).join(name)
 }
 
-fn client(key: Option<&str>) -> Knock {
-    let file = |name: &str| StoreConfig::File {
-        path: store(name),
-        format: StoreFormat::Pem,
+fn tls_client(key: Option<&str>) -> ClientSecurity {
+    let file = |name: &str| KeyStoreConfig::File {
+        path: key_store_path(name),
+        format: KeyStoreFormat::Pem,
         password: None,
     };
     let config = TlsConfig {
@@ -158,12 +165,13 @@ fn client(key: Option<&str>) -> Knock {
         trusts_chain: false,
         mapping_rules: "DEFAULT".to_owned(),
     };
-    Knock { tls: Some(TlsClient::new(&config, HostCheck::Strict).unwrap()), login: None }
+    ClientSecurity { tls: Some(TlsClient::new(&config, HostCheck::Strict).unwrap()), login: None }
 }
 
 #[tokio::test]
-async fn a_certificate_is_who_somebody_is() {
-    let location = |key: &str, name: &str| format!("{key}.location={}", store(name).display());
+async fn a_client_certificate_sets_the_principal() {
+    let location =
+        |key: &str, name: &str| format!("{key}.location={}", key_store_path(name).display());
     let (key, trust) =
         (location("ssl.keystore", "java.p12"), location("ssl.truststore", "trust.jks"));
     let broker = start(&[
@@ -180,26 +188,26 @@ async fn a_certificate_is_who_somebody_is() {
         "super.users=User:broker",
     ])
     .await;
-    let mut known = enter(&broker, &client(Some("plain.pem"))).await.unwrap();
-    let mut unknown = enter(&broker, &client(None)).await.unwrap();
-    assert_eq!(orders(&mut known).await, ErrorCode::UnknownTopicOrPartition);
-    assert_eq!(orders(&mut unknown).await, ErrorCode::TopicAuthorizationFailed);
+    let mut known = connect(&broker, &tls_client(Some("plain.pem"))).await.unwrap();
+    let mut unknown = connect(&broker, &tls_client(None)).await.unwrap();
+    assert_eq!(orders_topic_error(&mut known).await, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(orders_topic_error(&mut unknown).await, ErrorCode::TopicAuthorizationFailed);
     broker.shutdown().await;
 }
 
-/// What a stranger gets who speaks as a broker does: nothing.
-async fn answer_to_stranger(address: &str) -> Vec<u8> {
+/// Starts the peer handshake without authenticating, and returns the bytes received. There should be none.
+async fn unauthenticated_peer_response(address: &str) -> Vec<u8> {
     let mut socket = TcpStream::connect(address).await.unwrap();
     socket.write_all(b"OTTLAPR1\0\0\0\x01").await.unwrap();
-    let mut answer = Vec::new();
-    // Cut off, by whichever way.
-    let _cut = socket.read_to_end(&mut answer).await;
-    answer
+    let mut response = Vec::new();
+    // The broker may close or reset the connection.
+    let _cut = socket.read_to_end(&mut response).await;
+    response
 }
 
 #[tokio::test]
-async fn brokers_prove_to_each_other_who_they_are() {
-    let location = |name: &str| store(name).display().to_string();
+async fn brokers_authenticate_to_each_other() {
+    let location = |name: &str| key_store_path(name).display().to_string();
     let cluster = TestCluster::builder()
         .brokers(3)
         .config("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_SSL")
@@ -221,20 +229,20 @@ async fn brokers_prove_to_each_other_who_they_are() {
     assert_eq!(cluster.records("orders").await.unwrap().len(), 1);
     let voters = cluster.config_of(1, "controller.quorum.voters").unwrap();
     let (_, address) = voters.split(',').next().unwrap().split_once('@').unwrap();
-    let answer = answer_to_stranger(address).await;
-    // An alert of TLS.
-    assert!(answer.is_empty() || answer[0] == 0x15, "{answer:?}");
+    let response = unauthenticated_peer_response(address).await;
+    // 0x15 starts a TLS alert.
+    assert!(response.is_empty() || response[0] == 0x15, "{response:?}");
 }
 
 #[tokio::test]
 async fn a_shared_secret_is_all_that_brokers_need() {
-    let folder = tempfile::tempdir().unwrap();
-    let secret = folder.path().join("secret");
-    std::fs::write(&secret, cluster_secret::line([1; 4], &[7; 32])).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let secret = dir.path().join("secret");
+    std::fs::write(&secret, cluster_secret::format_line([1; 4], &[7; 32])).unwrap();
     let cluster = TestCluster::builder()
         .brokers(3)
         .config("ottla.cluster.secret.file", secret.to_str().unwrap())
-        // Whoever knows the secret is a broker; nobody has to name them.
+        // Any peer that knows the secret is a broker, and need not be listed as a super user.
         .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .config("allow.everyone.if.no.acl.found", "true")
         .topic_with("orders", |topic| topic.replicas(3))
@@ -244,16 +252,19 @@ async fn a_shared_secret_is_all_that_brokers_need() {
     assert_eq!(cluster.produce("orders", 0, &[(b"", b"one")]).await.unwrap(), 0);
     let voters = cluster.config_of(1, "controller.quorum.voters").unwrap();
     let (_, address) = voters.split(',').next().unwrap().split_once('@').unwrap();
-    assert_eq!(answer_to_stranger(address).await, b"");
+    assert_eq!(unauthenticated_peer_response(address).await, b"");
     let other = as_user(Mechanism::Scram(ScramHash::Sha512), "brokers-01010101", "geheim");
     let socket = TcpStream::connect(address).await.unwrap();
-    assert!(other.enter("localhost", Stream::Tcp(socket)).await.is_err(), "it has the name alone");
+    assert!(
+        other.handshake("localhost", Stream::Tcp(socket)).await.is_err(),
+        "it has the name alone"
+    );
 }
 
 #[tokio::test]
-async fn a_proof_that_fails_ends_the_connection() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.jsonl");
+async fn failed_authentication_closes_the_connection() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.jsonl");
     let broker = start(&[
         "listeners=SASL_PLAINTEXT://127.0.0.1:0",
         "security.inter.broker.protocol=SASL_PLAINTEXT",
@@ -264,14 +275,14 @@ async fn a_proof_that_fails_ends_the_connection() {
         &format!("ottla.audit.log=file:{}", path.display()),
     ])
     .await;
-    let mut ann = enter(&broker, &as_user(Mechanism::Plain, "ann", "anders")).await.unwrap();
+    let mut ann = connect(&broker, &as_user(Mechanism::Plain, "ann", "anders")).await.unwrap();
     let hello = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
     let word = |text: &'static str| SaslAuthenticateRequest::default().with_auth_bytes(text.into());
-    assert_eq!(ask(&mut ann, 1, &hello).await.error_code, 0);
-    assert_eq!(ask(&mut ann, 2, &word("\0ann\0anders")).await.error_code, 0, "it goes on");
-    assert_eq!(ask(&mut ann, 1, &hello).await.error_code, 0);
+    assert_eq!(call(&mut ann, 1, &hello).await.error_code, 0);
+    assert_eq!(call(&mut ann, 2, &word("\0ann\0anders")).await.error_code, 0, "it goes on");
+    assert_eq!(call(&mut ann, 1, &hello).await.error_code, 0);
     let began = Instant::now();
-    let refused = ask(&mut ann, 2, &word("\0admin\0falsch")).await;
+    let refused = call(&mut ann, 2, &word("\0admin\0falsch")).await;
     assert_eq!(refused.error_code, ErrorCode::SaslAuthenticationFailed.code());
     assert!(began.elapsed() >= Duration::from_millis(50), "whoever guesses waits");
     assert_eq!(ann.read(&mut [0; 1]).await.unwrap(), 0, "nobody tries passwords on it");
@@ -281,16 +292,16 @@ async fn a_proof_that_fails_ends_the_connection() {
     assert_eq!(refused.count(), 1, "{text}");
 }
 
-/// A node whose clients need the password of `admin`, and that says nothing of how brokers know each other.
-async fn secured(node: u16, folder: &Path, controller: &str, more: &[&str]) -> Broker {
-    let own = match node {
+/// Starts a node that requires SASL from clients and has no inter-broker authentication configured.
+async fn start_secured(node: u16, dir: &Path, controller: &str, more: &[&str]) -> Broker {
+    let address = match node {
         1 => controller,
         _ => "127.0.0.1:0",
     };
     let settings = [
         format!("node.id={node}"),
-        format!("log.dirs={}/{node}", folder.display()),
-        format!("listeners=SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://{own}"),
+        format!("log.dirs={}/{node}", dir.display()),
+        format!("listeners=SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://{address}"),
         format!("controller.quorum.bootstrap.servers={controller}"),
         format!("process.roles={}", if node == 1 { "broker,controller" } else { "broker" }),
         "controller.listener.names=CONTROLLER".to_owned(),
@@ -312,60 +323,63 @@ fn free_address() -> String {
     socket.local_addr().unwrap().to_string()
 }
 
-/// Whether somebody comes in as a broker who has this account in the settings.
-async fn is_broker_by(address: &str, user: &str, password: &str) -> bool {
-    let line = cluster_secret::line_of_account(user, password);
+/// Whether a peer with this account in its config can authenticate as a broker.
+async fn accepts_as_broker(address: &str, user: &str, password: &str) -> bool {
+    let line = cluster_secret::line_for_account(user, password);
     let (name, secret) = line.trim().split_once(':').unwrap();
-    let knock = as_user(Mechanism::Scram(ScramHash::Sha512), name, secret);
+    let handshake = as_user(Mechanism::Scram(ScramHash::Sha512), name, secret);
     let socket = TcpStream::connect(address).await.unwrap();
-    knock.enter("localhost", Stream::Tcp(socket)).await.is_ok()
+    handshake.handshake("localhost", Stream::Tcp(socket)).await.is_ok()
 }
 
-/// Whether a client is answered that has no password.
-async fn answers_anybody(address: &str) -> bool {
+/// Whether an unauthenticated client gets a response.
+async fn serves_unauthenticated(address: &str) -> bool {
     let mut socket = TcpStream::connect(address).await.unwrap();
     // ApiVersions, version 0.
     socket.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255]).await.unwrap();
-    let mut answer = [0; 8];
-    socket.read_exact(&mut answer).await.is_ok_and(|_| answer[4..] == [0, 0, 0, 7])
+    let mut response = [0; 8];
+    socket.read_exact(&mut response).await.is_ok_and(|_| response[4..] == [0, 0, 0, 7])
 }
 
 #[tokio::test]
-async fn a_new_cluster_whose_clients_need_passwords_is_closed_to_strangers() {
-    let (folder, controller) = (tempfile::tempdir().unwrap(), free_address());
-    let first = secured(1, folder.path(), &controller, &[ADMIN, SUPER]).await;
-    assert_eq!(answer_to_stranger(&controller).await, b"");
-    assert!(!answers_anybody(&controller).await);
-    assert!(is_broker_by(&controller, "admin", "geheim").await);
-    assert!(!is_broker_by(&controller, "admin", "own").await);
-    assert!(!is_broker_by(&controller, "ann", "anders").await, "she may not do everything");
-    let second = secured(2, folder.path(), &controller, &[ADMIN, SUPER]).await;
+async fn a_new_cluster_with_sasl_clients_requires_peer_authentication() {
+    let (dir, controller) = (tempfile::tempdir().unwrap(), free_address());
+    let first = start_secured(1, dir.path(), &controller, &[ADMIN, SUPER]).await;
+    assert_eq!(unauthenticated_peer_response(&controller).await, b"");
+    assert!(!serves_unauthenticated(&controller).await);
+    assert!(accepts_as_broker(&controller, "admin", "geheim").await);
+    assert!(!accepts_as_broker(&controller, "admin", "own").await);
+    assert!(!accepts_as_broker(&controller, "ann", "anders").await, "she may not do everything");
+    let second = start_secured(2, dir.path(), &controller, &[ADMIN, SUPER]).await;
     assert_eq!(second.cluster_id(), first.cluster_id());
-    // The second one has heard that the cluster is closed.
+    // The second broker has learned that the cluster requires peer authentication.
     let (_, address) = &second.listeners()[1];
-    assert!(!answers_anybody(&address.to_string()).await);
+    assert!(!serves_unauthenticated(&address.to_string()).await);
     second.shutdown().await;
     first.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_cluster_that_began_open_stays_so_until_somebody_closes_it() {
-    let (folder, controller) = (tempfile::tempdir().unwrap(), free_address());
-    let start = async |more: &[&str]| secured(1, folder.path(), &controller, more).await;
-    // As older releases formed it: nobody had to prove anything.
+async fn an_existing_cluster_requires_peer_authentication_only_once_enabled() {
+    let (dir, controller) = (tempfile::tempdir().unwrap(), free_address());
+    let start = async |more: &[&str]| start_secured(1, dir.path(), &controller, more).await;
+    // Forms the cluster as older releases did, without peer authentication.
     start(&[ADMIN, "super.users=User:admin;User:ANONYMOUS"]).await.shutdown().await;
     let first = start(&[ADMIN, SUPER]).await;
-    assert!(answers_anybody(&controller).await);
+    assert!(serves_unauthenticated(&controller).await);
     let own = "listener.name.sasl_plaintext.plain.sasl.jaas.config=x.PlainLoginModule required \
                user_admin=\"own\";";
-    let second = secured(2, folder.path(), &controller, &[own, SUPER]).await;
+    let second = start_secured(2, dir.path(), &controller, &[own, SUPER]).await;
     assert_eq!(second.cluster_id(), first.cluster_id(), "brokers that ran go on");
     second.shutdown().await;
     first.shutdown().await;
     for closing in [&["ottla.cluster.secret.required=true"][..], &[]] {
         let first = start(&[&[ADMIN, SUPER], closing].concat()).await;
-        assert!(!answers_anybody(&controller).await, "it stays closed without the line, too");
-        assert!(is_broker_by(&controller, "admin", "geheim").await);
+        assert!(
+            !serves_unauthenticated(&controller).await,
+            "it stays closed without the line, too"
+        );
+        assert!(accepts_as_broker(&controller, "admin", "geheim").await);
         first.shutdown().await;
     }
 }
@@ -404,9 +418,9 @@ async fn controllers_with_an_authorizer_do_not_form_an_open_cluster() {
 }
 
 #[tokio::test]
-async fn the_audit_log_says_who_did_what_and_who_was_not_let_in() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.jsonl");
+async fn the_audit_log_records_operations_and_rejected_clients() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.jsonl");
     let broker = start(&[
         "listeners=SASL_PLAINTEXT://127.0.0.1:0",
         "security.inter.broker.protocol=SASL_PLAINTEXT",
@@ -418,15 +432,15 @@ async fn the_audit_log_says_who_did_what_and_who_was_not_let_in() {
         &format!("ottla.audit.log=file:{}", path.display()),
     ])
     .await;
-    assert!(enter(&broker, &as_user(Mechanism::Plain, "admin", "falsch")).await.is_err());
-    let mut admin = enter(&broker, &as_user(Mechanism::Plain, "admin", "geheim")).await.unwrap();
+    assert!(connect(&broker, &as_user(Mechanism::Plain, "admin", "falsch")).await.is_err());
+    let mut admin = connect(&broker, &as_user(Mechanism::Plain, "admin", "geheim")).await.unwrap();
     let create = CreatableTopic::default().with_name(topic("orders")).with_num_partitions(1);
     let create = create.with_replication_factor(1);
     let create = CreateTopicsRequest::default().with_topics(vec![create]).with_timeout_ms(9_000);
-    ask(&mut admin, 5, &create).await;
-    let mut ann = enter(&broker, &as_user(Mechanism::Plain, "ann", "anders")).await.unwrap();
-    ask(&mut ann, 5, &create).await;
-    ask(&mut ann, 5, &create).await;
+    call(&mut admin, 5, &create).await;
+    let mut ann = connect(&broker, &as_user(Mechanism::Plain, "ann", "anders")).await.unwrap();
+    call(&mut ann, 5, &create).await;
+    call(&mut ann, 5, &create).await;
     drop((admin, ann));
     broker.shutdown().await;
     let text = std::fs::read_to_string(&path).unwrap();
@@ -470,21 +484,25 @@ async fn the_audit_log_may_be_a_topic_of_the_cluster() {
     }
 }
 
-/// `tests/differential` compares what a real Kafka answers to whom.
+/// The scenarios in `tests/differential` compare each user's responses with Kafka's.
 #[test]
-fn every_api_is_asked_with_and_without_rights() {
+fn every_api_has_an_authorization_scenario() {
     const API_VERSIONS: i16 = 18;
     let cluster = TestCluster::builder().start_blocking().unwrap();
-    let told = ottla_integration::ask(cluster.bootstrap(), API_VERSIONS, 0, &json!({}));
-    for served in told["ApiKeys"].as_array().unwrap() {
+    let response =
+        ottla_integration::assert_served(cluster.bootstrap(), API_VERSIONS, 0, &json!({}));
+    for served in response["ApiKeys"].as_array().unwrap() {
         let key = served["ApiKey"].as_i64().unwrap().try_into().unwrap();
         let name = &Schemas::get().request(key).name;
-        assert!(rights::covers(name), "{name} has no row in tests/differential's table of rights");
+        assert!(
+            authorization::covers(name),
+            "{name} has no row in tests/differential's table of rights"
+        );
     }
 }
 
-/// A limit for every client id that has none of its own.
-fn limit(key: &'static str, value: f64) -> AlterClientQuotasRequest {
+/// A request that sets the default quota for client ids.
+fn default_quota(key: &'static str, value: f64) -> AlterClientQuotasRequest {
     let entity = EntityData::default()
         .with_entity_type(StrBytes::from_static_str("client-id"))
         .with_entity_name(None);
@@ -494,24 +512,24 @@ fn limit(key: &'static str, value: f64) -> AlterClientQuotasRequest {
 }
 
 #[tokio::test]
-async fn who_uses_more_than_its_quota_waits() {
+async fn a_client_over_its_quota_is_throttled() {
     let broker = start(&["listeners=PLAINTEXT://127.0.0.1:0"]).await;
-    let mut client = enter(&broker, &Knock::default()).await.unwrap();
-    let answer = ask(&mut client, 1, &limit("producer_byte_rate", 1_000.0)).await;
-    assert_eq!(answer.entries[0].error_code, 0);
-    // 11 000 bytes are 1100 in each of ten seconds: one second too much.
+    let mut client = connect(&broker, &ClientSecurity::default()).await.unwrap();
+    let response = call(&mut client, 1, &default_quota("producer_byte_rate", 1_000.0)).await;
+    assert_eq!(response.entries[0].error_code, 0);
+    // 11,000 bytes over a ten-second window exceed the quota by one second.
     let long = TopicName(StrBytes::from_string("x".repeat(11_000)));
     let data = TopicProduceData::default().with_name(long);
     let produce = ProduceRequest::default().with_acks(1).with_topic_data(vec![data]);
     let began = Instant::now();
-    let told = ask(&mut client, 9, &produce).await.throttle_time_ms;
-    assert!((1_000..2_000).contains(&told), "{told}");
+    let throttle_ms = call(&mut client, 9, &produce).await.throttle_time_ms;
+    assert!((1_000..2_000).contains(&throttle_ms), "{throttle_ms}");
     assert!(began.elapsed() < Duration::from_millis(900), "the answer itself does not wait");
-    orders(&mut client).await;
+    orders_topic_error(&mut client).await;
     assert!(began.elapsed() >= Duration::from_millis(900), "the next request does");
 
-    let answer = ask(&mut client, 1, &limit("controller_mutation_rate", 0.1)).await;
-    assert_eq!(answer.entries[0].error_code, 0);
+    let response = call(&mut client, 1, &default_quota("controller_mutation_rate", 0.1)).await;
+    assert_eq!(response.entries[0].error_code, 0);
     for code in [ErrorCode::None, ErrorCode::ThrottlingQuotaExceeded] {
         let create = CreatableTopic::default()
             .with_name(topic(if code == ErrorCode::None { "one" } else { "two" }))
@@ -519,7 +537,7 @@ async fn who_uses_more_than_its_quota_waits() {
             .with_replication_factor(1);
         let create =
             CreateTopicsRequest::default().with_topics(vec![create]).with_timeout_ms(9_000);
-        assert_eq!(ask(&mut client, 7, &create).await.topics[0].error_code, code.code());
+        assert_eq!(call(&mut client, 7, &create).await.topics[0].error_code, code.code());
     }
     broker.shutdown().await;
 }

@@ -1,10 +1,10 @@
-//! Transactions from start to end, as their coordinator and their readers have them.
+//! End-to-end tests of transactions, as the coordinator and consumers see them.
 //!
-//! Owns: a transactional producer over sockets, one request at a time. Never: a real client.
+//! They act as a transactional producer over sockets, one request at a time, without a real client library.
 
 use ottla_differential::batch::Batch;
 use ottla_harness::TestCluster;
-use ottla_integration::{Client, ask, logged, until};
+use ottla_integration::{Client, assert_served, init_logging, wait_until};
 use serde_json::{Value, json};
 
 const PRODUCE: i16 = 0;
@@ -36,28 +36,29 @@ const GROUP: &str = "group";
 type Producer = (i64, i16);
 
 /// The coordinator of a key, once there is one.
-fn coordinator(at: &str, kind: i8, key: &str) -> i32 {
-    until("a coordinator", || {
+fn coordinator(address: &str, kind: i8, key: &str) -> i32 {
+    wait_until("a coordinator", || {
         let body = json!({"KeyType": kind, "CoordinatorKeys": [key]});
-        let found = &ask(at, FIND_COORDINATOR, 4, &body)["Coordinators"][0];
+        let found = &assert_served(address, FIND_COORDINATOR, 4, &body)["Coordinators"][0];
         (found["ErrorCode"] == NONE).then(|| found["NodeId"].as_i64().unwrap() as i32)
     })
 }
 
-fn init(at: &str) -> Producer {
+fn init(address: &str) -> Producer {
     let body = json!({
         "TransactionalId": ID, "TransactionTimeoutMs": 60_000, "ProducerId": -1, "ProducerEpoch": -1,
     });
-    until("a producer id", || {
-        let told = ask(at, INIT_PRODUCER_ID, 4, &body);
-        let producer = (told["ProducerId"].as_i64()?, told["ProducerEpoch"].as_i64()? as i16);
-        (told["ErrorCode"] == NONE).then_some(producer)
+    wait_until("a producer id", || {
+        let response = assert_served(address, INIT_PRODUCER_ID, 4, &body);
+        let producer =
+            (response["ProducerId"].as_i64()?, response["ProducerEpoch"].as_i64()? as i16);
+        (response["ErrorCode"] == NONE).then_some(producer)
     })
 }
 
-/// Two records; the partition joins the transaction by them.
-fn produce(at: &str, (id, epoch): Producer, sequence: i32) -> i64 {
-    let batch = Batch::of(2).with(|batch| {
+/// Produces two records, which implicitly adds the partition to the transaction.
+fn produce(address: &str, (id, epoch): Producer, sequence: i32) -> i64 {
+    let batch = Batch::new(2).with(|batch| {
         batch.producer = (id, epoch, sequence);
         batch.attributes = 0x10;
     });
@@ -65,28 +66,28 @@ fn produce(at: &str, (id, epoch): Producer, sequence: i32) -> i64 {
         "TransactionalId": ID, "Acks": -1, "TimeoutMs": 20_000,
         "TopicData": [{"Name": "t", "PartitionData": [{"Index": 0, "Records": batch.hex()}]}],
     });
-    until("the end of the last transaction", || {
-        let told = ask(at, PRODUCE, 12, &body);
-        let code = told["Responses"][0]["PartitionResponses"][0]["ErrorCode"].as_i64()?;
+    wait_until("the end of the last transaction", || {
+        let response = assert_served(address, PRODUCE, 12, &body);
+        let code = response["Responses"][0]["PartitionResponses"][0]["ErrorCode"].as_i64()?;
         (code != CONCURRENT_TRANSACTIONS).then_some(code)
     })
 }
 
-/// The error, and who the producer is from then on.
-fn end(at: &str, (id, epoch): Producer, committed: bool) -> (i64, Producer) {
+/// Ends the transaction. Returns the error code, and the producer's next id and epoch.
+fn end(address: &str, (id, epoch): Producer, committed: bool) -> (i64, Producer) {
     let body = json!({
         "TransactionalId": ID, "ProducerId": id, "ProducerEpoch": epoch, "Committed": committed,
     });
-    let told = ask(at, END_TXN, 5, &body);
-    let of = |field: &str| told[field].as_i64().unwrap();
+    let response = assert_served(address, END_TXN, 5, &body);
+    let of = |field: &str| response[field].as_i64().unwrap();
     (of("ErrorCode"), (of("ProducerId"), of("ProducerEpoch") as i16))
 }
 
-fn commit_offset(at: &str, producer: Producer, offset: i64) -> i64 {
-    commit_offset_of(GROUP, at, producer, offset)
+fn commit_offset(address: &str, producer: Producer, offset: i64) -> i64 {
+    commit_offset_of(GROUP, address, producer, offset)
 }
 
-fn commit_offset_of(group: &str, at: &str, (id, epoch): Producer, offset: i64) -> i64 {
+fn commit_offset_of(group: &str, address: &str, (id, epoch): Producer, offset: i64) -> i64 {
     let body = json!({
         "TransactionalId": ID, "GroupId": group, "ProducerId": id, "ProducerEpoch": epoch,
         "GenerationIdOrMemberEpoch": -1, "MemberId": "", "GroupInstanceId": null,
@@ -95,47 +96,52 @@ fn commit_offset_of(group: &str, at: &str, (id, epoch): Producer, offset: i64) -
             "CommittedMetadata": "",
         }]}],
     });
-    let told = ask(at, TXN_OFFSET_COMMIT, 5, &body);
-    told["Topics"][0]["Partitions"][0]["ErrorCode"].as_i64().unwrap()
+    let response = assert_served(address, TXN_OFFSET_COMMIT, 5, &body);
+    response["Topics"][0]["Partitions"][0]["ErrorCode"].as_i64().unwrap()
 }
 
-/// The group's offset and the error, for a reader that waits for transactions.
-fn stable_offset(at: &str) -> (i64, i64) {
+/// The group's committed offset and the error code, with `RequireStable`.
+fn stable_offset(address: &str) -> (i64, i64) {
     let topics = json!([{"Name": "t", "PartitionIndexes": [0]}]);
     let body = json!({"GroupId": GROUP, "Topics": topics, "RequireStable": true});
-    let told = ask(at, OFFSET_FETCH, 7, &body)["Topics"][0]["Partitions"][0].clone();
-    (told["CommittedOffset"].as_i64().unwrap(), told["ErrorCode"].as_i64().unwrap())
+    let response =
+        assert_served(address, OFFSET_FETCH, 7, &body)["Topics"][0]["Partitions"][0].clone();
+    (response["CommittedOffset"].as_i64().unwrap(), response["ErrorCode"].as_i64().unwrap())
 }
 
-/// The end of what readers of committed records see.
-fn last_stable(at: &str) -> i64 {
+/// The last stable offset.
+fn last_stable(address: &str) -> i64 {
     let body = json!({
         "ReplicaId": -1, "IsolationLevel": 1,
         "Topics": [{"Name": "t", "Partitions": [{
             "PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": -1,
         }]}],
     });
-    let told = ask(at, LIST_OFFSETS, 5, &body);
-    told["Topics"][0]["Partitions"][0]["Offset"].as_i64().unwrap()
+    let response = assert_served(address, LIST_OFFSETS, 5, &body);
+    response["Topics"][0]["Partitions"][0]["Offset"].as_i64().unwrap()
 }
 
-fn state(at: &str) -> Value {
+fn state(address: &str) -> Value {
     let body = json!({"TransactionalIds": [ID]});
-    ask(at, DESCRIBE_TRANSACTIONS, 0, &body)["TransactionStates"][0].clone()
+    assert_served(address, DESCRIBE_TRANSACTIONS, 0, &body)["TransactionStates"][0].clone()
 }
 
 #[test]
 fn offsets_and_records_appear_with_their_transaction() {
-    logged();
+    init_logging();
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
-    let at = cluster.bootstrap();
-    coordinator(at, TRANSACTIONS, ID);
-    coordinator(at, GROUPS, GROUP);
-    let first = init(at);
-    assert_eq!((produce(at, first, 0), commit_offset(at, first, 5)), (NONE, NONE));
-    assert_eq!((last_stable(at), stable_offset(at)), (0, (-1, UNSTABLE_OFFSET_COMMIT)));
-    assert_eq!(commit_offset_of("", at, first, 5), INVALID_GROUP_ID, "a setting was forgotten");
-    let open = state(at);
+    let address = cluster.bootstrap();
+    coordinator(address, TRANSACTIONS, ID);
+    coordinator(address, GROUPS, GROUP);
+    let first = init(address);
+    assert_eq!((produce(address, first, 0), commit_offset(address, first, 5)), (NONE, NONE));
+    assert_eq!((last_stable(address), stable_offset(address)), (0, (-1, UNSTABLE_OFFSET_COMMIT)));
+    assert_eq!(
+        commit_offset_of("", address, first, 5),
+        INVALID_GROUP_ID,
+        "a setting was forgotten"
+    );
+    let open = state(address);
     assert_eq!(
         (&open["TransactionState"], &open["ProducerId"]),
         (&json!("Ongoing"), &json!(first.0))
@@ -143,83 +149,84 @@ fn offsets_and_records_appear_with_their_transaction() {
     assert_eq!(open["Topics"].as_array().unwrap().len(), 2);
 
     let second = (first.0, first.1 + 1);
-    assert_eq!(end(at, first, true), (NONE, second));
-    assert_eq!(end(at, first, true), (NONE, second), "the answer was lost");
-    assert_eq!(end(at, first, false).0, INVALID_TXN_STATE);
-    until("the markers", || (last_stable(at) == 3).then_some(()));
-    until("the group's marker", || (stable_offset(at) == (5, NONE)).then_some(()));
+    assert_eq!(end(address, first, true), (NONE, second));
+    assert_eq!(end(address, first, true), (NONE, second), "the answer was lost");
+    assert_eq!(end(address, first, false).0, INVALID_TXN_STATE);
+    wait_until("the markers", || (last_stable(address) == 3).then_some(()));
+    wait_until("the group's marker", || (stable_offset(address) == (5, NONE)).then_some(()));
 
-    assert_eq!((produce(at, second, 0), commit_offset(at, second, 9)), (NONE, NONE));
-    assert_eq!(end(at, first, true).0, PRODUCER_FENCED, "a late one ends nothing");
-    assert_eq!(end(at, second, false).0, NONE);
-    until("the markers", || (last_stable(at) == 6).then_some(()));
-    until("the group's marker", || (stable_offset(at) == (5, NONE)).then_some(()));
+    assert_eq!((produce(address, second, 0), commit_offset(address, second, 9)), (NONE, NONE));
+    assert_eq!(end(address, first, true).0, PRODUCER_FENCED, "a late one ends nothing");
+    assert_eq!(end(address, second, false).0, NONE);
+    wait_until("the markers", || (last_stable(address) == 6).then_some(()));
+    wait_until("the group's marker", || (stable_offset(address) == (5, NONE)).then_some(()));
     let list = |pattern: &str| {
         let body = json!({
             "StateFilters": ["CompleteAbort"], "ProducerIdFilters": [], "DurationFilter": -1,
             "TransactionalIdPattern": pattern,
         });
-        let told = ask(at, LIST_TRANSACTIONS, 2, &body);
-        told["TransactionStates"].as_array().unwrap().len()
+        let response = assert_served(address, LIST_TRANSACTIONS, 2, &body);
+        response["TransactionStates"].as_array().unwrap().len()
     };
-    until("the last note", || (list("cop.*") == 1).then_some(()));
+    wait_until("the last note", || (list("cop.*") == 1).then_some(()));
     assert_eq!(list("cop"), 0);
 }
 
-/// Kafka answers CONCURRENT_TRANSACTIONS, after which librdkafka and Java's client pause for 20 ms.
+/// Kafka returns CONCURRENT_TRANSACTIONS instead, after which librdkafka and the Java client back off for 20
+/// ms.
 #[test]
 fn a_transaction_waits_for_the_end_of_the_one_before() {
-    logged();
+    init_logging();
     let builder =
         TestCluster::builder().config("add.partitions.to.txn.retry.backoff.max.ms", "20000");
     let cluster = builder.topic("t", 1).start_blocking().unwrap();
-    let at = cluster.bootstrap();
-    coordinator(at, TRANSACTIONS, ID);
-    let (id, epoch) = init(at);
+    let address = cluster.bootstrap();
+    coordinator(address, TRANSACTIONS, ID);
+    let (id, epoch) = init(address);
     let add = json!({
         "V3AndBelowTransactionalId": ID, "V3AndBelowProducerId": id, "V3AndBelowProducerEpoch": epoch,
         "V3AndBelowTopics": [{"Name": "t", "Partitions": [0]}],
     });
     let end =
         json!({"TransactionalId": ID, "ProducerId": id, "ProducerEpoch": epoch, "Committed": true});
-    let mut door = Client::open(at);
-    assert_eq!(added(&ask(at, ADD_PARTITIONS_TO_TXN, 3, &add)), NONE);
+    let mut client = Client::open(address);
+    assert_eq!(add_partitions_error(&assert_served(address, ADD_PARTITIONS_TO_TXN, 3, &add)), NONE);
     for _ in 0..20 {
-        // Behind each other, so that the second is there before any marker.
-        let sent = (door.send(END_TXN, 3, &end), door.send(ADD_PARTITIONS_TO_TXN, 3, &add));
-        let ended = door.receive(END_TXN, 3, sent.0);
-        let begun = door.receive(ADD_PARTITIONS_TO_TXN, 3, sent.1);
-        assert_eq!((ended["ErrorCode"].as_i64(), added(&begun)), (Some(NONE), NONE));
+        // Pipelined, so that the second request arrives before any marker is written.
+        let sent = (client.send(END_TXN, 3, &end), client.send(ADD_PARTITIONS_TO_TXN, 3, &add));
+        let ended = client.receive(END_TXN, 3, sent.0);
+        let begun = client.receive(ADD_PARTITIONS_TO_TXN, 3, sent.1);
+        assert_eq!((ended["ErrorCode"].as_i64(), add_partitions_error(&begun)), (Some(NONE), NONE));
     }
-    assert_eq!(state(at)["TransactionState"], "Ongoing");
+    assert_eq!(state(address)["TransactionState"], "Ongoing");
 }
 
-fn added(told: &Value) -> i64 {
-    let topic = &told["ResultsByTopicV3AndBelow"][0];
+fn add_partitions_error(response: &Value) -> i64 {
+    let topic = &response["ResultsByTopicV3AndBelow"][0];
     topic["ResultsByPartition"][0]["PartitionErrorCode"].as_i64().unwrap()
 }
 
-/// With the setting, only clients that add partitions themselves are not asked about.
+/// Disabling verification only skips the coordinator for clients that add partitions explicitly.
 #[test]
 fn partitions_join_transactions_without_verification_too() {
-    logged();
+    init_logging();
     let builder =
         TestCluster::builder().config("transaction.partition.verification.enable", "false");
     let cluster = builder.topic("t", 1).start_blocking().unwrap();
-    let at = cluster.bootstrap();
-    coordinator(at, TRANSACTIONS, ID);
-    coordinator(at, GROUPS, GROUP);
-    let producer = init(at);
-    assert_eq!((produce(at, producer, 0), commit_offset(at, producer, 5)), (NONE, NONE));
-    assert_eq!(state(at)["Topics"].as_array().unwrap().len(), 2);
-    assert_eq!(end(at, producer, true), (NONE, (producer.0, producer.1 + 1)));
-    until("the markers", || (last_stable(at) == 3).then_some(()));
-    until("the group's marker", || (stable_offset(at) == (5, NONE)).then_some(()));
+    let address = cluster.bootstrap();
+    coordinator(address, TRANSACTIONS, ID);
+    coordinator(address, GROUPS, GROUP);
+    let producer = init(address);
+    assert_eq!((produce(address, producer, 0), commit_offset(address, producer, 5)), (NONE, NONE));
+    assert_eq!(state(address)["Topics"].as_array().unwrap().len(), 2);
+    assert_eq!(end(address, producer, true), (NONE, (producer.0, producer.1 + 1)));
+    wait_until("the markers", || (last_stable(address) == 3).then_some(()));
+    wait_until("the group's marker", || (stable_offset(address) == (5, NONE)).then_some(()));
 }
 
 #[tokio::test]
 async fn a_transaction_ends_as_decided_when_its_coordinator_dies() {
-    logged();
+    init_logging();
     let builder = TestCluster::builder()
         .config("transaction.state.log.num.partitions", "1")
         .brokers(3)
@@ -227,48 +234,50 @@ async fn a_transaction_ends_as_decided_when_its_coordinator_dies() {
     let mut cluster = builder.start().await.unwrap();
     let any = cluster.address_of(1).to_owned();
     let node = coordinator(&any, TRANSACTIONS, ID);
-    let at = cluster.address_of(node).to_owned();
-    let producer = init(&at);
+    let address = cluster.address_of(node).to_owned();
+    let producer = init(&address);
     let leader = cluster.leader("t", 0).await.unwrap();
     assert_eq!(produce(cluster.address_of(leader), producer, 0), NONE);
-    assert_eq!(end(&at, producer, true).0, NONE);
+    assert_eq!(end(&address, producer, true).0, NONE);
     cluster.kill(node);
     let other = cluster.address_of(node % 3 + 1).to_owned();
-    let next = until("another coordinator", || {
+    let next = wait_until("another coordinator", || {
         Some(coordinator(&other, TRANSACTIONS, ID)).filter(|next| *next != node)
     });
-    let at = cluster.address_of(next).to_owned();
-    until("its end", || (state(&at)["TransactionState"] == "CompleteCommit").then_some(()));
-    assert_eq!(end(&at, producer, true), (NONE, (producer.0, producer.1 + 1)));
+    let address = cluster.address_of(next).to_owned();
+    wait_until("its end", || {
+        (state(&address)["TransactionState"] == "CompleteCommit").then_some(())
+    });
+    assert_eq!(end(&address, producer, true), (NONE, (producer.0, producer.1 + 1)));
 }
 
-/// Whether clients of every age ask again after a code.
-fn asks_again(code: i64) -> bool {
+/// Whether clients of every version retry after this error code.
+fn is_retriable(code: i64) -> bool {
     [COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR].contains(&code)
 }
 
 #[tokio::test]
-async fn whoever_comes_before_the_coordinator_comes_again() {
-    logged();
+async fn requests_before_the_coordinator_is_ready_get_retriable_errors() {
+    init_logging();
     let builder = TestCluster::builder().brokers(3).topic_with("t", |topic| topic.replicas(3));
     let cluster = builder.start().await.unwrap();
     let find = json!({"Key": ID, "KeyType": TRANSACTIONS});
     let init = json!({"TransactionalId": ID, "TransactionTimeoutMs": 60_000});
-    let mut told = Vec::new();
-    let (at, producer) = until("a producer id", || {
-        // Who keeps to nobody, as a client whose coordinator moves.
+    let mut response = Vec::new();
+    let (at, producer) = wait_until("a producer id", || {
+        // Tries every broker, like a client whose coordinator moves.
         (1..=3).find_map(|node| {
             let at = cluster.address_of(node);
-            let found = ask(at, FIND_COORDINATOR, 1, &find)["ErrorCode"].as_i64()?;
-            let given = ask(at, INIT_PRODUCER_ID, 1, &init);
+            let found = assert_served(at, FIND_COORDINATOR, 1, &find)["ErrorCode"].as_i64()?;
+            let given = assert_served(at, INIT_PRODUCER_ID, 1, &init);
             let code = given["ErrorCode"].as_i64()?;
-            told.extend([found, code]);
+            response.extend([found, code]);
             let id = (given["ProducerId"].as_i64()?, given["ProducerEpoch"].as_i64()?);
             (code == NONE).then_some((at, id))
         })
     });
-    let unexpected = |code: &&i64| **code != NONE && !asks_again(**code);
-    assert_eq!(told.iter().find(unexpected), None, "{told:?}");
+    let unexpected = |code: &&i64| **code != NONE && !is_retriable(**code);
+    assert_eq!(response.iter().find(unexpected), None, "{response:?}");
 
     let add = json!({
         "V3AndBelowTransactionalId": ID, "V3AndBelowProducerId": producer.0,
@@ -277,9 +286,9 @@ async fn whoever_comes_before_the_coordinator_comes_again() {
     });
     for node in 1..=3 {
         let address = cluster.address_of(node);
-        let told = ask(address, ADD_PARTITIONS_TO_TXN, 0, &add);
+        let response = assert_served(address, ADD_PARTITIONS_TO_TXN, 0, &add);
         let code =
-            told["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0]["PartitionErrorCode"]
+            response["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0]["PartitionErrorCode"]
                 .as_i64();
         let expected = if address == at { NONE } else { NOT_COORDINATOR };
         assert_eq!(code, Some(expected), "node {node}");

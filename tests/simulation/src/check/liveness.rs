@@ -1,10 +1,10 @@
-//! Availability during a fault: C30 and C31.
+//! Checks C30 and C31, for availability during a fault.
 //!
 //! - C30: while a bound is in force, no client waits longer than that for a write or a read.
-//! - C31: a replica that its leader has dropped from the ISR is listed again, by any broker, only with all
-//!   that was committed while it was out.
+//! - C31: a replica that its leader has dropped from the ISR is listed again, by any broker, only once it has
+//!   all records that were committed meanwhile.
 //!
-//! Owns: these checks. Never: decides whether a majority is healthy; the scenario says so with `Op::Bound`.
+//! The checks do not decide whether a majority is healthy. The scenario declares that with `Op::Bound`.
 
 use std::collections::BTreeMap;
 
@@ -16,26 +16,26 @@ const MILLI: u64 = 1_000_000;
 const PROPAGATION: u64 = 1_000 * MILLI;
 
 pub(super) fn check(events: &[Event], findings: &mut Findings) {
-    progress(events, findings);
-    isr(events, findings);
+    check_progress(events, findings);
+    check_isr(events, findings);
 }
 
-fn progress(events: &[Event], findings: &mut Findings) {
+fn check_progress(events: &[Event], findings: &mut Findings) {
     let mut waiting = BTreeMap::new();
     let mut bound = None;
     for event in events {
         let in_force = bound;
-        let mut judge = |(client, topic, partition, access), since: u64, outcome: &str| {
+        let mut check_wait = |(client, topic, partition, access), since: u64, outcome: &str| {
             let Some((begin, millis)) = in_force else { return };
             let since = since.max(begin);
             let waited = event.t.saturating_sub(since) / MILLI;
             if waited > millis {
-                let what = format!(
+                let message = format!(
                     "{topic}-{partition}: {client}'s {access:?} from {} ms on {outcome} after {waited} ms; the \
                      bound is {millis}",
                     since / MILLI
                 );
-                findings.add("C30", what);
+                findings.add("C30", message);
             }
         };
         match &event.op {
@@ -44,11 +44,13 @@ fn progress(events: &[Event], findings: &mut Findings) {
                 if event.kind == Kind::Invoke {
                     waiting.insert(key, event.t);
                 } else if let Some(since) = waiting.remove(&key) {
-                    judge(key, since, "succeeded");
+                    check_wait(key, since, "succeeded");
                 }
             }
             Op::Bound { millis } => {
-                waiting.iter().for_each(|(key, since)| judge(*key, *since, "was still waiting"));
+                waiting
+                    .iter()
+                    .for_each(|(key, since)| check_wait(*key, *since, "was still waiting"));
                 bound = millis.map(|millis| (event.t, millis));
             }
             _ => {}
@@ -56,9 +58,9 @@ fn progress(events: &[Event], findings: &mut Findings) {
     }
 }
 
-fn isr(events: &[Event], findings: &mut Findings) {
+fn check_isr(events: &[Event], findings: &mut Findings) {
     let mut committed = BTreeMap::new();
-    // For each replica: when its leader left it out, and the committed end at that time.
+    // For each replica: the times at which its leader omitted it from the ISR, with the committed end offset.
     let mut absences: BTreeMap<_, Vec<(u64, i64)>> = BTreeMap::new();
     for event in events {
         match &event.op {
@@ -77,12 +79,12 @@ fn isr(events: &[Event], findings: &mut Findings) {
                         absent.iter().rfind(|(at, _)| at + PROPAGATION <= event.t)
                         && end < needed
                     {
-                        let what = format!(
+                        let message = format!(
                             "{topic}-{partition}: at {} ms n{node} lists n{replica} in the ISR, whose log ends \
                              at {end}; {needed} were committed while it was out",
                             event.t / MILLI
                         );
-                        findings.add("C31", what);
+                        findings.add("C31", message);
                     }
                 }
             }

@@ -1,9 +1,9 @@
-//! C25: every read path delivers a record under the topic and partition that its payload names.
+//! Check C25: every read returns a record under the topic and partition that its payload names.
 //!
-//! Owns: that check, for Fetch in both isolation levels and ShareFetch. Never: decodes a payload.
+//! It covers Fetch in both isolation levels, and ShareFetch. The clients have already decoded the payloads.
 
 use super::{Counts, Findings};
-use crate::history::{Event, Op, Poll, Taken};
+use crate::history::{Acquired, Event, Op, Poll};
 use crate::payload::FOREIGN;
 
 pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Counts) {
@@ -16,7 +16,7 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
                 let Poll { topic, partition, records, .. } = poll;
                 (topic, partition, records)
             }
-            Op::Take(Taken { topic, partition, records, .. })
+            Op::Take(Acquired { topic, partition, records, .. })
             | Op::MultiFetch { topic, partition, records } => (topic, partition, records),
             Op::ShareRead { topic, partition, records } => {
                 counts.taken += records.len();
@@ -26,10 +26,10 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
         };
         if let Some((offset, _)) = records.iter().find(|(_, value)| *value == FOREIGN) {
             let reader = &event.proc;
-            let what = format!(
+            let message = format!(
                 "{reader} got a record at offset {offset} of {topic}-{partition} that was not sent there"
             );
-            findings.add("C25", what);
+            findings.add("C25", message);
         }
     }
 }

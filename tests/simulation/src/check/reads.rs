@@ -1,7 +1,7 @@
-//! What readers saw over time: C13, C14 and C22.
+//! Checks C13, C14 and C22, for what readers see over time.
 //!
-//! Owns: what was readable stays readable, log starts move only forwards and only by request, whoever reads
-//! on gets every record. Never: compares values (see `log`).
+//! Readable records stay readable, the log start offset moves only forwards and only on request, and a
+//! sequential reader gets every record. See `log` for the comparison of values.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use crate::history::{Event, Kind, Op, Poll};
 
 #[derive(Debug, Default)]
 struct Partition {
-    /// Highest end of what was read.
+    /// The highest end offset of any read.
     readable_to: i64,
-    /// The last log start seen: of all replicas, or of each where retention deletes, as each does that when
-    /// it gets to it.
+    /// The last log start offset seen: one for all replicas, or one per replica with retention, which each
+    /// replica applies independently.
     log_starts: BTreeMap<Option<i32>, i64>,
-    /// The highest offset that anybody ever asked to delete below.
-    delete_asked: i64,
-    rotten: bool,
+    /// The highest offset of any DeleteRecords request.
+    delete_requested: i64,
+    corrupt: bool,
     /// Offsets may be missing.
     compacted: bool,
     last: bool,
@@ -28,36 +28,37 @@ pub(super) fn check(events: &[Event], findings: &mut Findings) {
     let mut all: BTreeMap<Tp, Partition> = BTreeMap::new();
     for event in events {
         match (&event.op, event.kind) {
-            (Op::Poll(poll), Kind::Ok) => seen(&mut all, poll, Final::No, findings),
-            (Op::FinalRead(poll), Kind::Ok) => seen(&mut all, poll, Final::Yes, findings),
+            (Op::Poll(poll), Kind::Ok) => check_poll(&mut all, poll, Final::No, findings),
+            (Op::FinalRead(poll), Kind::Ok) => check_poll(&mut all, poll, Final::Yes, findings),
             (Op::DeleteRecords { topic, partition, before }, Kind::Invoke) => {
                 let state = all.entry((topic.clone(), *partition)).or_default();
-                state.delete_asked = state.delete_asked.max(*before);
+                state.delete_requested = state.delete_requested.max(*before);
             }
             (Op::Rotten { topic, partition }, _) => {
-                all.entry((topic.clone(), *partition)).or_default().rotten = true;
+                all.entry((topic.clone(), *partition)).or_default().corrupt = true;
             }
             (Op::Compacted { topic }, _) => {
-                // One partition.
+                // The compacted topic has one partition.
                 all.entry((topic.clone(), 0)).or_default().compacted = true;
             }
             (Op::OutOfRange { topic, partition, node, from }, _) => {
                 let tp = (topic.clone(), *partition);
                 let state = all.entry(tp.clone()).or_default();
-                let readable = *from >= state.delete_asked && *from <= state.readable_to;
-                if readable && !state.rotten {
-                    let what = format!(
+                let readable = *from >= state.delete_requested && *from <= state.readable_to;
+                if readable && !state.corrupt {
+                    let message = format!(
                         "{tp:?} node {node}: out of range at {from}, though it was read up to {}",
                         state.readable_to
                     );
-                    findings.add("C13", what);
+                    findings.add("C13", message);
                 }
             }
             (Op::Started { node, of }, _) => {
-                let forgotten = |whose: Option<i32>| whose == Some(*node) || *of == 1;
-                all.values_mut().for_each(|it| it.log_starts.retain(|whose, _| !forgotten(*whose)));
+                let forgotten = |replica: Option<i32>| replica == Some(*node) || *of == 1;
+                all.values_mut()
+                    .for_each(|it| it.log_starts.retain(|replica, _| !forgotten(*replica)));
             }
-            (Op::Unexpected { what }, _) => findings.add("answer", what.clone()),
+            (Op::Unexpected { what: message }, _) => findings.add("answer", message.clone()),
             _ => {}
         }
     }
@@ -69,28 +70,33 @@ enum Final {
     No,
 }
 
-fn seen(all: &mut BTreeMap<Tp, Partition>, poll: &Poll, last: Final, findings: &mut Findings) {
+fn check_poll(
+    all: &mut BTreeMap<Tp, Partition>,
+    poll: &Poll,
+    last: Final,
+    findings: &mut Findings,
+) {
     let tp = (poll.topic.clone(), poll.partition);
     let state = all.entry(tp.clone()).or_default();
-    if state.rotten {
+    if state.corrupt {
         return;
     }
     let node = poll.node;
-    if poll.log_start > state.delete_asked {
-        let what = format!(
+    if poll.log_start > state.delete_requested {
+        let message = format!(
             "{tp:?} node {node}: log start {} although nobody asked to delete beyond {}",
-            poll.log_start, state.delete_asked
+            poll.log_start, state.delete_requested
         );
-        findings.add("C14", what);
+        findings.add("C14", message);
     }
-    let whose = (state.delete_asked == i64::MAX).then_some(node);
-    let before = state.log_starts.insert(whose, poll.log_start).unwrap_or(0);
+    let replica = (state.delete_requested == i64::MAX).then_some(node);
+    let before = state.log_starts.insert(replica, poll.log_start).unwrap_or(0);
     if poll.log_start < before {
-        let what = format!(
+        let message = format!(
             "{tp:?} node {node}: the log starts at {} and had started at {before}",
             poll.log_start
         );
-        findings.add("C14", what);
+        findings.add("C14", message);
     }
     let mut skipped = (poll.from..).zip(&poll.records).filter(|(next, (at, _))| at > next);
     if let Some((next, (offset, _))) = skipped.next()
@@ -103,11 +109,11 @@ fn seen(all: &mut BTreeMap<Tp, Partition>, poll: &Poll, last: Final, findings: &
         findings.add("C14", format!("{tp:?} node {node}: asked from {}, got {offset}", poll.from));
     }
     if let Some((offset, _)) = poll.records.iter().find(|(at, _)| *at >= poll.high_watermark) {
-        let what = format!(
+        let message = format!(
             "{tp:?} node {node}: {offset} is beyond the high watermark {}",
             poll.high_watermark
         );
-        findings.add("C13", what);
+        findings.add("C13", message);
     }
     let end = poll.records.last().map_or(poll.from, |(offset, _)| offset + 1);
     state.readable_to = state.readable_to.max(end.min(poll.high_watermark));
@@ -115,11 +121,11 @@ fn seen(all: &mut BTreeMap<Tp, Partition>, poll: &Poll, last: Final, findings: &
     if last == Final::Yes {
         state.last = true;
         if poll.high_watermark < state.high_watermark {
-            let what = format!(
+            let message = format!(
                 "{tp:?} node {node}: the high watermark ends at {} and was {}",
                 poll.high_watermark, state.high_watermark
             );
-            findings.add("C13", what);
+            findings.add("C13", message);
         }
     }
 }

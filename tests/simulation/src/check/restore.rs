@@ -1,18 +1,16 @@
-//! What a restore yields: C26 to C29.
+//! Checks C26 to C29, for the result of a restore. They do not depend on how a restore works.
 //!
-//! - C26: a prefix of each partition, with no aborted record and no part of a transaction.
-//! - C27: everything that was committed longer ago than the upload bound, and all that is written later.
+//! - C26: each partition is a prefix of the old one, with no aborted record and no partial transaction.
+//! - C27: it has all records committed longer ago than the upload bound, and all new writes.
 //! - C28: the report names exactly the transactions that the restore aborted.
-//! - C29: no offset and no producer id of the old cluster is used again.
-//!
-//! Owns: those checks. Never: knows how a restore works.
+//! - C29: no offset and no producer id of the old cluster is reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Counts, Findings};
 use crate::history::{Cluster, Event, Kind, Op, Written};
 
-/// A transaction, or a batch outside of any: its outcome, and when that was known.
+/// A transaction or a non-transactional batch, with its outcome and the time at which that was known.
 #[derive(Clone, Copy)]
 struct Unit<'a> {
     written: &'a Written,
@@ -33,7 +31,7 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
         match &event.op {
             Op::Write(written) => units.push(Unit { written, kind: event.kind, ended: event.t }),
             Op::Lost { bound_millis } => {
-                // An open transaction holds back the upload of everything behind it.
+                // An open transaction delays the upload of all later records.
                 let longest = units.iter().map(|unit| unit.ended - unit.written.began).max();
                 safe_until =
                     event.t.saturating_sub(bound_millis * 1_000_000 + longest.unwrap_or(0));
@@ -69,7 +67,7 @@ impl Unit<'_> {
     }
 }
 
-fn of<'a>(units: &'a [Unit<'a>], cluster: Cluster) -> impl Iterator<Item = &'a Unit<'a>> {
+fn written_to<'a>(units: &'a [Unit<'a>], cluster: Cluster) -> impl Iterator<Item = &'a Unit<'a>> {
     units.iter().filter(move |unit| unit.written.cluster == cluster)
 }
 
@@ -89,11 +87,11 @@ fn check_prefix(units: &[Unit<'_>], read: &ReadBack, findings: &mut Findings) {
             Some(_) => {}
         }
     }
-    let old = || of(units, Cluster::Old).flat_map(|unit| unit.records(partition));
-    let last_back = old().filter_map(|(_, value)| read.all.get(&value)).max();
+    let old = || written_to(units, Cluster::Old).flat_map(|unit| unit.records(partition));
+    let last_restored = old().filter_map(|(_, value)| read.all.get(&value)).max();
     let first_lost =
         old().filter(|(_, value)| !read.all.contains_key(value)).filter_map(|(at, _)| at).min();
-    if let (Some(back), Some(lost)) = (last_back, first_lost)
+    if let (Some(back), Some(lost)) = (last_restored, first_lost)
         && lost <= *back
     {
         findings.add("C26", format!("{partition}@{lost} is lost, and {partition}@{back} is back"));
@@ -135,16 +133,21 @@ fn check_units(
 fn check_reuse(units: &[Unit<'_>], read: &ReadBack, findings: &mut Findings) {
     let partition = read.partition;
     let offsets = |cluster| {
-        of(units, cluster).flat_map(move |unit| unit.records(partition)).filter_map(|(at, _)| at)
+        written_to(units, cluster)
+            .flat_map(move |unit| unit.records(partition))
+            .filter_map(|(at, _)| at)
     };
     if let (Some(old), Some(new)) = (offsets(Cluster::Old).max(), offsets(Cluster::New).min())
         && new <= old
     {
-        let what = format!("partition {partition} goes on at {new}, and had a record at {old}");
-        findings.add("C29", what);
+        let message = format!("partition {partition} goes on at {new}, and had a record at {old}");
+        findings.add("C29", message);
     }
-    let old: BTreeSet<i64> = of(units, Cluster::Old).map(|unit| unit.written.producer).collect();
-    if let Some(unit) = of(units, Cluster::New).find(|unit| old.contains(&unit.written.producer)) {
+    let old: BTreeSet<i64> =
+        written_to(units, Cluster::Old).map(|unit| unit.written.producer).collect();
+    if let Some(unit) =
+        written_to(units, Cluster::New).find(|unit| old.contains(&unit.written.producer))
+    {
         findings
             .add("C29", format!("both clusters gave out producer id {}", unit.written.producer));
     }
@@ -186,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn each_broken_promise_is_found() {
+    fn each_violation_is_found() {
         let (recent, fresh, both): (_, _, &[u64]) = ((Kind::Ok, 6), (2, 100), &[1, 2]);
         assert!(found(recent, (both, both), fresh).is_empty());
         assert!(found(recent, (&[], &[]), fresh).is_empty(), "within the bound");

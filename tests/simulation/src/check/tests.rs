@@ -1,4 +1,4 @@
-//! One hand-made bad history per class of error, and a good one.
+//! Tests the checker with a valid history, and a hand-written invalid one for each class of error.
 
 use super::check;
 use crate::history::{Event, Kind, Op, Poll, Produce};
@@ -35,7 +35,7 @@ fn poll(records: &[(i64, u64)]) -> Event {
     event(9, Kind::Ok, Op::Poll(read(records)))
 }
 
-fn last(records: &[(i64, u64)]) -> Event {
+fn final_read(records: &[(i64, u64)]) -> Event {
     event(10, Kind::Ok, Op::FinalRead(read(records)))
 }
 
@@ -51,7 +51,7 @@ fn sent() -> Vec<Event> {
 
 const GOOD: [(i64, u64); 4] = [(0, 10), (1, 11), (2, 12), (3, 13)];
 
-fn found(events: Vec<Event>) -> Vec<&'static str> {
+fn failed_checks(events: Vec<Event>) -> Vec<&'static str> {
     let mut checks: Vec<_> = check(&events).violations.iter().map(|v| v.check).collect();
     checks.dedup();
     checks
@@ -65,28 +65,31 @@ fn with(more: impl IntoIterator<Item = Event>) -> Vec<Event> {
 
 #[test]
 fn a_good_history_passes_and_is_counted() {
-    let verdict = check(&with([poll(&GOOD[..2]), last(&GOOD)]));
+    let verdict = check(&with([poll(&GOOD[..2]), final_read(&GOOD)]));
     assert_eq!(verdict.violations, []);
     assert_eq!((verdict.counts.acknowledged, verdict.counts.polled), (4, 2));
 }
 
 #[test]
 fn two_values_at_one_offset_are_found() {
-    assert!(found(with([produce(Kind::Invoke, 4, &[14], None), poll(&[(0, 14)])])).contains(&"C1"));
+    assert!(
+        failed_checks(with([produce(Kind::Invoke, 4, &[14], None), poll(&[(0, 14)])]))
+            .contains(&"C1")
+    );
 }
 
 #[test]
 fn a_lost_acknowledged_value_is_found() {
-    assert_eq!(found(with([last(&GOOD[..3])])), ["C2"]);
+    assert_eq!(failed_checks(with([final_read(&GOOD[..3])])), ["C2"]);
 }
 
-/// A topic of which only the last value of each key stays; 10 and 22 have one key.
+/// Compaction keeps only the last value of each key. Values 10 and 22 have the same key.
 #[test]
 fn a_compacted_topic_keeps_the_last_value_of_each_key() {
     let with_later = |records: &[(i64, u64)]| {
         let later = [produce(Kind::Invoke, 4, &[22], None), produce(Kind::Ok, 4, &[22], Some(4))];
         let compacted = event(9, Kind::Info, Op::Compacted { topic: "t".to_owned() });
-        found(with(later.into_iter().chain([compacted, poll(&GOOD), last(records)])))
+        failed_checks(with(later.into_iter().chain([compacted, poll(&GOOD), final_read(records)])))
     };
     assert_eq!(with_later(&[(1, 11), (2, 12), (3, 13), (4, 22)]), Vec::<&str>::new());
     assert_eq!(with_later(&[(1, 11), (3, 13), (4, 22)]), ["C2"], "12 has no later value");
@@ -94,25 +97,25 @@ fn a_compacted_topic_keeps_the_last_value_of_each_key() {
 }
 
 #[test]
-fn a_value_twice_is_found() {
+fn a_duplicate_value_is_found() {
     let mut records = GOOD.to_vec();
     records.push((4, 10));
-    assert!(found(with([last(&records)])).contains(&"C3"));
+    assert!(failed_checks(with([final_read(&records)])).contains(&"C3"));
 }
 
 #[test]
-fn a_value_that_nobody_sent_is_found() {
+fn a_value_that_was_never_sent_is_found() {
     let mut records = GOOD.to_vec();
     records.push((4, 99));
-    assert_eq!(found(with([last(&records)])), ["C3"]);
+    assert_eq!(failed_checks(with([final_read(&records)])), ["C3"]);
 }
 
 #[test]
-fn a_value_that_was_refused_is_found() {
+fn a_rejected_value_in_the_log_is_found() {
     let mut records = GOOD.to_vec();
     records.push((4, 14));
-    let refused = [produce(Kind::Invoke, 4, &[14], None), produce(Kind::Fail, 4, &[14], None)];
-    assert_eq!(found(with(refused.into_iter().chain([last(&records)]))), ["C3"]);
+    let rejected = [produce(Kind::Invoke, 4, &[14], None), produce(Kind::Fail, 4, &[14], None)];
+    assert_eq!(failed_checks(with(rejected.into_iter().chain([final_read(&records)]))), ["C3"]);
 }
 
 #[test]
@@ -120,29 +123,29 @@ fn values_out_of_order_are_found() {
     let events = vec![
         produce(Kind::Invoke, 0, &[10], None),
         produce(Kind::Invoke, 1, &[11], None),
-        last(&[(0, 11), (1, 10)]),
+        final_read(&[(0, 11), (1, 10)]),
     ];
-    assert_eq!(found(events), ["C4"]);
+    assert_eq!(failed_checks(events), ["C4"]);
 }
 
 #[test]
 fn a_record_that_was_read_and_is_gone_is_found() {
     let unknown = produce(Kind::Invoke, 4, &[14], None);
-    let gone = found(with([unknown, poll(&[(4, 14)]), last(&GOOD)]));
+    let gone = failed_checks(with([unknown, poll(&[(4, 14)]), final_read(&GOOD)]));
     assert!(gone.contains(&"C13"), "{gone:?}");
 }
 
 #[test]
 fn an_offset_that_was_read_must_not_be_out_of_range() {
     let op = Op::OutOfRange { topic: "t".to_owned(), partition: 0, node: 2, from: 2 };
-    assert_eq!(found(with([poll(&GOOD), event(11, Kind::Fail, op)])), ["C13"]);
+    assert_eq!(failed_checks(with([poll(&GOOD), event(11, Kind::Fail, op)])), ["C13"]);
 }
 
 #[test]
-fn a_log_start_that_nobody_asked_for_is_found() {
+fn an_unrequested_log_start_is_found() {
     let mut moved = read(&GOOD[2..]);
     (moved.from, moved.log_start) = (2, 2);
-    assert_eq!(found(with([event(9, Kind::Ok, Op::FinalRead(moved))])), ["C14"]);
+    assert_eq!(failed_checks(with([event(9, Kind::Ok, Op::FinalRead(moved))])), ["C14"]);
 }
 
 #[test]
@@ -153,7 +156,7 @@ fn a_log_start_that_goes_back_is_found() {
         event(9, Kind::Ok, Op::Poll(Poll { from: log_start, log_start, ..read(records) }))
     };
     let starts = |starts: [i64; 2]| {
-        found(with(
+        failed_checks(with(
             [event(8, Kind::Invoke, deleted.clone())].into_iter().chain(starts.map(read_from)),
         ))
     };
@@ -162,7 +165,7 @@ fn a_log_start_that_goes_back_is_found() {
     let after_a_start = |of| {
         let started = event(9, Kind::Info, Op::Started { node: 1, of });
         let asked = event(8, Kind::Invoke, deleted.clone());
-        found(with([asked, read_from(2), started, read_from(0)]))
+        failed_checks(with([asked, read_from(2), started, read_from(0)]))
     };
     assert_eq!(after_a_start(3), ["C14"], "the others know");
     assert_eq!(after_a_start(1), Vec::<&str>::new());
@@ -176,8 +179,8 @@ fn replicas_that_differ_below_the_commit_point_are_found() {
         let op = Op::Replica { topic, partition, node, log_start: 0, committed: 4, batches };
         event(12, Kind::Ok, op)
     };
-    assert_eq!(found(vec![replica(1, 8), replica(2, 8)]), Vec::<&str>::new());
-    assert_eq!(found(vec![replica(1, 8), replica(2, 9)]), ["C17"]);
+    assert_eq!(failed_checks(vec![replica(1, 8), replica(2, 8)]), Vec::<&str>::new());
+    assert_eq!(failed_checks(vec![replica(1, 8), replica(2, 9)]), ["C17"]);
 }
 
 fn assigned(member: &str, generation: i32) -> Event {
@@ -198,17 +201,17 @@ fn committed(kind: Kind, offset: i64) -> Event {
 
 #[test]
 fn two_owners_in_one_generation_are_found() {
-    assert_eq!(found(vec![assigned("a", 1), assigned("b", 2)]), Vec::<&str>::new());
-    assert_eq!(found(vec![assigned("a", 1), assigned("b", 1)]), ["C9"]);
+    assert_eq!(failed_checks(vec![assigned("a", 1), assigned("b", 2)]), Vec::<&str>::new());
+    assert_eq!(failed_checks(vec![assigned("a", 1), assigned("b", 1)]), ["C9"]);
 }
 
 #[test]
 fn a_generation_that_goes_back_is_found() {
-    assert_eq!(found(vec![assigned("a", 2), assigned("a", 1)]), ["C10"]);
+    assert_eq!(failed_checks(vec![assigned("a", 2), assigned("a", 1)]), ["C10"]);
 }
 
 #[test]
-fn a_commit_that_was_shown_and_is_forgotten_is_found() {
+fn a_commit_that_was_fetched_and_then_lost_is_found() {
     let events = vec![
         commit(Kind::Invoke, "a", 1, 5),
         commit(Kind::Info, "a", 1, 5),
@@ -217,7 +220,7 @@ fn a_commit_that_was_shown_and_is_forgotten_is_found() {
         committed(Kind::Invoke, -1),
         committed(Kind::Ok, -1),
     ];
-    assert_eq!(found(events), ["C11"]);
+    assert_eq!(failed_checks(events), ["C11"]);
 }
 
 #[test]
@@ -228,16 +231,16 @@ fn a_commit_that_is_forgotten_is_found() {
         committed(Kind::Invoke, -1),
         committed(Kind::Ok, 5),
     ];
-    assert_eq!(found(events.clone()), Vec::<&str>::new());
+    assert_eq!(failed_checks(events.clone()), Vec::<&str>::new());
     events.extend([committed(Kind::Invoke, -1), committed(Kind::Ok, -1)]);
-    assert_eq!(found(events), ["C11"]);
+    assert_eq!(failed_checks(events), ["C11"]);
 }
 
 #[test]
-fn a_commit_by_somebody_else_is_found() {
+fn a_commit_by_a_non_owner_is_found() {
     let events =
         vec![assigned("a", 1), commit(Kind::Invoke, "b", 1, 5), commit(Kind::Ok, "b", 1, 5)];
-    assert_eq!(found(events), ["C12"]);
+    assert_eq!(failed_checks(events), ["C12"]);
 }
 
 #[test]
@@ -248,5 +251,5 @@ fn a_commit_of_an_old_generation_is_found() {
         commit(Kind::Invoke, "a", 1, 5),
         commit(Kind::Ok, "a", 1, 5),
     ];
-    assert_eq!(found(events), ["C12"]);
+    assert_eq!(failed_checks(events), ["C12"]);
 }

@@ -1,42 +1,42 @@
-//! What transactions left behind: C5 to C7 and C11.
+//! Checks C5 to C7 and C11, for transactions.
 //!
-//! Owns: nothing aborted is seen, each transaction is there whole or not at all, offsets and output are one,
-//! each record is copied once and in order. Never: looks at logs that no transaction writes to.
+//! Aborted records are invisible, each transaction is atomic, committed offsets match the output, and each
+//! record is copied once and in order. Logs that no transaction writes to are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Counts, Findings, Tp};
-use crate::history::{Copied, Event, Kind, Op, Poll};
+use crate::history::{CopyTransaction, Event, Kind, Op, Poll};
 
-/// What is known of one transaction, by the first value that it wrote.
+/// A transaction, identified by the first value that it wrote.
 #[derive(Debug)]
 struct Transaction<'a> {
-    copied: &'a Copied,
-    /// How its last event says that it ended.
-    end: Kind,
+    copied: &'a CopyTransaction,
+    /// The outcome according to its last event.
+    outcome: Kind,
 }
 
 #[derive(Debug, Default)]
-struct Known<'a> {
+struct Checker<'a> {
     transactions: Vec<Transaction<'a>>,
-    /// Which of them wrote a value.
+    /// The index of the transaction that wrote each value.
     by_value: BTreeMap<u64, usize>,
 }
 
 pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Counts) {
-    let mut known = Known::default();
+    let mut checker = Checker::default();
     let mut last: Vec<&Poll> = Vec::new();
     let mut up_to: BTreeMap<Tp, i64> = BTreeMap::new();
     for event in events {
         match &event.op {
-            Op::Copy(copied) => known.note(copied, event.kind),
+            Op::Copy(copied) => checker.record(copied, event.kind),
             Op::PollCommitted(poll) => {
                 counts.polled += poll.records.len();
-                known.look(poll, findings);
+                checker.check_visibility(poll, findings);
             }
             Op::FinalCommitted(poll) => {
                 counts.partitions_read += 1;
-                known.look(poll, findings);
+                checker.check_visibility(poll, findings);
                 last.push(poll);
             }
             Op::CopiedUpTo { topic, partition, offset } => {
@@ -52,11 +52,11 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
     if seen.len() != values(&last).count() {
         findings.add("C3", "a copy stands twice in the output".to_owned());
     }
-    counts.acknowledged += known.transactions.iter().filter(|it| it.end == Kind::Ok).count();
-    known.judge_whole(&seen, findings);
-    known.judge_order(&last, findings);
+    counts.acknowledged += checker.transactions.iter().filter(|it| it.outcome == Kind::Ok).count();
+    checker.check_atomicity(&seen, findings);
+    checker.check_order(&last, findings);
     for (tp, up_to) in &up_to {
-        known.judge_once(tp, *up_to, &seen, findings);
+        checker.check_exactly_once(tp, *up_to, &seen, findings);
     }
 }
 
@@ -64,98 +64,109 @@ fn values<'a>(polls: &'a [&'a Poll]) -> impl Iterator<Item = u64> + 'a {
     polls.iter().flat_map(|poll| poll.records.iter().map(|(_, value)| *value))
 }
 
-impl<'a> Known<'a> {
-    fn note(&mut self, copied: &'a Copied, kind: Kind) {
+impl<'a> Checker<'a> {
+    fn record(&mut self, copied: &'a CopyTransaction, kind: Kind) {
         let Some((_, first)) = copied.wrote.first() else { return };
-        let place = match self.by_value.get(first) {
-            Some(place) => *place,
+        let index = match self.by_value.get(first) {
+            Some(index) => *index,
             None => {
-                self.transactions.push(Transaction { copied, end: kind });
+                self.transactions.push(Transaction { copied, outcome: kind });
                 self.transactions.len() - 1
             }
         };
-        self.by_value.extend(copied.wrote.iter().map(|(_, value)| (*value, place)));
-        if let Some(transaction) = self.transactions.get_mut(place) {
-            transaction.end = kind;
+        self.by_value.extend(copied.wrote.iter().map(|(_, value)| (*value, index)));
+        if let Some(transaction) = self.transactions.get_mut(index) {
+            transaction.outcome = kind;
         }
     }
 
-    /// C5: whatever a reader sees belongs to a transaction whose commit was asked for before.
-    fn look(&self, poll: &Poll, findings: &mut Findings) {
+    /// C5: every visible record belongs to a transaction whose commit was requested earlier.
+    fn check_visibility(&self, poll: &Poll, findings: &mut Findings) {
         for (offset, value) in &poll.records {
-            let place = self.by_value.get(value).and_then(|place| self.transactions.get(*place));
-            let why = match place.map(|transaction| transaction.end) {
+            let found = self.by_value.get(value).and_then(|found| self.transactions.get(*found));
+            let reason = match found.map(|transaction| transaction.outcome) {
                 None => "nobody had asked to commit",
                 Some(Kind::Fail) => "was aborted",
                 Some(_) => continue,
             };
             let (partition, node) = (poll.partition, poll.node);
-            let what = format!(
-                "node {node} shows {value:x} at {partition}:{offset}, whose transaction {why}"
+            let message = format!(
+                "node {node} shows {value:x} at {partition}:{offset}, whose transaction {reason}"
             );
-            findings.add("C5", what);
+            findings.add("C5", message);
         }
     }
 
-    /// C6: all of a transaction is there, or nothing; all if its commit was acknowledged.
-    fn judge_whole(&self, seen: &BTreeSet<u64>, findings: &mut Findings) {
-        for Transaction { copied, end } in &self.transactions {
-            let there = copied.wrote.iter().filter(|(_, value)| seen.contains(value)).count();
-            let whole = there == copied.wrote.len();
-            if (there > 0 && !whole) || (*end == Kind::Ok && !whole) {
-                let what = format!(
-                    "{} copied {}:{}..{} ({end:?}): {there} of {} values are there",
+    /// C6: a transaction is visible completely or not at all, and completely if its commit was acknowledged.
+    fn check_atomicity(&self, seen: &BTreeSet<u64>, findings: &mut Findings) {
+        for Transaction { copied, outcome } in &self.transactions {
+            let present = copied.wrote.iter().filter(|(_, value)| seen.contains(value)).count();
+            let whole = present == copied.wrote.len();
+            if (present > 0 && !whole) || (*outcome == Kind::Ok && !whole) {
+                let message = format!(
+                    "{} copied {}:{}..{} ({outcome:?}): {present} of {} values are there",
                     copied.session,
                     copied.partition,
                     copied.first,
                     copied.next,
                     copied.wrote.len()
                 );
-                findings.add("C6", what);
+                findings.add("C6", message);
             }
         }
     }
 
-    /// C4: copies of one partition stand in the order of what they were made of.
-    fn judge_order(&self, last: &[&Poll], findings: &mut Findings) {
+    /// C4: the output for one input partition is in input order.
+    fn check_order(&self, last: &[&Poll], findings: &mut Findings) {
         for poll in last {
             let mut ends: BTreeMap<(&str, i32), i64> = BTreeMap::new();
             for (offset, value) in &poll.records {
-                let place = self.by_value.get(value).and_then(|at| self.transactions.get(*at));
-                let Some(Transaction { copied, .. }) = place else { continue };
+                let found = self.by_value.get(value).and_then(|at| self.transactions.get(*at));
+                let Some(Transaction { copied, .. }) = found else { continue };
                 let end = ends.entry((&copied.topic, copied.partition)).or_default();
                 if copied.first < *end && copied.next != *end {
-                    let what = format!(
+                    let message = format!(
                         "{}:{offset} is a copy of {}..{}, behind one that ends at {end}",
                         poll.partition, copied.first, copied.next
                     );
-                    findings.add("C4", what);
+                    findings.add("C4", message);
                 }
                 *end = copied.next;
             }
         }
     }
 
-    /// C11: what is there was made of everything below the committed offset, each offset once.
-    fn judge_once(&self, tp: &Tp, up_to: i64, seen: &BTreeSet<u64>, findings: &mut Findings) {
-        let of_it = |copied: &&Copied| copied.topic == tp.0 && copied.partition == tp.1;
-        let is_there =
-            |copied: &&Copied| copied.wrote.iter().any(|(_, value)| seen.contains(value));
+    /// C11: the output covers each input offset below the committed offset exactly once.
+    fn check_exactly_once(
+        &self,
+        tp: &Tp,
+        up_to: i64,
+        seen: &BTreeSet<u64>,
+        findings: &mut Findings,
+    ) {
+        let in_partition =
+            |copied: &&CopyTransaction| copied.topic == tp.0 && copied.partition == tp.1;
+        let is_visible =
+            |copied: &&CopyTransaction| copied.wrote.iter().any(|(_, value)| seen.contains(value));
         let all = self.transactions.iter().map(|transaction| transaction.copied);
-        let mut ranges: Vec<(i64, i64)> =
-            all.filter(of_it).filter(is_there).map(|copied| (copied.first, copied.next)).collect();
+        let mut ranges: Vec<(i64, i64)> = all
+            .filter(in_partition)
+            .filter(is_visible)
+            .map(|copied| (copied.first, copied.next))
+            .collect();
         ranges.sort_unstable();
         let mut expected = 0;
         for (first, next) in ranges {
             if first != expected {
-                let what = format!("{tp:?}: copies go on at {first}, and had come to {expected}");
-                findings.add("C11", what);
+                let message =
+                    format!("{tp:?}: copies go on at {first}, and had come to {expected}");
+                findings.add("C11", message);
             }
             expected = next;
         }
         if expected != up_to {
-            let what = format!("{tp:?}: {up_to} is committed, and copies end at {expected}");
-            findings.add("C11", what);
+            let message = format!("{tp:?}: {up_to} is committed, and copies end at {expected}");
+            findings.add("C11", message);
         }
     }
 }
@@ -167,7 +178,7 @@ mod tests {
 
     fn copied(first: i64, next: i64, wrote: &[(i32, u64)]) -> Op {
         let (session, topic, wrote) = ("id".to_owned(), "log".to_owned(), wrote.to_vec());
-        Op::Copy(Copied { session, topic, partition: 0, first, next, wrote })
+        Op::Copy(CopyTransaction { session, topic, partition: 0, first, next, wrote })
     }
 
     fn poll(records: &[(i64, u64)]) -> Poll {
@@ -193,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_copied_once_is_fine() {
+    fn an_exactly_once_copy_passes() {
         let (one, two) = (copied(0, 2, &[(0, 1), (0, 2)]), copied(2, 3, &[(0, 3)]));
         let ops = vec![
             (Kind::Invoke, one.clone()),

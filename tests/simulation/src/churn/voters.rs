@@ -1,6 +1,5 @@
-//! Who votes on the metadata, as an operator changes it.
-//!
-//! Owns: asking who votes, taking a vote away, giving one. Never: when, or how often.
+//! Requests that describe the metadata quorum, and add or remove a voter. The caller decides when to send
+//! them.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -19,10 +18,10 @@ use crate::client::Connection;
 const METADATA: &str = "__cluster_metadata";
 const DESCRIBE_VERSION: i16 = 2;
 const CHANGE_VERSION: i16 = 0;
-/// For one that is to vote to have the whole log.
+/// The time that a new voter gets to catch up with the log.
 const CATCH_UP_MILLIS: i32 = 3_000;
-/// Beyond it, for a majority.
-const DEADLINE: Duration = Duration::from_secs(8);
+/// The catch-up time, plus time for a majority to commit the change.
+const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A replica of the metadata log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,25 +31,25 @@ pub(crate) struct Voter {
 }
 
 impl Voter {
-    fn of(state: &ReplicaState) -> Self {
+    fn from_state(state: &ReplicaState) -> Self {
         Self { node: state.replica_id.0, directory: state.replica_directory_id }
     }
 }
 
-/// Those who vote, and those who only follow the log.
+/// Returns the voters and the observers.
 pub(crate) async fn describe(connection: &mut Connection) -> io::Result<(Vec<Voter>, Vec<Voter>)> {
     let topic = TopicData::default()
         .with_topic_name(TopicName(StrBytes::from_static_str(METADATA)))
         .with_partitions(vec![PartitionData::default()]);
     let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-    let answer = connection.call(DESCRIBE_VERSION, &request, DEADLINE).await?;
-    let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let response = connection.call(DESCRIBE_VERSION, &request, TIMEOUT).await?;
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let quorum = partitions.next().ok_or(ErrorKind::UnexpectedEof)?;
-    if quorum.error_code != 0 || answer.error_code != 0 {
-        let code = ErrorCode::from_code(quorum.error_code.max(answer.error_code));
+    if quorum.error_code != 0 || response.error_code != 0 {
+        let code = ErrorCode::from_code(quorum.error_code.max(response.error_code));
         return Err(io::Error::other(format!("DescribeQuorum: {code:?}")));
     }
-    let all = |states: &[ReplicaState]| states.iter().map(Voter::of).collect();
+    let all = |states: &[ReplicaState]| states.iter().map(Voter::from_state).collect();
     Ok((all(&quorum.current_voters), all(&quorum.observers)))
 }
 
@@ -60,7 +59,7 @@ pub(super) async fn add(connection: &mut Connection, voter: Voter) -> io::Result
         .with_timeout_ms(CATCH_UP_MILLIS)
         .with_voter_id(voter.node)
         .with_voter_directory_id(voter.directory);
-    Ok(connection.call(CHANGE_VERSION, &request, DEADLINE).await?.error_code)
+    Ok(connection.call(CHANGE_VERSION, &request, TIMEOUT).await?.error_code)
 }
 
 pub(super) async fn remove(connection: &mut Connection, voter: Voter) -> io::Result<i16> {
@@ -68,5 +67,5 @@ pub(super) async fn remove(connection: &mut Connection, voter: Voter) -> io::Res
         .with_cluster_id(None)
         .with_voter_id(voter.node)
         .with_voter_directory_id(voter.directory);
-    Ok(connection.call(CHANGE_VERSION, &request, DEADLINE).await?.error_code)
+    Ok(connection.call(CHANGE_VERSION, &request, TIMEOUT).await?.error_code)
 }

@@ -1,6 +1,6 @@
-//! Whole brokers, one or more, with idempotent producers, readers and groups.
+//! The main scenario: one or more complete brokers with idempotent producers, readers and groups.
 //!
-//! Owns: the brokers' settings and their clients. Never: how it is judged.
+//! This module configures the brokers and starts their clients. `check` checks the history.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,128 +13,128 @@ use ottla_broker::{Broker, BrokerOptions, Storage};
 use ottla_config::loader::{self, Sources};
 use turmoil::{Builder, Sim};
 
-use super::lasting::{self, Fault};
+use super::lasting_faults::{self, Fault};
 use super::restore::{self, Loss};
-use super::tiers::Lookout;
-use super::{Outcome, Plan, Tally, replicas};
+use super::tiered_storage::EvictionMonitor;
+use super::{Outcome, RunOptions, RunStats, replicas};
 use crate::check::Violation;
 use crate::churn::{Churn, ChurnTask};
 use crate::client::{Connection, PORT};
-use crate::copying::{CommittedReaderTask, CopierTask};
-use crate::disk::{HostDisk, Survival};
-use crate::faults::{Menu, Nemesis, Node, Rhythm};
+use crate::clock::{self, HostClock, WallSkew};
+use crate::disk::{HostDisk, UnsyncedBlocks};
+use crate::exactly_once::{CommittedReaderTask, CopierTask};
+use crate::faults::{FaultConfig, FaultPattern, Nemesis, Node};
 use crate::firewall::Firewall;
 use crate::groups::MemberTask;
 use crate::history::{History, Kind, Op};
 use crate::multi_topic::{Api, MultiTopicReader};
-use crate::network::Turmoil;
-use crate::objects::Bucket;
-use crate::queues::{self, WorkerTask};
+use crate::network::TurmoilNetwork;
+use crate::object_store::Bucket;
 use crate::random::Random;
+use crate::share_groups::{self, ShareConsumerTask};
 use crate::transactions::Protocol;
-use crate::workload::{Desk, Keeps, ProducerTask, ReaderTask, Repeats, final_read};
-use crate::world::{self, HostClock, WallSkew};
+use crate::workload::{ProducerTask, ReaderTask, Replays, Retention, Workload, final_read};
 
 const TOPIC: &str = "log";
-/// Beside it where old records go: one that is compacted.
-const TABLE: &str = "table";
-/// Beside one with a second tier that keeps everything: one that does not.
-const RECENT: &str = "recent";
-/// What it keeps in both tiers, and on a disk.
+/// An additional compacted topic, in scenarios that delete old records.
+const COMPACTED_TOPIC: &str = "table";
+/// An additional tiered topic with size-based retention. The main topic keeps everything.
+const RECENT_TOPIC: &str = "recent";
+/// Its `retention.bytes` and `local.retention.bytes`.
 const RECENT_BYTES: u64 = 48_000;
 const RECENT_LOCAL_BYTES: u64 = 24_000;
-/// What transactions make of the log.
-const COPIES: &str = "copies";
+/// The topic to which transactions copy the main topic.
+const OUTPUT_TOPIC: &str = "copies";
 const PARTITIONS: i32 = 2;
 const CONTROLLER_PORT: u16 = 9093;
-/// After everything is done replicas must be equal this much later.
-const EQUAL_WITHIN: u64 = 6_000;
+/// The replicas must be equal this long after the clients have finished.
+const CONVERGE_MILLIS: u64 = 6_000;
 /// `ottla.remote.copy.max.lag.ms` of a cluster that is going to be lost.
 pub(super) const UPLOAD_BOUND_MILLIS: u64 = 1_500;
 
-/// What runs.
+/// A scenario's brokers, workloads and faults.
 #[derive(Clone, Copy, Debug)]
-pub struct Layout {
+pub struct ScenarioConfig {
     pub brokers: i32,
     /// A consumer group commits offsets.
     pub groups: bool,
-    /// A bit of a log rots. Where there is one replica its clients may wait for ever, but no offset
-    /// may become another record's.
-    pub rot: bool,
-    pub survival: Survival,
+    /// One bit of a log is flipped. With one replica its clients may block forever, but no offset may be
+    /// reused for another record.
+    pub bit_rot: bool,
+    pub unsynced: UnsyncedBlocks,
     pub churn: Churn,
-    pub rhythm: Rhythm,
-    pub repeats: Repeats,
-    /// Topics lose old records, so that a replica that was away gets the log, not its entries.
-    pub shrinks: bool,
+    pub pattern: FaultPattern,
+    pub replays: Replays,
+    /// Topics delete old records, so that a replica needs a snapshot transfer after an outage.
+    pub deletes_old_records: bool,
     /// One of the hosts goes down early and never comes back.
-    pub one_goes: bool,
+    pub loses_node: bool,
     /// The log is copied by transactions.
     pub transactions: bool,
-    /// A share group works the log off.
-    pub queue: bool,
-    /// Topics have a second tier.
-    pub tiered: bool,
-    /// Producers hardly pause, and every leader spares a follower where it can.
+    /// A share group consumes the topic.
+    pub share_group: bool,
+    /// Topics use tiered storage.
+    pub tiered_storage: bool,
+    /// Producers hardly pause, and every leader has a spare follower where possible.
     pub spares: bool,
     /// A share consumer reads all topics at once.
-    pub shares_topics: bool,
+    pub multi_topic_share: bool,
     /// The cluster is lost and restored, instead of all other faults.
     pub loss: Option<Loss>,
-    /// One fault lasts, instead of all others.
+    /// One long-lasting fault replaces all others.
     pub lasting: Option<Fault>,
 }
 
-impl Layout {
+impl ScenarioConfig {
     /// Brokers with groups, whose disks keep all or nothing of what was not synced.
     #[must_use]
-    pub const fn of(brokers: i32) -> Self {
+    pub const fn new(brokers: i32) -> Self {
         Self {
             brokers,
             groups: true,
-            rot: false,
-            survival: Survival::AllOrNothing,
+            bit_rot: false,
+            unsynced: UnsyncedBlocks::AllOrNothing,
             churn: Churn::Nothing,
-            rhythm: Rhythm::Mixed,
-            repeats: Repeats::Never,
-            shrinks: false,
-            one_goes: false,
+            pattern: FaultPattern::Mixed,
+            replays: Replays::Never,
+            deletes_old_records: false,
+            loses_node: false,
             transactions: false,
-            queue: false,
-            tiered: false,
+            share_group: false,
+            tiered_storage: false,
             spares: false,
-            shares_topics: false,
+            multi_topic_share: false,
             loss: None,
             lasting: None,
         }
     }
 
-    /// After the faults everything must be done within this time. Without one of the hosts the others depend
-    /// on links that a cut has left dead, which they give up after five seconds; copiers are far behind those
-    /// whose records they copy.
-    const fn healed_within(self) -> u64 {
+    /// The time in which the clients must finish after the faults. With a lost host, the others depend on
+    /// links that a partition has broken, which time out after five seconds. Copiers lag far behind the
+    /// producers.
+    const fn recovery_millis(self) -> u64 {
         if self.transactions {
             60_000
-        } else if self.one_goes || self.queue || self.tiered {
+        } else if self.loses_node || self.share_group || self.tiered_storage {
             40_000
         } else {
             20_000
         }
     }
 
-    /// The first three may vote on the metadata from the beginning.
+    /// The number of initial metadata voters: the first three brokers.
     const fn voters(self) -> i32 {
         if self.brokers < 3 { self.brokers } else { 3 }
     }
 }
 
-/// What a broker's host is made of; a restart gets the same.
+/// The state of a broker's host that persists across restarts.
 #[derive(Clone, Debug)]
 pub(super) struct Machine {
     pub(super) id: i32,
     /// The id of its cluster's first broker.
-    first: i32,
-    layout: Layout,
+    first_id: i32,
+    config: ScenarioConfig,
     pub(super) disk: HostDisk,
     skew: WallSkew,
     pub(super) halted: Arc<AtomicBool>,
@@ -146,17 +146,17 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(
-        (first, id): (i32, i32),
-        layout: Layout,
-        plan: &Plan,
+        (first_id, id): (i32, i32),
+        config: ScenarioConfig,
+        plan: &RunOptions,
         bucket: Option<&Bucket>,
         random: &mut Random,
     ) -> Self {
         Self {
             id,
-            first,
-            layout,
-            disk: HostDisk::new(random, layout.survival),
+            first_id,
+            config,
+            disk: HostDisk::new(random, config.unsynced),
             skew: WallSkew::default(),
             halted: Arc::default(),
             firewall: Firewall::default(),
@@ -169,23 +169,23 @@ impl Machine {
 
 /// Runs one seed.
 #[must_use]
-pub fn run(plan: &Plan, layout: Layout) -> Outcome {
-    if let Some(loss) = layout.loss {
-        return restore::run(plan, layout, loss);
+pub fn run(plan: &RunOptions, config: ScenarioConfig) -> Outcome {
+    if let Some(loss) = config.loss {
+        return restore::run(plan, config, loss);
     }
-    if let Some(fault) = layout.lasting {
-        return lasting::run(plan, layout, fault);
+    if let Some(fault) = config.lasting {
+        return lasting_faults::run(plan, config, fault);
     }
     let mut random = Random::new(plan.seed);
-    let mut sim = network(plan, Duration::from_millis(1));
+    let mut sim = build_sim(plan, Duration::from_millis(1));
     let mut nodes = Vec::new();
-    let bucket = layout.tiered.then(|| Bucket::new(&mut random));
-    for id in 1..=layout.brokers {
-        let node = Node::new(id, &mut random, layout.survival);
+    let bucket = config.tiered_storage.then(|| Bucket::new(&mut random));
+    for id in 1..=config.brokers {
+        let node = Node::new(id, &mut random, config.unsynced);
         let machine = Machine {
             id,
-            first: 1,
-            layout,
+            first_id: 1,
+            config,
             disk: node.disk.clone(),
             skew: node.skew.clone(),
             halted: Arc::clone(&node.halted),
@@ -197,77 +197,94 @@ pub fn run(plan: &Plan, layout: Layout) -> Outcome {
         sim.host(node.name.clone(), move || serve(machine.clone()));
         nodes.push(node);
     }
-    let disks: Vec<HostDisk> = nodes.iter().map(|node| node.disk.clone()).collect();
-    let ids = (1..=layout.brokers).collect();
-    let mut desk = Desk::new(plan.history.clone(), ids, TOPIC, PARTITIONS);
-    (desk.repeats, desk.tiered) = (layout.repeats, layout.tiered);
-    let desks = match layout {
-        Layout { shrinks: true, .. } => shrinking(&desk),
-        Layout { tiered: true, transactions: false, one_goes: false, .. } => tiered(&desk),
-        _ => vec![desk.clone()],
+    let disk_hashes: Vec<HostDisk> = nodes.iter().map(|node| node.disk.clone()).collect();
+    let ids = (1..=config.brokers).collect();
+    let mut workload = Workload::new(plan.history.clone(), ids, TOPIC, PARTITIONS);
+    (workload.replays, workload.tiered) = (config.replays, config.tiered_storage);
+    let workloads = match config {
+        ScenarioConfig { deletes_old_records: true, .. } => cleanup_workloads(&workload),
+        ScenarioConfig { tiered_storage: true, transactions: false, loses_node: false, .. } => {
+            tiered_workloads(&workload)
+        }
+        _ => vec![workload.clone()],
     };
-    let gone = layout.one_goes.then(|| random.pick(&desk.nodes).copied()).flatten();
+    let lost_node = config.loses_node.then(|| random.pick(&workload.nodes).copied()).flatten();
     let done = Rc::new(Cell::new(0));
-    let clients = clients(&mut sim, &desks, &mut random, (layout, gone, &done));
+    let clients = spawn_clients(&mut sim, &workloads, &mut random, (config, lost_node, &done));
     let total = clients.len();
-    let rot = layout.rot.then(|| rotting(layout, &mut random).to_owned());
-    let rhythm = layout.rhythm;
-    let holds = layout.queue || layout.tiered;
-    let menu = Menu { disks: true, clocks: true, clients, rot, rhythm, holds, written: COPIES };
-    if layout.rot && layout.brokers == 1 {
-        plan.history.rotten(TOPIC, 0);
+    let corrupt_topic = config.bit_rot.then(|| topic_to_corrupt(config, &mut random).to_owned());
+    let pattern = config.pattern;
+    let pauses = config.share_group || config.tiered_storage;
+    let fault_config = FaultConfig {
+        disks: true,
+        clocks: true,
+        clients,
+        corrupt_topic,
+        pattern,
+        pauses,
+        output_topic: OUTPUT_TOPIC,
+    };
+    if config.bit_rot && config.brokers == 1 {
+        plan.history.mark_corrupt(TOPIC, 0);
     }
-    let mut nemesis = Nemesis::new(nodes, random.split(), menu, plan.history.clone());
-    nemesis.gone = gone.and_then(|id| usize::try_from(id - 1).ok());
+    let mut nemesis = Nemesis::new(nodes, random.split(), fault_config, plan.history.clone());
+    nemesis.lost_node = lost_node.and_then(|id| usize::try_from(id - 1).ok());
     nemesis.bucket = bucket.clone();
-    let mut lookout = bucket.map(|bucket| Lookout::new(&desk, &disks, &bucket));
-    let (within, trouble) = (layout.healed_within(), (&mut nemesis, lookout.as_mut()));
-    let mut extra = drive(&mut sim, (plan, within), &desk, trouble, || done.get() == total);
-    if layout.rot && layout.brokers == 1 {
-        extra.retain(|violation| violation.check != "liveness");
+    let mut monitor = bucket.map(|bucket| EvictionMonitor::new(&workload, &disk_hashes, &bucket));
+    let (timeout, hooks) = (config.recovery_millis(), (&mut nemesis, monitor.as_mut()));
+    let mut violations = drive(&mut sim, (plan, timeout), &workload, hooks, || done.get() == total);
+    if config.bit_rot && config.brokers == 1 {
+        violations.retain(|violation| violation.check != "liveness");
     }
-    if extra.is_empty() && layout.brokers > 1 {
-        let mut stay = disks.clone();
-        nemesis.gone.map(|index| stay.remove(index));
-        extra = equal(&mut sim, &desks, &stay);
+    if violations.is_empty() && config.brokers > 1 {
+        let mut surviving = disk_hashes.clone();
+        nemesis.lost_node.map(|index| surviving.remove(index));
+        violations = wait_for_replicas(&mut sim, &workloads, &surviving);
     }
-    extra.extend(world::panics());
-    let shipped = disks.iter().map(HostDisk::shipped).sum();
-    let disks = disks.iter().map(|disk| disk.sim().trace_hash()).collect();
+    violations.extend(clock::take_panics());
+    let snapshots = disk_hashes.iter().map(HostDisk::snapshots_installed).sum();
+    let disk_hashes = disk_hashes.iter().map(|disk| disk.sim().trace_hash()).collect();
     let (crashes, faults) = (nemesis.crashes, nemesis.faults);
-    Outcome::of(plan, Tally { crashes, faults, shipped, disks, extra })
+    Outcome::new(plan, RunStats { crashes, faults, snapshots, disk_hashes, violations })
 }
 
-/// Whose log rots: that of a broker's own records, too, where others have them.
-fn rotting(layout: Layout, random: &mut Random) -> &'static str {
+/// Chooses the topic to corrupt. Internal topics are candidates if they are replicated.
+fn topic_to_corrupt(config: ScenarioConfig, random: &mut Random) -> &'static str {
     const REPLICATED: [&str; 4] = [TOPIC, TOPIC, "__consumer_offsets", "__cluster_metadata"];
-    let any = if layout.brokers > 1 { random.pick(&REPLICATED) } else { None };
+    let any = if config.brokers > 1 { random.pick(&REPLICATED) } else { None };
     any.copied().unwrap_or(TOPIC)
 }
 
-/// Topics that lose old records: one by size, one that is compacted.
-fn shrinking(desk: &Desk) -> Vec<Desk> {
+/// Two topics that delete old records: one by size, one by compaction.
+fn cleanup_workloads(workload: &Workload) -> Vec<Workload> {
     for partition in 0..PARTITIONS {
         // Retention may delete anything.
         let (topic, before) = (TOPIC.to_owned(), i64::MAX);
         let op = Op::DeleteRecords { topic, partition, before };
-        desk.history.record("retention", Kind::Invoke, op);
+        workload.history.record("retention", Kind::Invoke, op);
     }
-    desk.history.record("cleaner", Kind::Info, Op::Compacted { topic: TABLE.to_owned() });
-    vec![desk.beside(TOPIC, PARTITIONS, Keeps::Newest), desk.beside(TABLE, 1, Keeps::Latest)]
+    workload.history.record(
+        "cleaner",
+        Kind::Info,
+        Op::Compacted { topic: COMPACTED_TOPIC.to_owned() },
+    );
+    vec![
+        workload.for_topic(TOPIC, PARTITIONS, Retention::BySize),
+        workload.for_topic(COMPACTED_TOPIC, 1, Retention::Compact),
+    ]
 }
 
-/// Topics with a second tier: one that keeps everything, and one that loses old records from both.
-fn tiered(desk: &Desk) -> Vec<Desk> {
-    let (topic, bytes) = (RECENT.to_owned(), RECENT_BYTES);
-    desk.history.record("retention", Kind::Info, Op::Keeps { topic: topic.clone(), bytes });
+/// Two tiered topics: one keeps everything, and one deletes old records from both tiers.
+fn tiered_workloads(workload: &Workload) -> Vec<Workload> {
+    let (topic, bytes) = (RECENT_TOPIC.to_owned(), RECENT_BYTES);
+    workload.history.record("retention", Kind::Info, Op::Keeps { topic: topic.clone(), bytes });
     let op = Op::DeleteRecords { topic, partition: 0, before: i64::MAX };
-    desk.history.record("retention", Kind::Invoke, op);
-    vec![desk.clone(), desk.beside(RECENT, 1, Keeps::Newest)]
+    workload.history.record("retention", Kind::Invoke, op);
+    vec![workload.clone(), workload.for_topic(RECENT_TOPIC, 1, Retention::BySize)]
 }
 
 /// A network with the seed's latencies.
-pub(super) fn network<'a>(plan: &Plan, tick: Duration) -> Sim<'a> {
+pub(super) fn build_sim<'a>(plan: &RunOptions, tick: Duration) -> Sim<'a> {
     let mut builder = Builder::new();
     builder
         .simulation_duration(Duration::from_secs(100_000))
@@ -280,20 +297,20 @@ pub(super) fn network<'a>(plan: &Plan, tick: Duration) -> Sim<'a> {
     builder.build()
 }
 
-/// Faults for the plan's time, then none until all clients are done, which must not take long.
+/// Injects faults for the configured time, then runs without faults until the clients finish or time out.
 fn drive(
     sim: &mut Sim<'_>,
-    (plan, within): (&Plan, u64),
-    desk: &Desk,
-    (nemesis, mut lookout): (&mut Nemesis, Option<&mut Lookout>),
+    (plan, timeout): (&RunOptions, u64),
+    workload: &Workload,
+    (nemesis, mut monitor): (&mut Nemesis, Option<&mut EvictionMonitor>),
     done: impl Fn() -> bool,
 ) -> Vec<Violation> {
-    for now in 0..plan.millis + within {
+    for now in 0..plan.millis + timeout {
         if now < plan.millis {
             nemesis.step(sim, now);
         } else if now == plan.millis {
             nemesis.heal(sim);
-            desk.finish();
+            workload.finish();
         } else if done() {
             return Vec::new();
         } else {
@@ -302,148 +319,162 @@ fn drive(
         if let Err(stopped) = step(sim) {
             return vec![stopped];
         }
-        if let Some(lookout) = &mut lookout {
-            lookout.look(now);
+        if let Some(monitor) = &mut monitor {
+            monitor.poll(now);
         }
     }
-    let what = format!("not everything was done {within} ms after the last fault");
-    vec![Violation { check: "liveness", what }]
+    let message = format!("not everything was done {timeout} ms after the last fault");
+    vec![Violation { check: "liveness", message }]
 }
 
 pub(super) fn step(sim: &mut Sim<'_>) -> Result<(), Violation> {
-    world::set_elapsed(sim.elapsed());
+    clock::set_elapsed(sim.elapsed());
     match sim.step() {
         Ok(_) => Ok(()),
-        Err(error) => Err(Violation { check: "run", what: error.to_string() }),
+        Err(error) => Err(Violation { check: "run", message: error.to_string() }),
     }
 }
 
-fn partitions(desks: &[Desk]) -> impl Iterator<Item = (&Desk, i32)> {
-    desks.iter().flat_map(|desk| (0..desk.partitions).map(move |partition| (desk, partition)))
+fn partitions(workloads: &[Workload]) -> impl Iterator<Item = (&Workload, i32)> {
+    workloads
+        .iter()
+        .flat_map(|workload| (0..workload.partitions).map(move |partition| (workload, partition)))
 }
 
-/// Goes on until every replica holds all that is committed; writes down what each of them holds.
-pub(super) fn equal(sim: &mut Sim<'_>, desks: &[Desk], disks: &[HostDisk]) -> Vec<Violation> {
+/// Runs until every replica has all committed records, then records each replica's contents.
+pub(super) fn wait_for_replicas(
+    sim: &mut Sim<'_>,
+    workloads: &[Workload],
+    disks: &[HostDisk],
+) -> Vec<Violation> {
     let mut missing = Vec::new();
-    for _ in 0..EQUAL_WITHIN / 200 {
+    for _ in 0..CONVERGE_MILLIS / 200 {
         for _ in 0..200 {
             if let Err(stopped) = step(sim) {
                 return vec![stopped];
             }
         }
-        missing =
-            partitions(desks).filter_map(|(desk, p)| replicas::missing(desk, disks, p)).collect();
+        missing = partitions(workloads)
+            .filter_map(|(workload, p)| replicas::find_lagging(workload, disks, p))
+            .collect();
         if missing.is_empty() {
             break;
         }
     }
-    for (desk, partition) in partitions(desks) {
-        replicas::record(desk, disks, partition);
+    for (workload, partition) in partitions(workloads) {
+        replicas::record(workload, disks, partition);
     }
-    missing.into_iter().map(|what| Violation { check: "liveness", what }).collect()
+    missing.into_iter().map(|message| Violation { check: "liveness", message }).collect()
 }
 
-/// Producers, readers, group members and the last reads, each a host of its own.
-fn clients(
+/// Starts the producers, readers, group members and final reads, each client on a separate host.
+fn spawn_clients(
     sim: &mut Sim<'_>,
-    desks: &[Desk],
+    workloads: &[Workload],
     random: &mut Random,
-    (layout, gone, done): (Layout, Option<i32>, &Rc<Cell<usize>>),
+    (config, lost_node, done): (ScenarioConfig, Option<i32>, &Rc<Cell<usize>>),
 ) -> Vec<String> {
     let mut names = Vec::new();
-    let keeps_all = layout.shrinks || layout.transactions || layout.queue || layout.tiered;
+    let keeps_all = config.deletes_old_records
+        || config.transactions
+        || config.share_group
+        || config.tiered_storage;
     let deletes = random.one_in(2) && !keeps_all;
-    for (desk, partition) in partitions(desks) {
+    for (workload, partition) in partitions(workloads) {
         for number in 0..2 {
-            names.push(producer(sim, (desk, partition, number), random, (layout, done)));
+            names.push(spawn_producer(sim, (workload, partition, number), random, (config, done)));
         }
-        let name = format!("r{}", place(desk, partition));
+        let name = format!("r{}", host_suffix(workload, partition));
         let reader = ReaderTask {
-            desk: desk.clone(),
+            workload: workload.clone(),
             name: name.clone(),
             partition,
             random: random.split(),
-            anywhere: layout.brokers > 1,
+            reads_followers: config.brokers > 1,
             deletes,
         };
-        names.push(client(sim, name, done, reader.run()));
+        names.push(spawn_client(sim, name, done, reader.run()));
     }
-    let apis = [(desks.len() > 1, Api::Fetch, "m0"), (layout.shares_topics, Api::ShareFetch, "m1")];
+    let apis = [
+        (workloads.len() > 1, Api::Fetch, "m0"),
+        (config.multi_topic_share, Api::ShareFetch, "m1"),
+    ];
     for (_, api, name) in apis.into_iter().filter(|(runs, ..)| *runs) {
-        let (desks, name) = (desks.to_vec(), name.to_owned());
-        let reader = MultiTopicReader { desks, name: name.clone(), api, random: random.split() };
-        names.push(client(sim, name, done, reader.run()));
+        let (workloads, name) = (workloads.to_vec(), name.to_owned());
+        let reader =
+            MultiTopicReader { workloads, name: name.clone(), api, random: random.split() };
+        names.push(spawn_client(sim, name, done, reader.run()));
     }
-    let Some(desk) = desks.first() else { return names };
-    if layout.churn != Churn::Nothing {
-        let (desk, random, churn) = (desk.clone(), random.split(), layout.churn);
-        let operator = ChurnTask { desk, random, churn, gone };
-        names.push(client(sim, "operator".to_owned(), done, operator.run()));
+    let Some(workload) = workloads.first() else { return names };
+    if config.churn != Churn::Nothing {
+        let (workload, random, churn) = (workload.clone(), random.split(), config.churn);
+        let operator = ChurnTask { workload, random, churn, lost_node };
+        names.push(spawn_client(sim, "operator".to_owned(), done, operator.run()));
     }
-    for number in 0..if layout.groups { 2 } else { 0 } {
+    for number in 0..if config.groups { 2 } else { 0 } {
         let name = format!("g{number}");
         let member = MemberTask {
-            desk: desk.clone(),
+            workload: workload.clone(),
             group: Arc::from("group"),
             name: name.clone(),
             random: random.split(),
         };
-        names.push(client(sim, name, done, member.run()));
+        names.push(spawn_client(sim, name, done, member.run()));
     }
-    if layout.transactions {
-        names.extend(copiers(sim, desk, random, (layout, done)));
+    if config.transactions {
+        names.extend(spawn_copiers(sim, workload, random, (config, done)));
     }
-    if layout.queue {
-        names.extend(workers(sim, desk, random, done));
+    if config.share_group {
+        names.extend(spawn_share_consumers(sim, workload, random, done));
     }
     names
 }
 
 /// Three members of a share group.
-fn workers(
+fn spawn_share_consumers(
     sim: &mut Sim<'_>,
-    desk: &Desk,
+    workload: &Workload,
     random: &mut Random,
     done: &Rc<Cell<usize>>,
 ) -> Vec<String> {
-    let rules = queues::Rules::of(random);
-    let (topic, deliveries_max) = (desk.topic.to_string(), rules.deliveries_max);
-    let op = Op::Queue { topic, lock_millis: queues::LOCK_MILLIS, deliveries_max };
-    desk.history.record("run", Kind::Info, op);
+    let group_config = share_groups::ShareGroupConfig::random(random);
+    let (topic, deliveries_max) = (workload.topic.to_string(), group_config.deliveries_max);
+    let op = Op::Queue { topic, lock_millis: share_groups::LOCK_MILLIS, deliveries_max };
+    workload.history.record("run", Kind::Info, op);
     let names = (0..3).map(|number| {
         let name = format!("q{number}");
-        let worker = WorkerTask {
-            desk: desk.clone(),
+        let worker = ShareConsumerTask {
+            workload: workload.clone(),
             name: name.clone(),
-            rules,
+            config: group_config,
             random: random.split(),
-            reads_letters: number == 0,
+            reads_dead_letters: number == 0,
         };
-        client(sim, name, done, worker.run())
+        spawn_client(sim, name, done, worker.run())
     });
     names.collect()
 }
 
-/// Two copiers for each partition of the log, which take its transactional id from one another, and a reader
-/// for each partition of the copies.
-fn copiers(
+/// Starts two copiers per input partition, which share a transactional id, and one reader per output
+/// partition.
+fn spawn_copiers(
     sim: &mut Sim<'_>,
-    from: &Desk,
+    input: &Workload,
     random: &mut Random,
-    (layout, done): (Layout, &Rc<Cell<usize>>),
+    (config, done): (ScenarioConfig, &Rc<Cell<usize>>),
 ) -> Vec<String> {
     let mut names = Vec::new();
-    let to = from.beside(COPIES, PARTITIONS, Keeps::All);
-    let copies = i16::try_from(layout.voters()).unwrap_or(1);
+    let output = input.for_topic(OUTPUT_TOPIC, PARTITIONS, Retention::Unlimited);
+    let replicas = i16::try_from(config.voters()).unwrap_or(1);
     for partition in 0..PARTITIONS {
-        // With one epoch for many transactions, what comes a second time may end the next one.
-        let is_first = layout.repeats == Repeats::Never && random.one_in(3);
-        let protocol = if is_first { Protocol::First } else { Protocol::Second };
+        // Protocol v1 uses one epoch for many transactions, so a replayed request could end the next one.
+        let uses_v1 = config.replays == Replays::Never && random.one_in(3);
+        let protocol = if uses_v1 { Protocol::V1 } else { Protocol::V2 };
         for number in 0..2 {
             let name = format!("c{number}p{partition}");
             let copier = CopierTask {
-                from: from.clone(),
-                to: to.clone(),
+                input: input.clone(),
+                output: output.clone(),
                 partition,
                 name: name.clone(),
                 id: format!("copy-{partition}"),
@@ -451,60 +482,60 @@ fn copiers(
                 protocol,
                 random: random.split(),
             };
-            to.producer_begins();
-            let (desk, mut random) = (to.clone(), random.split());
-            names.push(client(sim, name, done, async move {
-                set_up(&desk, copies, &mut random).await;
+            output.producer_started();
+            let (workload, mut random) = (output.clone(), random.split());
+            names.push(spawn_client(sim, name, done, async move {
+                create_topic(&workload, replicas, &mut random).await;
                 copier.run().await;
             }));
         }
         let name = format!("s{partition}");
-        let (desk, random) = (to.clone(), random.split());
-        let reader = CommittedReaderTask { desk, partition, name: name.clone(), random };
-        names.push(client(sim, name, done, reader.run()));
+        let (workload, random) = (output.clone(), random.split());
+        let reader = CommittedReaderTask { workload, partition, name: name.clone(), random };
+        names.push(spawn_client(sim, name, done, reader.run()));
     }
     names
 }
 
 /// A partition as part of a host's name.
-fn place(desk: &Desk, partition: i32) -> String {
-    let of = match &*desk.topic {
+fn host_suffix(workload: &Workload, partition: i32) -> String {
+    let prefix = match &*workload.topic {
         TOPIC => "",
-        RECENT => "n",
+        RECENT_TOPIC => "n",
         _ => "t",
     };
-    format!("{of}{partition}")
+    format!("{prefix}{partition}")
 }
 
-/// One producer; the first of a partition also reads it in the end.
-fn producer(
+/// Starts one producer. A partition's first producer also does the final read.
+fn spawn_producer(
     sim: &mut Sim<'_>,
-    (desk, partition, number): (&Desk, i32, i32),
+    (workload, partition, number): (&Workload, i32, i32),
     random: &mut Random,
-    (layout, done): (Layout, &Rc<Cell<usize>>),
+    (config, done): (ScenarioConfig, &Rc<Cell<usize>>),
 ) -> String {
-    let name = format!("w{number}p{}", place(desk, partition));
-    let pause_millis = random.between(1..if layout.spares { 10 } else { 120 });
+    let name = format!("w{number}p{}", host_suffix(workload, partition));
+    let pause_millis = random.between(1..if config.spares { 10 } else { 120 });
     let producer = ProducerTask {
-        desk: desk.clone(),
+        workload: workload.clone(),
         name: name.clone(),
         partition,
         random: random.split(),
         pause_millis,
     };
-    desk.producer_begins();
-    let copies = i16::try_from(layout.voters()).unwrap_or(1);
-    let (desk, mut random) = (desk.clone(), random.split());
-    client(sim, name, done, async move {
-        set_up(&desk, copies, &mut random).await;
+    workload.producer_started();
+    let replicas = i16::try_from(config.voters()).unwrap_or(1);
+    let (workload, mut random) = (workload.clone(), random.split());
+    spawn_client(sim, name, done, async move {
+        create_topic(&workload, replicas, &mut random).await;
         producer.run().await;
         if number == 0 {
-            final_read(&desk, partition, random).await;
+            final_read(&workload, partition, random).await;
         }
     })
 }
 
-fn client(
+fn spawn_client(
     sim: &mut Sim<'_>,
     name: String,
     done: &Rc<Cell<usize>>,
@@ -519,52 +550,56 @@ fn client(
     name
 }
 
-/// Makes the topic, whoever comes first.
-pub(super) async fn set_up(desk: &Desk, copies: i16, random: &mut Random) {
+/// Creates the topic unless another client already has.
+pub(super) async fn create_topic(workload: &Workload, replicas: i16, random: &mut Random) {
     let mut configs = vec![
         ("internal.segment.bytes", "6000".to_owned()),
         ("index.interval.bytes", "512".to_owned()),
         // Clocks jump by hours.
         ("message.timestamp.after.max.ms", i64::MAX.to_string()),
     ];
-    if desk.tiered {
+    if workload.tiered {
         configs.push(("remote.storage.enable", "true".to_owned()));
-        // The clocks' days let everything go that the store has.
+        // When the clocks jump by a day, all uploaded segments are deleted locally.
         configs.push(("local.retention.ms", "3600000".to_owned()));
     }
-    match desk.keeps {
-        Keeps::All if desk.tiered => configs.push(("local.retention.bytes", "9000".to_owned())),
-        Keeps::All => {}
-        Keeps::Newest if desk.tiered => {
+    match workload.retention {
+        Retention::Unlimited if workload.tiered => {
+            configs.push(("local.retention.bytes", "9000".to_owned()))
+        }
+        Retention::Unlimited => {}
+        Retention::BySize if workload.tiered => {
             configs.push(("retention.bytes", RECENT_BYTES.to_string()));
             configs.push(("local.retention.bytes", RECENT_LOCAL_BYTES.to_string()));
         }
-        Keeps::Newest => configs.push(("retention.bytes", "12000".to_owned())),
-        Keeps::Latest => {
+        Retention::BySize => configs.push(("retention.bytes", "12000".to_owned())),
+        Retention::Compact => {
             configs.push(("cleanup.policy", "compact".to_owned()));
             configs.push(("min.cleanable.dirty.ratio", "0.01".to_owned()));
         }
     }
     loop {
-        let node = random.pick(&desk.nodes).copied().unwrap_or(1);
-        let made = async {
+        let node = random.pick(&workload.nodes).copied().unwrap_or(1);
+        let created = async {
             let mut connection =
-                Connection::open(&Desk::host(node), Duration::from_secs(2)).await?;
-            connection.create_topic(&desk.topic, (desk.partitions, copies), &configs).await
+                Connection::open(&Workload::host(node), Duration::from_secs(2)).await?;
+            connection
+                .create_topic(&workload.topic, (workload.partitions, replicas), &configs)
+                .await
         };
-        match made.await {
+        match created.await {
             Ok(code) if matches!(code.code(), 0 | 36) => return,
             _ => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }
 }
 
-/// The broker, for as long as its host is up. A start that fails is tried again, as a supervisor does.
+/// Runs the broker while its host is up. A failed start is retried, as by a supervisor.
 pub(super) async fn serve(machine: Machine) -> turmoil::Result {
     loop {
-        let options = options(&machine)?;
+        let options = broker_options(&machine)?;
         let started = match &machine.bucket {
-            Some(bucket) => Broker::start_over(options, bucket.client(machine.id)).await,
+            Some(bucket) => Broker::start_with_store(options, bucket.client(machine.id)).await,
             None => Broker::start(options).await,
         };
         match started {
@@ -582,10 +617,10 @@ pub(super) async fn serve(machine: Machine) -> turmoil::Result {
     }
 }
 
-fn options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error>> {
-    let (id, layout) = (machine.id, machine.layout);
-    // Links are slow here: with the default no follower is ever spared.
-    let gather = if layout.spares { 500 } else { [20, 200, 500][(machine.seed % 3) as usize] };
+fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error>> {
+    let (id, config) = (machine.id, machine.config);
+    // Simulated links are slow, so with the default there would never be a spare follower.
+    let gather = if config.spares { 500 } else { [20, 200, 500][(machine.seed % 3) as usize] };
     let mut settings = vec![
         format!("node.id={id}"),
         format!("advertised.listeners=PLAINTEXT://n{id}:{PORT}"),
@@ -599,29 +634,29 @@ fn options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error
         "offsets.topic.num.partitions=2".to_owned(),
         "group.min.session.timeout.ms=100".to_owned(),
         "group.initial.rebalance.delay.ms=100".to_owned(),
-        format!("offsets.topic.replication.factor={}", layout.voters()),
+        format!("offsets.topic.replication.factor={}", config.voters()),
         "transaction.state.log.num.partitions=2".to_owned(),
-        format!("transaction.state.log.replication.factor={}", layout.voters()),
+        format!("transaction.state.log.replication.factor={}", config.voters()),
         "transaction.state.log.min.isr=1".to_owned(),
         "transaction.abort.timed.out.transaction.cleanup.interval.ms=500".to_owned(),
         format!("ottla.replica.gather.ms={gather}"),
     ];
-    if layout.shrinks {
+    if config.deletes_old_records {
         settings.push("log.retention.check.interval.ms=300".to_owned());
         settings.push("log.cleaner.backoff.ms=300".to_owned());
         settings.push("log.cleaner.dedupe.buffer.size=2097152".to_owned());
         settings.push("replica.lag.time.max.ms=1000".to_owned());
     }
-    if layout.loss.is_some() {
+    if config.loss.is_some() {
         settings.push(format!("ottla.remote.copy.max.lag.ms={UPLOAD_BOUND_MILLIS}"));
     }
-    if layout.queue || layout.shares_topics {
-        settings.extend(of_queues(layout));
+    if config.share_group || config.multi_topic_share {
+        settings.extend(share_group_settings(config));
     }
-    if layout.tiered {
-        settings.extend(of_tiers(machine));
+    if config.tiered_storage {
+        settings.extend(tiered_storage_settings(machine));
     }
-    if layout.brokers == 1 {
+    if config.brokers == 1 {
         settings.push(format!("listeners=PLAINTEXT://0.0.0.0:{PORT}"));
     } else {
         let listeners =
@@ -629,31 +664,31 @@ fn options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error
         settings.push(format!("listeners={listeners}"));
         settings.push("process.roles=broker,controller".to_owned());
         settings.push("controller.listener.names=CONTROLLER".to_owned());
-        settings.extend(quorum(machine));
+        settings.extend(quorum_settings(machine));
     }
     let loaded = loader::load(&Sources { settings, ..Sources::default() })?;
     let elapsed = turmoil::sim_elapsed().unwrap_or_default();
-    let life = u64::try_from(elapsed.as_nanos()).unwrap_or_default();
-    let network = match layout.repeats {
-        _ if layout.lasting.is_some() || layout.rhythm == Rhythm::Markers => {
-            Turmoil::behind(machine.firewall.clone())
+    let started_at = u64::try_from(elapsed.as_nanos()).unwrap_or_default();
+    let network = match config.replays {
+        _ if config.lasting.is_some() || config.pattern == FaultPattern::Markers => {
+            TurmoilNetwork::with_firewall(machine.firewall.clone())
         }
-        Repeats::Never => Turmoil::default(),
-        Repeats::Sometimes => Turmoil::repeating(Random::new(machine.seed ^ life)),
+        Replays::Never => TurmoilNetwork::default(),
+        Replays::Sometimes => TurmoilNetwork::with_replays(Random::new(machine.seed ^ started_at)),
     };
     Ok(BrokerOptions {
         config: loaded.layers(),
         storage: Storage::Custom(Arc::new(machine.disk.clone())),
-        seed: Some(machine.seed ^ life),
+        seed: Some(machine.seed ^ started_at),
         clock: Some(Arc::new(HostClock::new(machine.skew.clone()))),
         host: Host::Simulated(Arc::new(network)),
         log_filter: None,
     })
 }
 
-/// Short locks, a state that is often written anew and cut, and a place for what nobody accepts.
-fn of_queues(layout: Layout) -> Vec<String> {
-    let (lock, voters) = (queues::LOCK_MILLIS, layout.voters());
+/// Short locks, frequent snapshots and pruning of the share state, and an auto-created dead letter topic.
+fn share_group_settings(config: ScenarioConfig) -> Vec<String> {
+    let (lock, voters) = (share_groups::LOCK_MILLIS, config.voters());
     vec![
         "share.coordinator.state.topic.num.partitions=2".to_owned(),
         format!("share.coordinator.state.topic.replication.factor={voters}"),
@@ -664,34 +699,34 @@ fn of_queues(layout: Layout) -> Vec<String> {
         format!("group.share.record.lock.duration.ms={lock}"),
         "group.share.initialize.retry.interval.ms=1000".to_owned(),
         "errors.deadletterqueue.auto.create.topics.enable=true".to_owned(),
-        // Clocks jump by hours, and a letter has its writer's time.
+        // Clocks jump by hours, and a dead letter has the timestamp of the broker that wrote it.
         format!("log.message.timestamp.after.max.ms={}", i64::MAX),
         format!("default.replication.factor={voters}"),
     ]
 }
 
-/// A second tier that is looked after all the time.
-fn of_tiers(machine: &Machine) -> Vec<String> {
-    let begin_copied = machine.seed.is_multiple_of(2);
+/// Tiered storage with short task intervals.
+fn tiered_storage_settings(machine: &Machine) -> Vec<String> {
+    let skip_uploaded = machine.seed.is_multiple_of(2);
     vec![
         "remote.log.storage.system.enable=true".to_owned(),
-        // The clocks jump by days, and a batch that comes again after its producer was forgotten is a new
-        // one.
+        // The clocks jump by days, and a batch that is retried after its producer id expired would be
+        // duplicated.
         format!("producer.id.expiration.ms={}", i32::MAX),
-        // Nobody asks for it: the simulation's own stands in its place.
+        // The URL is unused, because the simulated store replaces it.
         "ottla.remote.store=s3://simulated".to_owned(),
         "remote.log.manager.task.interval.ms=100".to_owned(),
         "remote.log.manager.task.retry.backoff.ms=50".to_owned(),
         "remote.log.manager.task.retry.backoff.max.ms=500".to_owned(),
         "log.retention.check.interval.ms=300".to_owned(),
-        format!("follower.fetch.last.tiered.offset.enable={begin_copied}"),
+        format!("follower.fetch.last.tiered.offset.enable={skip_uploaded}"),
     ]
 }
 
-/// Who is to vote on the metadata: for good, or at first.
-fn quorum(&Machine { id, first, layout, .. }: &Machine) -> Vec<String> {
-    let voters = first..first + layout.voters();
-    if layout.churn == Churn::ReplicasAndVoters || layout.lasting.is_some() {
+/// The settings for a static or a dynamic metadata quorum.
+fn quorum_settings(&Machine { id, first_id, config, .. }: &Machine) -> Vec<String> {
+    let voters = first_id..first_id + config.voters();
+    if config.churn == Churn::ReplicasAndVoters || config.lasting.is_some() {
         let all: Vec<String> = voters.map(|id| format!("n{id}:{CONTROLLER_PORT}")).collect();
         let here = format!("PLAINTEXT://n{id}:{PORT},CONTROLLER://n{id}:{CONTROLLER_PORT}");
         vec![

@@ -1,21 +1,19 @@
-//! Which file of a crate may take something from which other one.
+//! Checks the dependencies between the files of a crate. The parent module checks those between crates.
 //!
-//! A file and the folder of its name are one room. Within a folder the rooms take things from each other in
-//! one direction: there is no circle, so that one of them can be read, and changed, after those below it. A
-//! file and what stands in its folder know each other. The largest crate has floors with names besides.
-//!
-//! Owns: these two rules, the floors, and the circles that still stand. Never: which crate may use which.
+//! A file and the directory of the same name count as one module. Sibling modules must not form a cycle, so
+//! that each can be read and changed after its dependencies. A module and its submodules may use each other.
+//! The broker crate also has named layers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::imports::Import;
 
-/// The crate with floors.
-const HOUSE: &str = "broker/src/";
+/// The source directory of the crate that has layers.
+const BROKER_SRC: &str = "broker/src/";
 
-/// Its floors from the top, each with its files and folders, without `.rs`; the longer name counts. A file
-/// takes things from its own floor and from those below.
-const FLOORS: &[(&str, &[&str])] = &[
+/// The layers from the top, each with its files and directories, without `.rs`. The longest match wins. A
+/// file may import from its layer and from lower ones.
+const LAYERS: &[(&str, &[&str])] = &[
     ("wiring", &["wiring"]),
     ("connections", &["between_brokers", "connections", "console", "http", "metrics", "startup"]),
     (
@@ -43,8 +41,9 @@ const FLOORS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Circles that are still to be cut: the folder, and the rooms that may be part of it. None is added.
-const CIRCLES: &[(&str, &str)] = &[
+/// Existing cycles that are still to be removed: the directory, and the modules that may be involved. Do not
+/// add any.
+const KNOWN_CYCLES: &[(&str, &str)] = &[
     ("cli/client/src", "epochs fetcher records"),
     ("cli/offline/src", "batches dump fates old_formats records"),
     ("cli/src", "secure settings"),
@@ -72,28 +71,28 @@ const CIRCLES: &[(&str, &str)] = &[
     ("storage/src/segment", "indexes locate"),
 ];
 
-/// Every arrow between files that should not be.
+/// Returns all forbidden imports between files.
 pub(super) fn check(imports: &[Import]) -> Vec<String> {
-    let mut problems = check_floors(imports);
-    problems.extend(check_rooms(imports, CIRCLES));
+    let mut problems = check_layers(imports);
+    problems.extend(check_cycles(imports, KNOWN_CYCLES));
     problems
 }
 
-fn check_floors(imports: &[Import]) -> Vec<String> {
-    let within = imports.iter().filter(|import| import.from.starts_with(HOUSE));
+fn check_layers(imports: &[Import]) -> Vec<String> {
+    let within = imports.iter().filter(|import| import.from.starts_with(BROKER_SRC));
     let problem = |import: &Import| {
         let Import { from, line, to, name } = import;
-        let (Some(own), Some(other)) = (floor_of(from), floor_of(to)) else {
-            let lost = if floor_of(from).is_none() { from } else { to };
+        let (Some(own), Some(other)) = (layer_of(from), layer_of(to)) else {
+            let unassigned = if layer_of(from).is_none() { from } else { to };
             return Some(format!(
-                "{lost} stands on no floor: give it one in tests/xtask/src/layering/files.rs"
+                "{unassigned} stands on no floor: give it one in tests/xtask/src/layering/files.rs"
             ));
         };
         (other < own).then(|| {
             format!(
                 "{from}:{line}: takes {name} of {to}, which stands above ({} over {}): pass it in as \
                  an argument, or move down what both need",
-                FLOORS[other].0, FLOORS[own].0
+                LAYERS[other].0, LAYERS[own].0
             )
         })
     };
@@ -101,91 +100,93 @@ fn check_floors(imports: &[Import]) -> Vec<String> {
     problems.into_iter().collect()
 }
 
-/// The place in [`FLOORS`].
-fn floor_of(path: &str) -> Option<usize> {
-    let file = path.strip_prefix(HOUSE)?;
+/// The file's index in [`LAYERS`].
+fn layer_of(path: &str) -> Option<usize> {
+    let file = path.strip_prefix(BROKER_SRC)?;
     let is_in = |name: &str| match file.strip_prefix(name) {
         Some(rest) => matches!(rest, "" | ".rs") || rest.starts_with('/'),
         None => false,
     };
-    let names = FLOORS.iter().enumerate();
-    let places = names.flat_map(|(floor, (_, names))| names.iter().map(move |name| (floor, *name)));
-    places
+    let names = LAYERS.iter().enumerate();
+    let entries =
+        names.flat_map(|(layer, (_, names))| names.iter().map(move |name| (layer, *name)));
+    entries
         .filter(|(_, name)| is_in(name))
         .max_by_key(|(_, name)| name.len())
-        .map(|(floor, _)| floor)
+        .map(|(layer, _)| layer)
 }
 
-/// What one room takes of another, by both.
-type Arrows<'a> = BTreeMap<(&'a str, &'a str), &'a Import>;
+/// One example import for each pair of importing and imported module.
+type Edges<'a> = BTreeMap<(&'a str, &'a str), &'a Import>;
 
-fn check_rooms(imports: &[Import], known: &[(&str, &str)]) -> Vec<String> {
-    let mut folders: BTreeMap<String, Arrows<'_>> = BTreeMap::new();
+fn check_cycles(imports: &[Import], known: &[(&str, &str)]) -> Vec<String> {
+    let mut dirs: BTreeMap<String, Edges<'_>> = BTreeMap::new();
     for import in imports {
-        if let Some((folder, pair)) = rooms_of(&import.from, &import.to) {
-            folders.entry(folder).or_default().entry(pair).or_insert(import);
+        if let Some((dir, pair)) = sibling_modules(&import.from, &import.to) {
+            dirs.entry(dir).or_default().entry(pair).or_insert(import);
         }
     }
     let mut stale: BTreeSet<_> = known.iter().collect();
     let mut problems = Vec::new();
-    for (folder, arrows) in &folders {
-        for circle in circles(arrows) {
-            let is_known = |(of, rooms): &&(&str, &str)| {
-                of == folder
-                    && circle.iter().all(|room| rooms.split(' ').any(|known| known == *room))
+    for (dir, edges) in &dirs {
+        for cycle in find_cycles(edges) {
+            let is_known = |(of, modules): &&(&str, &str)| {
+                of == dir
+                    && cycle.iter().all(|module| modules.split(' ').any(|known| known == *module))
             };
             if let Some(known) = known.iter().find(is_known) {
                 stale.remove(known);
                 continue;
             }
-            let steps = shortest(arrows, circle[0]).into_iter().map(|import| {
+            let steps = shortest_cycle(edges, cycle[0]).into_iter().map(|import| {
                 let Import { from, line, to, name } = import;
                 format!("{from}:{line} takes {name} of {to}")
             });
             problems.push(format!(
-                "{folder}: {} use each other in a circle: {}. Cut one of these arrows: pass it in as \
+                "{dir}: {} use each other in a circle: {}. Cut one of these arrows: pass it in as \
                  an argument, or move what both need to a file below them",
-                circle.join(", "),
+                cycle.join(", "),
                 steps.collect::<Vec<_>>().join("; ")
             ));
         }
     }
-    problems.extend(stale.into_iter().map(|(folder, rooms)| {
-        format!("{folder}: {rooms} are in no circle any more: take them off the list of circles")
+    problems.extend(stale.into_iter().map(|(dir, modules)| {
+        format!("{dir}: {modules} are in no circle any more: take them off the list of circles")
     }));
     problems
 }
 
-/// The folder in which both files stand, and their rooms in it; `None` where one holds the other.
-fn rooms_of<'a>(from: &'a str, to: &'a str) -> Option<(String, (&'a str, &'a str))> {
-    let words = |path: &'a str| path.trim_end_matches(".rs").split('/').collect::<Vec<_>>();
-    let (from, to) = (words(from), words(to));
+/// The two files' common directory and their modules in it. `None` if one module contains the other.
+fn sibling_modules<'a>(from: &'a str, to: &'a str) -> Option<(String, (&'a str, &'a str))> {
+    let segments = |path: &'a str| path.trim_end_matches(".rs").split('/').collect::<Vec<_>>();
+    let (from, to) = (segments(from), segments(to));
     let common = from.iter().zip(&to).take_while(|(one, other)| one == other).count();
     let pair = (*from.get(common)?, *to.get(common)?);
     Some((from[..common].join("/"), pair))
 }
 
-/// Rooms that can all be reached from each other.
-fn circles<'a>(arrows: &Arrows<'a>) -> Vec<Vec<&'a str>> {
-    let rooms: BTreeSet<&str> = arrows.keys().map(|(from, _)| *from).collect();
+/// The strongly connected components of the module graph that have a cycle.
+fn find_cycles<'a>(edges: &Edges<'a>) -> Vec<Vec<&'a str>> {
+    let modules: BTreeSet<&str> = edges.keys().map(|(from, _)| *from).collect();
     let reached: BTreeMap<&str, BTreeSet<&str>> =
-        rooms.iter().map(|room| (*room, reachable(arrows, room))).collect();
-    let mut circles: Vec<Vec<&str>> = Vec::new();
-    for room in rooms {
-        let together = |other: &&&str| reached.get(**other).is_some_and(|back| back.contains(room));
-        let circle: Vec<&str> = reached[room].iter().filter(together).copied().collect();
-        if !circle.is_empty() && !circles.contains(&circle) {
-            circles.push(circle);
+        modules.iter().map(|module| (*module, reachable(edges, module))).collect();
+    let mut cycles: Vec<Vec<&str>> = Vec::new();
+    for module in modules {
+        let together =
+            |other: &&&str| reached.get(**other).is_some_and(|back| back.contains(module));
+        let cycle: Vec<&str> = reached[module].iter().filter(together).copied().collect();
+        if !cycle.is_empty() && !cycles.contains(&cycle) {
+            cycles.push(cycle);
         }
     }
-    circles
+    cycles
 }
 
-fn reachable<'a>(arrows: &Arrows<'a>, from: &str) -> BTreeSet<&'a str> {
+fn reachable<'a>(edges: &Edges<'a>, from: &str) -> BTreeSet<&'a str> {
     let mut reached = BTreeSet::new();
     let mut next = vec![from];
-    while let Some(room) = next.pop() {
-        for (_, to) in arrows.keys().filter(|(of, _)| *of == room) {
+    while let Some(module) = next.pop() {
+        for (_, to) in edges.keys().filter(|(of, _)| *of == module) {
             if reached.insert(*to) {
                 next.push(to);
             }
@@ -194,18 +195,18 @@ fn reachable<'a>(arrows: &Arrows<'a>, from: &str) -> BTreeSet<&'a str> {
     reached
 }
 
-/// The shortest way from a room back to itself.
-fn shortest<'a>(arrows: &Arrows<'a>, start: &str) -> Vec<&'a Import> {
-    let mut ways: VecDeque<(&str, Vec<&Import>)> = VecDeque::from([(start, Vec::new())]);
+/// The shortest path from a module back to itself.
+fn shortest_cycle<'a>(edges: &Edges<'a>, start: &str) -> Vec<&'a Import> {
+    let mut paths: VecDeque<(&str, Vec<&Import>)> = VecDeque::from([(start, Vec::new())]);
     let mut seen = BTreeSet::new();
-    while let Some((room, way)) = ways.pop_front() {
-        for ((_, to), import) in arrows.iter().filter(|((from, _), _)| *from == room) {
-            let longer = way.iter().copied().chain([*import]).collect();
+    while let Some((module, path)) = paths.pop_front() {
+        for ((_, to), import) in edges.iter().filter(|((from, _), _)| *from == module) {
+            let longer = path.iter().copied().chain([*import]).collect();
             if *to == start {
                 return longer;
             }
             if seen.insert(*to) {
-                ways.push_back((to, longer));
+                paths.push_back((to, longer));
             }
         }
     }
@@ -221,12 +222,12 @@ mod tests {
         Import { from, line: 7, to, name: "X".to_owned() }
     }
 
-    fn floors(from: &str, to: &str) -> Vec<String> {
-        check_floors(&[import(&format!("{HOUSE}{from}"), &format!("{HOUSE}{to}"))])
+    fn layer_problems(from: &str, to: &str) -> Vec<String> {
+        check_layers(&[import(&format!("{BROKER_SRC}{from}"), &format!("{BROKER_SRC}{to}"))])
     }
 
     #[test]
-    fn an_arrow_upwards_between_files_is_found() {
+    fn an_upward_import_is_found() {
         for (lower, upper) in [
             ("services.rs", "api/fetch.rs"),
             ("api/context.rs", "api/fetch.rs"),
@@ -234,40 +235,42 @@ mod tests {
             ("api/dispatch.rs", "connections/listener.rs"),
             ("http.rs", "wiring/floors.rs"),
         ] {
-            assert_eq!(floors(upper, lower), Vec::<String>::new(), "{upper} -> {lower}");
-            let found = floors(lower, upper);
-            let begins = format!("{HOUSE}{lower}:7: takes X of {HOUSE}{upper}, which stands above");
+            assert_eq!(layer_problems(upper, lower), Vec::<String>::new(), "{upper} -> {lower}");
+            let found = layer_problems(lower, upper);
+            let begins = format!(
+                "{BROKER_SRC}{lower}:7: takes X of {BROKER_SRC}{upper}, which stands above"
+            );
             assert!(found.len() == 1 && found[0].starts_with(&begins), "{found:?}");
         }
     }
 
     #[test]
-    fn a_file_without_a_floor_is_found() {
-        let found = floors("attic.rs", "services.rs");
+    fn a_file_without_a_layer_is_found() {
+        let found = layer_problems("attic.rs", "services.rs");
         assert!(found.len() == 1 && found[0].starts_with("broker/src/attic.rs stands on no floor"));
-        assert_eq!(check_floors(&[import("cli/src/attic.rs", "cli/src/args.rs")]).len(), 0);
+        assert_eq!(check_layers(&[import("cli/src/attic.rs", "cli/src/args.rs")]).len(), 0);
     }
 
     #[test]
-    fn rooms_that_use_each_other_in_a_circle_are_found() {
-        let arrows = [
+    fn a_cycle_between_modules_is_found() {
+        let edges = [
             import("a/src/x/inner.rs", "a/src/y.rs"),
             import("a/src/y.rs", "a/src/z.rs"),
             import("a/src/z.rs", "a/src/x.rs"),
             import("a/src/w.rs", "a/src/x.rs"),
         ];
-        let found = check_rooms(&arrows, &[]);
+        let found = check_cycles(&edges, &[]);
         assert_eq!(found.len(), 1);
         assert!(found[0].starts_with("a/src: x, y, z use each other in a circle: "), "{found:?}");
         assert!(found[0].contains("a/src/z.rs:7 takes X of a/src/x.rs"), "{found:?}");
-        assert_eq!(check_rooms(&arrows[1..], &[]), Vec::<String>::new());
-        assert_eq!(check_rooms(&arrows, &[("a/src", "v x y z")]), Vec::<String>::new());
-        assert_eq!(check_rooms(&arrows, &[("a/src", "x y")]).len(), 2, "it has grown, and is gone");
+        assert_eq!(check_cycles(&edges[1..], &[]), Vec::<String>::new());
+        assert_eq!(check_cycles(&edges, &[("a/src", "v x y z")]), Vec::<String>::new());
+        assert_eq!(check_cycles(&edges, &[("a/src", "x y")]).len(), 2, "it has grown, and is gone");
     }
 
     #[test]
-    fn a_file_and_its_folder_know_each_other() {
-        let arrows = [import("a/src/x.rs", "a/src/x/y.rs"), import("a/src/x/y.rs", "a/src/x.rs")];
-        assert_eq!(check_rooms(&arrows, &[]), Vec::<String>::new());
+    fn a_module_and_its_submodules_may_use_each_other() {
+        let edges = [import("a/src/x.rs", "a/src/x/y.rs"), import("a/src/x/y.rs", "a/src/x.rs")];
+        assert_eq!(check_cycles(&edges, &[]), Vec::<String>::new());
     }
 }

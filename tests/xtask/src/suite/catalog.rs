@@ -1,6 +1,6 @@
-//! Every test step: its name, what it needs and what it runs.
+//! The only list of test steps, with each step's name, required tools and command.
 //!
-//! Owns: the only list of steps. Never: decides what a script checks.
+//! The scripts themselves decide what they check.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use super::tools::{
 };
 use crate::metadata::Metadata;
 use crate::steps::{self, cargo};
-use crate::{layering, licences, readme, reference, shapes, tables, tidy};
+use crate::{config_reference, layering, licences, readme, shapes, tables, tidy};
 
 pub(super) struct Step {
     pub(super) name: &'static str,
@@ -30,7 +30,7 @@ impl Step {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Suite {
-    /// What a contributor runs before a commit.
+    /// The steps that a contributor runs before a commit.
     Quick,
     Slow,
 }
@@ -49,18 +49,18 @@ pub(super) enum Action {
     },
 }
 
-/// What a script gets as its last argument.
+/// The broker that a script gets as its last argument.
 pub(super) enum Broker {
     None,
     /// The path of the build with assertions.
     Debug,
     /// `--start-cmd` for that build.
     StartCommand,
-    /// The path of the build that users get.
+    /// The path of the release build.
     Release,
 }
 
-/// In the order in which they run: cheap checks first, the release build's last.
+/// The steps in execution order: cheap checks first, and those that need the release build last.
 pub(super) const STEPS: &[Step] = &[
     Step {
         name: "format",
@@ -306,16 +306,16 @@ const LONG_TESTS: &[&str] = &[
 
 /// Cargo's arguments for the long Rust tests or for all others; a filter of the caller's selects from both.
 pub(super) fn rust(long: bool, is_filtered: bool) -> Vec<&'static str> {
-    let mut words = vec!["test", "--locked", "--workspace", "--no-fail-fast"];
+    let mut args = vec!["test", "--locked", "--workspace", "--no-fail-fast"];
     match (is_filtered, long) {
-        (true, _) => words.extend(["--tests", "--"]),
-        (false, true) => words.extend(["--tests", "--"].iter().chain(LONG_TESTS)),
+        (true, _) => args.extend(["--tests", "--"]),
+        (false, true) => args.extend(["--tests", "--"].iter().chain(LONG_TESTS)),
         (false, false) => {
-            words.push("--");
-            words.extend(LONG_TESTS.iter().flat_map(|name| ["--skip", name]));
+            args.push("--");
+            args.extend(LONG_TESTS.iter().flat_map(|name| ["--skip", name]));
         }
     }
-    words
+    args
 }
 
 /// Cargo's arguments for the simulation's tests in the module `short`, or for all others. It is a workspace
@@ -335,7 +335,7 @@ fn licences(root: &Path) -> Result<Vec<String>> {
 }
 
 fn generated(root: &Path) -> Result<Vec<String>> {
-    let mut problems = [reference::check(root)?, tables::check(root)?].concat();
+    let mut problems = [config_reference::check(root)?, tables::check(root)?].concat();
     problems.extend(shapes::run(&["--check".to_owned()]).err().map(|error| format!("{error:#}")));
     Ok(problems)
 }

@@ -1,17 +1,15 @@
-//! The programs that test steps need, and how to install them.
-//!
-//! Owns: finding out what is missing. Never: installs it.
+//! Detects missing programs that test steps need, and prints how to install them. It installs nothing.
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-/// Something that a step needs from the machine.
+/// A prerequisite of a step.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tool {
     name: &'static str,
-    /// A shell command that succeeds where the tool is there.
+    /// A shell command that succeeds if the tool is available.
     probe: &'static str,
     install: &'static str,
 }

@@ -1,6 +1,6 @@
-//! The table of scripted clients, from `tests/compat/run --out`.
+//! Renders the client compatibility table from the output of `tests/compat/run --out`.
 //!
-//! Owns: its columns. Never: knows a client.
+//! The columns are defined here. The clients come from the data.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ const CASES: &[&str] = &[
 /// A client's name, and its verdict on each case in the order of the columns.
 type Row<'a> = (&'a str, Vec<Option<bool>>);
 
-/// One row for each client, and for its versions that have the same cells.
+/// Renders one row per client, merging the versions that have the same results.
 pub(super) fn render(data: &Value) -> Result<String> {
     let results = data["results"].as_array().context("clients.json: results")?;
     // In the order of the runs, which is that of the runner's list.
@@ -55,7 +55,7 @@ pub(super) fn render(data: &Value) -> Result<String> {
             None => rows.push((row, vec![version])),
         }
     }
-    // All rows of a client together, where its first one stands.
+    // Groups a client's rows at the position of its first row.
     let first = |client: &str| rows.iter().position(|((name, _), _)| *name == client);
     let mut order: Vec<usize> = (0..rows.len()).collect();
     order.sort_by_key(|row| first(rows[*row].0.0));

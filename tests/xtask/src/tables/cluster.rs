@@ -1,13 +1,13 @@
-//! The tables of three nodes, from the files of `tests/evidence/cluster`.
+//! Renders the three-node benchmark tables from the results of `tests/evidence/cluster`.
 //!
-//! Owns: which figures are shown and in which words. Never: leaves out what was measured.
+//! It selects and labels the metrics, and omits no measured row.
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::markdown;
 
-/// How long partitions are without acknowledgements when the node that leads them dies or leaves.
+/// How long partitions acknowledge no writes after their leader crashes or shuts down.
 pub(super) fn gaps(failover: &Value, handover: &Value) -> Result<String> {
     let mut rows = Vec::new();
     for (data, how) in [(failover, "kill -9"), (handover, "SIGTERM")] {
@@ -33,20 +33,22 @@ pub(super) fn gaps(failover: &Value, handover: &Value) -> Result<String> {
     Ok(text)
 }
 
-/// What three nodes carry with three replicas of everything, what many that idle cost, and new ones.
+/// Throughput with replication factor 3, the cost of many idle partitions, and the catch-up of new replicas.
 pub(super) fn replicated(load: &Value, idle: &Value, catchup: &Value) -> Result<String> {
     let mut rows = Vec::new();
     for row in load["rows"].as_array().context("rows")? {
-        for (key, words, places) in
+        for (key, label, decimals) in
             [("cpu_s_per_gb", "CPU-s per GB, all nodes", 1), ("records_per_s", "records/s", 0)]
         {
-            let of = |who: &str| median(&row[who], key).with_context(|| format!("{who}: {key}"));
+            let of = |broker: &str| {
+                median(&row[broker], key).with_context(|| format!("{broker}: {key}"))
+            };
             let (kafka, ottla) = (of("kafka")?, of("ottla")?);
             rows.push(vec![
                 row["row"].as_str().context("row")?.to_owned(),
-                words.to_owned(),
-                number(&kafka.into(), places),
-                number(&ottla.into(), places),
+                label.to_owned(),
+                number(&kafka.into(), decimals),
+                number(&ottla.into(), decimals),
                 number(&(ottla / kafka).into(), 2),
             ]);
         }
@@ -75,7 +77,7 @@ pub(super) fn replicated(load: &Value, idle: &Value, catchup: &Value) -> Result<
     ))
 }
 
-/// The middle of a figure over the rounds, or between the two that are there.
+/// A metric's median over the rounds.
 fn median(rounds: &Value, key: &str) -> Option<f64> {
     let mut found: Vec<f64> =
         rounds.as_array()?.iter().filter_map(|round| round[key].as_f64()).collect();
@@ -101,10 +103,10 @@ fn conditions(part: &str, data: &Value) -> Result<String> {
     ))
 }
 
-/// With commas between thousands; a dash where there is no number.
-fn number(value: &Value, places: usize) -> String {
+/// Formats a number with thousands separators, or a dash if it is missing.
+fn number(value: &Value, decimals: usize) -> String {
     let Some(value) = value.as_f64() else { return "-".to_owned() };
-    let text = format!("{value:.places$}");
+    let text = format!("{value:.decimals$}");
     let (whole, rest) = text.split_once('.').unwrap_or((&text, ""));
     let mut out = String::new();
     for (at, digit) in whole.chars().enumerate() {
@@ -142,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_load_on_three_nodes_is_compared_and_what_idles_is_told() {
+    fn three_node_load_and_idle_cost_are_rendered() {
         let about = json!({"date": "d", "machine": "m", "load": [1.0, 2.0], "ottla": "abc"});
         let with = |more: Value| {
             let mut data = about.clone();

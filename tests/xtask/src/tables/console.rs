@@ -1,21 +1,21 @@
-//! The table of what viewers of the console cost, from `tests/evidence/console`.
+//! Renders the tables of the web console's overhead from the results of `tests/evidence/console`.
 //!
-//! Owns: which figures are shown, and their words. Never: how figures are written (`perf`).
+//! It selects and labels the metrics. `perf` formats the numbers.
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::markdown;
-use super::perf::{conditions, figures, number};
+use super::perf::{conditions, number, spread};
 
-/// Rows with their words and figures.
+/// Each row's key, label and two metric keys.
 const ROWS: &[(&str, &str, &str, &str)] = &[
     ("viewers-0", "nobody looks", "looks_per_s", "cpu_percent"),
     ("viewers-1", "one page is open", "looks_per_s", "cpu_percent"),
     ("viewers-10", "ten are", "looks_per_s", "cpu_percent"),
 ];
 const CLUSTERS: [(u8, &str); 2] = [(1, "one node"), (3, "three replicas")];
-const TIMES: [&str; 7] = [
+const LATENCY_HEADER: [&str; 7] = [
     "a record is acknowledged by",
     "in",
     "alone",
@@ -27,24 +27,24 @@ const TIMES: [&str; 7] = [
 
 pub(super) fn render(data: &Value) -> Result<String> {
     let shown = |row: &str, key: &str| {
-        // Nothing has no median to divide by.
-        figures(&data["rows"][row], key).map_or_else(|| "0".to_owned(), |of| of.text())
+        // A median of zero is returned as `None`.
+        spread(&data["rows"][row], key).map_or_else(|| "0".to_owned(), |of| of.text())
     };
-    let viewers = ROWS.iter().map(|(row, words, looks, cpu)| {
-        vec![(*words).to_owned(), shown(row, looks), shown(row, cpu)]
+    let viewers = ROWS.iter().map(|(row, label, polls, cpu)| {
+        vec![(*label).to_owned(), shown(row, polls), shown(row, cpu)]
     });
     let viewers: Vec<_> = viewers.collect();
     let mut times = Vec::new();
     for (nodes, cluster) in CLUSTERS {
-        for (words, key) in [("p50, ms", "p50_ms"), ("p99, ms", "p99_ms")] {
+        for (label, key) in [("p50, ms", "p50_ms"), ("p99, ms", "p99_ms")] {
             let of = |search: &str| {
                 let row = format!("{nodes}-{search}");
-                figures(&data["rows"][&row], key).with_context(|| format!("{row} without {key}"))
+                spread(&data["rows"][&row], key).with_context(|| format!("{row} without {key}"))
             };
             let alone = of("alone")?;
-            let mut row = vec![cluster.to_owned(), words.to_owned(), alone.text()];
-            for beside in [of("newest-first")?, of("oldest-first")?] {
-                row.extend([beside.text(), number(beside.median / alone.median)]);
+            let mut row = vec![cluster.to_owned(), label.to_owned(), alone.text()];
+            for with_search in [of("newest-first")?, of("oldest-first")?] {
+                row.extend([with_search.text(), number(with_search.median / alone.median)]);
             }
             times.push(row);
         }
@@ -53,7 +53,7 @@ pub(super) fn render(data: &Value) -> Result<String> {
         "{}\n\n{}\n{}",
         conditions(data)?,
         markdown(&["", "looks at the cluster a second", "processor, % of a core"], &viewers),
-        markdown(&TIMES, &times)
+        markdown(&LATENCY_HEADER, &times)
     ))
 }
 
@@ -63,8 +63,8 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn nobody_costs_nothing_and_a_search_stands_beside_none() {
-        let viewers = |looks: f64| json!([{ "looks_per_s": looks, "cpu_percent": 0.25 }]);
+    fn viewer_cost_and_latency_during_a_search_are_rendered() {
+        let viewers = |polls: f64| json!([{ "looks_per_s": polls, "cpu_percent": 0.25 }]);
         let times = |ms: f64| json!([{ "p50_ms": ms, "p99_ms": 2.0 * ms }]);
         let text = render(&json!({
             "date": "d", "machine": {"cpu": "c", "cores": 2, "memory_gib": 24}, "rounds": 1,

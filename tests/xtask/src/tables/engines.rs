@@ -1,8 +1,8 @@
-//! The table of stream engines, on one broker, on three, and with TLS, passwords and rights:
-//! `results/engines.json`, explained by `reasons.json`.
+//! Renders the table of stream processing engines from `results/engines.json`: on one broker, on three, and
+//! with TLS, SASL and ACLs.
 //!
-//! Owns: the wording, and that each failure has a reason. Never: judges a case; the script compared it with
-//! what a real Kafka gets.
+//! It also checks that `reasons.json` explains each failure. The script has already compared each case with
+//! its result on Kafka.
 
 use std::path::Path;
 
@@ -13,11 +13,11 @@ use super::suites::{REASONS, by_reason, cases};
 use super::{RESULTS, json, markdown};
 
 const ENGINES: &str = "engines.json";
-/// What they ran on.
-const ON: [&str; 3] = ["1", "3", SECURE];
+/// The cluster setups on which the engines ran.
+const SETUPS: [&str; 3] = ["1", "3", SECURE];
 const SECURE: &str = "secure";
 
-/// Names of the engines as the page has them, in its order.
+/// The engines' keys and labels, in table order.
 const NAMES: &[(&str, &str)] = &[
     ("streams", "Kafka Streams 4.4.0: a word count with `exactly_once_v2`, its processes killed"),
     ("connect", "Kafka Connect 4.3.1: files, MirrorMaker 2, workers killed, exactly-once sources"),
@@ -39,7 +39,7 @@ fn table(results: &Value, reasons: &Value) -> Result<String> {
     let mut rows = Vec::new();
     for (engine, name) in NAMES {
         let mut row = vec![(*name).to_owned()];
-        for on in ON {
+        for on in SETUPS {
             let of = &results[*engine][on];
             if on == SECURE && of.is_null() {
                 row.push(String::new());
@@ -50,8 +50,8 @@ fn table(results: &Value, reasons: &Value) -> Result<String> {
             };
             row.push(format!("{} of {}", number("passed")?, number("required")?));
         }
-        // What fails on one of them is told once.
-        let worst = ON.iter().map(|on| &results[*engine][*on]["worse"]);
+        // Lists the failures only once, for the setup that has the most.
+        let worst = SETUPS.iter().map(|on| &results[*engine][*on]["worse"]);
         let worst = worst.max_by_key(|worse| cases(worse).len()).unwrap_or(&Value::Null);
         row.push(by_reason(worst, &reasons[*engine]));
         rows.push(row);
@@ -64,7 +64,7 @@ fn table(results: &Value, reasons: &Value) -> Result<String> {
 fn without_reason(results: &Value, reasons: &Value) -> Vec<String> {
     let mut problems = Vec::new();
     for (engine, _) in NAMES {
-        for on in ON {
+        for on in SETUPS {
             for case in cases(&results[*engine][on]["worse"]) {
                 if reasons[*engine][case].is_null() {
                     problems.push(format!(
@@ -83,7 +83,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn both_sizes_stand_in_a_row_and_each_failure_needs_a_reason() {
+    fn a_row_has_both_cluster_sizes_and_each_failure_needs_a_reason() {
         let whole = json!({"required": 2, "passed": 2, "worse": {}});
         let mut results = json!({});
         for (engine, _) in NAMES {

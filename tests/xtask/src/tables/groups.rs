@@ -1,6 +1,7 @@
-//! The table of what groups cost and how fast work queues are, from `tests/evidence/groups`.
+//! Renders the tables of consumer group cost and share group throughput from the results of
+//! `tests/evidence/groups`.
 //!
-//! Owns: which figures are shown, and their words. Never: how figures are written (`perf`).
+//! It selects and labels the metrics. `perf` formats the numbers.
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
@@ -8,7 +9,7 @@ use serde_json::Value;
 use super::markdown;
 use super::perf::number;
 
-const QUEUE: [&str; 8] = [
+const SHARE_HEADER: [&str; 8] = [
     "records/s",
     "client",
     "a consumer: Kafka",
@@ -35,7 +36,7 @@ pub(super) fn render(data: &Value) -> Result<String> {
         row(format!("{starting} members start at once"), "s until stable", "/start/seconds/*")?,
     ];
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let mut queues = Vec::new();
+    let mut share_rows = Vec::new();
     for (index, of) in data["queue"].as_array().context("queue")?.iter().enumerate() {
         let rate = |who, kind| figure(&format!("/queue/{index}/{who}/{kind}/records_per_s"));
         let mut row = vec![text(&of["topic"]), text(&of["client"])];
@@ -45,7 +46,7 @@ pub(super) fn render(data: &Value) -> Result<String> {
         row.push(number(rate("ottla", "share")? / rate("ottla", "consumer")?));
         let micros = figure(&format!("/queue/{index}/ottla/share/cpu_us_per_record"))?;
         row.push(number(micros * rate("ottla", "share")? / 1e6));
-        queues.push(row);
+        share_rows.push(row);
     }
     Ok(format!(
         "{}, {} ({} cores), the best of {} rounds; {}.\n\n{}\nIdle members cost their heartbeats: a program \
@@ -59,6 +60,6 @@ pub(super) fn render(data: &Value) -> Result<String> {
         markdown(&["load", "figure", "Kafka", "Ottla", "Ottla / Kafka"], &rows),
         number(figure("/idle/core_percent/floor")?),
         number(figure("/idle/core_percent/ottla_15_s")?),
-        markdown(&QUEUE, &queues),
+        markdown(&SHARE_HEADER, &share_rows),
     ))
 }

@@ -1,24 +1,24 @@
-//! The tables of speed and latency, from the files of the kit's `perf versus`.
+//! Renders the throughput and latency tables from the results of the benchmark kit's `perf versus`.
 //!
-//! Owns: which figures are shown and how numbers are written. Never: leaves out a row that was
-//! measured because of what it says. Invariant: medians with the least and the most, and a ratio.
+//! It selects the metrics and formats the numbers. A measured row is never omitted because of its result.
+//! Each row shows medians with minimum and maximum, and a ratio.
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::markdown;
 
-/// A figure of a row: its key in the kit's file and its words.
-type Figure = (&'static str, &'static str);
+/// A metric's key in the result file, and its label.
+type Metric = (&'static str, &'static str);
 
-const CPU_GB: Figure = ("cpu_s_per_gb", "CPU-s per GB");
-const CPU_REQUEST: Figure = ("cpu_us_per_request", "CPU-µs per request");
-const RECORDS: Figure = ("records_per_s", "records/s");
-const P50: Figure = ("p50_ms", "p50, ms");
-const P99: Figure = ("p99_ms", "p99, ms");
+const CPU_GB: Metric = ("cpu_s_per_gb", "CPU-s per GB");
+const CPU_REQUEST: Metric = ("cpu_us_per_request", "CPU-µs per request");
+const RECORDS: Metric = ("records_per_s", "records/s");
+const P50: Metric = ("p50_ms", "p50, ms");
+const P99: Metric = ("p99_ms", "p99, ms");
 
-/// Rows with their words and the figures that tell something there.
-const ROWS: &[(&str, &str, &[Figure])] = &[
+/// Each row's key, label and relevant metrics.
+const ROWS: &[(&str, &str, &[Metric])] = &[
     ("start-to-first-ack", "start to first acknowledged record", &[("start_ms", "ms")]),
     ("idle-fresh", "idle, fresh", &[("rss_mb", "memory, MB"), ("cpu_percent", "CPU, %")]),
     ("produce-100b-1p", "produce 100 B, 1 partition", &[CPU_GB, RECORDS]),
@@ -49,8 +49,8 @@ const TRANSACTIONS: &[(&str, &str)] = &[
     ("txn-8-producers", "eight producers, one partition each"),
     ("txn-8-eager", "the same, and Kafka pauses for 1 ms"),
 ];
-/// What a transaction takes, and what it costs.
-const COMMITS: &[Figure] = &[
+/// The throughput, latency and CPU cost of transactions.
+const TRANSACTION_METRICS: &[Metric] = &[
     ("transactions_per_s", "transactions/s"),
     P50,
     P99,
@@ -58,7 +58,7 @@ const COMMITS: &[Figure] = &[
 ];
 
 /// Loads on one node and on three.
-const COPIES: &[(&str, &str, Figure)] = &[
+const REPLICATION: &[(&str, &str, Metric)] = &[
     ("ping", "one under way", P50),
     ("ping", "one under way", P99),
     ("sparse", "300 a second, each a request", P50),
@@ -67,14 +67,14 @@ const COPIES: &[(&str, &str, Figure)] = &[
     ("busy", "200 under way, 16 partitions", CPU_REQUEST),
 ];
 
-/// What goes through TLS, by Kafka's own clients.
+/// The workloads over TLS, with Kafka's Java clients.
 const SECURE: &[(&str, &str)] =
     &[("secure-produce-1k", "produce 1 KiB"), ("secure-consume-1k", "consume 1 KiB")];
 
-/// Rows that only latency is asked of.
+/// The rows that measure only latency.
 const LATENCY: &[&str] = &["e2e-500", "produce-latency"];
-/// Rows that wait for a flush more than for anything else, and the figures of theirs that show it.
-const FLUSHED: &[(&str, &[Figure])] = &[
+/// The rows that are dominated by fsync, and the metrics that show it.
+const FSYNC_BOUND: &[(&str, &[Metric])] = &[
     ("produce-1k-1p", &[RECORDS]),
     ("produce-1k-256p", &[RECORDS]),
     ("produce-1k-1000p", &[RECORDS]),
@@ -82,61 +82,61 @@ const FLUSHED: &[(&str, &[Figure])] = &[
     ("produce-latency", &[P50, P99]),
 ];
 
-/// The rows of the long run, and what the generator of lz4 makes where no broker is in its way.
+/// The rows of the long run, and the lz4 load generator's maximum rate against a mock broker.
 pub(super) fn long(data: &Value, alone: &Value) -> Result<String> {
     let (key, _) = RECORDS;
-    let most = figures(&alone["rows"]["produce-lz4"]["mock"], key).context("the mock's rate")?;
-    let kafka = figures(&data["rows"]["produce-lz4"]["kafka"], key).context("Kafka's rate")?;
+    let max = spread(&alone["rows"]["produce-lz4"]["mock"], key).context("the mock's rate")?;
+    let kafka = spread(&data["rows"]["produce-lz4"]["kafka"], key).context("Kafka's rate")?;
     Ok(format!(
         "{}\nTo librdkafka's mock broker, which checks and stores nothing, the generator then sent {} \
          records/s in lz4: {} times Kafka's.",
         speed(data)?,
-        most.text(),
-        number(most.median / kafka.median)
+        max.text(),
+        number(max.median / kafka.median)
     ))
 }
 
 /// Every row of one run but the latencies.
 pub(super) fn speed(data: &Value) -> Result<String> {
     let mut rows = Vec::new();
-    for (row, words, figures) in ROWS.iter().filter(|(row, ..)| !LATENCY.contains(row)) {
-        rows.extend(compared(&data["rows"][*row], words, figures));
+    for (row, words, metrics) in ROWS.iter().filter(|(row, ..)| !LATENCY.contains(row)) {
+        rows.extend(comparison_rows(&data["rows"][*row], words, metrics));
     }
     let header = ["load", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
-/// What waits for the disk, by who syncs before an acknowledgement: nobody, both, only Ottla.
-pub(super) fn durability(nobody: &Value, both: &Value, ottla: &Value) -> Result<String> {
+/// The fsync-bound rows, by which broker syncs before it acknowledges: neither, both, or only Ottla.
+pub(super) fn durability(neither: &Value, both: &Value, ottla: &Value) -> Result<String> {
     let mut rows = Vec::new();
-    for (data, who) in [(nobody, "nobody"), (both, "both"), (ottla, "Ottla")] {
-        for (row, figures) in FLUSHED {
+    for (data, who) in [(neither, "nobody"), (both, "both"), (ottla, "Ottla")] {
+        for (row, metrics) in FSYNC_BOUND {
             let words = ROWS.iter().find(|(name, ..)| name == row).map_or(*row, |found| found.1);
-            let found = compared(&data["rows"][*row], words, figures);
+            let found = comparison_rows(&data["rows"][*row], words, metrics);
             rows.extend(found.into_iter().map(|mut cells| {
                 cells.insert(0, who.to_owned());
                 cells
             }));
         }
     }
-    let floor = figures(&both["rows"]["floor-ping-fsync"]["floor"], "p50_ms");
+    let floor = spread(&both["rows"]["floor-ping-fsync"]["floor"], "p50_ms");
     let floor = floor.map_or_else(|| "-".to_owned(), |found| found.text());
     let header = ["fsync", "load", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!(
         "{}\n{}\nThe floor of the latter, a bare round trip over loopback with `write` and \
          `fdatasync` and no broker: p50 {floor} ms.\n\n{}",
-        conditions(nobody)?,
+        conditions(neither)?,
         conditions(both)?,
         markdown(&header, &rows)
     ))
 }
 
-/// One record and its acknowledgement after the other, beside the same bytes without a broker.
+/// The latency with one record in flight, compared with writing the same bytes without a broker.
 pub(super) fn ping(data: &Value) -> Result<String> {
     let row = &data["rows"]["ping-fsync"];
     let mut rows = Vec::new();
     for (key, words) in [P50, P99] {
-        let of = |who: &str| figures(&row[who], key).with_context(|| format!("{who}: {key}"));
+        let of = |who: &str| spread(&row[who], key).with_context(|| format!("{who}: {key}"));
         let (floor, kafka, ottla) = (of("floor")?, of("kafka")?, of("ottla")?);
         let ratio = number(ottla.median / floor.median);
         rows.push(vec![words.to_owned(), floor.text(), kafka.text(), ottla.text(), ratio]);
@@ -146,12 +146,12 @@ pub(super) fn ping(data: &Value) -> Result<String> {
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
-/// What three copies cost, beside one node and files without a broker.
-pub(super) fn copies(data: &Value) -> Result<String> {
+/// The cost of three replicas, compared with one node and with plain files.
+pub(super) fn replication(data: &Value) -> Result<String> {
     let mut rows = Vec::new();
-    for (row, words, (key, name)) in COPIES {
+    for (row, words, (key, name)) in REPLICATION {
         let of = |who: &str| {
-            figures(&data["rows"][*row][who], key).with_context(|| format!("{row}: {who}"))
+            spread(&data["rows"][*row][who], key).with_context(|| format!("{row}: {who}"))
         };
         let (floor, one, three) = (of("floor")?, of("one")?, of("three")?);
         let ratio = number(three.median / one.median);
@@ -169,35 +169,40 @@ pub(super) fn copies(data: &Value) -> Result<String> {
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
-/// Transactions of the same producers on both.
+/// Transactions with the same producers on Kafka and Ottla.
 pub(super) fn transactions(data: &Value) -> Result<String> {
-    let of = |(row, words): &(&str, &str)| compared(&data["rows"][*row], words, COMMITS);
+    let of = |(row, words): &(&str, &str)| {
+        comparison_rows(&data["rows"][*row], words, TRANSACTION_METRICS)
+    };
     let rows: Vec<_> = TRANSACTIONS.iter().flat_map(of).collect();
     let header = ["ten records in a transaction", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
-/// Compressed batches that no generator has to make again and again.
+/// Precompressed batches, which the load generator does not have to rebuild.
 pub(super) fn compressed(data: &Value) -> Result<String> {
-    let rows = compared(&data["rows"]["produce-lz4-made-once"], "JSON in lz4", &[CPU_GB, RECORDS]);
+    let rows =
+        comparison_rows(&data["rows"]["produce-lz4-made-once"], "JSON in lz4", &[CPU_GB, RECORDS]);
     let header = ["batches made once", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
-/// The same clients on both, through TLS and SCRAM.
+/// The same clients on Kafka and Ottla, with TLS and SCRAM.
 pub(super) fn secure(data: &Value) -> Result<String> {
-    let of = |(row, words): &(&str, &str)| compared(&data["rows"][*row], words, &[CPU_GB, RECORDS]);
+    let of = |(row, words): &(&str, &str)| {
+        comparison_rows(&data["rows"][*row], words, &[CPU_GB, RECORDS])
+    };
     let rows: Vec<_> = SECURE.iter().flat_map(of).collect();
     let header = ["through TLS", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
-fn compared(row: &Value, words: &str, shown: &[Figure]) -> Vec<Vec<String>> {
-    shown
+fn comparison_rows(row: &Value, words: &str, metrics: &[Metric]) -> Vec<Vec<String>> {
+    metrics
         .iter()
         .filter_map(|(key, name)| {
-            let kafka = figures(&row["kafka"], key)?;
-            let ottla = figures(&row["ottla"], key)?;
+            let kafka = spread(&row["kafka"], key)?;
+            let ottla = spread(&row["ottla"], key)?;
             let ratio = number(ottla.median / kafka.median);
             let words = words.to_owned();
             Some(vec![words, (*name).to_owned(), kafka.text(), ottla.text(), ratio])
@@ -227,32 +232,33 @@ pub(super) fn conditions(data: &Value) -> Result<String> {
 }
 
 pub(super) struct Spread {
-    least: f64,
+    min: f64,
     pub(super) median: f64,
-    most: f64,
+    max: f64,
 }
 
-/// A figure over the rounds; `None` where no round has it, or a median has nothing to divide by.
-pub(super) fn figures(rounds: &Value, key: &str) -> Option<Spread> {
+/// A metric's spread over the rounds. `None` if no round has it, or if the median is zero and so cannot be a
+/// divisor.
+pub(super) fn spread(rounds: &Value, key: &str) -> Option<Spread> {
     let mut found: Vec<f64> =
         rounds.as_array()?.iter().filter_map(|round| round[key].as_f64()).collect();
     found.sort_by(f64::total_cmp);
-    let (least, most) = (*found.first()?, *found.last()?);
+    let (min, max) = (*found.first()?, *found.last()?);
     let middle = found.len() / 2;
     let median = if found.len() % 2 == 1 {
         found[middle]
     } else {
         f64::midpoint(found[middle - 1], found[middle])
     };
-    (median > 0.0).then_some(Spread { least, median, most })
+    (median > 0.0).then_some(Spread { min, median, max })
 }
 
 impl Spread {
     pub(super) fn text(&self) -> String {
-        if self.least == self.most {
+        if self.min == self.max {
             return number(self.median);
         }
-        format!("{} ({}..{})", number(self.median), number(self.least), number(self.most))
+        format!("{} ({}..{})", number(self.median), number(self.min), number(self.max))
     }
 }
 
@@ -285,20 +291,20 @@ mod tests {
 
     #[test]
     fn numbers_are_short() {
-        let shown = [1_234_567.4, 999.6, 55.55, 0.123].map(number);
-        assert_eq!(shown, ["1,234,567", "1000", "55.5", "0.12"]);
+        let metrics = [1_234_567.4, 999.6, 55.55, 0.123].map(number);
+        assert_eq!(metrics, ["1,234,567", "1000", "55.5", "0.12"]);
     }
 
     #[test]
     fn medians_with_the_range_and_the_ratio() {
         let rounds = |values: [f64; 3]| values.map(|p50| json!({"p50_ms": p50})).to_vec();
         let row = json!({"kafka": rounds([4.0, 2.0, 3.0]), "ottla": rounds([1.5, 1.5, 1.5])});
-        let found = compared(&row, "a load", &[P50, P99]);
+        let found = comparison_rows(&row, "a load", &[P50, P99]);
         assert_eq!(found, [["a load", "p50, ms", "3.00 (2.00..4.00)", "1.50", "0.50"]]);
     }
 
     #[test]
-    fn a_ping_stands_beside_the_bare_one() {
+    fn a_ping_is_compared_with_the_baseline() {
         let once = |ms: f64| json!([{"p50_ms": ms, "p99_ms": 2.0 * ms}]);
         let data = json!({
             "date": "d", "machine": {"cpu": "c", "cores": 2, "memory_gib": 24}, "rounds": 1,
@@ -310,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn the_generators_own_ceiling_stands_beside_kafka() {
+    fn the_generators_limit_is_compared_with_kafka() {
         let once = |rate: u32| json!([{"records_per_s": rate, "cpu_s_per_gb": 1}]);
         let data = json!({
             "date": "d", "machine": {"cpu": "c", "cores": 2, "memory_gib": 24}, "rounds": 1,
@@ -324,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn three_copies_stand_beside_one() {
+    fn three_replicas_are_compared_with_one() {
         let once =
             |cost: f64| json!([{"p50_ms": cost, "p99_ms": 1, "cpu_us_per_request": 100.0 * cost}]);
         let sides =
@@ -334,7 +340,7 @@ mod tests {
             "load_start": 0, "load_end": 0, "note": "n",
             "rows": {"ping": sides, "sparse": sides, "busy": sides},
         });
-        let text = copies(&data).unwrap();
+        let text = replication(&data).unwrap();
         assert!(
             text.contains("| one under way: p50, ms | 0.30 | 0.50 | 0.40 | 0.80 | 2.00 |"),
             "{text}"

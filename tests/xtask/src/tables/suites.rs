@@ -1,8 +1,8 @@
-//! The tables of other people's suites, on one broker and on three: `results/suites.json` and
-//! `results/cluster-suites.json`, explained by `reasons.json`.
+//! Renders the tables of third-party test suites, on one broker (`results/suites.json`) and on three
+//! (`results/cluster-suites.json`).
 //!
-//! Owns: the wording, and that each failure has a reason and each reason a failure. Never: judges a
-//! case; the script compared it with what a real Kafka gets.
+//! It also checks that `reasons.json` has a reason for each failure and no stale reason. The script has
+//! already compared each case with its result on Kafka.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +16,7 @@ pub(super) const REASONS: &str = "tests/evidence/reasons.json";
 const SUITES: &str = "suites.json";
 const ON_THREE: &str = "cluster-suites.json";
 
-/// Names of the suites as the README has them, in its order.
+/// The suites' keys and labels, in table order.
 const NAMES: &[(&str, &str)] = &[
     ("kcat", "kcat 1.7.1, scripted cases"),
     ("kafka-python", "kafka-python 3.0.12, `test/integration`"),
@@ -31,7 +31,7 @@ pub(super) fn render(root: &Path) -> Result<String> {
     table(&results, &reasons)
 }
 
-/// What passes on three brokers, of that which passes on a three-node Kafka.
+/// How many of the cases that pass on a three-node Kafka pass on three Ottla brokers.
 pub(super) fn on_three(root: &Path) -> Result<String> {
     let results = json(&root.join(RESULTS).join(ON_THREE))?;
     table(&results["suites"], &json(&root.join(REASONS))?)
@@ -41,7 +41,7 @@ pub(super) fn on_three(root: &Path) -> Result<String> {
 pub(super) fn unexplained(root: &Path) -> Result<Vec<String>> {
     let reasons = json(&root.join(REASONS))?;
     let mut problems = compare(&json(&root.join(RESULTS).join(SUITES))?, &reasons);
-    // A reason need not show here: on three nodes the case may fail on Kafka as well.
+    // An unused reason is allowed here, because on three nodes the case may fail on Kafka too.
     problems.extend(without_reason(&json(&root.join(RESULTS).join(ON_THREE))?["suites"], &reasons));
     Ok(problems)
 }
@@ -59,7 +59,7 @@ fn table(results: &Value, reasons: &Value) -> Result<String> {
     Ok(markdown(&["suite", "passes", "the rest needs"], &rows))
 }
 
-/// What the cases need that do not pass, each need with their number.
+/// Lists the reasons of the failing cases, each with its count.
 pub(super) fn by_reason(worse: &Value, reasons: &Value) -> String {
     let mut found: BTreeMap<&str, u32> = BTreeMap::new();
     for case in cases(worse) {

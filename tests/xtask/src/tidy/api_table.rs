@@ -1,12 +1,10 @@
-//! Every API file is in the one API table.
-//!
-//! A handler that exists and is not in the table is never advertised: this finds it.
+//! Checks that every API handler is in the API table. A handler that is missing there is never advertised.
 
 use super::Problem;
 use crate::source::Source;
 
 const TABLE: &str = "broker/src/api.rs";
-const FOLDER: &str = "broker/src/api/";
+const API_DIR: &str = "broker/src/api/";
 /// The trait that makes a file a handler.
 const HANDLER: &str = "ApiHandler for";
 
@@ -14,25 +12,25 @@ pub(super) fn check(sources: &[Source]) -> Vec<Problem> {
     let handlers: Vec<(&Source, &str)> =
         sources.iter().filter_map(|source| Some((source, handler_name(source)?))).collect();
     let Some(table) = sources.iter().find(|source| source.path == TABLE) else {
-        let lost = handlers.first().map(|(source, _)| {
+        let problem = handlers.first().map(|(source, _)| {
             Problem::at(source, 0, format!("there are handlers, and no table in {TABLE}"))
         });
-        return lost.into_iter().collect();
+        return problem.into_iter().collect();
     };
     handlers
         .into_iter()
         .filter(|(_, name)| !is_used(table, name))
         .map(|(source, name)| {
-            let sentence =
+            let message =
                 format!("implements an API that is not in the table of {TABLE}: add {name}");
-            Problem::at(source, 0, sentence)
+            Problem::at(source, 0, message)
         })
         .collect()
 }
 
 /// The module under `api/` that this file belongs to, if it implements an API.
 fn handler_name(source: &Source) -> Option<&str> {
-    let rest = source.path.strip_prefix(FOLDER)?;
+    let rest = source.path.strip_prefix(API_DIR)?;
     let implements = source
         .code
         .iter()

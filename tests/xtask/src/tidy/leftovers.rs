@@ -1,4 +1,4 @@
-//! What is left for later: notes without an owner, tests that never run, `allow` without a reason.
+//! Finds unfinished work: to-do comments without an owner, ignored tests, and `allow` without a reason.
 
 use super::Problem;
 use crate::source::Source;
@@ -8,12 +8,12 @@ pub(super) fn check(source: &Source) -> Vec<Problem> {
     for (line, comment) in source.comments.iter().enumerate() {
         let words = comment.split(|c: char| !c.is_ascii_alphabetic());
         for word in words.filter(|word| ["TODO", "FIXME", "XXX", "HACK"].contains(word)) {
-            // The rule's own text names the words in quotes.
+            // Words in backticks are exempt, so that this rule can be documented.
             let quoted = comment.contains(&format!("`{word}"));
             let owned = word == "TODO" && has_owner(comment);
             if !quoted && !owned {
-                let sentence = format!("{word} without owner and reason: `TODO(name): reason`");
-                problems.push(Problem::at(source, line, sentence));
+                let message = format!("{word} without owner and reason: `TODO(name): reason`");
+                problems.push(Problem::at(source, line, message));
             }
         }
     }
@@ -23,14 +23,14 @@ pub(super) fn check(source: &Source) -> Vec<Problem> {
         }
         let allows = code.contains("#[allow(") || code.contains("#![allow(");
         if allows && !has_reason(source, line) {
-            let sentence = "allow without a reason: add `reason = \"…\"` or a comment above";
-            problems.push(Problem::at(source, line, sentence));
+            let message = "allow without a reason: add `reason = \"…\"` or a comment above";
+            problems.push(Problem::at(source, line, message));
         }
     }
     problems
 }
 
-/// `TODO(name): reason`.
+/// Whether the comment has the form `TODO(name): reason`.
 fn has_owner(comment: &str) -> bool {
     comment
         .split_once("TODO(")

@@ -1,4 +1,4 @@
-//! Headers and names of files and modules.
+//! Checks that every file has a header comment, and that no file or module has a vague name.
 
 use super::Problem;
 use crate::source::Source;
@@ -10,14 +10,14 @@ const BANNED: &[&str] =
 pub(super) fn check(source: &Source) -> Vec<Problem> {
     let mut problems = Vec::new();
     if !source.text.first().is_some_and(|line| line.starts_with("//!")) {
-        let sentence = "has no header: begin with `//!` and say what the file owns, what it never \
+        let message = "has no header: begin with `//!` and say what the file owns, what it never \
                         does, and its invariants";
-        problems.push(Problem::at(source, 0, sentence));
+        problems.push(Problem::at(source, 0, message));
     }
     for part in source.path.split('/') {
         let stem = part.strip_suffix(".rs").unwrap_or(part);
         if BANNED.contains(&stem) {
-            problems.push(Problem::at(source, 0, banned(stem)));
+            problems.push(Problem::at(source, 0, banned_name_message(stem)));
         }
     }
     for (line, code) in source.code.iter().enumerate() {
@@ -26,13 +26,13 @@ pub(super) fn check(source: &Source) -> Vec<Problem> {
         let name = named.map(|name| name.trim_end_matches([';', '{']));
         // Files are checked by their path; this is for modules inside a file.
         if let Some(name) = name.filter(|n| BANNED.contains(n) && code.contains('{')) {
-            problems.push(Problem::at(source, line, banned(name)));
+            problems.push(Problem::at(source, line, banned_name_message(name)));
         }
     }
     problems
 }
 
-fn banned(name: &str) -> String {
+fn banned_name_message(name: &str) -> String {
     if name == "mod" {
         return "mod.rs is not used here: name the file after its module, beside the folder".into();
     }
@@ -48,14 +48,14 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_wanted() {
+    fn headers_are_required() {
         assert_eq!(count("a/src/x.rs", "//! Owns.\n"), 0);
         assert_eq!(count("a/src/x.rs", "use a;\n//! Late.\n"), 1);
         assert_eq!(count("a/src/x.rs", ""), 1);
     }
 
     #[test]
-    fn empty_names_are_found() {
+    fn vague_names_are_found() {
         for path in ["a/src/utils.rs", "a/src/common/x.rs", "a/src/x/types.rs", "a/src/x/mod.rs"] {
             assert_eq!(count(path, "//! Owns.\n"), 1, "{path}");
         }

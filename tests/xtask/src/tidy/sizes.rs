@@ -1,17 +1,15 @@
-//! Budgets: lines of a file and of a function, and the width of a line.
-//!
-//! Owns: the numbers. They may only shrink.
+//! Checks the limits on file length, function length and line width. The limits may only be lowered.
 
 use super::Problem;
 use crate::source::Source;
 
-/// Product lines of a file.
+/// The maximum number of non-test lines in a file.
 const FILE_LINES_MAX: usize = 800;
-/// Product lines of a handler; the big ones are folders whose parts have names.
+/// The same limit for an API handler. Larger handlers are split into submodules.
 const API_FILE_LINES_MAX: usize = 300;
 const FUNCTION_LINES_MAX: usize = 70;
 const LINE_WIDTH_MAX: usize = 100;
-/// Prose may run over a little; rustfmt does not break it.
+/// Comments may be slightly wider, because rustfmt does not wrap them.
 const COMMENT_WIDTH_MAX: usize = 110;
 
 pub(super) fn check(source: &Source) -> Vec<Problem> {
@@ -19,18 +17,18 @@ pub(super) fn check(source: &Source) -> Vec<Problem> {
     let lines = source.product_lines();
     let limit = if is_api_file(&source.path) { API_FILE_LINES_MAX } else { FILE_LINES_MAX };
     if lines > limit {
-        let sentence =
+        let message =
             format!("{lines} product lines, at most {limit}: split it by what its parts know");
-        problems.push(Problem::at(source, 0, sentence));
+        problems.push(Problem::at(source, 0, message));
     }
     for function in source.functions() {
         let lines = function.lines.len();
         if lines > FUNCTION_LINES_MAX && !source.is_test(function.lines.start) {
-            let sentence = format!(
+            let message = format!(
                 "fn {} has {lines} lines, at most {FUNCTION_LINES_MAX}: give its steps names",
                 function.name
             );
-            problems.push(Problem::at(source, function.lines.start, sentence));
+            problems.push(Problem::at(source, function.lines.start, message));
         }
     }
     if is_generated(source) {
@@ -38,14 +36,14 @@ pub(super) fn check(source: &Source) -> Vec<Problem> {
     }
     for (line, text) in source.text.iter().enumerate() {
         let width = text.chars().count();
-        // A long literal, address or path of a name cannot be broken, and rustfmt leaves it.
+        // A long literal, URL or import path cannot be wrapped, and rustfmt leaves it.
         let unbreakable =
             text.contains('"') || text.contains("://") || text.trim_start().starts_with("use ");
         let is_prose = source.code[line].trim().is_empty();
         let limit = if is_prose { COMMENT_WIDTH_MAX } else { LINE_WIDTH_MAX };
         if width > limit && !unbreakable && !source.is_test(line) {
-            let sentence = format!("{width} characters wide, at most {limit}");
-            problems.push(Problem::at(source, line, sentence));
+            let message = format!("{width} characters wide, at most {limit}");
+            problems.push(Problem::at(source, line, message));
         }
     }
     problems
@@ -64,10 +62,10 @@ fn is_api_file(path: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tidy::sentences;
+    use crate::tidy::messages;
 
     fn found(path: &str, text: &str) -> Vec<String> {
-        sentences(&check(&Source::parse(path, text)))
+        messages(&check(&Source::parse(path, text)))
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! What comes next on a group's way to the members that the metadata wants.
+//! Picks the next step that moves a Raft group's membership towards the assignment in the metadata.
 //!
-//! Owns: the decision ([`next_step`]), pure. Never: carries it out. Invariants: a replica votes only once it
-//! has everything; the one that goes leads until those that stay all vote, and hands over to one of them.
+//! [`next_step`] is pure and does not execute the step.
+//! Invariants: a replica becomes a voter only once it has caught up. A leader that is being removed leads
+//! until all remaining replicas are voters, and then transfers leadership to one of them.
 
 use std::collections::BTreeSet;
 
@@ -15,29 +16,29 @@ pub(super) struct Members {
     /// The leader.
     pub(super) me: ReplicaId,
     pub(super) voters: BTreeSet<ReplicaId>,
-    /// The voters are those before and those after a change that nobody has ended.
+    /// Whether the group is in joint consensus: the voters include both sides of an unfinished change.
     pub(super) changing: bool,
     /// Voters and learners.
     pub(super) known: BTreeSet<ReplicaId>,
-    /// Followers that had everything a moment ago.
+    /// Followers that were recently caught up.
     pub(super) caught_up: BTreeSet<ReplicaId>,
 }
 
 /// The next step of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// A change of voters was left half done, by a leader that went or by a step that took too long.
-    End,
-    LetIn(ReplicaId),
-    /// New replicas do not have everything yet.
+    /// Finishes a voter change that a leader change or a timeout interrupted.
+    FinishChange,
+    AddLearner(ReplicaId),
+    /// New replicas have not caught up yet.
     Wait,
-    Vote(BTreeSet<ReplicaId>),
-    /// This replica is to go: another one leads the last step.
-    HandOver(ReplicaId),
+    SetVoters(BTreeSet<ReplicaId>),
+    /// This replica is being removed, so another leader has to do the last step.
+    TransferLeadership(ReplicaId),
     Report,
 }
 
-/// The replicas that a partition shall have in the end; `None` while a directory is not known.
+/// The partition's target replicas; `None` while a directory is unknown.
 fn target(me: ReplicaId, state: &PartitionImage) -> Option<BTreeSet<ReplicaId>> {
     let stays = state.replicas.iter().filter(|node| !state.removing.contains(node));
     stays
@@ -51,7 +52,7 @@ fn target(me: ReplicaId, state: &PartitionImage) -> Option<BTreeSet<ReplicaId>> 
 }
 
 /// Whether nothing is left to do for a group.
-pub(super) fn has_its_members(
+pub(super) fn is_reconciled(
     me: ReplicaId,
     voters: &BTreeSet<ReplicaId>,
     state: &PartitionImage,
@@ -59,14 +60,14 @@ pub(super) fn has_its_members(
     !state.is_reassigning() && target(me, state).is_some_and(|target| target == *voters)
 }
 
-/// The next step; `None` where the group has its members, or cannot have them yet.
+/// The next step; `None` if the group has its target members, or cannot get them yet.
 pub(super) fn next_step(members: &Members, state: &PartitionImage) -> Option<Step> {
     let Members { me, voters, changing, known, caught_up } = members;
     if *changing {
-        return Some(Step::End);
+        return Some(Step::FinishChange);
     }
     let target = target(*me, state)?;
-    // A leader that was removed leads on for a moment, and changes nothing any more.
+    // A removed leader keeps leading for a moment, but makes no more changes.
     if voters.is_empty() || !known.contains(me) {
         return None;
     }
@@ -74,30 +75,31 @@ pub(super) fn next_step(members: &Members, state: &PartitionImage) -> Option<Ste
         return state.is_reassigning().then_some(Step::Report);
     }
     if let Some(new) = target.iter().find(|replica| !known.contains(replica)) {
-        return Some(Step::LetIn(*new));
+        return Some(Step::AddLearner(*new));
     }
-    let has_all = |replica: &ReplicaId| replica == me || caught_up.contains(replica);
-    if !target.difference(voters).all(has_all) {
+    let is_caught_up = |replica: &ReplicaId| replica == me || caught_up.contains(replica);
+    if !target.difference(voters).all(is_caught_up) {
         let ready: BTreeSet<ReplicaId> =
-            target.iter().filter(|of| voters.contains(of) || has_all(of)).copied().collect();
-        // After an unclean election nobody knows when the others come back.
+            target.iter().filter(|of| voters.contains(of) || is_caught_up(of)).copied().collect();
+        // After an unclean election, the other replicas may not return for a long time.
         return Some(
             match !state.is_reassigning() && ready.is_superset(voters) && ready != *voters {
-                true => Step::Vote(ready),
+                true => Step::SetVoters(ready),
                 false => Step::Wait,
             },
         );
     }
     if target.contains(me) {
-        return Some(Step::Vote(target));
+        return Some(Step::SetVoters(target));
     }
     let with_me: BTreeSet<ReplicaId> = target.iter().copied().chain([*me]).collect();
     if *voters != with_me {
-        return Some(Step::Vote(with_me));
+        return Some(Step::SetVoters(with_me));
     }
     let order = |node: NodeId| state.replicas.iter().position(|of| *of == node);
-    let heir = target.iter().copied().filter(|of| has_all(of)).min_by_key(|of| order(of.node));
-    Some(heir.map_or(Step::Wait, Step::HandOver))
+    let next_leader =
+        target.iter().copied().filter(|of| is_caught_up(of)).min_by_key(|of| order(of.node));
+    Some(next_leader.map_or(Step::Wait, Step::TransferLeadership))
 }
 
 #[cfg(test)]
@@ -116,7 +118,7 @@ mod tests {
         nodes.iter().copied().map(replica).collect()
     }
 
-    /// A partition with these replicas, of which some come and some go.
+    /// A partition with these replicas, some of which are being added or removed.
     fn state(replicas: &[i32], adding: &[i32], removing: &[i32]) -> PartitionImage {
         let nodes = |of: &[i32]| of.iter().copied().map(NodeId).collect::<Vec<_>>();
         PartitionImage {
@@ -140,31 +142,31 @@ mod tests {
     }
 
     #[test]
-    fn growing_lets_in_waits_votes_and_reports() {
+    fn growing_adds_learners_waits_promotes_and_reports() {
         let wanted = state(&[0, 1, 2], &[1, 2], &[]);
         let next = |voters: &[i32], known: &[i32], caught_up: &[i32]| {
             next_step(&members(voters, known, caught_up), &wanted)
         };
-        assert_eq!(next(&[0], &[0], &[]), Some(Step::LetIn(replica(1))));
-        assert_eq!(next(&[0], &[0, 1], &[]), Some(Step::LetIn(replica(2))));
+        assert_eq!(next(&[0], &[0], &[]), Some(Step::AddLearner(replica(1))));
+        assert_eq!(next(&[0], &[0, 1], &[]), Some(Step::AddLearner(replica(2))));
         assert_eq!(next(&[0], &[0, 1, 2], &[1]), Some(Step::Wait), "2 lags");
         let all = replicas(&[0, 1, 2]);
-        assert_eq!(next(&[0], &[0, 1, 2], &[1, 2]), Some(Step::Vote(all)));
+        assert_eq!(next(&[0], &[0, 1, 2], &[1, 2]), Some(Step::SetVoters(all)));
         assert_eq!(next(&[0, 1, 2], &[0, 1, 2], &[]), Some(Step::Report));
     }
 
-    /// Without it the dead of the voters before could keep the group without a leader for ever.
+    /// Otherwise dead voters of the old configuration could leave the group without a leader forever.
     #[test]
-    fn a_change_that_was_left_half_done_is_ended_first() {
+    fn an_interrupted_voter_change_is_finished_first() {
         let half = Members { changing: true, ..members(&[0, 1, 2], &[0, 1, 2], &[1, 2]) };
-        assert_eq!(next_step(&half, &state(&[0, 1, 2], &[], &[])), Some(Step::End));
-        assert_eq!(next_step(&half, &state(&[0, 1], &[], &[2])), Some(Step::End));
+        assert_eq!(next_step(&half, &state(&[0, 1, 2], &[], &[])), Some(Step::FinishChange));
+        assert_eq!(next_step(&half, &state(&[0, 1], &[], &[2])), Some(Step::FinishChange));
     }
 
     #[test]
-    fn a_group_that_has_its_members_is_left_alone() {
+    fn a_reconciled_group_needs_no_step() {
         let quiet = state(&[0, 1, 2], &[], &[]);
-        let settled = |voters: &[i32], state| has_its_members(replica(0), &replicas(voters), state);
+        let settled = |voters: &[i32], state| is_reconciled(replica(0), &replicas(voters), state);
         assert!(settled(&[0, 1, 2], &quiet) && !settled(&[0, 1], &quiet));
         assert!(!settled(&[0, 1, 2], &state(&[0, 1, 2], &[2], &[])), "to be reported");
         assert_eq!(next_step(&members(&[0, 1, 2], &[0, 1, 2], &[]), &quiet), None);
@@ -172,19 +174,23 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_that_goes_hands_over_to_the_first_that_has_everything() {
+    fn a_departing_leader_transfers_to_the_first_caught_up_replica() {
         let wanted = state(&[1, 2, 0], &[1, 2], &[0]);
         let next = |voters: &[i32], caught_up: &[i32]| {
             next_step(&members(voters, &[0, 1, 2], caught_up), &wanted)
         };
-        assert_eq!(next(&[0], &[1, 2]), Some(Step::Vote(replicas(&[0, 1, 2]))), "it stays for now");
-        assert_eq!(next(&[0, 1, 2], &[1, 2]), Some(Step::HandOver(replica(1))));
-        assert_eq!(next(&[0, 1, 2], &[2]), Some(Step::HandOver(replica(2))));
+        assert_eq!(
+            next(&[0], &[1, 2]),
+            Some(Step::SetVoters(replicas(&[0, 1, 2]))),
+            "it stays for now"
+        );
+        assert_eq!(next(&[0, 1, 2], &[1, 2]), Some(Step::TransferLeadership(replica(1))));
+        assert_eq!(next(&[0, 1, 2], &[2]), Some(Step::TransferLeadership(replica(2))));
         assert_eq!(next(&[0, 1, 2], &[]), Some(Step::Wait));
         let other = Members { me: replica(1), ..members(&[0, 1, 2], &[0, 1, 2], &[]) };
         assert_eq!(
             next_step(&other, &wanted),
-            Some(Step::Vote(replicas(&[1, 2]))),
+            Some(Step::SetVoters(replicas(&[1, 2]))),
             "the heir ends it"
         );
     }
@@ -192,10 +198,10 @@ mod tests {
     #[test]
     fn a_leader_that_was_removed_leaves_the_rest_to_the_next() {
         let wanted = state(&[0, 1, 2], &[], &[]);
-        let gone = members(&[1, 2], &[1, 2], &[1, 2]);
-        assert_eq!(next_step(&gone, &wanted), None);
-        let next = Members { me: replica(1), ..gone };
-        assert_eq!(next_step(&next, &wanted), Some(Step::LetIn(replica(0))));
+        let removed = members(&[1, 2], &[1, 2], &[1, 2]);
+        assert_eq!(next_step(&removed, &wanted), None);
+        let next = Members { me: replica(1), ..removed };
+        assert_eq!(next_step(&next, &wanted), Some(Step::AddLearner(replica(0))));
     }
 
     #[test]
@@ -204,27 +210,27 @@ mod tests {
         let fresh = ReplicaId { directory: Uuid::from_u128(7), ..replica(2) };
         wanted.directories[2] = fresh.directory;
         let mut now = members(&[0, 1, 2], &[0, 1, 2], &[1]);
-        assert_eq!(next_step(&now, &wanted), Some(Step::LetIn(fresh)));
+        assert_eq!(next_step(&now, &wanted), Some(Step::AddLearner(fresh)));
         now.known.insert(fresh);
         assert_eq!(next_step(&now, &wanted), Some(Step::Wait));
         now.caught_up.insert(fresh);
         let voters = BTreeSet::from([replica(0), replica(1), fresh]);
-        assert_eq!(next_step(&now, &wanted), Some(Step::Vote(voters)));
+        assert_eq!(next_step(&now, &wanted), Some(Step::SetVoters(voters)));
     }
 
     #[test]
-    fn what_comes_back_after_an_unclean_election_votes_without_the_rest() {
-        let anew = state(&[0, 1, 2], &[], &[]);
-        let next = |caught_up: &[i32]| next_step(&members(&[0], &[0, 1, 2], caught_up), &anew);
+    fn after_an_unclean_election_each_replica_is_promoted_once_caught_up() {
+        let restarted = state(&[0, 1, 2], &[], &[]);
+        let next = |caught_up: &[i32]| next_step(&members(&[0], &[0, 1, 2], caught_up), &restarted);
         assert_eq!(next(&[]), Some(Step::Wait));
-        assert_eq!(next(&[1]), Some(Step::Vote(replicas(&[0, 1]))));
+        assert_eq!(next(&[1]), Some(Step::SetVoters(replicas(&[0, 1]))));
         let growing = state(&[0, 1, 2], &[1, 2], &[]);
         let waits = next_step(&members(&[0], &[0, 1, 2], &[1]), &growing);
         assert_eq!(waits, Some(Step::Wait), "a reassignment is one step");
     }
 
     #[test]
-    fn nothing_is_begun_while_a_directory_is_not_known() {
+    fn no_step_starts_while_a_directory_is_unknown() {
         let mut wanted = state(&[0, 1, 2], &[1, 2], &[]);
         wanted.directories[2] = Uuid::nil();
         assert_eq!(next_step(&members(&[0], &[0], &[]), &wanted), None);

@@ -1,11 +1,11 @@
-//! A coordinator's records as batches for its log.
+//! Builds record batches from a coordinator's records.
 //!
-//! Owns: where the records of a step are cut, what a batch says of its producer, and what clients are told
-//! of an append that failed. Never: appends.
+//! Splits a step's records into batches, sets the producer fields, and maps append failures to client errors.
+//! It does not append.
 
 use bytes::Bytes;
 use ottla_coordinator::shard::{
-    Producer, ShardRecord, TransactionMarker, TransactionResult, Unserved,
+    CoordinatorError, Producer, ShardRecord, TransactionMarker, TransactionResult,
 };
 use ottla_platform::error::KafkaError;
 use ottla_protocol::model::Now;
@@ -16,7 +16,7 @@ use ottla_protocol::records::{
 use ottla_replication::partition::PartitionError;
 use ottla_storage::log::LeaderBatch;
 
-use crate::runtime::ledger::answer_to;
+use crate::runtime::commit_tracker::to_coordinator_error;
 
 /// Records of one step go into batches of about this size, well below any topic's limit.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
@@ -29,7 +29,7 @@ pub(super) fn batch(
 ) -> Result<LeaderBatch, AppendFailure> {
     let mut builder = BatchBuilder::new(Compression::NONE);
     if let Some(Producer { id, epoch }) = producer {
-        // Without a sequence, as Kafka: nobody sends these again.
+        // No sequence number, as in Kafka: these batches are never resent.
         builder = builder.with_producer(id, epoch, NO_SEQUENCE).with_transactional();
     }
     for record in records {
@@ -39,7 +39,7 @@ pub(super) fn batch(
             ..NewRecord::at(now.wall)
         })?;
     }
-    placed(&builder.build()?)
+    to_leader_batch(&builder.build()?)
 }
 
 /// The control batch of a marker.
@@ -53,10 +53,10 @@ pub(super) fn marker_batch(
         TransactionResult::Abort => ControlType::Abort,
     };
     let marker = EndTxnMarker { kind, coordinator_epoch };
-    placed(&marker.batch(producer.id, producer.epoch, now.wall)?)
+    to_leader_batch(&marker.batch(producer.id, producer.epoch, now.wall)?)
 }
 
-fn placed(bytes: &Bytes) -> Result<LeaderBatch, AppendFailure> {
+fn to_leader_batch(bytes: &Bytes) -> Result<LeaderBatch, AppendFailure> {
     Ok(LeaderBatch { header: BatchHeader::parse(bytes)?, payload: bytes.slice(HEADER..) })
 }
 
@@ -71,15 +71,15 @@ pub(super) enum AppendFailure {
 }
 
 impl AppendFailure {
-    pub(super) fn answer(&self) -> Unserved {
+    pub(super) fn client_error(&self) -> CoordinatorError {
         match self {
-            Self::Build(_) | Self::Header(_) => Unserved::RecordTooLarge,
-            Self::Partition(error) => answer_to(error.code()),
+            Self::Build(_) | Self::Header(_) => CoordinatorError::RecordTooLarge,
+            Self::Partition(error) => to_coordinator_error(error.code()),
         }
     }
 }
 
-/// Cuts the records of a step where a batch has enough.
+/// Splits a step's records into chunks of about one batch each.
 pub(super) fn chunks(records: &[ShardRecord]) -> impl Iterator<Item = &[ShardRecord]> {
     let mut rest = records;
     std::iter::from_fn(move || {

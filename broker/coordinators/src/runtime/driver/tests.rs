@@ -1,4 +1,4 @@
-//! A driver over a real partition log on a simulated disk that fails when it is told to.
+//! Tests a driver over a real partition log, on a simulated disk with injected failures.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_config::topic::Durability;
 use ottla_coordinator::group::{
-    CommitPartition, CommitTopic, FetchOffsetsRequest, GroupError, GroupSettings, GroupShard,
-    Input, JoinRequest, MemberIdRule, MissingGroup, OffsetCommitRequest, Order, Protocol, Reply,
-    SkipAssignment, Stability,
+    Action, CommitPartition, CommitTopic, FetchOffsetsRequest, GroupError, GroupSettings,
+    GroupShard, Input, JoinRequest, MemberIdRule, MissingGroup, OffsetCommitRequest, Protocol,
+    Reply, SkipAssignment, Stability,
 };
 use ottla_platform::clock::ManualClock;
 use ottla_protocol::model::{MonoTime, NodeId, Timestamp, TopicPartition, Uuid};
-use ottla_replication::partition::Copies;
+use ottla_replication::partition::ReplicationMode;
 use ottla_replication::replicas::{History, NewPartition, NodeIdentity, Replicas};
 use ottla_storage::LogSettings;
 use ottla_storage::flush::FlushOptions;
@@ -25,23 +25,23 @@ use super::*;
 
 mod replicated;
 
-pub(in crate::runtime) struct Bench {
+pub(in crate::runtime) struct Fixture {
     fs: SimFileSystem,
     replicas: Replicas,
     pub(in crate::runtime) partition: Arc<Partition>,
     clock: Arc<ManualClock>,
 }
 
-impl Bench {
+impl Fixture {
     pub(in crate::runtime) fn new() -> Self {
-        Self::with(Copies::One)
+        Self::with(ReplicationMode::Single)
     }
 
     pub(in crate::runtime) fn replicated() -> Self {
-        Self::with(Copies::Several)
+        Self::with(ReplicationMode::Raft)
     }
 
-    fn with(copies: Copies) -> Self {
+    fn with(replication: ReplicationMode) -> Self {
         let fs = SimFileSystem::new(1, SimOptions::default());
         let identity =
             NodeIdentity { node: NodeId(0), cluster_id: None, new_cluster_id: Uuid::from_u128(1) };
@@ -59,7 +59,7 @@ impl Bench {
             settings: LogSettings::default(),
             durability: Durability::Fsync,
             epoch: LeaderEpoch::ZERO,
-            copies,
+            replication,
             directory: Uuid::nil(),
             history: History::New,
         };
@@ -67,39 +67,39 @@ impl Bench {
         Self { fs, replicas, partition, clock: Arc::default() }
     }
 
-    /// With the bench's clock.
-    pub(in crate::runtime) fn patience(&self) -> Patience {
-        Patience { clock: Arc::<ManualClock>::clone(&self.clock), timeout: TIMEOUT }
+    /// A commit timeout that uses the fixture's clock.
+    pub(in crate::runtime) fn commit_timeout(&self) -> CommitTimeout {
+        CommitTimeout { clock: Arc::<ManualClock>::clone(&self.clock), timeout: TIMEOUT }
     }
 
-    pub(in crate::runtime) fn pass(&self, span: Duration) {
+    pub(in crate::runtime) fn advance(&self, span: Duration) {
         self.clock.advance(span);
     }
 
-    /// The next write fails for want of room.
-    pub(in crate::runtime) fn fill(&self) {
+    /// Makes the next write fail with a full disk.
+    pub(in crate::runtime) fn fill_disk(&self) {
         let write = OpMatcher::op(Op::Write).on("__consumer_offsets");
         self.fs.fail_next(write, DiskError::NoSpace);
     }
 
-    /// A driver whose shard knows what the log says.
+    /// A driver whose shard is loaded from the log.
     pub(in crate::runtime) fn driver(&self) -> Driver<GroupShard> {
-        let place = Place {
+        let context = DriverContext {
             index: 0,
             partition: Arc::clone(&self.partition),
             epoch: self.partition.leader_epoch(),
             deadlines: Arc::default(),
-            patience: self.patience(),
+            commit_timeout: self.commit_timeout(),
             metrics: TopicMetrics::default(),
         };
-        let outlet: Outlet<Order> = Arc::new(|ordered| match ordered.order {});
-        let driver = Driver::new(place, &outlet);
+        let sink: ActionSink<Action> = Arc::new(|issued| match issued.action {});
+        let driver = Driver::new(context, &sink);
         let settings = GroupSettings {
             initial_rebalance_delay: Duration::from_secs(3),
             ..GroupSettings::default()
         };
         let shard = load(&self.partition, GroupShard::new(settings)).expect("a sound log");
-        driver.begin(shard, now());
+        driver.activate(shard, now());
         driver
     }
 }
@@ -152,9 +152,8 @@ pub(in crate::runtime) async fn committed(
     driver: &Driver<GroupShard>,
     offset: i64,
 ) -> Result<(), GroupError> {
-    let answer =
-        driver.submit(now(), |token| Input::CommitOffsets(token, commit(offset)).into())?;
-    match answer.wait::<GroupError>().await? {
+    let reply = driver.submit(now(), |token| Input::CommitOffsets(token, commit(offset)).into())?;
+    match reply.wait::<GroupError>().await? {
         Reply::CommitOffsets(result) => result.map(drop),
         other => panic!("a commit was answered {other:?}"),
     }
@@ -165,8 +164,8 @@ pub(in crate::runtime) async fn fetched(
 ) -> Result<Vec<i64>, GroupError> {
     let (topics, stability) = (None, Stability::Any);
     let request = FetchOffsetsRequest { group_id: "g".into(), topics, stability, member: None };
-    let answer = driver.submit(now(), |token| Input::FetchOffsets(token, request).into())?;
-    match answer.wait::<GroupError>().await? {
+    let reply = driver.submit(now(), |token| Input::FetchOffsets(token, request).into())?;
+    match reply.wait::<GroupError>().await? {
         Reply::FetchOffsets(Ok(topics)) => {
             Ok(topics.iter().flat_map(|t| &t.partitions).map(|p| p.offset).collect())
         }
@@ -176,25 +175,25 @@ pub(in crate::runtime) async fn fetched(
 
 #[tokio::test]
 async fn a_reply_means_that_the_records_are_durable() {
-    let bench = Bench::new();
-    let driver = bench.driver();
+    let fixture = Fixture::new();
+    let driver = fixture.driver();
     for offset in 0..20 {
         committed(&driver, offset).await.expect("a sound disk");
-        assert_eq!(bench.partition.high_watermark(), bench.partition.log_end());
+        assert_eq!(fixture.partition.high_watermark(), fixture.partition.log_end());
     }
-    bench.replicas.close(now());
+    fixture.replicas.close(now());
 }
 
 #[tokio::test]
-async fn a_failed_flush_is_told_to_whoever_waits() {
-    let bench = Bench::new();
-    let driver = bench.driver();
+async fn a_failed_flush_fails_waiting_requests() {
+    let fixture = Fixture::new();
+    let driver = fixture.driver();
     committed(&driver, 1).await.expect("a sound disk");
     let waiting =
         driver.submit(now(), |token| Input::Join(token, join("h")).into()).expect("a shard");
-    // Whichever way the flush goes: it depends on how many files are dirty.
+    // Fail every kind of sync: the flush picks one by the number of dirty files.
     for op in [Op::SyncData, Op::SyncDir, Op::SyncDisk] {
-        bench.fs.fail_next(OpMatcher::op(op), DiskError::Io);
+        fixture.fs.fail_next(OpMatcher::op(op), DiskError::Io);
     }
     assert_eq!(committed(&driver, 2).await, Err(GroupError::NotCoordinator));
     assert_eq!(committed(&driver, 3).await, Err(GroupError::NotCoordinator));
@@ -202,21 +201,21 @@ async fn a_failed_flush_is_told_to_whoever_waits() {
         Ok(Reply::Join(reply)) => assert_eq!(reply.error, Some(GroupError::NotCoordinator)),
         other => panic!("a join that can never end was answered {other:?}"),
     }
-    assert!(!driver.serves(&bench.partition));
+    assert!(!driver.serves(&fixture.partition));
 }
 
 #[tokio::test]
 async fn a_full_disk_loses_nothing_that_was_acknowledged() {
-    let bench = Bench::new();
-    let driver = bench.driver();
+    let fixture = Fixture::new();
+    let driver = fixture.driver();
     committed(&driver, 1).await.expect("a sound disk");
-    bench.fill();
+    fixture.fill_disk();
     assert_eq!(committed(&driver, 2).await, Err(GroupError::NotCoordinator));
-    assert!(!driver.serves(&bench.partition), "its state is ahead of the log");
-    let again = bench.driver();
+    assert!(!driver.serves(&fixture.partition), "its state is ahead of the log");
+    let again = fixture.driver();
     assert_eq!(fetched(&again).await, Ok(vec![1]));
     committed(&again, 3).await.expect("there is room again");
-    assert_eq!(fetched(&bench.driver()).await, Ok(vec![3]));
+    assert_eq!(fetched(&fixture.driver()).await, Ok(vec![3]));
 }
 
 #[test]

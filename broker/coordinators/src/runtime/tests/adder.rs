@@ -1,4 +1,4 @@
-//! The runtime with a shard that adds numbers: elections, logs that fail, transactions, orders.
+//! Tests the runtime with a shard that adds numbers: elections, log failures, transactions and actions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_broker_metadata::replay::{ReplayError, ReplayLimits, replay};
-use ottla_broker_metadata::topics::Slot as TopicSlot;
+use ottla_broker_metadata::topics::PartitionSlot as TopicSlot;
 use ottla_config::{BrokerConfig, TopicConfig};
 use ottla_coordinator::shard::{Effects, ReplayRecord, ShardRecord, TransactionResult};
 use ottla_platform::metrics::TopicMetrics;
@@ -14,18 +14,18 @@ use ottla_protocol::model::{MonoTime, ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchHeader, Record};
 use tokio::sync::mpsc;
 
-use super::super::driver::tests::{Bench, now};
-use super::super::orders::Ordered;
+use super::super::actions::ShardAction;
+use super::super::driver::tests::{Fixture, now};
 use super::*;
 
 const TOPIC: &str = "__consumer_offsets";
 
-/// Has everybody know what it adds, until it hears that they do.
+/// Issues an action for each added number, and reissues it after a load until it is confirmed.
 #[derive(Debug, Default)]
 struct Adder {
     sum: i64,
     pending: BTreeMap<ProducerId, i64>,
-    unsaid: BTreeSet<i64>,
+    unconfirmed: BTreeSet<i64>,
     later: Option<(MonoTime, i64)>,
     waiting: Vec<ReplyToken>,
 }
@@ -34,11 +34,11 @@ struct Adder {
 enum Input {
     Add(ReplyToken, i64),
     AddPending(ReplyToken, ProducerId, i64),
-    /// Answers at once, and adds when it is time.
+    /// Replies at once, and adds the number at the given time.
     AddAt(ReplyToken, MonoTime, i64),
-    /// Is answered when the shard ends.
+    /// Gets its reply when the shard is unloaded.
     Wait(ReplyToken),
-    Said(i64),
+    Confirmed(i64),
 }
 
 fn record(key: &'static str, number: i64) -> ShardRecord {
@@ -49,27 +49,27 @@ fn record(key: &'static str, number: i64) -> ShardRecord {
 impl Adder {
     fn add(&mut self, number: i64, effects: &mut Effects<i64, i64>) {
         self.sum += number;
-        self.unsaid.insert(number);
+        self.unconfirmed.insert(number);
         effects.records.push(record("+", number));
-        effects.orders.push(number);
+        effects.actions.push(number);
     }
 }
 
 impl Shard for Adder {
     type Input = Input;
     type Reply = i64;
-    type Order = i64;
-    type Damage = Infallible;
+    type Action = i64;
+    type DecodeError = Infallible;
 
     fn replay(&mut self, record: ReplayRecord<'_>) -> Result<(), Infallible> {
         let number = i64::from_be_bytes(record.value.expect("a number").try_into().expect("eight"));
         match (record.key, record.transaction) {
             (b"+", None) => {
                 self.sum += number;
-                self.unsaid.insert(number);
+                self.unconfirmed.insert(number);
             }
             (b"+", Some(producer)) => *self.pending.entry(producer.id).or_default() += number,
-            _ => assert!(self.unsaid.remove(&number)),
+            _ => assert!(self.unconfirmed.remove(&number)),
         }
         Ok(())
     }
@@ -82,7 +82,7 @@ impl Shard for Adder {
     }
 
     fn finish_load(&mut self, _: Now) -> Effects<i64, i64> {
-        Effects { orders: self.unsaid.iter().copied().collect(), ..Effects::default() }
+        Effects { actions: self.unconfirmed.iter().copied().collect(), ..Effects::default() }
     }
 
     fn step(&mut self, now: Now, input: Input) -> Effects<i64, i64> {
@@ -102,8 +102,8 @@ impl Shard for Adder {
                 effects.reply(token, self.sum);
             }
             Input::Wait(token) => self.waiting.push(token),
-            Input::Said(number) => {
-                self.unsaid.remove(&number);
+            Input::Confirmed(number) => {
+                self.unconfirmed.remove(&number);
                 effects.records.push(record("said", number));
             }
         }
@@ -133,62 +133,62 @@ fn config() -> TopicConfig {
     TopicConfig::resolve(&values, &broker).expect("the defaults")
 }
 
-/// A runtime whose topic has the bench's partition, and what it orders.
-struct Toy {
+/// A runtime over the fixture's partition, and the receiver of its actions.
+struct AdderRuntime {
     runtime: Arc<Runtime<Adder>>,
-    orders: mpsc::UnboundedReceiver<Ordered<i64>>,
+    actions: mpsc::UnboundedReceiver<ShardAction<i64>>,
 }
 
-impl Toy {
-    fn new(bench: &Bench) -> Self {
+impl AdderRuntime {
+    fn new(fixture: &Fixture) -> Self {
         let topics = Arc::new(Topics::default());
-        let partitions = vec![TopicSlot::Here(Arc::clone(&bench.partition))];
-        let (id, config) = (bench.partition.topic_id(), config());
+        let partitions = vec![TopicSlot::Local(Arc::clone(&fixture.partition))];
+        let (id, config) = (fixture.partition.topic_id(), config());
         let metrics = TopicMetrics::default();
         topics.put(TopicEntry::new(TOPIC.into(), id, config, partitions, metrics));
-        let (ordered, orders) = mpsc::unbounded_channel();
+        let (sender, actions) = mpsc::unbounded_channel();
         let runtime = Runtime::new(RuntimeParts {
             topic: TOPIC,
             partitions_default: NonZeroU32::MIN,
             new_shard: Box::new(|_| Adder::default()),
-            outlet: Arc::new(move |order| drop(ordered.send(order))),
-            patience: bench.patience(),
+            action_sink: Arc::new(move |action| drop(sender.send(action))),
+            commit_timeout: fixture.commit_timeout(),
             host: Host::default(),
             topics,
         });
-        Self { runtime, orders }
+        Self { runtime, actions }
     }
 
-    /// The answer, once the shard is loaded.
-    async fn ask(&self, input: impl Fn(ReplyToken) -> Input) -> Result<i64, Unserved> {
+    /// Submits a request, retrying while the shard loads.
+    async fn request(&self, input: impl Fn(ReplyToken) -> Input) -> Result<i64, CoordinatorError> {
         loop {
             match self.runtime.submit("k", now(), &input) {
-                Err(Unserved::Loading) => tokio::task::yield_now().await,
-                answer => return answer?.wait().await,
+                Err(CoordinatorError::Loading) => tokio::task::yield_now().await,
+                reply => return reply?.wait().await,
             }
         }
     }
 
-    async fn add(&self, number: i64) -> Result<i64, Unserved> {
-        self.ask(|token| Input::Add(token, number)).await
+    async fn add(&self, number: i64) -> Result<i64, CoordinatorError> {
+        self.request(|token| Input::Add(token, number)).await
     }
 
-    async fn add_pending(&self, producer: Producer, number: i64) -> Result<i64, Unserved> {
+    async fn add_pending(&self, producer: Producer, number: i64) -> Result<i64, CoordinatorError> {
         let input = |token| Input::AddPending(token, producer.id, number);
         self.runtime.submit_in_transaction("k", now(), (producer, None), input)?.wait().await
     }
 
-    async fn end(&self, marker: TransactionMarker) -> Result<(), Unserved> {
+    async fn end(&self, marker: TransactionMarker) -> Result<(), CoordinatorError> {
         self.runtime.end_transaction(0, now(), (marker, false))?.wait().await
     }
 
-    /// With an epoch above that of the transaction.
-    async fn end_above(&self, marker: TransactionMarker) -> Result<(), Unserved> {
+    /// Writes a marker whose epoch is above that of the transaction.
+    async fn end_with_bump(&self, marker: TransactionMarker) -> Result<(), CoordinatorError> {
         self.runtime.end_transaction(0, now(), (marker, true))?.wait().await
     }
 
-    async fn ordered(&mut self) -> i64 {
-        self.orders.recv().await.expect("the runtime lives").order
+    async fn next_action(&mut self) -> i64 {
+        self.actions.recv().await.expect("the runtime lives").action
     }
 }
 
@@ -201,92 +201,99 @@ fn marker(epoch: i16, coordinator_epoch: i32, result: TransactionResult) -> Tran
 }
 
 /// Every record of the log with its batch's header.
-fn written(bench: &Bench) -> Vec<(BatchHeader, Vec<u8>)> {
+fn written(fixture: &Fixture) -> Vec<(BatchHeader, Vec<u8>)> {
     let limits = ReplayLimits { read_bytes: 1 << 20, expanded_bytes_max: 1 << 20 };
     let mut all = Vec::new();
     let visit = |header: &BatchHeader, record: &Record<'_>| {
         all.push((*header, record.key.unwrap_or_default().to_vec()));
         Ok::<(), ReplayError>(())
     };
-    replay(&bench.partition, limits, visit).expect("a sound log");
+    replay(&fixture.partition, limits, visit).expect("a sound log");
     all
 }
 
 #[tokio::test]
-async fn a_new_leader_goes_on_and_repeats_what_was_ordered() {
-    let bench = Bench::replicated();
-    let group = bench.lead().await;
-    let mut toy = Toy::new(&bench);
-    assert_eq!((toy.add(1).await, toy.add(2).await), (Ok(1), Ok(3)));
-    let (first, second) = (toy.orders.recv().await.expect("one"), toy.ordered().await);
-    assert_eq!((first.order, second), (1, 2));
-    toy.runtime.tell((first.partition, first.epoch), now(), Input::Said(1));
-    assert_eq!(toy.add(4).await, Ok(7));
-    assert_eq!(toy.ordered().await, 4);
-    let waiting = toy.runtime.submit("k", now(), Input::Wait).expect("a shard");
+async fn a_new_leader_recovers_state_and_reissues_actions() {
+    let fixture = Fixture::replicated();
+    let group = fixture.lead().await;
+    let mut adder = AdderRuntime::new(&fixture);
+    assert_eq!((adder.add(1).await, adder.add(2).await), (Ok(1), Ok(3)));
+    let (first, second) = (adder.actions.recv().await.expect("one"), adder.next_action().await);
+    assert_eq!((first.action, second), (1, 2));
+    adder.runtime.notify((first.partition, first.epoch), now(), Input::Confirmed(1));
+    assert_eq!(adder.add(4).await, Ok(7));
+    assert_eq!(adder.next_action().await, 4);
+    let waiting = adder.runtime.submit("k", now(), Input::Wait).expect("a shard");
     group.stop().await;
-    assert_eq!(toy.add(0).await, Err(Unserved::NotCoordinator));
-    toy.runtime.settle();
-    assert_eq!(waiting.wait::<Unserved>().await, Ok(-1), "the shard answers before it goes");
-    let _again = bench.lead().await;
-    toy.runtime.settle();
-    assert_eq!(toy.ordered().await, 2, "nobody said that it is done");
-    assert_eq!(toy.ordered().await, 4);
-    toy.runtime.tell((first.partition, first.epoch), now(), Input::Said(2));
-    assert_eq!(toy.add(8).await, Ok(15));
-    assert_eq!(toy.ordered().await, 8);
-    let unsaid = toy.runtime.inspect(|shard| shard.unsaid.len());
+    assert_eq!(adder.add(0).await, Err(CoordinatorError::NotCoordinator));
+    adder.runtime.sync_with_leadership();
+    assert_eq!(
+        waiting.wait::<CoordinatorError>().await,
+        Ok(-1),
+        "the shard answers before it goes"
+    );
+    let _again = fixture.lead().await;
+    adder.runtime.sync_with_leadership();
+    assert_eq!(adder.next_action().await, 2, "nobody said that it is done");
+    assert_eq!(adder.next_action().await, 4);
+    adder.runtime.notify((first.partition, first.epoch), now(), Input::Confirmed(2));
+    assert_eq!(adder.add(8).await, Ok(15));
+    assert_eq!(adder.next_action().await, 8);
+    let unsaid = adder.runtime.inspect(|shard| shard.unconfirmed.len());
     assert_eq!(unsaid, [3], "an answer to the shard before counts for nothing");
 }
 
 #[tokio::test]
 async fn a_log_that_failed_is_read_again() {
-    for bench in [Bench::new(), Bench::replicated()] {
-        let _group = match bench.partition.is_replicated() {
-            true => Some(bench.lead().await),
+    for fixture in [Fixture::new(), Fixture::replicated()] {
+        let _group = match fixture.partition.is_replicated() {
+            true => Some(fixture.lead().await),
             false => None,
         };
-        let mut toy = Toy::new(&bench);
-        assert_eq!(toy.add(1).await, Ok(1));
-        bench.fill();
-        assert_eq!(toy.add(2).await, Err(Unserved::NotCoordinator));
-        assert_eq!(toy.add(4).await, Ok(5), "what was not written does not count");
-        assert_eq!([toy.ordered().await, toy.ordered().await, toy.ordered().await], [1, 1, 4]);
+        let mut adder = AdderRuntime::new(&fixture);
+        assert_eq!(adder.add(1).await, Ok(1));
+        fixture.fill_disk();
+        assert_eq!(adder.add(2).await, Err(CoordinatorError::NotCoordinator));
+        assert_eq!(adder.add(4).await, Ok(5), "what was not written does not count");
+        assert_eq!(
+            [adder.next_action().await, adder.next_action().await, adder.next_action().await],
+            [1, 1, 4]
+        );
     }
 }
 
 #[tokio::test]
-async fn nothing_is_ordered_before_it_is_committed() {
-    let bench = Bench::replicated();
-    let group = bench.lead().await;
-    let mut toy = Toy::new(&bench);
-    assert_eq!(toy.add(1).await, Ok(1));
-    assert_eq!(toy.ordered().await, 1);
-    bench.lose_majority(&group).await;
-    let answer = toy.runtime.submit("k", now(), |token| Input::Add(token, 2)).expect("a shard");
-    let told = tokio::spawn(answer.wait::<Unserved>());
+async fn no_action_is_dispatched_before_its_commit() {
+    let fixture = Fixture::replicated();
+    let group = fixture.lead().await;
+    let mut adder = AdderRuntime::new(&fixture);
+    assert_eq!(adder.add(1).await, Ok(1));
+    assert_eq!(adder.next_action().await, 1);
+    fixture.lose_majority(&group).await;
+    let reply = adder.runtime.submit("k", now(), |token| Input::Add(token, 2)).expect("a shard");
+    let told = tokio::spawn(reply.wait::<CoordinatorError>());
     tokio::task::yield_now().await;
-    bench.pass(Duration::from_secs(60));
-    assert_eq!(told.await.expect("no panic"), Err(Unserved::NotAvailable));
-    assert_eq!(toy.orders.try_recv(), Err(mpsc::error::TryRecvError::Empty));
+    fixture.advance(Duration::from_secs(60));
+    assert_eq!(told.await.expect("no panic"), Err(CoordinatorError::NotAvailable));
+    assert_eq!(adder.actions.try_recv(), Err(mpsc::error::TryRecvError::Empty));
 }
 
 #[tokio::test]
 async fn a_transaction_counts_once_its_marker_is_written() {
     use TransactionResult::{Abort, Commit};
-    for bench in [Bench::new(), Bench::replicated()] {
-        let _group = match bench.partition.is_replicated() {
-            true => Some(bench.lead().await),
+    for fixture in [Fixture::new(), Fixture::replicated()] {
+        let _group = match fixture.partition.is_replicated() {
+            true => Some(fixture.lead().await),
             false => None,
         };
-        let toy = Toy::new(&bench);
-        assert_eq!(toy.add(1).await, Ok(1));
-        assert_eq!(toy.add_pending(producer(0), 10).await, Ok(1));
-        assert_eq!(toy.end(marker(0, 5, Commit)).await, Ok(()));
-        assert_eq!(toy.add_pending(producer(0), 100).await, Ok(11));
-        assert_eq!(toy.end(marker(0, 5, Abort)).await, Ok(()));
-        assert_eq!(toy.add_pending(producer(0), 1000).await, Ok(11));
-        let again = Toy::new(&bench);
+        let adder = AdderRuntime::new(&fixture);
+        assert_eq!(adder.add(1).await, Ok(1));
+        assert_eq!(adder.add_pending(producer(0), 10).await, Ok(1));
+        assert_eq!(adder.end(marker(0, 5, Commit)).await, Ok(()));
+        assert_eq!(adder.add_pending(producer(0), 100).await, Ok(11));
+        assert_eq!(adder.end(marker(0, 5, Abort)).await, Ok(()));
+        assert_eq!(adder.add_pending(producer(0), 1000).await, Ok(11));
+        let again = AdderRuntime::new(&fixture);
         assert_eq!(again.add(2).await, Ok(13), "the log says the same");
         assert_eq!(again.end(marker(0, 6, Commit)).await, Ok(()));
         assert_eq!(again.add(4).await, Ok(1017));
@@ -294,29 +301,29 @@ async fn a_transaction_counts_once_its_marker_is_written() {
 }
 
 #[tokio::test]
-async fn who_is_fenced_is_refused_and_disturbs_nobody() {
+async fn a_fenced_producer_is_rejected_without_unloading_the_shard() {
     use TransactionResult::{Abort, Commit};
-    for bench in [Bench::new(), Bench::replicated()] {
-        let _group = match bench.partition.is_replicated() {
-            true => Some(bench.lead().await),
+    for fixture in [Fixture::new(), Fixture::replicated()] {
+        let _group = match fixture.partition.is_replicated() {
+            true => Some(fixture.lead().await),
             false => None,
         };
-        let toy = Toy::new(&bench);
-        let waiting = toy.ask(|token| Input::Add(token, 1)).await;
+        let adder = AdderRuntime::new(&fixture);
+        let waiting = adder.request(|token| Input::Add(token, 1)).await;
         assert_eq!(waiting, Ok(1));
-        let waits = toy.runtime.submit("k", now(), Input::Wait).expect("a shard");
-        // Before any of them is in the log.
+        let waits = adder.runtime.submit("k", now(), Input::Wait).expect("a shard");
+        // Fenced while the newer epoch's batch is still in flight.
         let later = |token| Input::AddPending(token, ProducerId(7), 10);
-        let first = toy.runtime.submit_in_transaction("k", now(), (producer(3), None), later);
-        assert_eq!(toy.add_pending(producer(2), 20).await, Err(Unserved::ProducerFenced));
-        assert_eq!(first.expect("a shard").wait::<Unserved>().await, Ok(1));
-        // And after.
-        assert_eq!(toy.add_pending(producer(2), 20).await, Err(Unserved::ProducerFenced));
-        assert_eq!(toy.end(marker(2, 5, Abort)).await, Err(Unserved::ProducerFenced));
-        assert_eq!(toy.end(marker(3, 5, Commit)).await, Ok(()));
-        assert_eq!(toy.end(marker(3, 4, Abort)).await, Err(Unserved::CoordinatorFenced));
-        assert_eq!(toy.add(2).await, Ok(13));
-        let still = toy.runtime.inspect(|shard| shard.waiting.len());
+        let first = adder.runtime.submit_in_transaction("k", now(), (producer(3), None), later);
+        assert_eq!(adder.add_pending(producer(2), 20).await, Err(CoordinatorError::ProducerFenced));
+        assert_eq!(first.expect("a shard").wait::<CoordinatorError>().await, Ok(1));
+        // Fenced after that batch is in the log.
+        assert_eq!(adder.add_pending(producer(2), 20).await, Err(CoordinatorError::ProducerFenced));
+        assert_eq!(adder.end(marker(2, 5, Abort)).await, Err(CoordinatorError::ProducerFenced));
+        assert_eq!(adder.end(marker(3, 5, Commit)).await, Ok(()));
+        assert_eq!(adder.end(marker(3, 4, Abort)).await, Err(CoordinatorError::CoordinatorFenced));
+        assert_eq!(adder.add(2).await, Ok(13));
+        let still = adder.runtime.inspect(|shard| shard.waiting.len());
         assert_eq!(still, [1], "it is the same shard");
         drop(waits);
     }
@@ -325,58 +332,64 @@ async fn who_is_fenced_is_refused_and_disturbs_nobody() {
 #[tokio::test]
 async fn a_marker_that_comes_late_ends_no_later_transaction() {
     use TransactionResult::{Abort, Commit};
-    for bench in [Bench::new(), Bench::replicated()] {
-        let _group = match bench.partition.is_replicated() {
-            true => Some(bench.lead().await),
+    for fixture in [Fixture::new(), Fixture::replicated()] {
+        let _group = match fixture.partition.is_replicated() {
+            true => Some(fixture.lead().await),
             false => None,
         };
-        let toy = Toy::new(&bench);
-        assert_eq!(toy.add(1).await, Ok(1));
-        assert_eq!(toy.add_pending(producer(0), 10).await, Ok(1));
-        assert_eq!(toy.end_above(marker(1, 5, Commit)).await, Ok(()));
+        let adder = AdderRuntime::new(&fixture);
+        assert_eq!(adder.add(1).await, Ok(1));
+        assert_eq!(adder.add_pending(producer(0), 10).await, Ok(1));
+        assert_eq!(adder.end_with_bump(marker(1, 5, Commit)).await, Ok(()));
         // The next transaction has begun, and the marker comes again: before its offsets are in the log, and after.
         let next = |token| Input::AddPending(token, ProducerId(7), 100);
-        let begun = toy.runtime.submit_in_transaction("k", now(), (producer(1), None), next);
-        assert_eq!(toy.end_above(marker(1, 5, Abort)).await, Err(Unserved::ProducerFenced));
-        assert_eq!(begun.expect("a shard").wait::<Unserved>().await, Ok(11));
-        assert_eq!(toy.end_above(marker(1, 5, Abort)).await, Err(Unserved::ProducerFenced));
-        assert_eq!(toy.end_above(marker(2, 5, Commit)).await, Ok(()));
-        assert_eq!(toy.add(0).await, Ok(111));
+        let begun = adder.runtime.submit_in_transaction("k", now(), (producer(1), None), next);
+        assert_eq!(
+            adder.end_with_bump(marker(1, 5, Abort)).await,
+            Err(CoordinatorError::ProducerFenced)
+        );
+        assert_eq!(begun.expect("a shard").wait::<CoordinatorError>().await, Ok(11));
+        assert_eq!(
+            adder.end_with_bump(marker(1, 5, Abort)).await,
+            Err(CoordinatorError::ProducerFenced)
+        );
+        assert_eq!(adder.end_with_bump(marker(2, 5, Commit)).await, Ok(()));
+        assert_eq!(adder.add(0).await, Ok(111));
     }
 }
 
 #[tokio::test]
-async fn an_answer_that_a_marker_overtook_begins_no_transaction() {
-    let bench = Bench::new();
-    let toy = Toy::new(&bench);
-    assert_eq!(toy.add(1).await, Ok(1));
-    let write = |enquiry: &Enquiry| {
+async fn an_invalidated_verification_opens_no_transaction() {
+    let fixture = Fixture::new();
+    let adder = AdderRuntime::new(&fixture);
+    assert_eq!(adder.add(1).await, Ok(1));
+    let write = |ticket: &VerificationTicket| {
         let input = |token| Input::AddPending(token, ProducerId(7), 10);
-        toy.runtime.submit_in_transaction("k", now(), (producer(1), Some(enquiry)), input)
+        adder.runtime.submit_in_transaction("k", now(), (producer(1), Some(ticket)), input)
     };
-    let enquire = |id| toy.runtime.enquire("k", ProducerId(id)).expect("a shard");
+    let enquire = |id| adder.runtime.begin_verification("k", ProducerId(id)).expect("a shard");
     let (late, others) = (enquire(7), enquire(8));
-    assert_eq!(toy.end_above(marker(1, 5, TransactionResult::Abort)).await, Ok(()));
-    assert_eq!(write(&late).err(), Some(Unserved::TransactionEnded));
+    assert_eq!(adder.end_with_bump(marker(1, 5, TransactionResult::Abort)).await, Ok(()));
+    assert_eq!(write(&late).err(), Some(CoordinatorError::TransactionEnded));
     assert!(write(&others).is_ok(), "the marker was not theirs");
     assert!(write(&enquire(7)).is_ok());
     let before = enquire(7);
-    toy.runtime.forget_all();
-    assert_eq!(toy.add(0).await, Ok(1), "another shard");
-    assert_eq!(write(&before).err(), Some(Unserved::TransactionEnded));
+    adder.runtime.unload_all();
+    assert_eq!(adder.add(0).await, Ok(1), "another shard");
+    assert_eq!(write(&before).err(), Some(CoordinatorError::TransactionEnded));
 }
 
 #[tokio::test]
-async fn what_is_due_anyway_belongs_to_no_transaction() {
-    let bench = Bench::new();
-    let toy = Toy::new(&bench);
+async fn timer_records_are_not_part_of_a_transaction() {
+    let fixture = Fixture::new();
+    let adder = AdderRuntime::new(&fixture);
     let soon = now().mono.plus(Duration::from_secs(1));
-    assert_eq!(toy.ask(|token| Input::AddAt(token, soon, 1)).await, Ok(0));
+    assert_eq!(adder.request(|token| Input::AddAt(token, soon, 1)).await, Ok(0));
     let later = Now { mono: soon, ..now() };
     let input = |token| Input::AddPending(token, ProducerId(7), 10);
-    let answer = toy.runtime.submit_in_transaction("k", later, (producer(3), None), input);
-    assert_eq!(answer.expect("a shard").wait::<Unserved>().await, Ok(1));
-    let all = written(&bench);
+    let reply = adder.runtime.submit_in_transaction("k", later, (producer(3), None), input);
+    assert_eq!(reply.expect("a shard").wait::<CoordinatorError>().await, Ok(1));
+    let all = written(&fixture);
     let (plain, pending) = (&all[0].0, &all[1].0);
     assert!(!plain.attributes.is_transactional() && !plain.has_producer_id());
     assert!(pending.attributes.is_transactional());

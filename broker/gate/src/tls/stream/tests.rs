@@ -1,18 +1,19 @@
-//! Both sides over a pipe that holds little, so that every read and write ends somewhere within a record.
+//! Tests both ends of a TLS stream over a small pipe, so that reads and writes split records.
 
-use ottla_config::security::{ClientAuth, StoreConfig, StoreFormat, TlsConfig};
+use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
 use super::super::{Acceptor, HostCheck, TlsClient};
 use super::*;
 
-/// More than a few records, and no multiple of anything.
+/// Spans many records and is not a multiple of any buffer size.
 const LONG: usize = 5 * WRITE_MAX + 12_345;
 
-fn sides(protocol: &str) -> (UnbufferedServerConnection, UnbufferedClientConnection) {
+fn connections(protocol: &str) -> (UnbufferedServerConnection, UnbufferedClientConnection) {
     let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../security/src/stores/files/plain.pem");
-    let store = StoreConfig::File { path: files.into(), format: StoreFormat::Pem, password: None };
+    let store =
+        KeyStoreConfig::File { path: files.into(), format: KeyStoreFormat::Pem, password: None };
     let config = TlsConfig {
         key_store: Some(store.clone()),
         key_password: None,
@@ -32,30 +33,30 @@ fn sides(protocol: &str) -> (UnbufferedServerConnection, UnbufferedClientConnect
     )
 }
 
-type Served = TlsStream<UnbufferedServerConnection>;
-type Asking = TlsStream<UnbufferedClientConnection>;
+type ServerStream = TlsStream<UnbufferedServerConnection>;
+type ClientStream = TlsStream<UnbufferedClientConnection>;
 
-async fn joined(protocol: &str, pipe: usize) -> (Served, Asking) {
-    let (server, client) = sides(protocol);
+async fn connected_pair(protocol: &str, pipe: usize) -> (ServerStream, ClientStream) {
+    let (server, client) = connections(protocol);
     let (near, far) = duplex(pipe);
     let (served, asking) = tokio::join!(
-        TlsStream::open(server, Stream::Custom(Box::new(near))),
-        TlsStream::open(client, Stream::Custom(Box::new(far)))
+        TlsStream::handshake(server, Stream::Custom(Box::new(near))),
+        TlsStream::handshake(client, Stream::Custom(Box::new(far)))
     );
     (served.unwrap(), asking.unwrap())
 }
 
-fn text(seed: usize) -> Vec<u8> {
+fn test_data(seed: usize) -> Vec<u8> {
     (0..LONG).map(|at| ((at * 31 + seed) >> 3) as u8).collect()
 }
 
-/// Says one thing while it hears another, and closes.
-async fn converse<S: Side>(stream: TlsStream<S>, says: Vec<u8>) -> Vec<u8> {
+/// Writes and reads concurrently, then closes. Returns the bytes read.
+async fn exchange<S: TlsConnection>(stream: TlsStream<S>, data: Vec<u8>) -> Vec<u8> {
     let (mut read, mut write) = tokio::io::split(stream);
-    let mut heard = Vec::new();
-    let say = async {
-        // Small parts before a long one, as answers have them.
-        let mut rest = &says[..];
+    let mut received = Vec::new();
+    let send = async {
+        // Small slices before a large one, as in responses.
+        let mut rest = &data[..];
         for size in [1, 70, 5_000, 20_000] {
             let (one, other) = rest.split_at(size).0.split_at(size / 2);
             let sent = write.write_vectored(&[IoSlice::new(one), IoSlice::new(other)]).await;
@@ -64,70 +65,71 @@ async fn converse<S: Side>(stream: TlsStream<S>, says: Vec<u8>) -> Vec<u8> {
         write.write_all(rest).await.unwrap();
         write.shutdown().await.unwrap();
     };
-    let hear = async { read.read_to_end(&mut heard).await.unwrap() };
-    tokio::join!(say, hear);
-    heard
+    let receive = async { read.read_to_end(&mut received).await.unwrap() };
+    tokio::join!(send, receive);
+    received
 }
 
 #[tokio::test]
-async fn both_sides_hear_all_that_the_other_one_says() {
+async fn all_data_arrives_in_both_directions() {
     for protocol in ["TLSv1.2", "TLSv1.3"] {
-        // What a server says behind its handshake has to fit.
+        // The server's post-handshake messages must fit into the pipe.
         for pipe in [1_000, 4_096, 1 << 20] {
-            let (served, asking) = joined(protocol, pipe).await;
+            let (server, client) = connected_pair(protocol, pipe).await;
             let (at_server, at_client) =
-                tokio::join!(converse(served, text(1)), converse(asking, text(2)));
-            assert!(at_server == text(2) && at_client == text(1), "{protocol}, {pipe}");
+                tokio::join!(exchange(server, test_data(1)), exchange(client, test_data(2)));
+            assert!(at_server == test_data(2) && at_client == test_data(1), "{protocol}, {pipe}");
         }
     }
 }
 
 #[tokio::test]
 async fn an_idle_connection_holds_no_buffer() {
-    let (mut served, mut asking) = joined("TLSv1.3", 1 << 20).await;
+    let (mut server, mut client) = connected_pair("TLSv1.3", 1 << 20).await;
     for size in [10, LONG / 8] {
-        asking.write_all(&text(3)[..size]).await.unwrap();
-        let mut heard = vec![0; size];
-        served.read_exact(&mut heard).await.unwrap();
-        assert_eq!(heard, text(3)[..size]);
+        client.write_all(&test_data(3)[..size]).await.unwrap();
+        let mut received = vec![0; size];
+        server.read_exact(&mut received).await.unwrap();
+        assert_eq!(received, test_data(3)[..size]);
         let mut more = [0];
         let waits = poll_fn(|cx| {
-            Poll::Ready(Pin::new(&mut served).poll_read(cx, &mut ReadBuf::new(&mut more)))
+            Poll::Ready(Pin::new(&mut server).poll_read(cx, &mut ReadBuf::new(&mut more)))
         });
         assert!(waits.await.is_pending());
-        let held = [&served.incoming, &served.plain, &served.outgoing].map(BytesMut::capacity);
+        let held = [&server.incoming, &server.plain, &server.outgoing].map(BytesMut::capacity);
         assert_eq!(held, [0; 3]);
-        assert_eq!(asking.outgoing.capacity(), 0);
+        assert_eq!(client.outgoing.capacity(), 0);
     }
 }
 
 #[tokio::test]
-async fn an_end_without_a_farewell_is_an_error() {
-    let (mut served, mut asking) = joined("TLSv1.3", 1 << 20).await;
-    asking.write_all(b"half a requ").await.unwrap();
-    drop(asking);
-    let mut heard = Vec::new();
-    let error = served.read_to_end(&mut heard).await.unwrap_err();
-    assert_eq!((error.kind(), &heard[..]), (io::ErrorKind::UnexpectedEof, &b"half a requ"[..]));
+async fn eof_without_close_notify_is_an_error() {
+    let (mut server, mut client) = connected_pair("TLSv1.3", 1 << 20).await;
+    client.write_all(b"half a requ").await.unwrap();
+    drop(client);
+    let mut received = Vec::new();
+    let error = server.read_to_end(&mut received).await.unwrap_err();
+    assert_eq!((error.kind(), &received[..]), (io::ErrorKind::UnexpectedEof, &b"half a requ"[..]));
 }
 
-async fn refused(says: impl AsyncFnOnce(&mut DuplexStream)) -> io::Error {
-    let (server, _) = sides("TLSv1.3");
+async fn handshake_error(send: impl AsyncFnOnce(&mut DuplexStream)) -> io::Error {
+    let (server, _) = connections("TLSv1.3");
     let (near, mut far) = duplex(1 << 20);
-    says(&mut far).await;
-    let opened = TlsStream::open(server, Stream::Custom(Box::new(near))).await;
+    send(&mut far).await;
+    let opened = TlsStream::handshake(server, Stream::Custom(Box::new(near))).await;
     opened.unwrap_err()
 }
 
 #[tokio::test]
-async fn what_is_no_handshake_is_refused() {
-    let error = refused(async |far| far.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap()).await;
+async fn an_invalid_handshake_is_rejected() {
+    let error =
+        handshake_error(async |far| far.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap()).await;
     assert!(matches!(
         error.get_ref().and_then(|inner| inner.downcast_ref()),
         Some(Error::InvalidMessage(_))
     ));
-    // A greeting that is announced with 16 MB, in records of the largest size.
-    let endless = refused(async |far| {
+    // A ClientHello that announces 16 MB, sent in records of the maximum size.
+    let endless = handshake_error(async |far| {
         let mut record = vec![0x16, 3, 1, 0x40, 0];
         record.resize(5 + RECORD_MAX, 0);
         record[5..9].copy_from_slice(&[1, 0xff, 0xff, 0xff]);
@@ -139,22 +141,22 @@ async fn what_is_no_handshake_is_refused() {
     assert_eq!(endless.await.kind(), io::ErrorKind::InvalidData);
 }
 
-/// Whoever has the keys may still say nonsense; a broken record ends the connection, and says why.
+/// A peer can send garbage even after the handshake. A corrupt record ends the connection with an alert.
 #[tokio::test]
 async fn a_broken_record_ends_the_connection_with_an_alert() {
-    let (mut served, mut asking) = joined("TLSv1.3", 1 << 20).await;
+    let (mut server, mut client) = connected_pair("TLSv1.3", 1 << 20).await;
     let mut record = vec![0x17, 3, 3, 0, 40];
     record.resize(45, 7);
-    asking.write_all(&[9; 100]).await.unwrap();
-    asking.socket.write_all(&record).await.unwrap();
-    let mut heard = vec![0; 1_000];
-    assert_eq!(served.read(&mut heard).await.unwrap(), 100, "what came before it counts");
-    let error = served.read_u8().await.unwrap_err();
+    client.write_all(&[9; 100]).await.unwrap();
+    client.socket.write_all(&record).await.unwrap();
+    let mut received = vec![0; 1_000];
+    assert_eq!(server.read(&mut received).await.unwrap(), 100, "what came before it counts");
+    let error = server.read_u8().await.unwrap_err();
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     assert!(matches!(inner, Some(Error::DecryptError)), "{error}");
-    let told = asking.read_u8().await.unwrap_err();
+    let told = client.read_u8().await.unwrap_err();
     let inner = told.get_ref().and_then(|inner| inner.downcast_ref());
     assert!(matches!(inner, Some(Error::AlertReceived(_))), "{told}");
-    assert!(served.read_u8().await.is_err());
-    served.shutdown().await.unwrap();
+    assert!(server.read_u8().await.is_err());
+    server.shutdown().await.unwrap();
 }

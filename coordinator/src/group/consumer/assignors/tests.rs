@@ -1,4 +1,4 @@
-//! The strategies, on few members by example and on many at random.
+//! Example and property tests of the assignors.
 
 use proptest::prelude::*;
 
@@ -8,7 +8,7 @@ fn topic(id: u128) -> Uuid {
     Uuid::from_u128(id)
 }
 
-fn member(id: &str, topics: &[u128], before: &[(u128, i32)]) -> Subscriber {
+fn member(id: &str, topics: &[u128], previous: &[(u128, i32)]) -> Subscriber {
     let of = |(id, partition): &(u128, i32)| TopicIdPartition {
         topic: topic(*id),
         partition: *partition,
@@ -17,47 +17,48 @@ fn member(id: &str, topics: &[u128], before: &[(u128, i32)]) -> Subscriber {
         id: id.into(),
         instance_id: None,
         topics: Arc::new(topics.iter().copied().map(topic).collect()),
-        before: before.iter().map(of).collect(),
+        previous: previous.iter().map(of).collect(),
     }
 }
 
-fn counts(of: &[(u128, i32)]) -> Counts {
+fn counts(of: &[(u128, i32)]) -> PartitionCounts {
     of.iter().map(|(id, count)| (topic(*id), *count)).collect()
 }
 
-fn told(given: &[Partitions]) -> Vec<Vec<(u128, i32)>> {
+fn as_pairs(assigned: &[Partitions]) -> Vec<Vec<(u128, i32)>> {
     let one = |of: &TopicIdPartition| (of.topic.as_u128(), of.partition);
-    given.iter().map(|of| of.iter().map(one).collect()).collect()
+    assigned.iter().map(|of| of.iter().map(one).collect()).collect()
 }
 
 #[test]
 fn range_splits_each_topic_alike() {
     let members = [member("b", &[1, 2], &[]), member("a", &[1, 2], &[])];
-    let given = Assignor::Range.assign(&members, &counts(&[(1, 3), (2, 3)]));
-    assert_eq!(told(&given), [vec![(1, 2), (2, 2)], vec![(1, 0), (1, 1), (2, 0), (2, 1)]]);
-    // A static member goes by its instance id, before all others.
-    let fixed = Subscriber { instance_id: Some("z".into()), ..member("z", &[1], &[]) };
-    let given = Assignor::Range.assign(&[member("a", &[1, 2], &[]), fixed], &counts(&[(1, 1)]));
-    assert_eq!(told(&given), [vec![], vec![(1, 0)]]);
+    let assigned = Assignor::Range.assign(&members, &counts(&[(1, 3), (2, 3)]));
+    assert_eq!(as_pairs(&assigned), [vec![(1, 2), (2, 2)], vec![(1, 0), (1, 1), (2, 0), (2, 1)]]);
+    // Static members sort by instance id, before all other members.
+    let static_member = Subscriber { instance_id: Some("z".into()), ..member("z", &[1], &[]) };
+    let assigned =
+        Assignor::Range.assign(&[member("a", &[1, 2], &[]), static_member], &counts(&[(1, 1)]));
+    assert_eq!(as_pairs(&assigned), [vec![], vec![(1, 0)]]);
 }
 
 #[test]
 fn uniform_moves_no_more_than_it_must() {
     let all: Vec<(u128, i32)> = (0..6).map(|partition| (1, partition)).collect();
     let members = [member("a", &[1], &all), member("b", &[1], &[])];
-    let given = Assignor::Uniform.assign(&members, &counts(&[(1, 6)]));
+    let assigned = Assignor::Uniform.assign(&members, &counts(&[(1, 6)]));
     // As Kafka does.
-    assert_eq!(told(&given), [vec![(1, 0), (1, 1), (1, 2)], vec![(1, 3), (1, 4), (1, 5)]]);
+    assert_eq!(as_pairs(&assigned), [vec![(1, 0), (1, 1), (1, 2)], vec![(1, 3), (1, 4), (1, 5)]]);
     let both = [member("a", &[1, 2], &all[..3]), member("b", &[1], &all[3..])];
-    let given = Assignor::Uniform.assign(&both, &counts(&[(1, 6), (2, 2)]));
+    let assigned = Assignor::Uniform.assign(&both, &counts(&[(1, 6), (2, 2)]));
     let expected = [vec![(1, 0), (1, 1), (2, 0), (2, 1)], vec![(1, 2), (1, 3), (1, 4), (1, 5)]];
-    assert_eq!(told(&given), expected);
-    let none = Assignor::Uniform.assign(&[member("a", &[], &all)], &Counts::new());
-    assert_eq!(told(&none), [vec![]]);
+    assert_eq!(as_pairs(&assigned), expected);
+    let none = Assignor::Uniform.assign(&[member("a", &[], &all)], &PartitionCounts::new());
+    assert_eq!(as_pairs(&none), [vec![]]);
 }
 
-/// Members with a few of four topics each, and what they had before.
-fn groups() -> impl Strategy<Value = (Vec<Subscriber>, Counts)> {
+/// Generates members with subsets of four topics, and their previous assignments.
+fn groups() -> impl Strategy<Value = (Vec<Subscriber>, PartitionCounts)> {
     let subscriptions = proptest::collection::vec(0..16_u8, 1..12);
     (subscriptions, proptest::collection::vec(0..12_i32, 4), any::<u64>()).prop_map(
         |(subscriptions, sizes, mut random)| {
@@ -77,7 +78,7 @@ fn groups() -> impl Strategy<Value = (Vec<Subscriber>, Counts)> {
                     let at = (random >> 33) as usize % (members.len() + 1);
                     if let Some(member) = members.get_mut(at) {
                         let topic = Uuid::from_u128(topic);
-                        member.before.insert(TopicIdPartition { topic, partition });
+                        member.previous.insert(TopicIdPartition { topic, partition });
                     }
                 }
             }
@@ -89,11 +90,11 @@ fn groups() -> impl Strategy<Value = (Vec<Subscriber>, Counts)> {
 
 proptest! {
     #[test]
-    fn every_partition_goes_to_one_who_wants_it((members, counts) in groups()) {
+    fn every_partition_goes_to_one_subscriber((members, counts) in groups()) {
         for assignor in [Assignor::Uniform, Assignor::Range] {
-            let given = assignor.assign(&members, &counts);
+            let assigned = assignor.assign(&members, &counts);
             let mut all = Partitions::new();
-            for (member, partitions) in members.iter().zip(&given) {
+            for (member, partitions) in members.iter().zip(&assigned) {
                 for of in partitions {
                     prop_assert!(member.topics.contains(&of.topic), "{assignor:?}");
                     prop_assert!(all.insert(*of), "{assignor:?} gives {of:?} to two");
@@ -109,10 +110,10 @@ proptest! {
     }
 
     #[test]
-    fn uniform_is_fair_and_then_rests((members, counts) in groups()) {
-        let given = Assignor::Uniform.assign(&members, &counts);
-        for (one, of_one) in members.iter().zip(&given) {
-            for (other, of_other) in members.iter().zip(&given) {
+    fn uniform_is_balanced_and_stable((members, counts) in groups()) {
+        let assigned = Assignor::Uniform.assign(&members, &counts);
+        for (one, of_one) in members.iter().zip(&assigned) {
+            for (other, of_other) in members.iter().zip(&assigned) {
                 if one.topics == other.topics {
                     prop_assert!(of_one.len().abs_diff(of_other.len()) <= 1);
                 }
@@ -120,9 +121,9 @@ proptest! {
         }
         let settled: Vec<Subscriber> = members
             .into_iter()
-            .zip(given.clone())
-            .map(|(member, before)| Subscriber { before, ..member })
+            .zip(assigned.clone())
+            .map(|(member, previous)| Subscriber { previous, ..member })
             .collect();
-        prop_assert_eq!(Assignor::Uniform.assign(&settled, &counts), given);
+        prop_assert_eq!(Assignor::Uniform.assign(&settled, &counts), assigned);
     }
 }

@@ -1,5 +1,4 @@
-//! Records of consumer groups: the bytes that a real Kafka wrote, all that ours may say, and what cannot be
-//! read.
+//! Tests consumer group records: bytes written by Kafka, round trips and malformed input.
 
 use proptest::prelude::*;
 
@@ -16,7 +15,7 @@ const MEMBER_ID: &str = "YnbqPURKS_Gf9I6B0AlTYg";
 
 /// Keys and values that Kafka 4.4.0 wrote for one consumer that came and went (oracle,
 /// `__consumer_offsets-7`).
-const WRITTEN: [(&str, Option<&str>); 10] = [
+const KAFKA_RECORDS: [(&str, Option<&str>); 10] = [
     (
         "0005000f73616d706c652d636f6e73756d65720016596e62715055524b535f47663949364230416c545967",
         Some(concat!(
@@ -53,15 +52,15 @@ const WRITTEN: [(&str, Option<&str>); 10] = [
     ("0006000f73616d706c652d636f6e73756d6572", Some("00000000000300")),
 ];
 
-fn read(key: &[u8], value: Option<&[u8]>) -> Result<Change, RecordError> {
+fn read(key: &[u8], value: Option<&[u8]>) -> Result<ConsumerChange, RecordError> {
     let RecordKey::Consumer { group, key } = RecordKey::decode(key)? else { panic!("{key:?}") };
     assert_eq!(&*group, GROUP_NAME);
-    Change::decode(key, value)
+    ConsumerChange::decode(key, value)
 }
 
 #[test]
 fn kafkas_records_are_read_and_written_back_byte_for_byte() {
-    let changes: Vec<Change> = WRITTEN
+    let changes: Vec<ConsumerChange> = KAFKA_RECORDS
         .iter()
         .map(|(key, value)| {
             let (key, value) = (hex(key), value.map(hex));
@@ -71,12 +70,12 @@ fn kafkas_records_are_read_and_written_back_byte_for_byte() {
             change
         })
         .collect();
-    // What its dump says.
-    let Change::Member(id, Some(member)) = &changes[0] else { panic!("{:?}", changes[0]) };
+    // The values that Kafka's dump tool prints.
+    let ConsumerChange::Member(id, Some(member)) = &changes[0] else { panic!("{:?}", changes[0]) };
     assert_eq!((&**id, &*member.client_id), (MEMBER_ID, "consumer-sample-consumer-2"));
-    assert_eq!((member.rebalance_timeout_ms, &*member.expression), (300_000, ""));
+    assert_eq!((member.rebalance_timeout_ms, &*member.regex), (300_000, ""));
     assert_eq!(member.topics, BTreeSet::from(["codec-gzip".into()]));
-    let Change::Current(_, Some(current)) = &changes[4] else { panic!("{:?}", changes[4]) };
+    let ConsumerChange::Current(_, Some(current)) = &changes[4] else { panic!("{:?}", changes[4]) };
     assert_eq!((current.epoch, current.previous_epoch, current.state), (2, 0, MemberState::Stable));
     let held: Vec<(i32, i32)> =
         current.assigned.iter().map(|(of, at)| (of.partition, *at)).collect();
@@ -84,8 +83,8 @@ fn kafkas_records_are_read_and_written_back_byte_for_byte() {
 }
 
 #[test]
-fn what_cannot_be_read_is_an_error() {
-    for (key, value) in WRITTEN {
+fn malformed_records_are_errors() {
+    for (key, value) in KAFKA_RECORDS {
         let (key, value) = (hex(key), value.map(hex).unwrap_or_default());
         for length in 0..value.len() {
             assert!(read(&key, Some(&value[..length])).is_err(), "{key:?} cut at {length}");
@@ -94,7 +93,7 @@ fn what_cannot_be_read_is_an_error() {
             assert!(RecordKey::decode(&key[..length]).is_err(), "{key:?} cut at {length}");
         }
     }
-    let newer = read(&hex(WRITTEN[1].0), Some(&[0, 1]));
+    let newer = read(&hex(KAFKA_RECORDS[1].0), Some(&[0, 1]));
     assert_eq!(newer, Err(RecordError::Version { kind: "consumer group", version: 1 }));
 }
 
@@ -109,7 +108,7 @@ fn partition() -> impl Strategy<Value = TopicIdPartition> {
     })
 }
 
-fn held() -> impl Strategy<Value = Held> {
+fn held() -> impl Strategy<Value = OwnedPartitions> {
     proptest::collection::btree_map(partition(), 0..99, 0..9)
 }
 
@@ -117,20 +116,21 @@ fn metadata() -> impl Strategy<Value = MemberMetadata> {
     let optional = || proptest::option::of(text());
     let protocol = (text(), proptest::collection::vec(any::<u8>(), 0..9))
         .prop_map(|(name, metadata)| Protocol { name, metadata: metadata.into() });
-    let classic = (any::<i32>(), proptest::collection::vec(protocol, 0..3))
-        .prop_map(|(session_timeout_ms, protocols)| ClassicSide { session_timeout_ms, protocols });
+    let classic = (any::<i32>(), proptest::collection::vec(protocol, 0..3)).prop_map(
+        |(session_timeout_ms, protocols)| ClassicMetadata { session_timeout_ms, protocols },
+    );
     let topics = proptest::collection::btree_set(text(), 0..4);
     let texts = (optional(), optional(), text(), text(), text(), optional());
     (texts, topics, any::<i32>(), proptest::option::of(classic)).prop_map(
         |(texts, topics, rebalance_timeout_ms, classic)| {
-            let (instance_id, rack_id, client_id, client_host, expression, assignor) = texts;
+            let (instance_id, rack_id, client_id, client_host, regex, assignor) = texts;
             MemberMetadata {
                 instance_id,
                 rack_id,
                 client_id,
                 client_host,
                 topics,
-                expression,
+                regex,
                 rebalance_timeout_ms,
                 assignor,
                 classic,
@@ -139,11 +139,11 @@ fn metadata() -> impl Strategy<Value = MemberMetadata> {
     )
 }
 
-fn change() -> impl Strategy<Value = Change> {
+fn change() -> impl Strategy<Value = ConsumerChange> {
     let epoch = (any::<i32>(), any::<i64>());
     let of_group = epoch.prop_map(|(epoch, metadata_hash)| GroupEpoch { epoch, metadata_hash });
     let epoch = (any::<i32>(), any::<i64>());
-    let of_target = epoch.prop_map(|(epoch, at)| TargetEpoch { epoch, made_at: Timestamp(at) });
+    let of_target = epoch.prop_map(|(epoch, at)| TargetEpoch { epoch, computed_at: Timestamp(at) });
     let current = (any::<i32>(), any::<i32>(), 0..3_i8, held(), held()).prop_map(
         |(epoch, previous_epoch, state, assigned, revoking)| CurrentAssignment {
             epoch,
@@ -154,16 +154,17 @@ fn change() -> impl Strategy<Value = Change> {
         },
     );
     let matched = (proptest::collection::btree_set(text(), 0..4), any::<i64>(), any::<i64>())
-        .prop_map(|(topics, version, at)| Matched { topics, version, at: Timestamp(at) });
+        .prop_map(|(topics, version, at)| ResolvedRegex { topics, version, at: Timestamp(at) });
     let target = proptest::collection::btree_set(partition(), 0..9);
     let option = proptest::option::of::<BoxedStrategy<MemberMetadata>>;
     prop_oneof![
-        proptest::option::of(of_group).prop_map(Change::Group),
-        proptest::option::of(of_target).prop_map(Change::TargetEpoch),
-        (text(), option(metadata().boxed())).prop_map(|(id, of)| Change::Member(id, of)),
-        (text(), proptest::option::of(target)).prop_map(|(id, of)| Change::Target(id, of)),
-        (text(), proptest::option::of(current)).prop_map(|(id, of)| Change::Current(id, of)),
-        (text(), proptest::option::of(matched)).prop_map(|(id, of)| Change::Expression(id, of)),
+        proptest::option::of(of_group).prop_map(ConsumerChange::Group),
+        proptest::option::of(of_target).prop_map(ConsumerChange::TargetEpoch),
+        (text(), option(metadata().boxed())).prop_map(|(id, of)| ConsumerChange::Member(id, of)),
+        (text(), proptest::option::of(target)).prop_map(|(id, of)| ConsumerChange::Target(id, of)),
+        (text(), proptest::option::of(current))
+            .prop_map(|(id, of)| ConsumerChange::Current(id, of)),
+        (text(), proptest::option::of(matched)).prop_map(|(id, of)| ConsumerChange::Regex(id, of)),
     ]
 }
 
@@ -175,7 +176,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_do_harm(kind in 3..9_i16, value in proptest::collection::vec(any::<u8>(), 0..80)) {
+    fn arbitrary_bytes_do_not_panic(kind in 3..9_i16, value in proptest::collection::vec(any::<u8>(), 0..80)) {
         let mut key = kind.to_be_bytes().to_vec();
         key.extend([0, 15]);
         key.extend(GROUP_NAME.as_bytes());
@@ -186,16 +187,16 @@ proptest! {
     }
 }
 
-/// Beyond that they would take more than a record may have.
+/// Above the limit, the epochs would make the record too large.
 #[test]
 fn members_with_many_partitions_have_them_without_epochs() {
     for (count, since) in [(EPOCHS_MAX, 3), (EPOCHS_MAX + 1, 9)] {
         let held = |partition| (TopicIdPartition { topic: Uuid::nil(), partition }, 3);
         let assigned = (0..i32::try_from(count).unwrap()).map(held).collect();
         let current = CurrentAssignment { epoch: 9, assigned, ..CurrentAssignment::default() };
-        let record = Change::Current("a".into(), Some(current)).record(GROUP_NAME);
+        let record = ConsumerChange::Current("a".into(), Some(current)).record(GROUP_NAME);
         let read = read(&record.key, record.value.as_deref()).unwrap();
-        let Change::Current(_, Some(read)) = read else { panic!("{read:?}") };
+        let ConsumerChange::Current(_, Some(read)) = read else { panic!("{read:?}") };
         assert!(read.assigned.len() == count && read.assigned.values().all(|of| *of == since));
     }
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use ottla_protocol::model::Uuid;
 
-use super::bench::*;
+use super::fixture::*;
 use crate::group::consumer::{Partitions, TopicIdPartition};
-use crate::group::reply::{GroupError, Refusal, Reply, ShareBeat};
+use crate::group::reply::{GroupError, GroupRejection, Reply, ShareReply};
 use crate::group::request::{DeletedTopic, Input, ShareHeartbeat, ShareInput};
-use crate::group::share::{ShareBeginning, SharePartitions};
+use crate::group::share::{ShareStartOffsets, ShareStateInit};
 
-impl Bench {
-    pub(super) fn share(&mut self, request: ShareHeartbeat) -> Result<ShareBeat, Refusal> {
+impl Fixture {
+    pub(super) fn share(&mut self, request: ShareHeartbeat) -> Result<ShareReply, GroupRejection> {
         let token = self.token();
         self.step(Input::Share(ShareInput::Heartbeat(token, request)));
         match &self.replies[&token] {
@@ -20,10 +20,10 @@ impl Bench {
         }
     }
 
-    pub(super) fn of_partitions(
+    pub(super) fn share_request(
         &mut self,
         input: impl FnOnce(crate::shard::ReplyToken) -> ShareInput,
-    ) -> Result<ShareBeginning, GroupError> {
+    ) -> Result<ShareStateInit, GroupError> {
         let token = self.token();
         self.step(Input::Share(input(token)));
         match &self.replies[&token] {
@@ -32,14 +32,14 @@ impl Bench {
         }
     }
 
-    /// Share coordinators keep what the group wants to begin with.
-    fn begin(&mut self, beat: &ShareBeat) {
-        let beginning = beat.begins.clone().expect("something begins");
-        self.of_partitions(|token| ShareInput::Began(token, GROUP.into(), beginning)).unwrap();
+    /// Confirms the initialization that the reply requests.
+    fn initialize(&mut self, reply: &ShareReply) {
+        let init = reply.to_initialize.clone().expect("something begins");
+        self.share_request(|token| ShareInput::Initialized(token, GROUP.into(), init)).unwrap();
     }
 }
 
-pub(super) fn beat(member: &str, epoch: i32) -> ShareHeartbeat {
+pub(super) fn heartbeat(member: &str, epoch: i32) -> ShareHeartbeat {
     ShareHeartbeat {
         group_id: GROUP.into(),
         member_id: member.into(),
@@ -53,7 +53,7 @@ pub(super) fn beat(member: &str, epoch: i32) -> ShareHeartbeat {
 
 pub(super) fn join(member: &str, topics: &[&str]) -> ShareHeartbeat {
     let topics = topics.iter().map(|topic| (*topic).into()).collect();
-    ShareHeartbeat { topics: Some(topics), ..beat(member, 0) }
+    ShareHeartbeat { topics: Some(topics), ..heartbeat(member, 0) }
 }
 
 fn partitions(topic: Uuid, indexes: &[i32]) -> Partitions {
@@ -61,45 +61,49 @@ fn partitions(topic: Uuid, indexes: &[i32]) -> Partitions {
 }
 
 #[test]
-fn partitions_are_read_once_their_state_is_kept() {
-    let mut bench = Bench::new();
-    let t = bench.topic("t", 2);
-    let joined = bench.share(join("m", &["t"])).unwrap();
+fn partitions_are_assigned_once_initialized() {
+    let mut fixture = Fixture::new();
+    let t = fixture.topic("t", 2);
+    let joined = fixture.share(join("m", &["t"])).unwrap();
     // As Kafka 4.4: the group's first epoch with a member is 2, and so is the state's.
     assert_eq!((joined.member_epoch, joined.assignment.clone()), (2, Some(Partitions::new())));
-    let begins: SharePartitions = vec![(t, "t".into(), vec![(0, -1), (1, -1)])];
-    assert_eq!(joined.begins, Some(ShareBeginning { state_epoch: 2, partitions: begins }));
-    assert_eq!(bench.share(beat("m", 2)).unwrap().begins, None, "it is asked for once");
-    bench.begin(&joined);
-    let told = bench.share(beat("m", 2)).unwrap();
-    assert_eq!((told.member_epoch, told.assignment), (3, Some(partitions(t, &[0, 1]))));
-    assert_eq!(bench.share(beat("m", 3)).unwrap().assignment, None, "nothing is new");
-    bench.topic("t", 3);
-    let grown = bench.share(beat("m", 3)).unwrap();
-    let begins = grown.begins.clone().unwrap().partitions;
-    assert_eq!(begins, [(t, "t".into(), vec![(2, 0)])], "from its first record on");
-    bench.begin(&grown);
-    bench.pass_ms(1000);
-    let told = bench.share(beat("m", grown.member_epoch)).unwrap();
-    assert_eq!(told.assignment, Some(partitions(t, &[0, 1, 2])));
-    bench.restart();
-    assert_eq!(bench.share(beat("m", told.member_epoch)).unwrap().assignment, None);
+    let pending: ShareStartOffsets = vec![(t, "t".into(), vec![(0, -1), (1, -1)])];
+    assert_eq!(joined.to_initialize, Some(ShareStateInit { state_epoch: 2, partitions: pending }));
+    assert_eq!(
+        fixture.share(heartbeat("m", 2)).unwrap().to_initialize,
+        None,
+        "it is asked for once"
+    );
+    fixture.initialize(&joined);
+    let reply = fixture.share(heartbeat("m", 2)).unwrap();
+    assert_eq!((reply.member_epoch, reply.assignment), (3, Some(partitions(t, &[0, 1]))));
+    assert_eq!(fixture.share(heartbeat("m", 3)).unwrap().assignment, None, "nothing is new");
+    fixture.topic("t", 3);
+    let grown = fixture.share(heartbeat("m", 3)).unwrap();
+    let pending = grown.to_initialize.clone().unwrap().partitions;
+    assert_eq!(pending, [(t, "t".into(), vec![(2, 0)])], "from its first record on");
+    fixture.initialize(&grown);
+    fixture.advance_ms(1000);
+    let reply = fixture.share(heartbeat("m", grown.member_epoch)).unwrap();
+    assert_eq!(reply.assignment, Some(partitions(t, &[0, 1, 2])));
+    fixture.restart();
+    assert_eq!(fixture.share(heartbeat("m", reply.member_epoch)).unwrap().assignment, None);
 }
 
 #[test]
 fn every_partition_has_a_reader_and_every_member_a_partition() {
-    let mut bench = Bench::new();
-    let t = bench.topic("t", 3);
-    let first = bench.share(join("m0", &["t"])).unwrap();
-    bench.begin(&first);
+    let mut fixture = Fixture::new();
+    let t = fixture.topic("t", 3);
+    let first = fixture.share(join("m0", &["t"])).unwrap();
+    fixture.initialize(&first);
     for (members, per_partition) in [(2, 1), (3, 1), (4, 2), (5, 2), (7, 3)] {
         for member in 0..members {
-            bench.share(join(&format!("m{member}"), &["t"])).unwrap();
+            fixture.share(join(&format!("m{member}"), &["t"])).unwrap();
         }
-        bench.pass_ms(1000);
+        fixture.advance_ms(1000);
         let got: Vec<Partitions> = (0..members)
-            .map(|member| bench.share(join(&format!("m{member}"), &["t"])).unwrap())
-            .map(|beat| beat.assignment.unwrap())
+            .map(|member| fixture.share(join(&format!("m{member}"), &["t"])).unwrap())
+            .map(|reply| reply.assignment.unwrap())
             .collect();
         let all: BTreeSet<TopicIdPartition> = got.iter().flatten().copied().collect();
         assert_eq!(all, partitions(t, &[0, 1, 2]), "{members} members");
@@ -112,71 +116,82 @@ fn every_partition_has_a_reader_and_every_member_a_partition() {
 }
 
 #[test]
-fn members_that_are_silent_are_gone() {
-    let mut bench = Bench::new();
-    bench.topic("t", 1);
-    let first = bench.share(join("m", &["t"])).unwrap();
-    bench.begin(&first);
-    let strange = bench.share(beat("n", 2)).unwrap_err();
-    assert_eq!(strange.error, GroupError::UnknownMemberId);
-    let ahead = bench.share(beat("m", 9)).unwrap_err();
+fn members_without_heartbeats_are_removed() {
+    let mut fixture = Fixture::new();
+    fixture.topic("t", 1);
+    let first = fixture.share(join("m", &["t"])).unwrap();
+    fixture.initialize(&first);
+    let unknown = fixture.share(heartbeat("n", 2)).unwrap_err();
+    assert_eq!(unknown.error, GroupError::UnknownMemberId);
+    let ahead = fixture.share(heartbeat("m", 9)).unwrap_err();
     assert_eq!(ahead.error, GroupError::FencedMemberEpoch);
-    bench.pass_ms(45_001);
-    let late = bench.share(beat("m", 2)).unwrap_err();
+    fixture.advance_ms(45_001);
+    let late = fixture.share(heartbeat("m", 2)).unwrap_err();
     assert_eq!(late.error, GroupError::UnknownMemberId);
 }
 
 #[test]
-fn an_empty_group_can_be_moved_and_deleted() {
-    let mut bench = Bench::new();
-    let t = bench.topic("t", 1);
-    let to: SharePartitions = vec![(t, "t".into(), vec![(0, 7)])];
-    let first = bench.share(join("m", &["t"])).unwrap();
-    bench.begin(&first);
-    let moved = |to: &SharePartitions| {
+fn an_empty_group_can_be_reset_and_deleted() {
+    let mut fixture = Fixture::new();
+    let t = fixture.topic("t", 1);
+    let to: ShareStartOffsets = vec![(t, "t".into(), vec![(0, 7)])];
+    let first = fixture.share(join("m", &["t"])).unwrap();
+    fixture.initialize(&first);
+    let moved = |to: &ShareStartOffsets| {
         let to = to.clone();
-        move |token| ShareInput::Move(token, GROUP.into(), to)
+        move |token| ShareInput::AlterOffsets(token, GROUP.into(), to)
     };
-    assert_eq!(bench.of_partitions(moved(&to)), Err(GroupError::NonEmptyGroup));
-    bench.share(beat("m", -1)).unwrap();
-    let beginning = bench.of_partitions(moved(&to)).unwrap();
-    assert_eq!(beginning.partitions, to);
-    assert!(beginning.state_epoch > 2, "leaders that are behind are fenced");
-    let begun = bench.of_partitions(|token| ShareInput::Begun(token, GROUP.into())).unwrap();
+    assert_eq!(fixture.share_request(moved(&to)), Err(GroupError::NonEmptyGroup));
+    fixture.share(heartbeat("m", -1)).unwrap();
+    let init = fixture.share_request(moved(&to)).unwrap();
+    assert_eq!(init.partitions, to);
+    assert!(init.state_epoch > 2, "leaders that are behind are fenced");
+    let begun =
+        fixture.share_request(|token| ShareInput::ListInitialized(token, GROUP.into())).unwrap();
     assert!(begun.partitions.is_empty(), "not before its state is kept");
-    bench.of_partitions(|token| ShareInput::Began(token, GROUP.into(), beginning.clone())).unwrap();
-    let gone = bench.of_partitions(|token| ShareInput::Forget(token, GROUP.into(), None)).unwrap();
+    fixture
+        .share_request(|token| ShareInput::Initialized(token, GROUP.into(), init.clone()))
+        .unwrap();
+    let gone = fixture
+        .share_request(|token| ShareInput::DeleteOffsets(token, GROUP.into(), None))
+        .unwrap();
     assert_eq!(gone.partitions, [(t, "t".into(), vec![(0, -1)])]);
-    bench.restart();
-    let again = bench.of_partitions(|token| ShareInput::Forget(token, GROUP.into(), None)).unwrap();
+    fixture.restart();
+    let again = fixture
+        .share_request(|token| ShareInput::DeleteOffsets(token, GROUP.into(), None))
+        .unwrap();
     assert_eq!(again.partitions, gone.partitions, "until nothing is kept any more");
-    bench.of_partitions(|token| ShareInput::Forgot(token, GROUP.into(), vec![t])).unwrap();
-    let late = |token| ShareInput::Began(token, GROUP.into(), beginning);
-    bench.of_partitions(late).unwrap();
-    let again = bench.of_partitions(|token| ShareInput::Forget(token, GROUP.into(), None)).unwrap();
+    fixture
+        .share_request(|token| ShareInput::OffsetsDeleted(token, GROUP.into(), vec![t]))
+        .unwrap();
+    let late = |token| ShareInput::Initialized(token, GROUP.into(), init);
+    fixture.share_request(late).unwrap();
+    let again = fixture
+        .share_request(|token| ShareInput::DeleteOffsets(token, GROUP.into(), None))
+        .unwrap();
     assert_eq!(again.partitions, [], "nothing brings it back");
-    let token = bench.token();
-    bench.step(Input::DeleteGroups(token, vec![GROUP.into()]));
-    let Reply::DeleteGroups(deleted) = &bench.replies[&token] else { panic!("another reply") };
+    let token = fixture.token();
+    fixture.step(Input::DeleteGroups(token, vec![GROUP.into()]));
+    let Reply::DeleteGroups(deleted) = &fixture.replies[&token] else { panic!("another reply") };
     assert_eq!(deleted[0].error, None);
-    let missing = bench.of_partitions(|token| ShareInput::Begun(token, GROUP.into()));
+    let missing = fixture.share_request(|token| ShareInput::ListInitialized(token, GROUP.into()));
     assert_eq!(missing, Err(GroupError::GroupIdNotFound));
-    assert_eq!(bench.replayed_ids(), Vec::<String>::new());
+    assert_eq!(fixture.replayed_ids(), Vec::<String>::new());
 }
 
 #[test]
-fn where_a_group_was_to_begin_outlives_its_coordinator() {
-    let mut bench = Bench::new();
-    let t = bench.topic("t", 3);
-    let mut first = bench.share(join("m", &["t"])).unwrap().begins.unwrap();
-    // One share coordinator is away, and the others keep what they are asked to.
+fn pending_start_offsets_survive_a_failover() {
+    let mut fixture = Fixture::new();
+    let t = fixture.topic("t", 3);
+    let mut first = fixture.share(join("m", &["t"])).unwrap().to_initialize.unwrap();
+    // One share coordinator is unavailable; the others initialize their partitions.
     first.partitions[0].2.pop();
-    bench.of_partitions(|token| ShareInput::Began(token, GROUP.into(), first)).unwrap();
-    bench.share(beat("m", -1)).unwrap();
-    let to: SharePartitions = vec![(t, "t".into(), vec![(0, 7)])];
-    bench.of_partitions(|token| ShareInput::Move(token, GROUP.into(), to)).unwrap();
-    bench.restart();
-    let next = bench.share(join("n", &["t"])).unwrap().begins.unwrap();
+    fixture.share_request(|token| ShareInput::Initialized(token, GROUP.into(), first)).unwrap();
+    fixture.share(heartbeat("m", -1)).unwrap();
+    let to: ShareStartOffsets = vec![(t, "t".into(), vec![(0, 7)])];
+    fixture.share_request(|token| ShareInput::AlterOffsets(token, GROUP.into(), to)).unwrap();
+    fixture.restart();
+    let next = fixture.share(join("n", &["t"])).unwrap().to_initialize.unwrap();
     let wanted = vec![(0, 7), (2, -1)];
     assert_eq!(
         next.partitions,
@@ -187,70 +202,73 @@ fn where_a_group_was_to_begin_outlives_its_coordinator() {
 
 #[test]
 fn kinds_of_groups_stay_apart() {
-    let mut bench = Bench::new();
-    let t = bench.topic("t", 1);
-    let first = bench.share(join("m", &["t"])).unwrap();
-    bench.begin(&first);
-    let token = bench.join(old_join("c"));
-    assert_eq!(bench.joined(token).error, Some(GroupError::InconsistentGroupProtocol));
+    let mut fixture = Fixture::new();
+    let t = fixture.topic("t", 1);
+    let first = fixture.share(join("m", &["t"])).unwrap();
+    fixture.initialize(&first);
+    let token = fixture.join(old_join("c"));
+    assert_eq!(fixture.joined(token).error, Some(GroupError::InconsistentGroupProtocol));
     let gone = DeletedTopic { name: "t".into(), id: t };
-    bench.step(Input::TopicsDeleted(vec![gone]));
-    let begun = bench.of_partitions(|token| ShareInput::Begun(token, GROUP.into())).unwrap();
+    fixture.step(Input::TopicsDeleted(vec![gone]));
+    let begun =
+        fixture.share_request(|token| ShareInput::ListInitialized(token, GROUP.into())).unwrap();
     assert!(begun.partitions.is_empty());
 }
 
 #[test]
-fn only_the_group_goes_beyond_what_share_coordinators_know() {
-    let mut bench = Bench::new();
-    bench.topic("t", 1);
-    let first = bench.share(join("m", &["t"])).unwrap().begins.unwrap();
-    let outgrow = |beginning: &ShareBeginning, known| {
-        let beginning = beginning.clone();
-        move |token| ShareInput::Outgrow(token, GROUP.into(), beginning, known)
+fn only_the_latest_initialization_bumps_the_state_epoch() {
+    let mut fixture = Fixture::new();
+    fixture.topic("t", 1);
+    let first = fixture.share(join("m", &["t"])).unwrap().to_initialize.unwrap();
+    let bump = |init: &ShareStateInit, known| {
+        let init = init.clone();
+        move |token| ShareInput::BumpStateEpoch(token, GROUP.into(), init, known)
     };
     // A group of this name was deleted long ago, and its state was left behind.
-    let next = bench.of_partitions(outgrow(&first, 40)).unwrap();
+    let next = fixture.share_request(bump(&first, 40)).unwrap();
     assert_eq!((next.state_epoch, &next.partitions), (41, &first.partitions));
-    // Whoever still carries the first order finds the epoch of the second one.
-    let late = bench.of_partitions(outgrow(&first, 41)).unwrap();
+    // A late copy of the first initialization finds the epoch of the second.
+    let late = fixture.share_request(bump(&first, 41)).unwrap();
     assert_eq!(late.partitions, [], "the group begins elsewhere");
     // So does a broker that coordinates the group once more, after another one has.
-    bench.restart();
-    let late = bench.of_partitions(outgrow(&next, 41)).unwrap();
+    fixture.restart();
+    let late = fixture.share_request(bump(&next, 41)).unwrap();
     assert_eq!(late.partitions, []);
-    let again = bench.share(beat("m", 2)).unwrap().begins.unwrap();
+    let again = fixture.share(heartbeat("m", 2)).unwrap().to_initialize.unwrap();
     assert!(again.state_epoch > 41, "{again:?}");
 }
 
 #[test]
 fn a_member_of_a_missing_group_is_told_to_rejoin() {
-    let mut bench = Bench::new();
-    assert_eq!(bench.share(beat("m", 7)).unwrap_err().error, GroupError::UnknownMemberId);
-    assert_eq!(bench.share(beat("m", -1)).unwrap_err().error, GroupError::GroupIdNotFound);
-    assert!(bench.log.is_empty());
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.share(heartbeat("m", 7)).unwrap_err().error, GroupError::UnknownMemberId);
+    assert_eq!(fixture.share(heartbeat("m", -1)).unwrap_err().error, GroupError::GroupIdNotFound);
+    assert!(fixture.log.is_empty());
 }
 
 #[test]
 fn a_seek_that_names_no_partition_delays_no_member() {
-    let mut bench = Bench::new();
-    bench.of_partitions(|token| ShareInput::Move(token, GROUP.into(), Vec::new())).unwrap();
-    bench.topic("t", 1);
-    assert!(bench.share(join("m", &["t"])).unwrap().begins.is_some());
+    let mut fixture = Fixture::new();
+    fixture
+        .share_request(|token| ShareInput::AlterOffsets(token, GROUP.into(), Vec::new()))
+        .unwrap();
+    fixture.topic("t", 1);
+    assert!(fixture.share(join("m", &["t"])).unwrap().to_initialize.is_some());
 }
 
 #[test]
 fn a_topic_subscribed_during_an_unfinished_deletion_is_initialized_later() {
-    let mut bench = Bench::new();
-    bench.topic("t", 1);
-    let u = bench.topic("u", 1);
-    let first = bench.share(join("m", &["t"])).unwrap();
-    bench.begin(&first);
-    bench.share(beat("m", -1)).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.topic("t", 1);
+    let u = fixture.topic("u", 1);
+    let first = fixture.share(join("m", &["t"])).unwrap();
+    fixture.initialize(&first);
+    fixture.share(heartbeat("m", -1)).unwrap();
     // The share coordinator never confirms the deletion.
-    bench.of_partitions(|token| ShareInput::Forget(token, GROUP.into(), None)).unwrap();
-    let joined = bench.share(join("n", &["u"])).unwrap();
-    assert_eq!(joined.begins, None);
-    bench.pass_ms(30_000);
-    let later = bench.share(beat("n", joined.member_epoch)).unwrap();
-    assert_eq!(later.begins.unwrap().partitions, [(u, "u".into(), vec![(0, -1)])]);
+    fixture.share_request(|token| ShareInput::DeleteOffsets(token, GROUP.into(), None)).unwrap();
+    let joined = fixture.share(join("n", &["u"])).unwrap();
+    assert_eq!(joined.to_initialize, None);
+    fixture.advance_ms(30_000);
+    let later = fixture.share(heartbeat("n", joined.member_epoch)).unwrap();
+    assert_eq!(later.to_initialize.unwrap().partitions, [(u, "u".into(), vec![(0, -1)])]);
 }

@@ -1,19 +1,17 @@
-//! Many members that join, leave, fall silent, restart and commit, at random.
+//! A randomized test of classic groups: members join, leave, time out, restart and commit.
 //!
-//! Checked after every step, beside what [`Bench`] checks: a generation has one leader, one
-//! protocol and one set of members; every partition that the leader hands out reaches the member
-//! it was meant for; committed offsets are what was last acknowledged, across restarts; every
-//! request is answered once.
+//! In addition to the checks of [`Fixture`], every step checks that a generation has one leader, one protocol
+//! and one member set; that each member receives the leader's assignment; that committed offsets equal the
+//! last acknowledged ones, across restarts; and that every request gets exactly one reply.
 //!
-//! A failure prints its seed; `OTTLA_SEED=<seed> cargo test -p ottla-coordinator simulation` runs
-//! that one again.
+//! A failure prints its seed; rerun it with `OTTLA_SEED=<seed> cargo test -p ottla-coordinator simulation`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::bench::*;
+use super::fixture::*;
 use crate::group::reply::{GroupError, JoinReply, Reply, SyncReply};
 use crate::group::request::{Input, JoinRequest, MemberIdRule, SkipAssignment, SyncRequest};
 use crate::shard::ReplyToken;
@@ -61,8 +59,8 @@ impl Random {
 }
 
 #[derive(Clone, Debug)]
-enum Life {
-    /// Knows its member id if it has one.
+enum ClientState {
+    /// Not in the group; holds the client's member id, if any.
     Out(Arc<str>),
     Joining(ReplyToken),
     Syncing {
@@ -78,8 +76,8 @@ enum Life {
 
 struct World {
     random: Random,
-    bench: Bench,
-    clients: Vec<Life>,
+    bench: Fixture,
+    clients: Vec<ClientState>,
     /// Counts reloads: a generation that was not stored may come again after one.
     incarnation: u32,
     generations: BTreeMap<(u32, i32), Generation>,
@@ -91,7 +89,7 @@ struct World {
 struct Generation {
     leader: Arc<str>,
     protocol: Option<Arc<str>>,
-    /// As the leader was told.
+    /// The members in the leader's JoinGroup reply.
     members: Option<BTreeSet<Arc<str>>>,
     joined: BTreeSet<Arc<str>>,
     assigned: Option<BTreeMap<Arc<str>, Bytes>>,
@@ -101,8 +99,8 @@ impl World {
     fn new(seed: u64) -> Self {
         Self {
             random: Random(seed),
-            bench: Bench::new(),
-            clients: vec![Life::Out("".into()); CLIENTS],
+            bench: Fixture::new(),
+            clients: vec![ClientState::Out("".into()); CLIENTS],
             incarnation: 0,
             generations: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
@@ -115,17 +113,17 @@ impl World {
             self.act();
             self.observe();
         }
-        // Everyone who still waits gets an answer once time passes: to the join, then to the sync.
+        // As time passes, every waiting JoinGroup gets a reply, and then every SyncGroup.
         for _ in 0..3 {
-            self.bench.pass_ms(1_000_000);
+            self.bench.advance_ms(1_000_000);
             self.observe();
         }
-        for life in &self.clients {
-            match life {
-                Life::Joining(token) | Life::Syncing { token, .. } => {
+        for state in &self.clients {
+            match state {
+                ClientState::Joining(token) | ClientState::Syncing { token, .. } => {
                     panic!("{token:?} was never answered");
                 }
-                Life::Out(_) | Life::Member { .. } => {}
+                ClientState::Out(_) | ClientState::Member { .. } => {}
             }
         }
         assert!(self.generations.len() > 3, "the groups of this seed did nothing");
@@ -138,7 +136,7 @@ impl World {
             1..=30 => {
                 let most = [10, 100, 3_000, 12_000, 61_000][self.random.below(5) as usize];
                 let span = self.random.below(most);
-                self.bench.pass_ms(span);
+                self.bench.advance_ms(span);
             }
             31 => {
                 let token = self.bench.token();
@@ -150,29 +148,29 @@ impl World {
                     self.incarnation += 1;
                 }
             }
-            32 => self.clients[client] = Life::Out("".into()),
-            _ => self.live(client),
+            32 => self.clients[client] = ClientState::Out("".into()),
+            _ => self.step_client(client),
         }
     }
 
-    fn live(&mut self, client: usize) {
+    fn step_client(&mut self, client: usize) {
         match self.clients[client].clone() {
-            Life::Out(member) => self.join(client, &member),
-            Life::Joining(_) | Life::Syncing { .. } => {}
-            Life::Member { member, generation } => match self.random.below(10) {
+            ClientState::Out(member) => self.join(client, &member),
+            ClientState::Joining(_) | ClientState::Syncing { .. } => {}
+            ClientState::Member { member, generation } => match self.random.below(10) {
                 0 => {
                     let results = self.bench.leave(&[(&member, None)]);
                     assert!(matches!(results[0], None | Some(GroupError::UnknownMemberId)));
-                    self.clients[client] = Life::Out("".into());
+                    self.clients[client] = ClientState::Out("".into());
                 }
                 1 => self.join(client, &member),
                 2..=5 => self.commit(client, &member, generation),
-                _ => self.beat(client, member, generation),
+                _ => self.heartbeat(client, member, generation),
             },
         }
     }
 
-    /// Clients 0 and 1 are static; the others differ in age and in the protocols they prefer.
+    /// Clients 0 and 1 are static. Clients differ in request version and preferred protocols.
     fn join(&mut self, client: usize, member: &Arc<str>) {
         let names: &[&str] = match client % 3 {
             0 => &["range", "sticky"],
@@ -194,7 +192,7 @@ impl World {
             rebalance_timeout_ms: 20_000,
             ..old_join(&format!("client-{client}"))
         });
-        self.clients[client] = Life::Joining(token);
+        self.clients[client] = ClientState::Joining(token);
     }
 
     fn commit(&mut self, client: usize, member: &Arc<str>, generation: i32) {
@@ -207,24 +205,24 @@ impl World {
                 self.acknowledged.insert(partition, self.next_offset);
             }
             Err(GroupError::RebalanceInProgress) => {}
-            Err(error) => self.expelled(client, member, error),
+            Err(error) => self.on_rejected(client, member, error),
         }
     }
 
-    fn beat(&mut self, client: usize, member: Arc<str>, generation: i32) {
+    fn heartbeat(&mut self, client: usize, member: Arc<str>, generation: i32) {
         match self.bench.heartbeat(&member, generation) {
             Ok(()) => {}
             Err(GroupError::RebalanceInProgress) => self.join(client, &member),
-            Err(error) => self.expelled(client, &member, error),
+            Err(error) => self.on_rejected(client, &member, error),
         }
     }
 
-    fn expelled(&mut self, client: usize, member: &Arc<str>, error: GroupError) {
+    fn on_rejected(&mut self, client: usize, member: &Arc<str>, error: GroupError) {
         self.clients[client] = match error {
-            GroupError::IllegalGeneration => Life::Out(Arc::clone(member)),
+            GroupError::IllegalGeneration => ClientState::Out(Arc::clone(member)),
             GroupError::UnknownMemberId
             | GroupError::FencedInstanceId
-            | GroupError::GroupIdNotFound => Life::Out("".into()),
+            | GroupError::GroupIdNotFound => ClientState::Out("".into()),
             other => panic!("client {client} was told {other:?}"),
         };
     }
@@ -237,15 +235,17 @@ impl World {
         }
     }
 
-    /// Takes the replies that came, and lets clients go on.
+    /// Passes new replies to the clients.
     fn observe(&mut self) {
         for client in 0..self.clients.len() {
             match self.clients[client].clone() {
-                Life::Joining(token) if !self.bench.waits(token) => {
+                ClientState::Joining(token) if !self.bench.is_waiting(token) => {
                     let reply = self.bench.joined(token).clone();
                     self.on_joined(client, &reply);
                 }
-                Life::Syncing { token, member, generation } if !self.bench.waits(token) => {
+                ClientState::Syncing { token, member, generation }
+                    if !self.bench.is_waiting(token) =>
+                {
                     let reply = self.bench.synced(token).clone();
                     self.on_synced(client, &member, generation, &reply);
                 }
@@ -260,12 +260,16 @@ impl World {
     fn on_joined(&mut self, client: usize, reply: &JoinReply) {
         if let Some(error) = reply.error {
             self.clients[client] = match error {
-                GroupError::MemberIdRequired => Life::Out(Arc::clone(&reply.member_id)),
-                GroupError::UnknownMemberId | GroupError::FencedInstanceId => Life::Out("".into()),
-                // After a reload only the selected protocol of the absent is known.
+                GroupError::MemberIdRequired => ClientState::Out(Arc::clone(&reply.member_id)),
+                GroupError::UnknownMemberId | GroupError::FencedInstanceId => {
+                    ClientState::Out("".into())
+                }
+                // After a reload, only the selected protocol is known for members that have not rejoined.
                 GroupError::NotCoordinator
                 | GroupError::RebalanceInProgress
-                | GroupError::InconsistentGroupProtocol => Life::Out(Arc::clone(&reply.member_id)),
+                | GroupError::InconsistentGroupProtocol => {
+                    ClientState::Out(Arc::clone(&reply.member_id))
+                }
                 other => panic!("a join was told {other:?}"),
             };
             return;
@@ -278,7 +282,7 @@ impl World {
         }
         assert_eq!(generation.protocol, reply.protocol_name, "one protocol in a generation");
         if client > 1 {
-            // A static member's successor has another id than the one it follows.
+            // A restarted static member has a new member id.
             let of_static = generation.leader.starts_with("static-");
             assert!(of_static || generation.leader == reply.leader, "one leader in a generation");
         }
@@ -286,24 +290,24 @@ impl World {
         let leads = reply.leader == *member;
         assert_eq!(leads, !reply.members.is_empty(), "the leader, and no one else, is told all");
         if leads && client > 1 {
-            let told: BTreeSet<Arc<str>> =
+            let reported: BTreeSet<Arc<str>> =
                 reply.members.iter().map(|m| Arc::clone(&m.member_id)).collect();
-            let before = generation.members.get_or_insert_with(|| told.clone());
+            let before = generation.members.get_or_insert_with(|| reported.clone());
             let dynamic = |ids: &BTreeSet<Arc<str>>| {
                 ids.iter().filter(|id| !id.starts_with("static-")).count()
             };
-            assert_eq!(dynamic(before), dynamic(&told), "one set of members in a generation");
+            assert_eq!(dynamic(before), dynamic(&reported), "one set of members in a generation");
         }
         self.send_sync(client, reply);
     }
 
-    /// The leader deals the partitions out in turn.
+    /// The leader assigns the partitions round-robin.
     fn send_sync(&mut self, client: usize, reply: &JoinReply) {
         let mut dealt: BTreeMap<Arc<str>, Vec<u8>> = BTreeMap::new();
         if !reply.skip_assignment && !reply.members.is_empty() {
             for partition in 0..PARTITIONS {
-                let turn = usize::from(partition) % reply.members.len();
-                let member = Arc::clone(&reply.members[turn].member_id);
+                let index = usize::from(partition) % reply.members.len();
+                let member = Arc::clone(&reply.members[index].member_id);
                 dealt.entry(member).or_default().push(partition);
             }
             let assigned =
@@ -326,7 +330,7 @@ impl World {
             },
         ));
         let (member, generation) = (Arc::clone(&reply.member_id), reply.generation);
-        self.clients[client] = Life::Syncing { token, member, generation };
+        self.clients[client] = ClientState::Syncing { token, member, generation };
     }
 
     fn on_synced(&mut self, client: usize, member: &Arc<str>, generation: i32, reply: &SyncReply) {
@@ -337,16 +341,16 @@ impl World {
                 if let Some(expected) = assigned.and_then(|assigned| assigned.get(member)) {
                     assert_eq!(reply.assignment, *expected, "what the leader gave {member}");
                 }
-                Life::Member { member: Arc::clone(member), generation }
+                ClientState::Member { member: Arc::clone(member), generation }
             }
             Some(GroupError::UnknownMemberId | GroupError::FencedInstanceId) => {
-                Life::Out("".into())
+                ClientState::Out("".into())
             }
             Some(
                 GroupError::RebalanceInProgress
                 | GroupError::IllegalGeneration
                 | GroupError::NotCoordinator,
-            ) => Life::Out(Arc::clone(member)),
+            ) => ClientState::Out(Arc::clone(member)),
             Some(other) => panic!("a sync was told {other:?}"),
         };
     }

@@ -1,4 +1,4 @@
-//! Records of streams groups: the bytes that Kafka's own classes write, and what cannot be read.
+//! Tests streams group records: bytes written by Kafka's classes, and malformed input.
 
 use super::*;
 use crate::group::record::RecordKey;
@@ -9,7 +9,7 @@ fn hex(text: &str) -> Vec<u8> {
 }
 
 /// Values as the classes of Kafka 4.4.0 write them, with the type of the key that they belong to.
-const WRITTEN: [(i16, &str); 8] = [
+const KAFKA_RECORDS: [(i16, &str); 8] = [
     (
         17,
         concat!(
@@ -59,14 +59,14 @@ fn key(key_type: i16) -> StreamsKey {
 
 #[test]
 fn kafkas_records_are_read_and_written_back_byte_for_byte() {
-    for (key_type, value) in WRITTEN {
+    for (key_type, value) in KAFKA_RECORDS {
         let change = StreamsChange::decode(key(key_type), Some(&hex(value))).unwrap();
         let again = change.record("g");
         assert_eq!(again.key[..2], key_type.to_be_bytes());
         assert_eq!(again.value.as_deref(), Some(&hex(value)[..]), "{change:?}");
     }
     let StreamsChange::Current(_, Some(current)) =
-        StreamsChange::decode(key(22), Some(&hex(WRITTEN[6].1))).unwrap()
+        StreamsChange::decode(key(22), Some(&hex(KAFKA_RECORDS[6].1))).unwrap()
     else {
         panic!()
     };
@@ -76,12 +76,12 @@ fn kafkas_records_are_read_and_written_back_byte_for_byte() {
 }
 
 #[test]
-fn what_is_cut_off_is_an_error() {
-    for (key_type, value) in WRITTEN {
+fn truncated_records_are_errors() {
+    for (key_type, value) in KAFKA_RECORDS {
         let whole = hex(value);
         for end in 0..whole.len() {
             StreamsChange::decode(key(key_type), Some(&whole[..end])).unwrap_err();
         }
-        assert!(StreamsChange::decode(key(key_type), None).unwrap().is_removal());
+        assert!(StreamsChange::decode(key(key_type), None).unwrap().is_tombstone());
     }
 }

@@ -1,4 +1,4 @@
-//! Topologies over topics that are there, missing, or of other sizes.
+//! Tests topologies whose topics exist, are missing or have the wrong partition count.
 
 use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
 
@@ -40,8 +40,8 @@ fn names(names: &[&str]) -> Vec<Arc<str>> {
     names.iter().map(|name| Arc::from(*name)).collect()
 }
 
-/// `in` is grouped anew by way of `r`, and counted.
-fn counting(partitions_of_r: i32) -> Topology {
+/// A topology that repartitions `in` through `r` and counts it.
+fn count_topology(partitions_of_r: i32) -> Topology {
     let first = Subtopology {
         source_topics: names(&["in"]),
         repartition_sinks: names(&["r"]),
@@ -62,19 +62,20 @@ fn problem(topology: &Topology, topics: &[(&str, i32)]) -> (StatusCode, String) 
 }
 
 #[test]
-fn internal_topics_are_as_wide_as_what_they_are_made_of() {
-    let configured = configure(&counting(0), &image(&[("in", 3)])).unwrap();
+fn internal_topics_inherit_the_source_partition_count() {
+    let configured = configure(&count_topology(0), &image(&[("in", 3)])).unwrap();
     assert_eq!(configured.tasks, BTreeMap::from([("0".into(), 3), ("1".into(), 3)]));
     assert_eq!(configured.missing, [internal("c", 3), internal("r", 3)]);
     assert!(!configured.is_ready());
-    let configured = configure(&counting(5), &image(&[("in", 3), ("r", 5), ("c", 5)])).unwrap();
+    let configured =
+        configure(&count_topology(5), &image(&[("in", 3), ("r", 5), ("c", 5)])).unwrap();
     assert_eq!(configured.tasks, BTreeMap::from([("0".into(), 3), ("1".into(), 5)]));
     assert!(configured.is_ready() && configured.missing.is_empty());
 }
 
 #[test]
-fn a_member_is_told_what_does_not_fit() {
-    let topology = counting(0);
+fn the_status_reports_missing_and_mismatched_topics() {
+    let topology = count_topology(0);
     let expected = "Source topics in are missing.".to_owned();
     assert_eq!(problem(&topology, &[]), (StatusCode::MissingSourceTopics, expected));
     let expected = "Internal topics are missing: c, r".to_owned();
@@ -85,17 +86,17 @@ fn a_member_is_told_what_does_not_fit() {
 }
 
 #[test]
-fn topics_that_are_read_together_are_equally_wide() {
+fn copartitioned_topics_need_equal_partition_counts() {
     let join = |sources: &[&str], repartition: Vec<InternalTopic>| {
-        let places = |count: usize| (0..i16::try_from(count).unwrap()).collect();
+        let indexes = |count: usize| (0..i16::try_from(count).unwrap()).collect();
         let writer = Subtopology {
             source_topics: names(&["in"]),
             repartition_sinks: repartition.iter().map(|topic| Arc::clone(&topic.name)).collect(),
             ..Subtopology::default()
         };
         let group = CopartitionGroup {
-            source_topics: places(sources.len()),
-            repartition_sources: places(repartition.len()),
+            source_topics: indexes(sources.len()),
+            repartition_sources: indexes(repartition.len()),
             ..CopartitionGroup::default()
         };
         let reader = Subtopology {
@@ -111,7 +112,7 @@ fn topics_that_are_read_together_are_equally_wide() {
     let (code, detail) = problem(&join(&["a", "b"], Vec::new()), &topics);
     assert_eq!(code, StatusCode::IncorrectlyPartitionedTopics);
     assert!(detail.contains("[{a=3, b=4}]"), "{detail}");
-    // A topic of the application's own follows the others, unless its number is set.
+    // An internal topic adopts the others' partition count, unless its own is fixed.
     let follows = configure(&join(&["b"], vec![internal("r", 0)]), &image(&topics)).unwrap();
     assert_eq!(follows.missing, [internal("r", 4)]);
     let (code, _) = problem(&join(&["b"], vec![internal("r", 3)]), &topics);
@@ -119,17 +120,17 @@ fn topics_that_are_read_together_are_equally_wide() {
 }
 
 #[test]
-fn what_no_topics_could_mend_is_refused() {
-    let mut endless = counting(0);
+fn an_invalid_topology_is_rejected() {
+    let mut endless = count_topology(0);
     endless.subtopologies.remove("0");
-    let refused = configure(&endless, &image(&[])).unwrap_err();
-    assert_eq!(refused.error, GroupError::StreamsInvalidTopology);
-    assert!(refused.message.contains("never used as a sink topic"), "{refused}");
+    let rejected = configure(&endless, &image(&[])).unwrap_err();
+    assert_eq!(rejected.error, GroupError::StreamsInvalidTopology);
+    assert!(rejected.message.contains("never used as a sink topic"), "{rejected}");
 }
 
 #[test]
-fn long_chains_end_and_endless_ones_are_refused() {
-    // Each reads what the next one writes, so that the last one is known first.
+fn long_chains_resolve_and_excessive_ones_are_rejected() {
+    // Each subtopology reads the next one's output, so the last is resolved first.
     let chain = |length: usize| {
         let name = |at: usize| format!("r{at:06}");
         let subtopology = |at: usize| {
@@ -147,7 +148,7 @@ fn long_chains_end_and_endless_ones_are_refused() {
     };
     let image = image(&[("in", 3)]);
     assert_eq!(configure(&chain(500), &image).unwrap().tasks.len(), 500);
-    let refusal = configure(&chain(20_000), &image).unwrap_err();
-    assert_eq!(refusal.error, GroupError::StreamsInvalidTopology);
-    assert!(refusal.message.contains("too long a chain"), "{refusal:?}");
+    let rejection = configure(&chain(20_000), &image).unwrap_err();
+    assert_eq!(rejection.error, GroupError::StreamsInvalidTopology);
+    assert!(rejection.message.contains("too long a chain"), "{rejection:?}");
 }

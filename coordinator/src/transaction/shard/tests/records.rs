@@ -1,8 +1,8 @@
-//! Records of `__transaction_state`: the bytes that a real Kafka wrote, and what cannot be read.
+//! Tests `__transaction_state` records: bytes written by Kafka, and malformed input.
 
 use bytes::Bytes;
 
-use super::bench::*;
+use super::fixture::*;
 use crate::fields::RecordError;
 use crate::shard::{ReplayRecord, Shard};
 use crate::transaction::record::{decode, encode};
@@ -61,7 +61,7 @@ fn records_of_the_first_version_lack_only_tags() {
 }
 
 #[test]
-fn damage_is_an_error_and_no_panic() {
+fn corrupt_records_fail_without_a_panic() {
     for value in [EMPTY_HEX, ONGOING_HEX, COMPLETE_COMMIT_HEX] {
         let value = hex(value);
         for length in 0..value.len() {

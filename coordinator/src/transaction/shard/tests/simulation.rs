@@ -1,12 +1,14 @@
-//! Producers that share transactional ids, partitions and a coordinator that dies, at random.
+//! A randomized test with producers that share transactional ids and partitions, and a coordinator that
+//! crashes.
 //!
-//! Every request may be late, come twice, or reach the coordinator in the middle of a later transaction.
-//! What a step writes is committed some time after it, or lost with the coordinator; its replies and
-//! orders leave only then. Checked: a transaction has one outcome on all partitions, and the one that its
-//! producer was told; what was acknowledged is there; at rest nothing is open; the log makes the state.
+//! Any request may be delayed, duplicated or delivered during a later transaction. A step's records are
+//! committed later, or lost in a crash; its replies and actions are released only on commit.
 //!
-//! A failure names its seed; `OTTLA_SEED=<seed> cargo test -p ottla-coordinator transaction::` runs that
-//! one again.
+//! Checks that a transaction has the same outcome on all partitions as was reported to its producer, that
+//! acknowledged writes exist, that no transaction is open at the end, and that a replay gives the same state.
+//!
+//! A failure prints its seed; rerun it with `OTTLA_SEED=<seed> cargo test -p ottla-coordinator
+//! transaction::`.
 
 mod client;
 mod partition;
@@ -19,11 +21,11 @@ use ottla_protocol::model::{MonoTime, Now, ProducerId, Timestamp};
 
 use self::client::Client;
 use self::partition::Partition;
-use super::bench::{check_replay, replayed};
+use super::fixture::{check_replay, replayed};
 use crate::shard::TransactionResult::{Abort, Commit};
 use crate::shard::{Effects, Producer, ReplyToken, Shard, ShardRecord, TransactionResult};
 use crate::transaction::{
-    AddPartitionsRequest, Defect, EndRequest, InitRequest, Input, MarkersOrder, Order, Reply,
+    Action, AddPartitionsRequest, EndRequest, InitRequest, Input, MarkersAction, PlantedBug, Reply,
     TransactionError, TransactionSettings, TransactionShard, TransactionState,
 };
 
@@ -48,12 +50,12 @@ fn random_lives_of_transactions() {
 }
 
 #[test]
-fn known_bugs_are_found() {
-    for defect in [Defect::NoNewEpoch, Defect::ForgetPrepared] {
-        Defect::activate(Some(defect));
+fn planted_bugs_are_found() {
+    for bug in [PlantedBug::NoNewEpoch, PlantedBug::ForgetPrepared] {
+        PlantedBug::activate(Some(bug));
         let found = (0..200).find(|seed| World::new(*seed).run(1_000).is_err());
-        Defect::activate(None);
-        assert!(found.is_some(), "{defect:?} was not found");
+        PlantedBug::activate(None);
+        assert!(found.is_some(), "{bug:?} was not found");
     }
 }
 
@@ -78,14 +80,14 @@ impl Random {
     }
 }
 
-/// A transaction by who ran it and its number.
+/// Identifies a transaction by its client and number.
 type Transaction = (usize, u32);
 
-/// A request of a client: whoever hears of `turn` late ignores it.
+/// The origin of a request. The client ignores replies for an earlier `phase_id`.
 #[derive(Clone, Copy, Debug)]
 struct Sender {
     client: usize,
-    turn: u32,
+    phase_id: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -93,8 +95,8 @@ enum Message {
     Init(Sender, Option<Producer>),
     Write(Sender, Write),
     End(Sender, Producer, TransactionResult),
-    /// From the coordinator to one partition after the other, then back to it.
-    Markers(MarkersOrder, usize),
+    /// Delivered to each partition in turn, and then back to the coordinator.
+    Markers(MarkersAction, usize),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -104,11 +106,11 @@ struct Write {
     partition: usize,
 }
 
-/// Who waits for a reply of the coordinator.
+/// The receiver of a coordinator reply.
 #[derive(Clone, Copy, Debug)]
 enum Waiting {
     Client(Sender),
-    /// The partition's leader, with the number of markers when it asked.
+    /// The partition's leader, with its marker count at the time of the request.
     Leader(Sender, Write, u32),
 }
 
@@ -118,8 +120,8 @@ struct World {
     clock: Duration,
     shard: TransactionShard,
     log: Vec<ShardRecord>,
-    /// Not committed yet.
-    steps: VecDeque<Effects<Reply, Order>>,
+    /// The effects of uncommitted steps.
+    steps: VecDeque<Effects<Reply, Action>>,
     next_token: u64,
     next_id: i64,
     wire: Vec<Message>,
@@ -151,13 +153,13 @@ impl World {
         world
     }
 
-    /// Says how many transactions were committed, or what went wrong.
+    /// Returns the number of committed transactions, or the violation.
     fn run(mut self, steps: usize) -> Result<usize, String> {
         for _ in 0..steps {
             match self.random.below(100) {
                 0 => self.crash()?,
-                1 => self.pass(Duration::from_secs(30))?,
-                2..=9 => self.pass(Duration::from_millis(50))?,
+                1 => self.advance(Duration::from_secs(30))?,
+                2..=9 => self.advance(Duration::from_millis(50))?,
                 10..=39 => self.commit(),
                 40..=69 => self.deliver()?,
                 _ => {
@@ -167,7 +169,7 @@ impl World {
                 }
             }
         }
-        self.rest()?;
+        self.quiesce()?;
         self.check()
     }
 
@@ -176,45 +178,45 @@ impl World {
         Now { mono: MonoTime::from_start(self.clock), wall: Timestamp(wall) }
     }
 
-    fn pass(&mut self, span: Duration) -> Result<(), String> {
+    fn advance(&mut self, span: Duration) -> Result<(), String> {
         self.clock += span;
         if self.shard.deadline().is_some_and(|at| at.since_start() <= self.clock) {
             let effects = self.shard.tick(self.now());
-            self.take(effects)?;
+            self.push_step(effects)?;
         }
         Ok(())
     }
 
-    fn take(&mut self, effects: Effects<Reply, Order>) -> Result<(), String> {
+    fn push_step(&mut self, effects: Effects<Reply, Action>) -> Result<(), String> {
         self.steps.push_back(effects);
         self.shard.validate()
     }
 
-    /// The oldest step is committed: what it says may be told.
+    /// Commits the oldest step and releases its replies and actions.
     fn commit(&mut self) {
         let Some(effects) = self.steps.pop_front() else { return };
         self.log.extend(effects.records);
-        let orders =
-            effects.orders.into_iter().map(|Order::WriteMarkers(o)| Message::Markers(o, 0));
-        self.wire.extend(orders);
+        let actions =
+            effects.actions.into_iter().map(|Action::WriteMarkers(o)| Message::Markers(o, 0));
+        self.wire.extend(actions);
         for (token, reply) in effects.replies {
             match self.waiting.remove(&token) {
                 Some(Waiting::Client(sender)) if !self.random.one_in(12) => {
-                    self.clients[sender.client].on_reply(sender.turn, &reply, &mut self.random);
+                    self.clients[sender.client].on_reply(sender.phase_id, &reply, &mut self.random);
                 }
                 Some(Waiting::Leader(sender, write, markers))
-                    if !self.clients[sender.client].is_lost(sender.turn) =>
+                    if !self.clients[sender.client].is_lost(sender.phase_id) =>
                 {
                     let partition = &mut self.partitions[write.partition];
-                    let result = partition.on_granted(write, markers, &reply);
-                    self.clients[sender.client].on_written(sender.turn, write, result);
+                    let result = partition.on_verified(write, markers, &reply);
+                    self.clients[sender.client].on_written(sender.phase_id, write, result);
                 }
                 _ => {}
             }
         }
     }
 
-    /// The coordinator dies; a part of what was not committed is in the log all the same.
+    /// Crashes the coordinator. A prefix of the uncommitted steps survives in the log.
     fn crash(&mut self) -> Result<(), String> {
         let kept = self.random.below(self.steps.len() + 1);
         let lost = std::mem::take(&mut self.steps);
@@ -223,10 +225,10 @@ impl World {
         self.wire.retain(|message| !matches!(message, Message::Markers(..)));
         self.shard = replayed(&self.settings, &self.log);
         let effects = self.shard.finish_load(self.now());
-        self.take(effects)
+        self.push_step(effects)
     }
 
-    /// Any message may be next, and may come again later.
+    /// Delivers a random message, and sometimes keeps a duplicate.
     fn deliver(&mut self) -> Result<(), String> {
         if self.wire.is_empty() {
             return Ok(());
@@ -238,16 +240,16 @@ impl World {
         }
         if let Message::Init(sender, _) | Message::Write(sender, _) | Message::End(sender, ..) =
             &message
-            && self.clients[sender.client].is_lost(sender.turn)
+            && self.clients[sender.client].is_lost(sender.phase_id)
         {
             return Ok(());
         }
         match message {
-            Message::Markers(order, done) => self.deliver_marker(order, done),
+            Message::Markers(action, done) => self.deliver_marker(action, done),
             Message::Write(sender, write) => {
                 if self.partitions[write.partition].fences(write.producer) {
                     let fenced = Err(TransactionError::ProducerFenced);
-                    self.clients[sender.client].on_written(sender.turn, write, fenced);
+                    self.clients[sender.client].on_written(sender.phase_id, write, fenced);
                     return Ok(());
                 }
                 let markers = self.partitions[write.partition].markers;
@@ -256,10 +258,10 @@ impl World {
                     producer: write.producer,
                     partitions: [(Arc::from("t"), [write.partition as i32].into())].into(),
                     version: self.clients[sender.client].version,
-                    patience: Duration::from_millis(100 * self.random.below(2) as u64),
+                    max_wait: Duration::from_millis(100 * self.random.below(2) as u64),
                 };
                 let waiting = Waiting::Leader(sender, write, markers);
-                self.ask(waiting, |token| Input::AddPartitions(token, request))
+                self.submit(waiting, |token| Input::AddPartitions(token, request))
             }
             Message::Init(sender, current) => {
                 let request = InitRequest {
@@ -268,7 +270,7 @@ impl World {
                     current,
                     fresh_id: self.fresh_id(),
                 };
-                self.ask(Waiting::Client(sender), |token| Input::Init(token, request))
+                self.submit(Waiting::Client(sender), |token| Input::Init(token, request))
             }
             Message::End(sender, producer, result) => {
                 let request = EndRequest {
@@ -278,25 +280,25 @@ impl World {
                     version: self.clients[sender.client].version,
                     fresh_id: Some(self.fresh_id()),
                 };
-                self.ask(Waiting::Client(sender), |token| Input::End(token, request))
+                self.submit(Waiting::Client(sender), |token| Input::End(token, request))
             }
         }
     }
 
-    fn deliver_marker(&mut self, order: MarkersOrder, done: usize) -> Result<(), String> {
-        let next = order.partitions["t"].iter().nth(done).copied();
+    fn deliver_marker(&mut self, action: MarkersAction, done: usize) -> Result<(), String> {
+        let next = action.partitions["t"].iter().nth(done).copied();
         if let Some(partition) = next {
-            self.partitions[partition as usize].end(order.producer, order.result)?;
-            self.wire.push(Message::Markers(order, done + 1));
+            self.partitions[partition as usize].end(action.producer, action.result)?;
+            self.wire.push(Message::Markers(action, done + 1));
             return Ok(());
         }
-        let MarkersOrder { transactional_id, producer, .. } = order;
+        let MarkersAction { transactional_id, producer, .. } = action;
         let input = Input::MarkersWritten { transactional_id, producer };
         let effects = self.shard.step(self.now(), input);
-        self.take(effects)
+        self.push_step(effects)
     }
 
-    fn ask(
+    fn submit(
         &mut self,
         waiting: Waiting,
         input: impl FnOnce(ReplyToken) -> Input,
@@ -305,7 +307,7 @@ impl World {
         let token = ReplyToken(self.next_token);
         self.waiting.insert(token, waiting);
         let effects = self.shard.step(self.now(), input(token));
-        self.take(effects)
+        self.push_step(effects)
     }
 
     fn fresh_id(&mut self) -> ProducerId {
@@ -313,10 +315,10 @@ impl World {
         ProducerId(self.next_id)
     }
 
-    /// Clients are gone; what is under way ends, and what is open runs into its timeout.
-    fn rest(&mut self) -> Result<(), String> {
+    /// With the clients stopped, drains the in-flight messages and lets open transactions time out.
+    fn quiesce(&mut self) -> Result<(), String> {
         for _ in 0..20 {
-            self.pass(Duration::from_secs(20))?;
+            self.advance(Duration::from_secs(20))?;
             for _ in 0..10_000 {
                 if self.wire.is_empty() && self.steps.is_empty() {
                     break;
@@ -340,13 +342,15 @@ impl World {
         }
         let mut committed = 0;
         for client in &self.clients {
-            for (transaction, told) in &client.told {
-                committed += usize::from(told.result == Commit);
+            for (transaction, reported) in &client.outcomes {
+                committed += usize::from(reported.result == Commit);
                 for (index, partition) in self.partitions.iter().enumerate() {
                     let outcome = partition.ended.get(transaction);
-                    let missing = outcome.is_none() && told.written.contains(&index);
-                    if outcome.is_some_and(|outcome| *outcome != told.result) || missing {
-                        return Err(format!("{transaction:?} {told:?}: {outcome:?} on {index}"));
+                    let missing = outcome.is_none() && reported.written.contains(&index);
+                    if outcome.is_some_and(|outcome| *outcome != reported.result) || missing {
+                        return Err(format!(
+                            "{transaction:?} {reported:?}: {outcome:?} on {index}"
+                        ));
                     }
                 }
             }

@@ -15,22 +15,22 @@ fn write(fs: &OsFileSystem, path: &Path, text: &str) -> Arc<dyn File> {
     file
 }
 
-fn open_below(root: &Path) -> usize {
+fn open_files_in(root: &Path) -> usize {
     let all = fs::read_dir("/proc/self/fd").unwrap().flatten();
     all.filter(|fd| fs::read_link(fd.path()).is_ok_and(|to| to.starts_with(root))).count()
 }
 
 #[test]
 fn handles_outnumber_descriptors_and_follow_renames_and_removals() {
-    let folder = tempfile::tempdir().unwrap();
-    let root = folder.path().canonicalize().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().canonicalize().unwrap();
     let fs = OsFileSystem::with_descriptors(CAPACITY);
-    // One folder's name is a prefix of the other's.
+    // One directory's name is a prefix of the other's.
     let names: Vec<String> =
         (0..8).flat_map(|n| [format!("t-1/{n}"), format!("t-10/{n}")]).collect();
     ["t-1", "t-10"].iter().for_each(|name| fs.create_dir_all(&root.join(name)).unwrap());
     let files: Vec<_> = names.iter().map(|name| write(&fs, &root.join(name), name)).collect();
-    assert_eq!(open_below(&root), CAPACITY);
+    assert_eq!(open_files_in(&root), CAPACITY);
     files.iter().for_each(|file| file.sync_data().unwrap());
 
     fs.rename(&root.join("t-1"), &root.join("moved")).unwrap();
@@ -38,7 +38,7 @@ fn handles_outnumber_descriptors_and_follow_renames_and_removals() {
     let _namesake = write(&fs, &root.join("moved/1"), "another file");
     for (file, name) in files.iter().zip(&names) {
         assert_eq!(file.read_bytes_at(0, 100).unwrap(), name.as_bytes());
-        assert!(open_below(&root) <= CAPACITY);
+        assert!(open_files_in(&root) <= CAPACITY);
     }
 
     fs.remove_dir_all(&root.join("t-10")).unwrap();
@@ -51,8 +51,8 @@ fn handles_outnumber_descriptors_and_follow_renames_and_removals() {
 /// A handle that was written to and then lost its descriptor.
 fn closed_unsynced(path: &Path, disk: Option<Arc<Disk>>) -> Arc<Handle> {
     let pool = Pool::new(CAPACITY);
-    let handle = pool.adopt(fs::File::open(path).unwrap(), path, false, |_| disk).unwrap();
-    handle.change(|_| Ok(())).unwrap();
+    let handle = pool.register(fs::File::open(path).unwrap(), path, false, |_| disk).unwrap();
+    handle.modify(|_| Ok(())).unwrap();
     assert!(pool.evict(None));
     handle
 }
@@ -66,7 +66,7 @@ fn closing_a_descriptor_hides_no_failed_write_back() {
     assert_eq!(disk.sync().unwrap_err().kind(), io::ErrorKind::Unsupported);
     assert!(handle.sync().is_err(), "a new descriptor knows nothing of the failure");
 
-    // Without `syncfs` the file is synced before it is closed, which this one refuses.
+    // Without `syncfs` the file is synced before it is closed, which fails for `/dev/null`.
     let handle = closed_unsynced(Path::new("/dev/null"), None);
     handle.state.lock().descriptor = Some(Arc::new(file.reopen().unwrap()));
     assert!(handle.sync().is_err());
@@ -74,10 +74,10 @@ fn closing_a_descriptor_hides_no_failed_write_back() {
 
 #[test]
 fn the_pool_gives_up_a_descriptor_when_the_process_has_none() {
-    let folder = tempfile::tempdir().unwrap();
-    let root = folder.path().canonicalize().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().canonicalize().unwrap();
     let fs = OsFileSystem::with_descriptors(CAPACITY);
     let _file = write(&fs, &root.join("log"), "text");
-    let call = || if open_below(&root) > 0 { Err(Errno::MFILE.into()) } else { Ok(()) };
+    let call = || if open_files_in(&root) > 0 { Err(Errno::MFILE.into()) } else { Ok(()) };
     fs.pool.retrying(call).unwrap();
 }

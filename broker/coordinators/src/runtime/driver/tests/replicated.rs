@@ -1,4 +1,4 @@
-//! A driver whose partition is a group: what the group refuses, or does not commit in time.
+//! Tests a driver over a Raft group that rejects batches or does not commit them in time.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -20,14 +20,14 @@ use tokio::sync::watch;
 
 use super::*;
 
-/// A network in which nobody is reached.
-struct Nobody;
+/// A network in which every peer is unreachable.
+struct UnreachableNetwork;
 
 fn unreachable() -> Unreachable<TypeConfig> {
     Unreachable::new(&io::Error::from(io::ErrorKind::HostUnreachable))
 }
 
-impl RaftNetworkFactory<TypeConfig> for Nobody {
+impl RaftNetworkFactory<TypeConfig> for UnreachableNetwork {
     type Network = Self;
 
     async fn new_client(&mut self, _: ReplicaId, _: &EmptyNode) -> Self {
@@ -35,7 +35,7 @@ impl RaftNetworkFactory<TypeConfig> for Nobody {
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for Nobody {
+impl RaftNetworkV2<TypeConfig> for UnreachableNetwork {
     type SnapshotData = SnapshotContent;
 
     async fn append_entries(
@@ -65,7 +65,7 @@ impl RaftNetworkV2<TypeConfig> for Nobody {
     }
 }
 
-impl Bench {
+impl Fixture {
     fn replica(&self) -> ReplicaId {
         let directory = self.replicas.directory_of(self.partition.name()).expect("it is placed");
         ReplicaId { node: NodeId(0), directory }
@@ -75,7 +75,7 @@ impl Bench {
     pub(in crate::runtime) async fn lead(&self) -> Arc<Group> {
         let journal = self.replicas.journal_of(self.partition.name()).expect("it is placed");
         let mut settings = raft::GroupSettings::new(Arc::new(now));
-        // However slow the machine is, a lease does not lapse by chance.
+        // Long enough that the lease does not expire on a slow machine.
         settings.lease = Duration::from_secs(600);
         let parts = GroupParts {
             id: GroupId { topic: self.partition.topic_id(), partition: PartitionId(0) },
@@ -84,24 +84,25 @@ impl Bench {
             journal: journal.expect("a fresh disk"),
             settings,
         };
-        let group = Group::start_over(parts, Nobody).await.expect("a sound log");
+        let group =
+            Group::start_with_network(parts, UnreachableNetwork).await.expect("a sound log");
         group.initialize(BTreeSet::from([self.replica()])).await.expect("it may vote");
-        let (tell, mut led) = watch::channel(false);
+        let (sender, mut led) = watch::channel(false);
         group.on_leadership(Arc::new(move |_, now| {
-            tell.send_replace(now.here);
+            sender.send_replace(now.leads_here);
         }));
         group.elect().await;
         led.wait_for(|leads| *leads).await.expect("the group runs");
         group
     }
 
-    /// From now on nothing is committed: there is another voter, who is never there.
+    /// Stops all commits by adding an unreachable voter.
     pub(in crate::runtime) async fn lose_majority(&self, group: &Arc<Group>) {
         let other = ReplicaId { node: NodeId(1), directory: Uuid::from_u128(99) };
         group.add_learner(other).await.expect("the one voter agrees");
         let voters = BTreeSet::from([self.replica(), other]);
         let changing = Arc::clone(group);
-        // Past the group, which would ask for the other one's answer first.
+        // Bypass the group's wrapper, which would first wait for a response from the new voter.
         tokio::spawn(async move { changing.raft().change_membership(voters, false).await });
         let mut metrics = group.raft().metrics();
         loop {
@@ -114,38 +115,38 @@ impl Bench {
     }
 }
 
-fn commit_later(driver: &Driver<GroupShard>, offset: i64) -> Answer<Reply> {
+fn commit_later(driver: &Driver<GroupShard>, offset: i64) -> ReplyHandle<Reply> {
     driver
         .submit(now(), |token| Input::CommitOffsets(token, commit(offset)).into())
         .expect("a shard")
 }
 
 #[tokio::test]
-async fn what_a_group_refused_is_never_shown() {
-    let bench = Bench::replicated();
-    let _group = bench.lead().await;
-    let driver = bench.driver();
+async fn a_rejected_commit_is_never_visible() {
+    let fixture = Fixture::replicated();
+    let _group = fixture.lead().await;
+    let driver = fixture.driver();
     committed(&driver, 1).await.expect("a sound disk");
-    bench.fill();
+    fixture.fill_disk();
     assert_eq!(committed(&driver, 2).await, Err(GroupError::NotCoordinator));
-    assert!(!driver.serves(&bench.partition), "its state is ahead of the log");
+    assert!(!driver.serves(&fixture.partition), "its state is ahead of the log");
     assert_eq!(fetched(&driver).await, Err(GroupError::NotCoordinator));
-    let again = bench.driver();
+    let again = fixture.driver();
     assert_eq!(fetched(&again).await, Ok(vec![1]));
     committed(&again, 3).await.expect("there is room again");
-    assert_eq!(fetched(&bench.driver()).await, Ok(vec![3]));
+    assert_eq!(fetched(&fixture.driver()).await, Ok(vec![3]));
 }
 
 #[tokio::test]
-async fn nothing_behind_a_refused_record_counts() {
-    let bench = Bench::replicated();
-    let _group = bench.lead().await;
-    let driver = bench.driver();
+async fn writes_after_a_rejected_record_fail() {
+    let fixture = Fixture::replicated();
+    let _group = fixture.lead().await;
+    let driver = fixture.driver();
     committed(&driver, 1).await.expect("a sound disk");
     let waiting =
         driver.submit(now(), |token| Input::Join(token, join("h")).into()).expect("a shard");
-    driver.ledger().settled().await;
-    bench.fill();
+    driver.tracker().wait_until_idle().await;
+    fixture.fill_disk();
     let (first, second) = (commit_later(&driver, 2), commit_later(&driver, 3));
     assert_eq!(second.wait().await.err(), Some(GroupError::NotCoordinator), "it follows the first");
     assert_eq!(first.wait().await.err(), Some(GroupError::NotCoordinator));
@@ -154,46 +155,46 @@ async fn nothing_behind_a_refused_record_counts() {
         Ok(Reply::Join(reply)) => assert_eq!(reply.error, Some(GroupError::NotCoordinator)),
         other => panic!("a join that can never end was answered {other:?}"),
     }
-    driver.ledger().settled().await;
-    assert_eq!(fetched(&bench.driver()).await, Ok(vec![3]), "the log has it");
+    driver.tracker().wait_until_idle().await;
+    assert_eq!(fetched(&fixture.driver()).await, Ok(vec![3]), "the log has it");
 }
 
 #[tokio::test]
-async fn a_shard_whose_group_has_ended_answers_nobody() {
-    let bench = Bench::replicated();
-    let group = bench.lead().await;
-    let driver = bench.driver();
+async fn a_shard_rejects_requests_after_its_raft_group_stops() {
+    let fixture = Fixture::replicated();
+    let group = fixture.lead().await;
+    let driver = fixture.driver();
     committed(&driver, 1).await.expect("a sound disk");
     assert_eq!(fetched(&driver).await, Ok(vec![1]));
     group.stop().await;
     assert_eq!(fetched(&driver).await, Err(GroupError::NotCoordinator));
-    assert!(!driver.serves(&bench.partition), "another may have taken over");
-    let _again = bench.lead().await;
-    assert!(!driver.serves(&bench.partition), "another may have led meanwhile");
+    assert!(!driver.serves(&fixture.partition), "another may have taken over");
+    let _again = fixture.lead().await;
+    assert!(!driver.serves(&fixture.partition), "another may have led meanwhile");
 }
 
 #[tokio::test]
 async fn a_client_waits_for_a_commit_no_longer_than_the_timeout() {
-    let bench = Bench::replicated();
-    let group = bench.lead().await;
-    let driver = bench.driver();
-    bench.lose_majority(&group).await;
-    let mut told = Box::pin(commit_later(&driver, 2).wait());
-    assert!(told.as_mut().now_or_never().is_none());
-    bench.clock.advance(TIMEOUT);
-    assert_eq!(told.await.err(), Some(GroupError::CoordinatorNotAvailable));
+    let fixture = Fixture::replicated();
+    let group = fixture.lead().await;
+    let driver = fixture.driver();
+    fixture.lose_majority(&group).await;
+    let mut reply = Box::pin(commit_later(&driver, 2).wait());
+    assert!(reply.as_mut().now_or_never().is_none());
+    fixture.clock.advance(TIMEOUT);
+    assert_eq!(reply.await.err(), Some(GroupError::CoordinatorNotAvailable));
 }
 
 #[tokio::test]
 async fn a_coordinator_that_may_have_been_replaced_shows_no_offset() {
-    let bench = Bench::replicated();
-    let group = bench.lead().await;
-    let driver = bench.driver();
+    let fixture = Fixture::replicated();
+    let group = fixture.lead().await;
+    let driver = fixture.driver();
     committed(&driver, 1).await.expect("a sound disk");
     assert_eq!(fetched(&driver).await, Ok(vec![1]));
-    bench.lose_majority(&group).await;
+    fixture.lose_majority(&group).await;
     let mut shown = Box::pin(fetched(&driver));
     assert_eq!(shown.as_mut().now_or_never(), None, "the others may have gone on without it");
-    bench.clock.advance(TIMEOUT);
+    fixture.clock.advance(TIMEOUT);
     assert_eq!(shown.await, Err(GroupError::CoordinatorNotAvailable));
 }

@@ -15,9 +15,9 @@ pub(super) enum Phase {
     Ending { producer: Producer, result: TransactionResult, written: BTreeSet<usize> },
 }
 
-/// What a client knows of a transaction that has ended.
+/// A client's view of a finished transaction.
 #[derive(Debug)]
-pub(super) struct Told {
+pub(super) struct ReportedOutcome {
     pub(super) result: TransactionResult,
     pub(super) written: BTreeSet<usize>,
 }
@@ -28,59 +28,59 @@ pub(super) struct Client {
     pub(super) version: EndVersion,
     phase: Phase,
     /// Counts the phases: replies to requests of an earlier one are ignored.
-    pub(super) turn: u32,
+    pub(super) phase_id: u32,
     transactions: u32,
-    pub(super) told: BTreeMap<Transaction, Told>,
+    pub(super) outcomes: BTreeMap<Transaction, ReportedOutcome>,
 }
 
 impl Client {
-    /// Clients 0 and 1 share an id, and so do 2 and 3; the last one is old and alone.
+    /// Clients 0 and 1 share an id, as do 2 and 3. The last client has its own id and uses version 1.
     pub(super) fn new(index: usize) -> Self {
         Self {
             index,
             id: format!("id-{}", index / 2).into(),
             version: if index == 4 { EndVersion::SameEpoch } else { EndVersion::NewEpoch },
             phase: Phase::Starting(None),
-            turn: 0,
+            phase_id: 0,
             transactions: 0,
-            told: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
         }
     }
 
-    /// Whether a request, or what was granted to it, comes too late to count. What version 1 cannot fence
-    /// is kept from happening: nothing of an old client is late.
-    pub(super) fn is_lost(&self, turn: u32) -> bool {
-        self.version == EndVersion::SameEpoch && turn != self.turn
+    /// Whether a late request or verification result is dropped. Version 1 cannot fence late messages, so the
+    /// test never delivers them for such a client.
+    pub(super) fn is_lost(&self, phase_id: u32) -> bool {
+        self.version == EndVersion::SameEpoch && phase_id != self.phase_id
     }
 
     pub(super) fn transactional_id(&self) -> Arc<str> {
         Arc::clone(&self.id)
     }
 
-    fn turn_to(&mut self, phase: Phase) {
-        self.turn += 1;
+    fn enter_phase(&mut self, phase: Phase) {
+        self.phase_id += 1;
         self.phase = phase;
     }
 
-    /// Sends what the phase asks for, again if it was sent before.
+    /// Sends or resends the requests of the current phase.
     pub(super) fn act(&mut self, random: &mut Random) -> Vec<Message> {
         if random.one_in(60) {
-            // The process dies and comes back.
-            self.turn_to(Phase::Starting(None));
+            // The process restarts.
+            self.enter_phase(Phase::Starting(None));
         }
         if let Phase::Ready(producer) = self.phase {
             self.transactions += 1;
             let left = (0..=random.below(PARTITIONS)).map(|_| random.below(PARTITIONS)).collect();
-            self.turn_to(Phase::Writing { producer, left, written: BTreeSet::new() });
+            self.enter_phase(Phase::Writing { producer, left, written: BTreeSet::new() });
         }
         if let Phase::Writing { producer, left, written } = self.phase.clone()
             && (left.is_empty() || random.one_in(8))
         {
             let commits = left.is_empty() && !random.one_in(4);
             let result = if commits { Commit } else { Abort };
-            self.turn_to(Phase::Ending { producer, result, written });
+            self.enter_phase(Phase::Ending { producer, result, written });
         }
-        let sender = Sender { client: self.index, turn: self.turn };
+        let sender = Sender { client: self.index, phase_id: self.phase_id };
         let transaction = (self.index, self.transactions);
         match &self.phase {
             Phase::Starting(current) => vec![Message::Init(sender, *current)],
@@ -95,16 +95,16 @@ impl Client {
         }
     }
 
-    pub(super) fn on_reply(&mut self, turn: u32, reply: &Reply, random: &mut Random) {
-        if turn != self.turn {
+    pub(super) fn on_reply(&mut self, phase_id: u32, reply: &Reply, random: &mut Random) {
+        if phase_id != self.phase_id {
             return;
         }
         match (reply, self.phase.clone()) {
-            (Reply::Init(Ok(producer)), _) => self.turn_to(Phase::Ready(*producer)),
+            (Reply::Init(Ok(producer)), _) => self.enter_phase(Phase::Ready(*producer)),
             (Reply::End(Ok(next)), Phase::Ending { result, written, .. }) => {
                 let transaction = (self.index, self.transactions);
-                self.told.insert(transaction, Told { result, written });
-                self.turn_to(Phase::Ready(*next));
+                self.outcomes.insert(transaction, ReportedOutcome { result, written });
+                self.enter_phase(Phase::Ready(*next));
             }
             (Reply::Init(Err(error)) | Reply::End(Err(error)), phase) => {
                 self.on_error(*error, phase, random);
@@ -116,21 +116,21 @@ impl Client {
     fn on_error(&mut self, error: TransactionError, phase: Phase, random: &mut Random) {
         match (error, phase) {
             (TransactionError::ConcurrentTransactions, _) => {}
-            // As Kafka's producer recovers (KIP-360), or as an application that starts anew.
+            // Recover like Kafka's producer (KIP-360), or restart the application.
             (_, Phase::Ending { producer, .. }) if random.one_in(2) => {
-                self.turn_to(Phase::Starting(Some(producer)));
+                self.enter_phase(Phase::Starting(Some(producer)));
             }
-            _ => self.turn_to(Phase::Starting(None)),
+            _ => self.enter_phase(Phase::Starting(None)),
         }
     }
 
     pub(super) fn on_written(
         &mut self,
-        turn: u32,
+        phase_id: u32,
         write: Write,
         result: Result<(), TransactionError>,
     ) {
-        if turn != self.turn {
+        if phase_id != self.phase_id {
             return;
         }
         let Phase::Writing { producer, left, written } = &mut self.phase else { return };
@@ -142,7 +142,7 @@ impl Client {
             Err(TransactionError::ConcurrentTransactions) => {}
             Err(_) => {
                 let (producer, written) = (*producer, std::mem::take(written));
-                self.turn_to(Phase::Ending { producer, result: Abort, written });
+                self.enter_phase(Phase::Ending { producer, result: Abort, written });
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A partition that transactions write to, as its leader keeps it.
+//! A model of a partition's transaction state at its leader.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::transaction::{Reply, TransactionError};
 pub(super) struct Partition {
     epochs: BTreeMap<ProducerId, ProducerEpoch>,
     open: BTreeMap<ProducerId, (ProducerEpoch, Vec<Transaction>)>,
-    /// How many have come: what was granted before one is void.
+    /// The number of markers received. A marker invalidates earlier verifications.
     pub(super) markers: u32,
     pub(super) ended: BTreeMap<Transaction, TransactionResult>,
 }
@@ -26,8 +26,8 @@ impl Partition {
         !self.open.is_empty()
     }
 
-    /// The coordinator has answered for a write.
-    pub(super) fn on_granted(
+    /// Handles the coordinator's reply for a write.
+    pub(super) fn on_verified(
         &mut self,
         write: Write,
         markers: u32,
@@ -43,7 +43,7 @@ impl Partition {
         let Producer { id, epoch } = write.producer;
         self.epochs.insert(id, epoch);
         let (_, written) = self.open.entry(id).or_insert((epoch, Vec::new()));
-        // The second of two equal writes is known by its sequence.
+        // A duplicate write is detected by its sequence number.
         if !written.contains(&write.transaction) && !self.ended.contains_key(&write.transaction) {
             written.push(write.transaction);
         }

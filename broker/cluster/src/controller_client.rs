@@ -1,0 +1,190 @@
+//! Sends commands to the active controller, on this node or another.
+//!
+//! Finds the controller, retries, and waits until the local metadata shows the result. [`ControllerService`]
+//! executes the commands.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_broker_metadata::service::{MetadataService, RETRY_BACKOFF};
+use ottla_platform::clock::Clock;
+use ottla_platform::stop::StopSignal;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::{NodeId, Offset, Uuid};
+use ottla_replication::peer::PeerError;
+
+use crate::command::{CommandResponse, CommandResult, ControllerCommand, TopicSpec};
+use crate::controller::ControllerService;
+use crate::{COMMAND, Cluster};
+
+/// The timeout of one call to the controller, after which it is retried.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of a command that a client waits for.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Submits commands to the cluster's controller, or to this node's if it is standalone.
+#[derive(Debug)]
+pub struct ControllerClient {
+    controller: Arc<ControllerService>,
+    metadata: Arc<MetadataService>,
+    /// `None` on a standalone node.
+    cluster: Option<Arc<Cluster>>,
+    clock: Clock,
+    stopping: StopSignal,
+}
+
+impl ControllerClient {
+    #[must_use]
+    pub fn new(
+        controller: &Arc<ControllerService>,
+        metadata: &Arc<MetadataService>,
+        cluster: Option<&Arc<Cluster>>,
+        clock: &Clock,
+        stopping: &StopSignal,
+    ) -> Self {
+        Self {
+            controller: Arc::clone(controller),
+            metadata: Arc::clone(metadata),
+            cluster: cluster.cloned(),
+            clock: Arc::clone(clock),
+            stopping: stopping.clone(),
+        }
+    }
+
+    /// Submits a command and waits until the local metadata shows its result. The command may be executed
+    /// twice if a response is lost.
+    ///
+    /// # Errors
+    /// `NotController` if there is no controller before the deadline.
+    pub(crate) async fn submit(
+        &self,
+        command: &ControllerCommand,
+        timeout: Duration,
+    ) -> Result<CommandResponse, ErrorCode> {
+        let Some(cluster) = &self.cluster else {
+            let result = self.controller.execute(self.controller.me(), command.clone()).await?;
+            return Ok(result.answer);
+        };
+        let CommandResult { offset, answer } = self.send(cluster, command, timeout).await?;
+        // A rejected command changes nothing, so there is nothing to wait for.
+        if !matches!(answer, CommandResponse::Refused { .. }) {
+            self.metadata.applied(Offset(offset)).await;
+        }
+        Ok(answer)
+    }
+
+    /// Like [`Self::submit`], but does not wait for the local metadata: a broker with much to apply must keep
+    /// sending heartbeats.
+    ///
+    /// # Errors
+    /// As [`Self::submit`].
+    pub(crate) async fn send(
+        &self,
+        cluster: &Cluster,
+        command: &ControllerCommand,
+        timeout: Duration,
+    ) -> Result<CommandResult, ErrorCode> {
+        let deadline = self.clock.now().mono.plus(timeout);
+        let body = Bytes::from(serde_json::to_vec(command).unwrap_or_default());
+        loop {
+            let controller = cluster.controller();
+            let result = match controller.node {
+                Some(node) if node == cluster.me && controller.is_local => {
+                    let result = self.controller.execute(cluster.me, command.clone());
+                    // Without a majority nothing is ever committed.
+                    let result = tokio::time::timeout(CALL_TIMEOUT, result).await;
+                    result.unwrap_or(Err(ErrorCode::NotController))
+                }
+                Some(node) if node != cluster.me => {
+                    let called = cluster
+                        .peers
+                        .call_unless_down(node, COMMAND, body.clone(), CALL_TIMEOUT)
+                        .await;
+                    called.map_err(|error| unreachable_error(node, &error)).and_then(|bytes| {
+                        serde_json::from_slice(&bytes).map_err(|_| ErrorCode::UnknownServerError)
+                    })
+                }
+                _ => Err(ErrorCode::NotController),
+            };
+            let error = match result {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            let now = self.clock.now().mono;
+            if now >= deadline || self.stopping.is_triggered() {
+                return Err(error);
+            }
+            self.clock.sleep_until(now.plus(RETRY_BACKOFF)).await;
+        }
+    }
+
+    /// Allocates a block of producer ids. Returns the first id and the count.
+    ///
+    /// # Errors
+    /// The controller's error code.
+    pub(crate) async fn producer_ids(&self) -> Result<(i64, i64), ErrorCode> {
+        match self.submit(&ControllerCommand::ProducerIds, COMMAND_TIMEOUT).await? {
+            CommandResponse::ProducerIds { first, count } => Ok((first, count)),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    /// Creates an application's internal topics. Returns those that failed, with the reason.
+    ///
+    /// # Errors
+    /// As `ControllerClient::submit`.
+    pub async fn create_topics(
+        &self,
+        topics: Vec<TopicSpec>,
+    ) -> Result<Vec<(String, String)>, ErrorCode> {
+        match self.submit(&ControllerCommand::CreateTopics { topics }, COMMAND_TIMEOUT).await? {
+            CommandResponse::CreatedTopics { failed } => Ok(failed),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    /// Reports that the objects of these deleted topics were removed from tiered storage.
+    ///
+    /// # Errors
+    /// As `ControllerClient::submit`.
+    pub async fn complete_remote_deletion(&self, topics: &[Uuid]) -> Result<(), ErrorCode> {
+        let topics = topics.iter().map(Uuid::as_u128).collect();
+        self.submit(&ControllerCommand::ForgetTiers { topics }, COMMAND_TIMEOUT).await.map(drop)
+    }
+
+    /// Proposes the store marker. The metadata then shows which marker is in effect.
+    ///
+    /// # Errors
+    /// As `ControllerClient::submit`; also if the controller's release does not know the command.
+    pub async fn set_store_marker(
+        &self,
+        marker: u64,
+        replaces: Option<u64>,
+    ) -> Result<(), ErrorCode> {
+        // The caller retries, and must renew its lease meanwhile.
+        let timeout = Duration::from_millis(500);
+        self.submit(&ControllerCommand::SetStoreMarker { marker, replaces }, timeout)
+            .await
+            .map(drop)
+    }
+
+    /// Auto-creates missing topics that a client named. Returns those that failed.
+    pub async fn create_missing(&self, names: Vec<String>) -> Vec<(String, ErrorCode)> {
+        let command = ControllerCommand::CreateMissing { names: names.clone() };
+        let code = match self.submit(&command, COMMAND_TIMEOUT).await {
+            Ok(CommandResponse::Created { failed }) => {
+                let failed = failed.into_iter();
+                return failed.map(|(name, code)| (name, ErrorCode::from_code(code))).collect();
+            }
+            Ok(_) => ErrorCode::UnknownServerError,
+            Err(code) => code,
+        };
+        names.into_iter().map(|name| (name, code)).collect()
+    }
+}
+
+fn unreachable_error(node: NodeId, error: &PeerError) -> ErrorCode {
+    tracing::debug!(%node, %error, "the controller did not answer");
+    ErrorCode::NotController
+}

@@ -1,0 +1,218 @@
+//! Leadership transfers between live replicas: on request, before shutdown, and back to preferred leaders.
+//!
+//! Defines the wire format of a transfer and executes it on the leader. It never starts an election without
+//! the leader's consent.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream;
+use ottla_broker_metadata::service::MetadataService;
+use ottla_platform::clock::Clock;
+use ottla_platform::stop::StopSignal;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::{NodeId, PartitionId, Uuid};
+use ottla_replication::peer::ControlError;
+use ottla_replication::raft::{Group, GroupId};
+use serde::{Deserialize, Serialize};
+
+use crate::leaders::Leaders;
+use crate::request_handler::control_error;
+use crate::{Cluster, TRANSFER};
+
+/// The timeout for all transfers of one call, or of a shutdown.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Added to the shutdown timeout for each led partition: several times the duration of a transfer.
+const TIMEOUT_PER_PARTITION: Duration = Duration::from_millis(10);
+/// The minimum and maximum number of concurrent transfers.
+const CONCURRENCY_RANGE: (usize, usize) = (2, 16);
+/// One concurrent transfer is allowed per this many partitions to transfer.
+const PARTITIONS_PER_SLOT: usize = 200;
+/// How many passes a shutdown makes over the groups that this node leads.
+const ROUNDS: usize = 3;
+
+/// A request to transfer a partition's leadership to a replica.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct LeaderTransfer {
+    pub topic: u128,
+    pub partition: i32,
+    pub to: i32,
+}
+
+/// A transfer and its Kafka error code.
+pub type TransferResult = (LeaderTransfer, i16);
+
+impl LeaderTransfer {
+    fn group(&self) -> GroupId {
+        GroupId { topic: Uuid::from_u128(self.topic), partition: PartitionId(self.partition) }
+    }
+}
+
+/// Handles another broker's request to transfer groups that this node leads.
+pub(crate) async fn serve(cluster: &Cluster, body: &[u8]) -> Result<Bytes, ControlError> {
+    let transfers: Vec<LeaderTransfer> = serde_json::from_slice(body)
+        .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
+    let results = execute(cluster, transfers).await;
+    Ok(serde_json::to_vec(&results).unwrap_or_default().into())
+}
+
+/// How many of `all` transfers run concurrently. A transfer blocks appends to its partition and slows down
+/// everything that the two brokers lead, so the number is low unless a shutdown would take too long.
+fn concurrency(all: usize) -> usize {
+    let (min, max) = CONCURRENCY_RANGE;
+    (all / PARTITIONS_PER_SLOT).clamp(min, max)
+}
+
+async fn execute(cluster: &Cluster, transfers: Vec<LeaderTransfer>) -> Vec<TransferResult> {
+    let one = |transfer: LeaderTransfer| async move {
+        (transfer, transfer_one(cluster, transfer).await.code())
+    };
+    let limit = concurrency(transfers.len());
+    stream::iter(transfers).map(one).buffered(limit).collect().await
+}
+
+async fn transfer_one(cluster: &Cluster, transfer: LeaderTransfer) -> ErrorCode {
+    let Some(group) = cluster.groups.get(&transfer.group()) else {
+        return ErrorCode::NotLeaderOrFollower;
+    };
+    let to = NodeId(transfer.to);
+    if to == group.replica().node {
+        return ErrorCode::ElectionNotNeeded;
+    }
+    let Some(replica) = group.transfer_target(|node| node == to) else {
+        return ErrorCode::PreferredLeaderNotAvailable;
+    };
+    match group.transfer_leadership(replica).await {
+        Ok(()) => ErrorCode::None,
+        Err(error) => {
+            tracing::debug!(group = %group.id(), %error, "leadership stays");
+            ErrorCode::PreferredLeaderNotAvailable
+        }
+    }
+}
+
+/// Requests each transfer from the partition's leader. Returns one result per transfer.
+pub async fn request_transfers(
+    cluster: &Cluster,
+    transfers: Vec<LeaderTransfer>,
+) -> Vec<TransferResult> {
+    let mut by_leader: BTreeMap<NodeId, Vec<LeaderTransfer>> = BTreeMap::new();
+    let mut results = Vec::new();
+    for transfer in transfers {
+        match cluster.leadership(&transfer.group()) {
+            Some(claim) => by_leader.entry(claim.leader).or_default().push(transfer),
+            None => results.push((transfer, ErrorCode::PreferredLeaderNotAvailable.code())),
+        }
+    }
+    let calls = by_leader.into_iter().map(|(leader, transfers)| async move {
+        if leader == cluster.me {
+            return execute(cluster, transfers).await;
+        }
+        let body = Bytes::from(serde_json::to_vec(&transfers).unwrap_or_default());
+        let response = cluster.peers.call(leader, TRANSFER, body, TIMEOUT).await.ok();
+        response.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_else(|| {
+            let failed = ErrorCode::RequestTimedOut.code();
+            transfers.into_iter().map(|transfer| (transfer, failed)).collect()
+        })
+    });
+    results.extend(join_all(calls).await.into_iter().flatten());
+    results
+}
+
+/// Transfers all leaderships before shutdown. The metadata log is last, so that there is a controller
+/// meanwhile. Leaderships that remain after the timeout end when the broker stops.
+pub async fn transfer_all(cluster: &Cluster, metadata: &MetadataService, clock: &Clock) {
+    cluster.peers.stop_campaigning();
+    let (began, led) = (clock.now().mono, cluster.groups.led().len());
+    let leaving = async {
+        // Another stopping broker may transfer a group here before it learns of this shutdown. The next round
+        // passes that group on.
+        for _round in 0..ROUNDS {
+            let led = cluster.groups.led();
+            let leave = |group| transfer_away(cluster, metadata, group);
+            stream::iter(&led).for_each_concurrent(concurrency(led.len()), leave).await;
+        }
+        let took = clock.now().mono.since(began);
+        let kept = cluster.groups.led().len();
+        if led > kept {
+            tracing::info!(partitions = led - kept, ?took, "moved leadership to other brokers");
+        }
+        if kept > 0 {
+            tracing::info!(partitions = kept, "no other broker can take over leadership");
+        }
+        transfer_away(cluster, metadata, &cluster.metadata).await;
+    };
+    let timeout = TIMEOUT + TIMEOUT_PER_PARTITION * u32::try_from(led).unwrap_or(u32::MAX);
+    if tokio::time::timeout(timeout, leaving).await.is_err() {
+        let left = cluster.groups.led().len();
+        tracing::warn!(partitions = left, "timed out moving leadership to other brokers");
+    }
+}
+
+/// Transfers one group's leadership, trying the next candidate if a transfer fails.
+async fn transfer_away(cluster: &Cluster, metadata: &MetadataService, group: &Arc<Group>) {
+    let mut failed = Vec::new();
+    while group.leadership().leader == Some(group.replica()) {
+        let image = metadata.image();
+        // A controller-only node is not registered as a broker, and does not announce its shutdown.
+        let stays = |node| image.broker(node).is_none_or(|broker| broker.is_active());
+        let eligible =
+            |node| cluster.peers.is_connected(node) && stays(node) && !failed.contains(&node);
+        let Some(heir) = group.transfer_target(eligible) else { return };
+        if let Err(error) = group.transfer_leadership(heir).await {
+            tracing::debug!(group = %group.id(), %heir, %error, "leadership stays");
+            failed.push(heir.node);
+        }
+    }
+}
+
+/// Transfers one group's leadership before its local instance is paused.
+pub(crate) async fn transfer_leadership(
+    cluster: &Cluster,
+    metadata: &MetadataService,
+    id: &GroupId,
+) {
+    let Some(group) = cluster.groups.get(id) else { return };
+    transfer_away(cluster, metadata, &group).await;
+}
+
+/// Periodically transfers the partitions that this node leads back to their preferred leaders.
+pub async fn rebalance_leaders(
+    cluster: Arc<Cluster>,
+    leaders: Arc<Leaders>,
+    clock: Clock,
+    interval: Duration,
+    mut stopping: StopSignal,
+) {
+    while stopping.pause(&clock, interval).await.is_continue() {
+        let image = leaders.image();
+        let mut transfers = Vec::new();
+        for group in cluster.groups.led() {
+            let id = group.id();
+            let topic = image.topic_by_id(id.topic);
+            let Some(state) = topic.and_then(|topic| topic.partition(id.partition)) else {
+                continue;
+            };
+            let Some(preferred) = state.preferred_leader() else { continue };
+            let view = leaders.view(id.topic, id.partition, state);
+            let eligible = image.is_active(preferred)
+                && view.isr.contains(&preferred)
+                && !image.has_full_disk(preferred);
+            if eligible && preferred != cluster.me && !state.is_reassigning() {
+                let (topic, partition) = (id.topic.as_u128(), id.partition.get());
+                transfers.push(LeaderTransfer { topic, partition, to: preferred.0 });
+            }
+        }
+        if !transfers.is_empty() {
+            tracing::info!(
+                partitions = transfers.len(),
+                "leadership goes back to preferred replicas"
+            );
+            execute(&cluster, transfers).await;
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The trait through which the cluster layer passes Kafka requests up to the API layer.
+//!
+//! These requests arrive on inter-broker listeners, but only the API layer can decode and handle them.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
+use ottla_platform::sockets::{BoundListener, Incoming};
+use ottla_platform::stop::StopSignal;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::NodeId;
+use ottla_replication::peer::ControlError;
+
+/// A pending response to another broker.
+pub type ResponseFuture = BoxFuture<'static, Result<Bytes, ControlError>>;
+
+/// Wraps a Kafka error code in a control error.
+pub fn control_error(code: ErrorCode, message: impl Into<String>) -> ControlError {
+    ControlError { code: code.code().unsigned_abs(), message: message.into() }
+}
+
+/// Handles Kafka protocol requests.
+pub trait RequestHandler: Send + Sync + fmt::Debug {
+    /// Handles a request that a broker sent on its own behalf, encoded by [`crate::broker_client`].
+    fn handle_request(self: Arc<Self>, from: NodeId, encoded: Bytes) -> ResponseFuture;
+    /// Handles a client request that another broker forwarded ([`crate::FORWARD`]).
+    fn handle_forwarded(self: Arc<Self>, encoded: Bytes) -> ResponseFuture;
+    /// Serves a client that connected to an inter-broker listener, starting with the bytes already read.
+    fn serve_client(
+        self: Arc<Self>,
+        listener: Arc<BoundListener>,
+        incoming: Incoming,
+        prefix: BytesMut,
+        stopping: StopSignal,
+    ) -> BoxFuture<'static, ()>;
+}

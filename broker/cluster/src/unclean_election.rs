@@ -1,0 +1,494 @@
+//! Unclean leader election: restarts a partition that lost its majority from the best remaining replica.
+//!
+//! Queries the replicas, chooses one and describes the data loss. It runs only on request
+//! (`unclean.leader.election.enable` has no effect) and changes no log: `raft::reidentify` does that once the
+//! metadata has the new formation.
+//!
+//! Nothing is lost if the absent replicas are not a majority by themselves, as with one of two.
+//!
+//! Invariants: no leader is chosen while enough replicas for a normal election are available, or while an
+//! unresponsive replica still has a session with the controller. Among the responding replicas, the one with
+//! the latest entry wins.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
+use ottla_replication::peer::ControlError;
+use ottla_replication::raft::GroupId;
+use serde::{Deserialize, Serialize};
+
+use crate::command::{CommandResponse, ControllerCommand};
+use crate::controller_client::ControllerClient;
+use crate::leaders::Leaders;
+use crate::request_handler::control_error;
+use crate::{Cluster, REPLICA_STATUS, voters};
+
+/// The timeout for the responses of all replicas.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for the new leader's claim.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
+
+const NO_CONTROLLER: &str = "an unclean election needs a controller, and this broker reaches no majority of \
+    the metadata voters. Start them; if their disks are lost for good, run `ottla cluster recover` on a \
+    surviving node";
+
+/// A topic's id and a partition.
+pub type PartitionRef = (u128, i32);
+
+/// A node's report on one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct NodeReport {
+    of: PartitionRef,
+    /// How many formations of the group the node knows.
+    formations: u32,
+    /// The latest leader epoch that the node has seen.
+    epoch: i32,
+    /// `None` if no replica runs on the node.
+    replica: Option<ReplicaReport>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct ReplicaReport {
+    /// Term and index of the last entry.
+    last: Option<(u64, u64)>,
+    log_end: i64,
+    committed: i64,
+    /// Whether the replica has lost nothing that it acknowledged, and so may vote.
+    whole: bool,
+    voters: Vec<i32>,
+    /// The replica's own key, and those of the voters. Earlier releases send neither.
+    #[serde(default)]
+    keys: Option<(u128, Vec<u128>)>,
+}
+
+impl ReplicaReport {
+    /// Whether the replica is one of the voters that `best` knows. One on a replaced disk is not.
+    fn votes_with(&self, node: NodeId, best: &Self) -> bool {
+        let is_same = match (&self.keys, &best.keys) {
+            (Some((key, _)), Some((_, voters))) => voters.contains(key),
+            _ => self.last.is_some(),
+        };
+        self.whole && is_same && best.voters.contains(&node.0)
+    }
+}
+
+/// The outcome of an election: a Kafka error code and a message, also on success.
+pub type ElectionOutcome = (ErrorCode, String);
+
+/// Handles another broker's query for the status of the local replicas.
+pub(crate) fn serve(
+    cluster: &Cluster,
+    image: &MetadataImage,
+    body: &[u8],
+) -> Result<Bytes, ControlError> {
+    let partitions: Vec<PartitionRef> = serde_json::from_slice(body)
+        .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
+    let reports: Vec<NodeReport> =
+        partitions.into_iter().map(|key| local_report(cluster, image, key)).collect();
+    Ok(serde_json::to_vec(&reports).unwrap_or_default().into())
+}
+
+fn group_of((topic, partition): PartitionRef) -> GroupId {
+    GroupId { topic: Uuid::from_u128(topic), partition: PartitionId(partition) }
+}
+
+fn local_report(cluster: &Cluster, image: &MetadataImage, of: PartitionRef) -> NodeReport {
+    let id = group_of(of);
+    let state = image.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
+    let formations = state.map_or(0, PartitionImage::formation_count);
+    let claim = cluster.peers.leaderships().last_known(&id);
+    let group = cluster.groups.get(&id);
+    let key = group.as_ref().map(|group| group.replica().directory.as_u128());
+    let status =
+        group.filter(|group| group.failure().is_none()).map(|group| group.candidate_status());
+    let epochs = [claim.map(|claim| claim.epoch), status.as_ref().map(|of| of.epoch)];
+    NodeReport {
+        of,
+        formations,
+        epoch: epochs.into_iter().flatten().max().map_or(0, LeaderEpoch::get),
+        replica: status.map(|of| ReplicaReport {
+            last: of.last,
+            log_end: of.log_end.get(),
+            committed: of.committed.get(),
+            whole: of.is_complete,
+            keys: key.map(|key| {
+                (key, of.voters.iter().map(|voter| voter.directory.as_u128()).collect())
+            }),
+            voters: of.voters.iter().map(|voter| voter.node.0).collect(),
+        }),
+    }
+}
+
+/// Elects a leader for each of these partitions, which have no leader, or one that cannot commit.
+pub async fn elect(
+    cluster: &Cluster,
+    leaders: &Leaders,
+    client: &ControllerClient,
+    partitions: &[PartitionRef],
+) -> BTreeMap<PartitionRef, ElectionOutcome> {
+    if voters::unavailable_count(cluster) * 2 >= cluster.metadata.membership().voter_ids().count() {
+        let rejection = (ErrorCode::EligibleLeadersNotAvailable, NO_CONTROLLER.to_owned());
+        return partitions.iter().map(|key| (*key, rejection.clone())).collect();
+    }
+    let image = leaders.image();
+    let state_of = |key: &PartitionRef| {
+        let id = group_of(*key);
+        image.topic_by_id(id.topic)?.partition(id.partition)
+    };
+    // Brokers without a replica may have seen a later leader epoch than those with one.
+    let alive =
+        image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.registration.id);
+    let replicas = partitions.iter().filter_map(state_of).flat_map(|state| state.replicas.clone());
+    let nodes: BTreeSet<NodeId> = replicas.chain(alive).collect();
+    let reports = query_nodes(cluster, &image, partitions, &nodes).await;
+    let one = |key: PartitionRef| {
+        let reports = &reports;
+        let image = &image;
+        async move {
+            let id = group_of(key);
+            let state = image.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
+            let Some(state) = state else {
+                let text = "there is no such partition any more".to_owned();
+                return (key, (ErrorCode::UnknownTopicOrPartition, text));
+            };
+            let is_unfenced =
+                |node: &NodeId| image.broker(*node).is_some_and(|broker| !broker.fenced);
+            match choose(key, state, reports, is_unfenced) {
+                Ok(mut choice) => {
+                    let view = leaders.view(id.topic, id.partition, state);
+                    // A leader without a majority steps down, so the last claim counts, too. That proves
+                    // nothing if the absent replicas could have elected another leader among themselves.
+                    let last = cluster.peers.leaderships().last_known(&id);
+                    let last_leader = view.leader.or_else(|| last.map(|claim| claim.leader));
+                    // Stepping down takes one epoch.
+                    let is_latest = view.epoch.get() + 1 >= choice.epoch;
+                    if choice.is_complete {
+                        choice.message = no_loss_message(choice.leader);
+                    } else if last_leader == Some(choice.leader) && is_latest {
+                        choice.message = format!(
+                            "{} was the last known leader, so nothing is lost unless the others elected one without it. If they did, {}",
+                            choice.leader, choice.message
+                        );
+                    }
+                    (key, execute((cluster, client), key, state, choice).await)
+                }
+                Err(rejection) => (key, (ErrorCode::EligibleLeadersNotAvailable, rejection)),
+            }
+        }
+    };
+    join_all(partitions.iter().copied().map(one)).await.into_iter().collect()
+}
+
+type Reports = BTreeMap<NodeId, Vec<NodeReport>>;
+
+async fn query_nodes(
+    cluster: &Cluster,
+    image: &MetadataImage,
+    partitions: &[PartitionRef],
+    nodes: &BTreeSet<NodeId>,
+) -> Reports {
+    let body = Bytes::from(serde_json::to_vec(partitions).unwrap_or_default());
+    let calls = nodes.iter().map(|node| {
+        let body = body.clone();
+        async move {
+            if *node == cluster.me {
+                return Some((
+                    *node,
+                    partitions.iter().map(|key| local_report(cluster, image, *key)).collect(),
+                ));
+            }
+            let response =
+                cluster.peers.call(*node, REPLICA_STATUS, body, QUERY_TIMEOUT).await.ok()?;
+            Some((*node, serde_json::from_slice(&response).ok()?))
+        }
+    });
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+/// The chosen replica, and the known data loss.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Choice {
+    leader: NodeId,
+    /// The latest leader epoch that any node has seen.
+    epoch: i32,
+    /// Every majority includes an available replica, so the chosen one has all committed records.
+    is_complete: bool,
+    message: String,
+}
+
+fn format_nodes(nodes: &[NodeId]) -> String {
+    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    if ids.is_empty() { "none".to_owned() } else { ids.join(", ") }
+}
+
+/// Chooses the replica to restart the group from, or returns why the election is rejected.
+fn choose(
+    key: PartitionRef,
+    state: &PartitionImage,
+    reports: &Reports,
+    is_unfenced: impl Fn(&NodeId) -> bool,
+) -> Result<Choice, String> {
+    let (present, absent): (Vec<NodeId>, Vec<NodeId>) =
+        state.replicas.iter().copied().partition(|node| reports.contains_key(node));
+    if let Some(alive) = absent.iter().find(|node| is_unfenced(node)) {
+        return Err(format!(
+            "replica {alive} does not answer this broker and the controller hears of it, or did a moment ago: \
+             it may lead elsewhere. Ask again once it is fenced, or ask another broker"
+        ));
+    }
+    let report = |node: NodeId| reports.get(&node)?.iter().find(|report| report.of == key);
+    let current = present.iter().filter_map(|node| report(*node).map(|report| (*node, report)));
+    let current: Vec<(NodeId, &NodeReport)> =
+        current.filter(|(_, report)| report.formations == state.formation_count()).collect();
+    let replicas: Vec<(NodeId, &ReplicaReport)> = current
+        .iter()
+        .filter_map(|(node, report)| report.replica.as_ref().map(|replica| (*node, replica)))
+        .collect();
+    let order = |(_, replica): &&(NodeId, &ReplicaReport)| {
+        (replica.last.is_some(), replica.whole, replica.last)
+    };
+    let Some((leader, best)) = replicas.iter().max_by_key(order) else {
+        return Err(format!(
+            "no replica of it runs: away are {}, and those that are here ({}) have none. Start one of them, \
+             or mend its disk",
+            format_nodes(&absent),
+            format_nodes(&present)
+        ));
+    };
+    let votes = |(node, replica): &&(NodeId, &ReplicaReport)| replica.votes_with(*node, best);
+    let (voting, needed) = (replicas.iter().filter(votes).count(), best.voters.len() / 2 + 1);
+    if best.voters.is_empty() {
+        return Err(format!(
+            "the replica that is here, of {leader}, never had the log: start one of {}, or delete the topic",
+            format_nodes(&absent)
+        ));
+    }
+    if voting >= needed {
+        return Err(format!(
+            "{voting} of its {} voters are here, which is enough for an ordinary election: nothing has to be \
+             lost. Ask again in a moment",
+            best.voters.len()
+        ));
+    }
+    let all = reports.values().flatten().filter(|report| report.of == key);
+    let epoch = all.map(|report| report.epoch).max().unwrap_or(0);
+    let committed = replicas.iter().map(|(_, replica)| replica.committed).max().unwrap_or(0);
+    let is_complete = best.voters.len() - voting < needed && committed <= best.log_end;
+    Ok(Choice {
+        leader: *leader,
+        epoch,
+        is_complete,
+        message: loss_message(*leader, best, committed, &absent),
+    })
+}
+
+/// The message for a partition whose remaining replica has all acknowledged records.
+fn no_loss_message(leader: NodeId) -> String {
+    format!(
+        "nothing is lost: {leader} has every committed record, and leads alone until the other replicas are back"
+    )
+}
+
+/// Describes the data loss, as far as it can be known.
+fn loss_message(leader: NodeId, best: &ReplicaReport, committed: i64, absent: &[NodeId]) -> String {
+    let end = best.log_end;
+    let mut message = if committed > end {
+        format!("offsets {end} to {} were acknowledged and are LOST; ", committed - 1)
+    } else {
+        String::new()
+    };
+    message += &format!(
+        "whatever was acknowledged at offset {end} or behind it is LOST: how much that is is unknown, only \
+         {} can have had it, and what they have is discarded when they come back. Kept is the log of \
+         {leader}, up to offset {end}",
+        format_nodes(absent)
+    );
+    if best.committed < end {
+        let from = best.committed;
+        message +=
+            &format!("; it is not known whether offsets {from} to {} were acknowledged", end - 1);
+    }
+    if !best.whole {
+        message += "; it was damaged before, so that more may be missing";
+    }
+    message
+}
+
+async fn execute(
+    (cluster, client): (&Cluster, &ControllerClient),
+    key: PartitionRef,
+    state: &PartitionImage,
+    choice: Choice,
+) -> ElectionOutcome {
+    let Choice { leader, epoch, message: words, .. } = choice;
+    let command = ControllerCommand::FormAnew {
+        topic: key.0,
+        partition: key.1,
+        partition_epoch: state.partition_epoch,
+        leader: leader.0,
+        epoch,
+    };
+    match client.submit(&command, COMMAND_TIMEOUT).await {
+        Ok(CommandResponse::Refused { code, message }) => {
+            return (ErrorCode::from_code(code), message);
+        }
+        Ok(_) => {}
+        Err(code) => return (code, code.message().to_owned()),
+    }
+    tracing::error!(group = %group_of(key), "UNCLEAN ELECTION: {words}");
+    match tokio::time::timeout(LEADER_TIMEOUT, await_leader(cluster, key, epoch)).await {
+        Ok(()) => (ErrorCode::None, words),
+        Err(_) => {
+            let text = format!("{leader} was made the leader and does not lead yet: {words}");
+            (ErrorCode::RequestTimedOut, text)
+        }
+    }
+}
+
+/// Returns once the partition has a leader in a later epoch.
+async fn await_leader(cluster: &Cluster, key: PartitionRef, epoch: i32) {
+    let table = cluster.peers.leaderships();
+    let mut changes = table.subscribe();
+    while table.leader(&group_of(key)).is_none_or(|claim| claim.epoch.get() <= epoch) {
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PARTITION: PartitionRef = (7, 0);
+
+    fn state(formation: u32) -> PartitionImage {
+        let nodes: Vec<NodeId> = [1, 2, 3].map(NodeId).into();
+        let leader = NodeId(1);
+        let formed = ottla_coordinator::metadata::Formation {
+            number: formation,
+            leader,
+            epoch: LeaderEpoch(0),
+        };
+        PartitionImage {
+            directories: vec![Uuid::nil(); nodes.len()],
+            founders: Vec::new(),
+            keys: Vec::new(),
+            formation: (formation > 0).then_some(formed),
+            isr: nodes.clone(),
+            adding: Vec::new(),
+            removing: Vec::new(),
+            leader,
+            leader_epoch: LeaderEpoch(0),
+            partition_epoch: 0,
+            replicas: nodes,
+        }
+    }
+
+    fn has(term: u64, index: u64, log_end: i64, committed: i64) -> Option<ReplicaReport> {
+        let last = Some((term, index));
+        Some(ReplicaReport {
+            last,
+            log_end,
+            committed,
+            whole: true,
+            voters: vec![1, 2, 3],
+            keys: None,
+        })
+    }
+
+    fn answers(of: &[(i32, Option<ReplicaReport>)]) -> Reports {
+        let said = |(node, replica): &(i32, Option<ReplicaReport>)| {
+            let said = NodeReport {
+                of: PARTITION,
+                formations: 0,
+                epoch: 10 + node,
+                replica: replica.clone(),
+            };
+            (NodeId(*node), vec![said])
+        };
+        of.iter().map(said).collect()
+    }
+
+    fn all_fenced(_: &NodeId) -> bool {
+        false
+    }
+
+    #[test]
+    fn the_latest_entry_counts_and_the_loss_is_named() {
+        let two = answers(&[(1, has(4, 90, 500, 480)), (2, has(5, 70, 400, 390))]);
+        let mut five = state(0);
+        five.replicas = [1, 2, 3, 4, 5].map(NodeId).into();
+        let mut said = two;
+        for has in said.values_mut().filter_map(|said| said[0].replica.as_mut()) {
+            has.voters = vec![1, 2, 3, 4, 5];
+        }
+        let choice = choose(PARTITION, &five, &said, all_fenced).unwrap();
+        assert_eq!((choice.leader, choice.epoch), (NodeId(2), 12));
+        for message in [
+            "offsets 400 to 479 were acknowledged and are LOST",
+            "at offset 400 or behind it",
+            "only 3, 4, 5 can have had it",
+            "whether offsets 390 to 399 were acknowledged",
+        ] {
+            assert!(choice.message.contains(message), "{message}: {}", choice.message);
+        }
+    }
+
+    /// Otherwise brokers and clients that know a later epoch would ignore the new leader.
+    #[test]
+    fn the_epoch_is_the_latest_that_any_node_has_seen() {
+        let present = answers(&[(1, has(4, 90, 500, 480)), (4, None)]);
+        let choice = choose(PARTITION, &state(0), &present, all_fenced).unwrap();
+        assert_eq!((choice.leader, choice.epoch), (NodeId(1), 14), "4 has no replica and heard");
+    }
+
+    #[test]
+    fn a_replica_on_a_replaced_disk_is_no_voter() {
+        let keyed = |key, has: Option<ReplicaReport>| {
+            has.map(|has| ReplicaReport { keys: Some((key, vec![1, 2, 3])), ..has })
+        };
+        let with =
+            |key| answers(&[(1, keyed(1, has(4, 9, 30, 30))), (2, keyed(key, has(4, 2, 5, 5)))]);
+        let choice = choose(PARTITION, &state(0), &with(77), all_fenced).unwrap();
+        assert_eq!((choice.leader, choice.is_complete), (NodeId(1), false));
+        assert!(choose(PARTITION, &state(0), &with(2), all_fenced).is_err());
+    }
+
+    #[test]
+    fn an_intact_shorter_log_is_preferred_to_a_damaged_one() {
+        let mut one = has(5, 70, 400, 390);
+        one.as_mut().unwrap().whole = false;
+        let choice =
+            choose(PARTITION, &state(0), &answers(&[(1, one.clone())]), all_fenced).unwrap();
+        assert!(choice.message.contains("it was damaged before"), "{}", choice.message);
+        let both = answers(&[(1, one), (2, has(4, 9, 30, 30))]);
+        assert_eq!(choose(PARTITION, &state(0), &both, all_fenced).unwrap().leader, NodeId(2));
+    }
+
+    #[test]
+    fn no_leader_is_chosen_while_a_clean_election_is_possible() {
+        let rejection = |answers: &Reports, state: &PartitionImage, heard: fn(&NodeId) -> bool| {
+            choose(PARTITION, state, answers, heard).unwrap_err()
+        };
+        let majority = answers(&[(1, has(4, 9, 30, 30)), (2, has(4, 9, 30, 30))]);
+        let message = rejection(&majority, &state(0), all_fenced);
+        assert!(message.starts_with("2 of its 3 voters are here"), "{message}");
+        let one = answers(&[(1, has(4, 9, 30, 30))]);
+        let message = rejection(&one, &state(0), |node| *node == NodeId(3));
+        assert!(message.starts_with("replica 3 does not answer"), "{message}");
+        let message = rejection(&answers(&[(1, None)]), &state(0), all_fenced);
+        assert!(message.starts_with("no replica of it runs: away are 2, 3"), "{message}");
+        let message = rejection(&one, &state(1), all_fenced);
+        assert!(
+            message.starts_with("no replica of it runs"),
+            "it knows of a former group: {message}"
+        );
+    }
+}

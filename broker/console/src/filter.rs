@@ -1,0 +1,303 @@
+//! Filters fetched batches by a search term, on the broker that stores them.
+//!
+//! Selects the matching records of each partition, and defines the format in which a leader sends only those
+//! to the console's broker. So a search does not send whole logs over the peer links that replication needs.
+//!
+//! This module is pure. It does not fetch or authorize: its input is the response to the user's own Fetch.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use kafka_protocol::messages::FetchResponse;
+use kafka_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::records::{Batch, BatchIter, ControlRecord, ControlType, EndTxnMarker};
+use serde::{Deserialize, Serialize};
+
+use crate::cursor::Span;
+use crate::frame;
+use crate::preview::{RecordPreview, TxnStatus};
+use crate::search::{Matcher, SearchTerm};
+
+/// The version of the Fetch responses that are filtered.
+pub(crate) const FETCH_VERSION: i16 = 12;
+/// The tagged field that holds a partition's matches instead of its records. Kafka numbers its own tags from
+/// 0.
+const SCAN_RESULT_TAG: i32 = 10_000;
+/// About the size of all matches of one Fetch response.
+const FOUND_BYTES_MAX: usize = 1024 * 1024;
+/// The minimum row limit of a partition, however many partitions share the limit: a single odd timestamp
+/// should not decide the partition's position in the list.
+const PARTITION_ROWS_MIN: usize = 4;
+/// The maximum decompressed size of a batch.
+pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
+const MARKER_BYTES_MAX: usize = 64 * 1024;
+
+/// Selects records from a Fetch response.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SearchFilter {
+    pub(crate) find: SearchTerm,
+    /// The limit on matches, shared by the partitions of one response.
+    pub(crate) limit: usize,
+    /// Keeps the last matches of a span instead of the first.
+    pub(crate) backwards: bool,
+    /// Whether the records are beyond the last stable offset.
+    pub(crate) is_open: bool,
+    pub(crate) spans: BTreeMap<i32, Span>,
+}
+
+/// The result of scanning one partition's batches.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ScanResult {
+    /// In offset order.
+    pub(crate) records: Vec<RecordPreview>,
+    /// Earlier matches were dropped to keep the last ones.
+    pub(crate) has_older: bool,
+    /// The timestamps of the first and the last record scanned.
+    pub(crate) first_time: Option<i64>,
+    pub(crate) last_time: Option<i64>,
+    /// The number of records scanned, and their bytes.
+    pub(crate) seen: u64,
+    pub(crate) bytes: usize,
+    /// The next offset to scan.
+    pub(crate) next: i64,
+}
+
+/// Whether a partition's response has batches, or a scan result in their place.
+pub(crate) fn has_records(data: &PartitionData) -> bool {
+    data.unknown_tagged_fields.contains_key(&SCAN_RESULT_TAG)
+        || data.records.as_ref().is_some_and(|records| !records.is_empty())
+}
+
+/// How many partitions of a response have records, and so share its limits.
+pub(crate) fn partitions_with_records(response: &FetchResponse) -> usize {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    partitions.filter(|data| has_records(data)).count()
+}
+
+/// The matches of one partition, within its part of the limits.
+struct Matches {
+    rows: VecDeque<RecordPreview>,
+    bytes: usize,
+    rows_max: usize,
+    bytes_max: usize,
+}
+
+impl Matches {
+    fn new(limit: usize, partitions: usize) -> Self {
+        let partitions = partitions.max(1);
+        let rows_max = (limit / partitions).max(PARTITION_ROWS_MIN.min(limit));
+        Self { rows: VecDeque::new(), bytes: 0, rows_max, bytes_max: FOUND_BYTES_MAX / partitions }
+    }
+
+    fn is_full(&self) -> bool {
+        !self.rows.is_empty() && (self.rows.len() >= self.rows_max || self.bytes >= self.bytes_max)
+    }
+
+    /// Returns whether older matches were dropped.
+    fn push(&mut self, row: RecordPreview) -> bool {
+        let was_full = self.is_full();
+        while self.is_full() {
+            self.bytes -= self.rows.pop_front().map_or(0, |oldest| oldest.json_size());
+        }
+        self.bytes += row.json_size();
+        self.rows.push_back(row);
+        was_full
+    }
+}
+
+impl SearchFilter {
+    /// Replaces the batches in a Fetch response frame with their matches. Unreadable data is left unchanged,
+    /// so that the requesting broker can report the error. Blocks for the whole scan.
+    #[must_use]
+    pub fn filter_frame(&self, frame: Bytes) -> Bytes {
+        self.try_filter_frame(&frame).unwrap_or(frame)
+    }
+
+    fn try_filter_frame(&self, frame: &Bytes) -> Option<Bytes> {
+        let (header, mut response): (_, FetchResponse) =
+            frame::decode(frame.clone(), FETCH_VERSION).ok()?;
+        let sharing = partitions_with_records(&response);
+        let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for data in partitions.filter(|data| has_records(data)) {
+            let Ok(result) = self.scan(data, sharing) else { continue };
+            data.unknown_tagged_fields
+                .insert(SCAN_RESULT_TAG, serde_json::to_vec(&result).ok()?.into());
+            (data.records, data.aborted_transactions) = (None, None);
+        }
+        frame::encode(&header, &response, FETCH_VERSION)
+    }
+
+    /// Returns a partition's matches. Scans the batches unless the leader already has; a leader that is this
+    /// broker, or runs an older release, has not. The error says why the data is unreadable. `sharing` is
+    /// [`partitions_with_records`].
+    pub(crate) fn scan_result(
+        &self,
+        data: &PartitionData,
+        sharing: usize,
+    ) -> Result<ScanResult, String> {
+        match data.unknown_tagged_fields.get(&SCAN_RESULT_TAG) {
+            Some(result) => serde_json::from_slice(result).map_err(|error| error.to_string()),
+            None => self.scan(data, sharing),
+        }
+    }
+
+    fn scan(&self, data: &PartitionData, sharing: usize) -> Result<ScanResult, String> {
+        let partition = data.partition_index;
+        let span = self.spans.get(&partition).ok_or("it was not asked for")?;
+        let (matcher, bytes) = (Matcher::new(&self.find), data.records.clone().unwrap_or_default());
+        let mut aborted = AbortedTxns::new(data);
+        let mut result = ScanResult { next: span.next, ..ScanResult::default() };
+        let mut matches = Matches::new(self.limit, sharing);
+        for batch in BatchIter::new(&bytes) {
+            let batch = batch.map_err(|error| error.to_string())?;
+            let header = batch.header();
+            let last = header.base_offset.get() + i64::from(header.last_offset_delta);
+            let status = aborted.status_of(&batch, last, self.is_open);
+            if header.attributes.is_control() || last < result.next {
+                result.next = result.next.max(last + 1);
+                continue;
+            }
+            result.bytes += batch.bytes().len();
+            let records = batch.records(BATCH_BYTES_MAX).map_err(|error| error.to_string())?;
+            for record in &records {
+                let record = record.map_err(|error| error.to_string())?;
+                let offset = record.offset.get();
+                if offset < result.next {
+                    continue;
+                }
+                if offset >= span.high || !self.backwards && matches.is_full() {
+                    let (records, next) = (matches.rows.into(), offset.min(span.high));
+                    return Ok(ScanResult { records, next, ..result });
+                }
+                result.next = offset + 1;
+                result.seen += 1;
+                result.last_time = Some(record.timestamp.get());
+                result.first_time = result.first_time.or(result.last_time);
+                if matcher.as_ref().is_none_or(|matcher| matcher.matches(&record)) {
+                    let preview = RecordPreview::new(partition, &batch, &record, status);
+                    result.has_older |= matches.push(preview);
+                }
+            }
+            result.next = result.next.max(last + 1);
+        }
+        Ok(ScanResult { records: matches.rows.into(), next: result.next.min(span.high), ..result })
+    }
+}
+
+/// Tracks aborted transactions during a scan.
+struct AbortedTxns {
+    /// The first offset and producer id of the aborted transactions that the scan has not reached yet.
+    upcoming: Vec<(i64, i64)>,
+    active: BTreeSet<i64>,
+}
+
+impl AbortedTxns {
+    fn new(data: &PartitionData) -> Self {
+        let all = data.aborted_transactions.iter().flatten();
+        let mut upcoming: Vec<_> = all.map(|of| (of.first_offset, of.producer_id.0)).collect();
+        upcoming.sort_unstable_by(|one, other| other.cmp(one));
+        Self { upcoming, active: BTreeSet::new() }
+    }
+
+    /// The status of the batch's transaction; `None` for a control batch or a non-transactional one.
+    fn status_of(&mut self, batch: &Batch<'_>, last: i64, is_open: bool) -> Option<TxnStatus> {
+        while let Some((_, producer)) = self.upcoming.pop_if(|(first, _)| *first <= last) {
+            self.active.insert(producer);
+        }
+        let (header, producer) = (batch.header(), batch.header().producer_id.get());
+        if header.attributes.is_control() {
+            if is_abort(batch) {
+                self.active.remove(&producer);
+            }
+            return None;
+        }
+        let status = if is_open {
+            TxnStatus::Open
+        } else if self.active.contains(&producer) {
+            TxnStatus::Aborted
+        } else {
+            TxnStatus::Committed
+        };
+        header.attributes.is_transactional().then_some(status)
+    }
+}
+
+fn is_abort(batch: &Batch<'_>) -> bool {
+    let Ok(records) = batch.records(MARKER_BYTES_MAX) else { return false };
+    records.iter().map_while(Result::ok).any(|record| {
+        let control = ControlRecord::decode(record.key, record.value);
+        matches!(control, Ok(ControlRecord::EndTxn(EndTxnMarker { kind: ControlType::Abort, .. })))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::fetch_response::FetchableTopicResponse;
+    use ottla_protocol::model::Timestamp;
+    use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
+
+    use super::*;
+    use crate::mock::response_frame;
+
+    /// 3,000 records of 1,000 bytes, of which every 1,000th is `y`s and the others are `x`s.
+    fn log() -> PartitionData {
+        let mut batch = BatchBuilder::new(Compression::new(Codec::None, None));
+        for offset in 0..3000 {
+            let value = [if offset % 1000 == 7 { b'y' } else { b'x' }; 1000];
+            batch.push(NewRecord { value: Some(&value), ..NewRecord::at(Timestamp(1)) }).unwrap();
+        }
+        PartitionData::default().with_records(Some(batch.build().unwrap()))
+    }
+
+    fn filter_for(text: &str) -> SearchFilter {
+        let find = SearchTerm { text: text.to_owned(), ..SearchTerm::default() };
+        let spans = BTreeMap::from([(0, Span { low: 0, next: 8, high: 2500 })]);
+        SearchFilter { find, limit: 5000, backwards: false, is_open: false, spans }
+    }
+
+    /// Returns the data that a leader sends after filtering `data`, and the size of the frame.
+    fn filtered_by_leader(filter: &SearchFilter, data: PartitionData) -> (PartitionData, usize) {
+        let topic = FetchableTopicResponse::default().with_partitions(vec![data]);
+        let frame =
+            response_frame(&FetchResponse::default().with_responses(vec![topic]), FETCH_VERSION);
+        let frame = filter.filter_frame(frame);
+        let (_, mut response): (_, FetchResponse) =
+            frame::decode(frame.clone(), FETCH_VERSION).unwrap();
+        (response.responses.remove(0).partitions.remove(0), frame.len())
+    }
+
+    #[test]
+    fn a_leader_sends_only_the_matches() {
+        let filter = filter_for("yyy");
+        let (data, bytes) = filtered_by_leader(&filter, log());
+        let result = filter.scan_result(&data, 1).unwrap();
+        let offsets: Vec<i64> = result.records.iter().map(|of| of.offset).collect();
+        assert_eq!(offsets, [1007, 2007]);
+        assert_eq!((result.seen, result.next), (2492, 2500));
+        assert!(has_records(&data) && bytes < 3000, "{bytes}");
+        assert_eq!(
+            filter.scan_result(&log(), 1),
+            Ok(result),
+            "as if they were looked through here"
+        );
+    }
+
+    #[test]
+    fn many_matches_are_split_across_responses() {
+        let filter = filter_for("xxx");
+        let (data, bytes) = filtered_by_leader(&filter, log());
+        let result = filter.scan_result(&data, 1).unwrap();
+        assert!((FOUND_BYTES_MAX / 2..FOUND_BYTES_MAX * 11 / 10).contains(&bytes), "{bytes}");
+        assert_eq!(result.records.last().unwrap().offset, result.next - 1);
+    }
+
+    #[test]
+    fn a_corrupt_batch_is_reported_by_the_requesting_broker() {
+        let mut batch = log().records.unwrap().to_vec();
+        // The batch's magic byte.
+        batch[16] = 9;
+        let (data, _) =
+            filtered_by_leader(&filter_for("yyy"), log().with_records(Some(batch.into())));
+        assert!(filter_for("yyy").scan_result(&data, 1).is_err());
+    }
+}

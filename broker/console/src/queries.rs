@@ -1,0 +1,103 @@
+//! Dispatches the console's API calls, queries and changes, to their handlers by name.
+//!
+//! Also lists the queries whose response is shared by viewers with the same view of the cluster. It does no
+//! authentication or authorization.
+//!
+//! Invariant: every mutation goes through [`change`].
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::context::QueryContext;
+use crate::error::ConsoleError;
+use crate::response_cache::QueryResult;
+use crate::{
+    access, acls, brokers, groups, overview, position, produce, quotas, records, reset, topics,
+    transactions, users,
+};
+
+/// Queries for the current state. Their response is cached until the next cluster sample, and a page can
+/// subscribe to updates.
+const LIVE_QUERIES: [&str; 9] = [
+    "overview",
+    "topics",
+    "topic",
+    "groups",
+    "group",
+    "group-history",
+    "transactions",
+    "brokers",
+    "access",
+];
+
+/// Whether a page can subscribe to live updates of a query.
+pub(crate) fn is_live(name: &str) -> bool {
+    LIVE_QUERIES.contains(&name)
+}
+
+/// Runs a read-only query.
+pub(crate) async fn query(context: &QueryContext, name: &str, args: &str) -> QueryResult {
+    // Boxed, because this future has to fit the state of every handler.
+    let read = Box::pin(dispatch(context, name, args));
+    if !is_live(name) {
+        return read.await.map(|response| Arc::from(response.to_string()));
+    }
+    let sample = context.sample().await?;
+    sample.responses.get_or_compute((name, args), read).await
+}
+
+async fn dispatch(context: &QueryContext, name: &str, body: &str) -> Result<Value, ConsoleError> {
+    let body = body.as_bytes();
+    match name {
+        "overview" => overview::show(context).await,
+        "topics" => topics::list(context, parse_args(body)?).await,
+        "topic" => topics::describe(context, parse_args(body)?).await,
+        "position" => position::find(context, parse_args(body)?).await,
+        "records" => records::read(context, parse_args(body)?).await,
+        "groups" => groups::list(context, parse_args(body)?).await,
+        "group" => groups::describe(context, parse_args(body)?).await,
+        "group-history" => groups::lag_history(context, parse_args(body)?).await,
+        "reset" => reset::plan(context, parse_args(body)?).await,
+        "transactions" => transactions::list(context).await,
+        "brokers" => brokers::list(context).await,
+        "access" => access::list(context).await,
+        "may" => access::check_access(context, parse_args(body)?).await,
+        _ => Err(ConsoleError::not_found(format!("there is no {name} here"))),
+    }
+}
+
+/// Whether a change carries a password, and so needs a confidential connection.
+pub(crate) fn has_password(change: &str) -> bool {
+    change == "set-user"
+}
+
+pub(crate) async fn change(
+    context: &QueryContext,
+    name: &str,
+    body: &Bytes,
+) -> Result<Value, ConsoleError> {
+    match name {
+        "produce" => produce::send(context, parse_args(body)?).await,
+        "create-topic" => topics::create(context, parse_args(body)?).await,
+        "delete-topic" => topics::delete(context, parse_args(body)?).await,
+        "set" => topics::set_config(context, parse_args(body)?).await,
+        "reset" => reset::execute(context, parse_args(body)?).await,
+        "delete-group" => groups::delete(context, parse_args(body)?).await,
+        "abort" => transactions::abort(context, parse_args(body)?).await,
+        "set-user" => users::set_password(context, parse_args(body)?).await,
+        "delete-user" => users::delete(context, parse_args(body)?).await,
+        "grant" => acls::grant(context, parse_args(body)?).await,
+        "revoke" => acls::revoke(context, parse_args(body)?).await,
+        "limit" => quotas::set(context, parse_args(body)?).await,
+        _ => Err(ConsoleError::not_found(format!("{name} changes nothing here"))),
+    }
+}
+
+/// Parses JSON arguments. An empty body means no arguments.
+pub(crate) fn parse_args<T: DeserializeOwned>(body: &[u8]) -> Result<T, ConsoleError> {
+    let body: &[u8] = if body.is_empty() { b"{}" } else { body };
+    serde_json::from_slice(body).map_err(|error| ConsoleError::invalid(error.to_string()))
+}

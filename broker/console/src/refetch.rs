@@ -1,0 +1,75 @@
+//! Detects whether a consumer fetches the same record repeatedly, or fetched it once and stopped.
+//!
+//! This module only interprets refetch counts. The brokers that serve a partition do the counting, and only
+//! while the console queries them.
+
+use std::collections::BTreeMap;
+
+use crate::client::KafkaClient;
+use crate::offsets::{RefetchStats, refetches_since};
+use crate::sample::{Sample, TopicPartition};
+
+/// A consumer that retries a record does so within this time.
+const RETRY_WINDOW_SECONDS: i32 = 10;
+/// A single refetch may come from a new member that took over the partition.
+const REFETCHES_MIN: i64 = 2;
+
+/// How consumers fetch from a group's current offset on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum FetchPattern {
+    /// The partition has not been observed for long enough.
+    #[default]
+    Unknown,
+    /// Fetching restarts at this offset repeatedly.
+    Repeated(i64),
+    /// No consumer has refetched repeatedly.
+    Once,
+}
+
+impl FetchPattern {
+    const fn from_stats(stats: RefetchStats) -> Self {
+        match stats {
+            RefetchStats { offset, count: REFETCHES_MIN.., .. } => Self::Repeated(offset),
+            RefetchStats { watched_seconds: RETRY_WINDOW_SECONDS.., .. } => Self::Once,
+            _ => Self::Unknown,
+        }
+    }
+}
+
+/// Returns the fetch pattern at each of these offsets, as far as the brokers report it.
+pub(crate) async fn fetch_patterns(
+    internal: &KafkaClient,
+    sample: &Sample,
+    positions: &[(TopicPartition, i64)],
+) -> BTreeMap<TopicPartition, FetchPattern> {
+    let mut by_topic: BTreeMap<&str, Vec<(i32, i64)>> = BTreeMap::new();
+    for ((topic, partition), offset) in positions {
+        by_topic.entry(topic).or_default().push((*partition, *offset));
+    }
+    let mut patterns = BTreeMap::new();
+    for (name, offsets) in by_topic {
+        let Ok((name, _)) = sample.topic(name) else { continue };
+        let Ok(stats) = refetches_since(internal, sample, name, &offsets).await else { continue };
+        for (partition, stats) in stats {
+            patterns.insert((name.clone(), partition), FetchPattern::from_stats(stats));
+        }
+    }
+    patterns
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pattern_is_unknown_until_the_consumer_had_time_to_retry() {
+        let of = |offset, count, watched_seconds| {
+            FetchPattern::from_stats(RefetchStats { offset, count, watched_seconds })
+        };
+        assert_eq!(of(-1, 0, 0), FetchPattern::Unknown);
+        assert_eq!(of(42, 1, 9), FetchPattern::Unknown);
+        assert_eq!(of(42, 1, 10), FetchPattern::Once);
+        assert_eq!(of(42, 2, 3), FetchPattern::Repeated(42));
+        assert_eq!(of(-1, -1, -1), FetchPattern::Unknown, "the leader does not say since when");
+    }
+}

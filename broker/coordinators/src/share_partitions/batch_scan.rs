@@ -1,0 +1,149 @@
+//! Scans the batch headers of a log read for a share partition.
+//!
+//! Finds each batch's byte range and whether it is deliverable, and trims the read to the acquired batches.
+//! It never decodes records.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::iter::Peekable;
+use std::vec::IntoIter;
+
+use ottla_protocol::model::ProducerId;
+use ottla_protocol::records::{BatchHeader, HEADER};
+use ottla_replication::partition::PartitionRead;
+use ottla_share::partition::LogBatch;
+use ottla_storage::{AbortedTxn, LogSlice};
+
+/// A batch and its byte range in the read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ScannedBatch {
+    pub(super) batch: LogBatch,
+    from: usize,
+    to: usize,
+}
+
+/// Iterates over the batches of a read. Aborted batches and markers are not deliverable. Headers are parsed
+/// lazily, because a read may have many more batches than the member wants.
+#[derive(Debug)]
+pub(super) struct BatchScanner<'a> {
+    read: &'a PartitionRead,
+    aborted: Peekable<IntoIter<AbortedTxn>>,
+    /// The producers that are inside an aborted transaction at the next batch.
+    open: BTreeSet<ProducerId>,
+    position: usize,
+    scanned: Vec<ScannedBatch>,
+    error: Option<io::Error>,
+}
+
+impl<'a> BatchScanner<'a> {
+    pub(super) fn new(read: &'a PartitionRead) -> Self {
+        let mut aborted = read.aborted.clone().unwrap_or_default();
+        aborted.sort_by_key(|txn| txn.first_offset);
+        let aborted = aborted.into_iter().peekable();
+        let (open, scanned) = (BTreeSet::new(), Vec::new());
+        Self { read, aborted, open, position: 0, scanned, error: None }
+    }
+
+    /// Returns the batches scanned so far.
+    ///
+    /// # Errors
+    /// The first batch is unreadable. A later unreadable batch is reported by the read that starts with it.
+    pub(super) fn finish(self) -> io::Result<Vec<ScannedBatch>> {
+        match self.error {
+            Some(error) if self.scanned.is_empty() => Err(error),
+            _ => Ok(self.scanned),
+        }
+    }
+
+    fn read_header(&mut self) -> io::Result<LogBatch> {
+        let mut head = [0; HEADER];
+        copy_bytes(&self.read.read.slices, self.position, &mut head)?;
+        let header = BatchHeader::parse(&head)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        let (first, last) = (header.base_offset, header.last_offset());
+        while let Some(txn) = self.aborted.next_if(|txn| txn.first_offset <= last) {
+            self.open.insert(txn.producer_id);
+        }
+        let (producer, attributes) = (header.producer_id, header.attributes);
+        let is_aborted = attributes.is_transactional() && self.open.contains(&producer);
+        if attributes.is_control() {
+            self.open.remove(&producer);
+        }
+        let is_deliverable = !attributes.is_control() && !is_aborted;
+        let batch = LogBatch { first: first.get(), last: last.get(), is_deliverable };
+        let to = self.position + header.size();
+        self.scanned.push(ScannedBatch { batch, from: self.position, to });
+        self.position = to;
+        Ok(batch)
+    }
+}
+
+impl Iterator for BatchScanner<'_> {
+    type Item = LogBatch;
+
+    fn next(&mut self) -> Option<LogBatch> {
+        let has_header = self.position + HEADER <= self.read.read.bytes as usize;
+        if !has_header || self.error.is_some() {
+            return None;
+        }
+        self.read_header().map_err(|error| self.error = Some(error)).ok()
+    }
+}
+
+/// Copies bytes out of slices that follow each other.
+fn copy_bytes(slices: &[LogSlice], mut at: usize, mut to: &mut [u8]) -> io::Result<()> {
+    for slice in slices {
+        if at >= slice.len() {
+            at -= slice.len();
+            continue;
+        }
+        let count = to.len().min(slice.len() - at);
+        let (now, rest) = to.split_at_mut(count);
+        match slice {
+            LogSlice::Memory(bytes) => now.copy_from_slice(&bytes[at..at + count]),
+            LogSlice::File { file, position, .. } => {
+                file.read_exact_at(now, position + at as u64)?;
+            }
+        }
+        to = rest;
+        at = 0;
+        if to.is_empty() {
+            return Ok(());
+        }
+    }
+    Err(io::ErrorKind::UnexpectedEof.into())
+}
+
+/// Trims the slices to the batches from the first to the last acquired record.
+pub(super) fn trim_slices(
+    slices: Vec<LogSlice>,
+    batches: &[ScannedBatch],
+    (first, last): (i64, i64),
+) -> Vec<LogSlice> {
+    let acquired =
+        batches.iter().filter(|entry| entry.batch.last >= first && entry.batch.first <= last);
+    let (mut from, mut to) = (usize::MAX, 0);
+    for scanned in acquired {
+        from = from.min(scanned.from);
+        to = to.max(scanned.to);
+    }
+    let mut kept = Vec::with_capacity(slices.len());
+    let mut begin = 0;
+    for slice in slices {
+        let end = begin + slice.len();
+        let (a, b) = (from.max(begin), to.min(end));
+        if a < b {
+            let (a, b) = (a - begin, b - begin);
+            kept.push(match slice {
+                LogSlice::Memory(bytes) => LogSlice::Memory(bytes.slice(a..b)),
+                LogSlice::File { file, position, .. } => LogSlice::File {
+                    file,
+                    position: position + a as u64,
+                    len: u32::try_from(b - a).unwrap_or(u32::MAX),
+                },
+            });
+        }
+        begin = end;
+    }
+    kept
+}

@@ -1,0 +1,298 @@
+//! The client that reads and writes share partition state at the share coordinators (Kafka's
+//! `DefaultStatePersister`).
+//!
+//! Finds a share partition's coordinator, and retries while the coordinator changes. It does not decide which
+//! state is stored.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::messages::delete_share_group_state_request::{
+    DeleteStateData, PartitionData as DeletedPartition,
+};
+use kafka_protocol::messages::initialize_share_group_state_request::{
+    InitializeStateData, PartitionData as InitializedPartition,
+};
+use kafka_protocol::messages::read_share_group_state_request::{
+    PartitionData as ReadPartition, ReadStateData,
+};
+use kafka_protocol::messages::read_share_group_state_summary_request::{
+    PartitionData as SummarizedPartition, ReadStateSummaryData,
+};
+use kafka_protocol::messages::write_share_group_state_request::StateBatch as WrittenBatch;
+use kafka_protocol::messages::{
+    DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
+    ReadShareGroupStateSummaryRequest as SummaryFields,
+};
+use kafka_protocol::protocol::{Decodable, HeaderVersion, Request, StrBytes};
+use ottla_broker_cluster::broker_client::BrokerClient;
+use ottla_broker_cluster::controller_client::ControllerClient;
+use ottla_broker_cluster::leaders::Leaders;
+use ottla_coordinator::metadata::topic_name::SHARE_GROUP_STATE;
+use ottla_coordinator::shard::partition_for;
+use ottla_platform::clock::Clock;
+use ottla_platform::stop::StopSignal;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::{
+    ReadShareGroupStateSummaryRequest, ShareStateWrite, StateSummary, WriteShareGroupStateRequest,
+};
+use ottla_protocol::model::{LeaderEpoch, NodeId};
+use ottla_share::StateBatch;
+use ottla_share::partition::Update;
+use ottla_share::state::SharePartitionKey;
+
+/// The timeout of one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for all retries, which allows for a coordinator failover.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// Sends requests to share coordinators.
+#[derive(Debug)]
+pub struct StatePersister {
+    pub leaders: Arc<Leaders>,
+    pub requests: Arc<BrokerClient>,
+    pub controller: Arc<ControllerClient>,
+    pub clock: Clock,
+    /// Retries end when the broker stops, so that members still get the outcome of their acknowledgements.
+    pub stopping: StopSignal,
+}
+
+/// The persisted state that a new leader starts from.
+#[derive(Clone, Debug)]
+pub struct LoadedState {
+    pub state_epoch: i32,
+    /// The start offset; -1 if the group has none yet.
+    pub start: i64,
+    pub batches: Vec<StateBatch>,
+}
+
+fn check_code(code: i16) -> Result<(), ErrorCode> {
+    match ErrorCode::from_code(code) {
+        ErrorCode::None => Ok(()),
+        code => Err(code),
+    }
+}
+
+/// The error for a response that contains no partition.
+const INVALID_RESPONSE: ErrorCode = ErrorCode::UnknownServerError;
+
+impl StatePersister {
+    /// Reads a share partition's state and fences the leaders of earlier epochs.
+    ///
+    /// # Errors
+    /// The coordinator returns an error or is unavailable.
+    pub async fn read(
+        &self,
+        key: &SharePartitionKey,
+        epoch: LeaderEpoch,
+    ) -> Result<LoadedState, ErrorCode> {
+        let partition = ReadPartition::default()
+            .with_partition(key.partition)
+            .with_leader_epoch(epoch.get().max(0));
+        let topic =
+            ReadStateData::default().with_topic_id(key.topic).with_partitions(vec![partition]);
+        let request = ReadShareGroupStateRequest::default()
+            .with_group_id(group_id(key))
+            .with_topics(vec![topic]);
+        self.send_with_retries(key, 0, &request, |response| {
+            let mut partitions = response.results.into_iter().flat_map(|topic| topic.partitions);
+            let entry = partitions.next().ok_or(INVALID_RESPONSE)?;
+            check_code(entry.error_code)?;
+            let batches = entry.state_batches.iter().map(|entry| StateBatch {
+                first: entry.first_offset,
+                last: entry.last_offset,
+                state: entry.delivery_state,
+                deliveries: entry.delivery_count,
+            });
+            Ok(LoadedState {
+                state_epoch: entry.state_epoch,
+                start: entry.start_offset,
+                batches: batches.collect(),
+            })
+        })
+        .await
+    }
+
+    /// Persists a leader's update.
+    ///
+    /// # Errors
+    /// The leader is fenced, or no coordinator confirms the write.
+    pub async fn write(
+        &self,
+        key: &SharePartitionKey,
+        (epoch, state_epoch): (LeaderEpoch, i32),
+        update: &Update,
+    ) -> Result<(), ErrorCode> {
+        let batch = |entry: &StateBatch| {
+            WrittenBatch::default()
+                .with_first_offset(entry.first)
+                .with_last_offset(entry.last)
+                .with_delivery_state(entry.state)
+                .with_delivery_count(entry.deliveries)
+        };
+        let state = ShareStateWrite {
+            partition: key.partition,
+            state_epoch,
+            leader_epoch: epoch.get().max(0),
+            start_offset: update.start,
+            delivery_complete_count: update.done,
+            batches: update.batches.iter().map(batch).collect(),
+        };
+        let request = WriteShareGroupStateRequest {
+            group_id: group_id(key),
+            topics: vec![(key.topic, vec![state])],
+        };
+        self.send_with_retries(key, 1, &request, |response| {
+            let mut partitions = response.0.results.into_iter().flat_map(|topic| topic.partitions);
+            check_code(partitions.next().ok_or(INVALID_RESPONSE)?.error_code)
+        })
+        .await
+    }
+
+    /// Initializes or resets a share partition's state.
+    ///
+    /// # Errors
+    /// The coordinator returns an error or is unavailable.
+    pub async fn initialize(
+        &self,
+        key: &SharePartitionKey,
+        state_epoch: i32,
+        start: i64,
+    ) -> Result<(), ErrorCode> {
+        let partition = InitializedPartition::default()
+            .with_partition(key.partition)
+            .with_state_epoch(state_epoch)
+            .with_start_offset(start);
+        let topic = InitializeStateData::default()
+            .with_topic_id(key.topic)
+            .with_partitions(vec![partition]);
+        let request = InitializeShareGroupStateRequest::default()
+            .with_group_id(group_id(key))
+            .with_topics(vec![topic]);
+        self.send_with_retries(key, 0, &request, |response| {
+            let mut partitions = response.results.into_iter().flat_map(|topic| topic.partitions);
+            check_code(partitions.next().ok_or(INVALID_RESPONSE)?.error_code)
+        })
+        .await
+    }
+
+    /// Deletes a share partition's state.
+    ///
+    /// # Errors
+    /// The coordinator returns an error or is unavailable.
+    pub async fn delete(&self, key: &SharePartitionKey) -> Result<(), ErrorCode> {
+        let partition = DeletedPartition::default().with_partition(key.partition);
+        let topic =
+            DeleteStateData::default().with_topic_id(key.topic).with_partitions(vec![partition]);
+        let request = DeleteShareGroupStateRequest::default()
+            .with_group_id(group_id(key))
+            .with_topics(vec![topic]);
+        self.send_with_retries(key, 0, &request, |response| {
+            let mut partitions = response.results.into_iter().flat_map(|topic| topic.partitions);
+            check_code(partitions.next().ok_or(INVALID_RESPONSE)?.error_code)
+        })
+        .await
+    }
+
+    /// Reads a group's position in a partition.
+    ///
+    /// # Errors
+    /// The coordinator returns an error or is unavailable.
+    pub async fn read_summary(&self, key: &SharePartitionKey) -> Result<StateSummary, ErrorCode> {
+        let partition =
+            SummarizedPartition::default().with_partition(key.partition).with_leader_epoch(-1);
+        let topic = ReadStateSummaryData::default()
+            .with_topic_id(key.topic)
+            .with_partitions(vec![partition]);
+        let fields = SummaryFields::default().with_group_id(group_id(key)).with_topics(vec![topic]);
+        self.send_with_retries(key, 1, &ReadShareGroupStateSummaryRequest(fields), |response| {
+            let mut partitions =
+                response.results.into_iter().flat_map(|(_, partitions)| partitions);
+            let summary = partitions.next().ok_or(INVALID_RESPONSE)?;
+            check_code(summary.error_code)?;
+            Ok(summary)
+        })
+        .await
+    }
+
+    async fn send_with_retries<Q, T>(
+        &self,
+        key: &SharePartitionKey,
+        version: i16,
+        request: &Q,
+        read: impl Fn(Q::Response) -> Result<T, ErrorCode>,
+    ) -> Result<T, ErrorCode>
+    where
+        Q: Request,
+        Q::Response: Decodable + HeaderVersion,
+    {
+        let deadline = self.clock.now().mono.plus(RETRY_TIMEOUT);
+        let mut backoff = BACKOFF_MIN;
+        loop {
+            let response = match self.coordinator(key).await {
+                Some(node) => self.send(node, version, request).await.and_then(&read),
+                None => Err(ErrorCode::CoordinatorNotAvailable),
+            };
+            let now = self.clock.now().mono;
+            match response {
+                Err(code)
+                    if is_retriable(code) && now < deadline && !self.stopping.is_triggered() =>
+                {
+                    self.clock.sleep_until(now.plus(backoff)).await;
+                    backoff = (backoff * 2).min(BACKOFF_MAX);
+                }
+                response => return response,
+            }
+        }
+    }
+
+    async fn send<Q>(
+        &self,
+        node: NodeId,
+        version: i16,
+        request: &Q,
+    ) -> Result<Q::Response, ErrorCode>
+    where
+        Q: Request,
+        Q::Response: Decodable + HeaderVersion,
+    {
+        let response = self.requests.send(node, version, request, REQUEST_TIMEOUT).await;
+        response.map_err(|error| {
+            tracing::debug!(%error, "a share coordinator does not answer");
+            let may_retry = error.may_retry();
+            if may_retry { ErrorCode::CoordinatorNotAvailable } else { INVALID_RESPONSE }
+        })
+    }
+
+    /// The leader of the state topic partition for this key. Creates the topic if it is missing.
+    async fn coordinator(&self, key: &SharePartitionKey) -> Option<NodeId> {
+        if self.leaders.image().topic(SHARE_GROUP_STATE).is_none() {
+            for (topic, code) in
+                self.controller.create_missing(vec![SHARE_GROUP_STATE.to_owned()]).await
+            {
+                tracing::error!(%code, topic, "a coordinator's topic cannot be created");
+            }
+        }
+        let image = self.leaders.image();
+        let topic = image.topic(SHARE_GROUP_STATE)?;
+        let partitions = u32::try_from(topic.partitions.len()).ok()?.try_into().ok()?;
+        let index = partition_for(&key.coordinator_key(), partitions);
+        self.leaders.view(topic.id, index, topic.partition(index)?).leader
+    }
+}
+
+/// Whether a retry may succeed.
+fn is_retriable(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::NotCoordinator
+    )
+}
+
+fn group_id(key: &SharePartitionKey) -> StrBytes {
+    StrBytes::from_string(key.group.to_string())
+}

@@ -1,0 +1,427 @@
+//! Authenticates the connections of one listener: TLS, then SASL, within size and time limits.
+//!
+//! It does not serve requests. ApiVersions, which clients may send before authentication, is passed to the
+//! broker.
+//! Invariants: a rejected client gets the reason if its protocol can carry one. No message reveals which user
+//! failed to authenticate.
+
+use std::future::Future;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use kafka_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use ottla_config::security::{ListenerSecurity, SaslConfig};
+use ottla_platform::clock::Clock;
+use ottla_platform::stream::Stream;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::frame::{self, RequestFrame, SIZE_PREFIX};
+use ottla_protocol::guard;
+use ottla_protocol::model::MonoTime;
+use ottla_security::Principal;
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::sasl::accounts::Credentials;
+use crate::sasl::negotiation::{Negotiation, SaslIdentity};
+use crate::sasl::{SaslServer, SaslSetupError};
+use crate::session::AuthSession;
+use crate::tls::{TlsError, TlsServer};
+use crate::{Machine, diagnosis};
+
+mod console_login;
+
+/// How long a connection may take to authenticate.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The most buffer space reserved for one read.
+const READ_CHUNK: usize = 4 * 1024;
+
+/// Turns an ApiVersions request frame into a response frame.
+pub type ApiVersionsFn<'a> = &'a (dyn Fn(Bytes) -> Result<Bytes, String> + Send + Sync);
+
+/// Why a listener's TLS or SASL cannot be set up.
+#[derive(Debug, thiserror::Error)]
+pub enum AuthSetupError {
+    #[error("listener {listener}: {error}")]
+    Tls { listener: String, error: TlsError },
+    #[error("listener {listener}: {error}")]
+    Sasl { listener: String, error: SaslSetupError },
+}
+
+/// Why a connection failed to authenticate.
+#[derive(Debug, thiserror::Error)]
+pub enum AuthError {
+    #[error("the TLS handshake failed: {0}")]
+    Tls(io::Error),
+    #[error("SASL: {0}")]
+    Sasl(String),
+    #[error("it did not say who it is in time")]
+    Timeout,
+    #[error("it broke: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// An authenticated connection.
+#[derive(Debug)]
+pub struct Authenticated {
+    pub stream: Stream,
+    /// The bytes of the first request that were already read.
+    pub buffered: BytesMut,
+    pub session: Arc<AuthSession>,
+}
+
+/// The TLS and SASL authenticator of one listener.
+pub struct Authenticator {
+    listener: String,
+    tls: Option<TlsServer>,
+    sasl: Mutex<Option<(SaslConfig, Arc<SaslServer>)>>,
+    credentials: Arc<dyn Credentials>,
+    machine: Machine,
+    anonymous: Arc<AuthSession>,
+}
+
+impl std::fmt::Debug for Authenticator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Entrance").field("listener", &self.listener).finish_non_exhaustive()
+    }
+}
+
+impl Authenticator {
+    /// Must be called on the runtime that will accept the connections.
+    ///
+    /// # Errors
+    /// A setting is invalid, or a file that it names cannot be loaded.
+    pub fn new(
+        listener: &str,
+        security: &ListenerSecurity,
+        credentials: Arc<dyn Credentials>,
+        machine: Machine,
+    ) -> Result<Self, AuthSetupError> {
+        let name = || listener.to_owned();
+        let tls = security.tls.as_ref().map(|tls| TlsServer::new(tls, machine.clock.now().mono));
+        let sasl = security.sasl.as_ref().map(|sasl| {
+            let rules = SaslServer::new(listener, sasl, Arc::clone(&credentials), &machine)?;
+            Ok((sasl.clone(), Arc::new(rules)))
+        });
+        let tls =
+            tls.transpose().map_err(|error| AuthSetupError::Tls { listener: name(), error })?;
+        let sasl: Result<_, SaslSetupError> = sasl.transpose();
+        let sasl = sasl.map_err(|error| AuthSetupError::Sasl { listener: name(), error })?;
+        let anonymous = Arc::new(AuthSession::anonymous());
+        let sasl = Mutex::new(sasl);
+        Ok(Self { listener: name(), tls, sasl, credentials, machine, anonymous })
+    }
+
+    /// The listener's name.
+    #[must_use]
+    pub fn listener(&self) -> &str {
+        &self.listener
+    }
+
+    /// When the listener's certificate expires, in seconds since the Unix epoch.
+    #[must_use]
+    pub fn certificate_expiry(&self) -> Option<i64> {
+        self.tls.as_ref().map(TlsServer::not_after)
+    }
+
+    /// Authenticates a connection with the current settings.
+    ///
+    /// # Errors
+    /// Authentication failed or timed out.
+    pub async fn authenticate(
+        &self,
+        security: &ListenerSecurity,
+        failure_delay: Duration,
+        stream: Stream,
+        (clock, versions): (&Clock, ApiVersionsFn<'_>),
+    ) -> Result<Authenticated, AuthError> {
+        if security.is_plaintext() {
+            let session = Arc::clone(&self.anonymous);
+            return Ok(Authenticated { stream, buffered: BytesMut::new(), session });
+        }
+        let deadline = clock.now().mono.plus(HANDSHAKE_TIMEOUT);
+        let (mut stream, tls_principal) = match (&self.tls, &security.tls) {
+            (Some(tls), Some(config)) => {
+                let accept = tls.accept(config, clock.now().mono, stream);
+                with_deadline(clock, deadline, accept)
+                    .await?
+                    .map_err(|error| AuthError::Tls(explain_tls_error(error)))?
+            }
+            _ => (stream, None),
+        };
+        let Some(sasl) = &security.sasl else {
+            let session = AuthSession::new(tls_principal.unwrap_or_else(Principal::anonymous));
+            return Ok(Authenticated {
+                stream,
+                buffered: BytesMut::new(),
+                session: Arc::new(session),
+            });
+        };
+        let Some(rules) = self.rules(sasl) else {
+            return Err(AuthError::Sasl(
+                "the broker's settings for it cannot be served".to_owned(),
+            ));
+        };
+        let mut connection = SaslConnection {
+            stream: &mut stream,
+            buffer: BytesMut::new(),
+            negotiation: Negotiation::new(Arc::clone(&rules), None),
+            versions,
+            clock,
+        };
+        let result = with_deadline(clock, deadline, connection.run()).await?;
+        let buffered = std::mem::take(&mut connection.buffer);
+        match result {
+            Ok(identity) => {
+                let session = Arc::new(AuthSession::sasl(identity, rules));
+                Ok(Authenticated { stream, buffered, session })
+            }
+            Err(SaslFailure { response: reply, error: refused }) => {
+                // Delay the response to slow down password guessing.
+                clock.sleep_until(clock.now().mono.plus(failure_delay)).await;
+                let respond = async {
+                    stream.write_all(&reply).await?;
+                    stream.shutdown().await
+                };
+                let _sent =
+                    with_deadline(clock, clock.now().mono.plus(HANDSHAKE_TIMEOUT), respond).await;
+                Err(refused)
+            }
+        }
+    }
+
+    /// The SASL setup for `config`. If `config` is invalid, returns the previous setup, if any.
+    fn rules(&self, config: &SaslConfig) -> Option<Arc<SaslServer>> {
+        let mut cached = self.sasl.lock();
+        if cached.as_ref().is_none_or(|(applied, _)| applied != config) {
+            let credentials = Arc::clone(&self.credentials);
+            match SaslServer::new(&self.listener, config, credentials, &self.machine) {
+                Ok(new) => *cached = Some((config.clone(), Arc::new(new))),
+                Err(error) => {
+                    tracing::error!(listener = self.listener, %error, "the settings before stay");
+                    if let Some((applied, _)) = cached.as_mut() {
+                        *applied = config.clone();
+                    }
+                }
+            }
+        }
+        cached.as_ref().map(|(_, rules)| Arc::clone(rules))
+    }
+}
+
+async fn with_deadline<T>(
+    clock: &Clock,
+    deadline: MonoTime,
+    work: impl Future<Output = T>,
+) -> Result<T, AuthError> {
+    tokio::select! {
+        biased;
+        done = work => Ok(done),
+        () = clock.sleep_until(deadline) => Err(AuthError::Timeout),
+    }
+}
+
+/// Replaces common TLS errors with their likely cause and fix.
+pub(crate) fn explain_tls_error(error: io::Error) -> io::Error {
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    match inner {
+        Some(rustls::Error::InvalidMessage(_)) => io::Error::other(
+            "the client speaks no TLS: set security.protocol=SSL or SASL_SSL in the client",
+        ),
+        Some(rustls::Error::InvalidCertificate(reason)) if diagnosis::is_version_1(reason) => {
+            let hint = diagnosis::REISSUE_HINT;
+            io::Error::other(format!("the client's certificate is of version 1: {hint}"))
+        }
+        _ => error,
+    }
+}
+
+/// A failure, with the response to send before closing the connection.
+struct SaslFailure {
+    response: Bytes,
+    error: AuthError,
+}
+
+impl From<io::Error> for SaslFailure {
+    fn from(error: io::Error) -> Self {
+        Self { response: Bytes::new(), error: AuthError::Io(error) }
+    }
+}
+
+fn reject(reason: impl Into<String>) -> SaslFailure {
+    SaslFailure { response: Bytes::new(), error: AuthError::Sasl(reason.into()) }
+}
+
+/// How the client's next bytes are to be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expecting {
+    /// ApiVersions or SaslHandshake.
+    Handshake,
+    /// SaslAuthenticate (KIP-152).
+    Authenticate,
+    /// SASL tokens without a Kafka request header, as sent after SaslHandshake v0.
+    RawToken,
+}
+
+/// A connection during its initial SASL exchange.
+struct SaslConnection<'a> {
+    stream: &'a mut Stream,
+    buffer: BytesMut,
+    negotiation: Negotiation,
+    versions: ApiVersionsFn<'a>,
+    clock: &'a Clock,
+}
+
+impl SaslConnection<'_> {
+    async fn run(&mut self) -> Result<SaslIdentity, SaslFailure> {
+        let mut expecting = Expecting::Handshake;
+        loop {
+            let message = self.next_frame().await?;
+            let (reply, identity) = match expecting {
+                Expecting::Handshake => {
+                    let (reply, next) = self.on_request(message)?;
+                    expecting = next;
+                    (reply, None)
+                }
+                Expecting::Authenticate => self.on_authenticate(message).await?,
+                Expecting::RawToken => {
+                    self.negotiation.prepare(&message).await;
+                    let stepped = self.negotiation.step(&message, self.clock.now());
+                    let reply = stepped.map_err(reject)?;
+                    let mut frame = BytesMut::with_capacity(SIZE_PREFIX + reply.bytes.len());
+                    frame.put_u32(u32::try_from(reply.bytes.len()).unwrap_or_default());
+                    frame.extend_from_slice(&reply.bytes);
+                    (frame.freeze(), reply.identity)
+                }
+            };
+            self.stream.write_all(&reply).await?;
+            self.stream.flush().await?;
+            if let Some(identity) = identity {
+                return Ok(identity);
+            }
+        }
+    }
+
+    async fn next_frame(&mut self) -> Result<Bytes, SaslFailure> {
+        let max = self.negotiation.rules().message_bytes_max;
+        loop {
+            let mut wanted = SIZE_PREFIX;
+            if let Some(prefix) = self.buffer.first_chunk::<SIZE_PREFIX>() {
+                let size = i32::from_be_bytes(*prefix);
+                let allowed = usize::try_from(size).ok().filter(|size| *size <= max);
+                let size = allowed.ok_or_else(|| reject(invalid_size_message(*prefix, max)))?;
+                wanted += size;
+                if self.buffer.len() >= wanted {
+                    self.buffer.advance(SIZE_PREFIX);
+                    return Ok(self.buffer.split_to(size).freeze());
+                }
+            }
+            // Allocate for the bytes received, not for the announced size.
+            self.buffer.reserve((wanted - self.buffer.len()).clamp(1, READ_CHUNK));
+            if self.stream.read_buf(&mut self.buffer).await? == 0 {
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+            }
+        }
+    }
+
+    /// Handles a request that arrives before the mechanism is chosen.
+    fn on_request(&mut self, frame: Bytes) -> Result<(Bytes, Expecting), SaslFailure> {
+        let RequestFrame { head, body } = parse(&frame)?;
+        if head.api_key == frame::API_VERSIONS {
+            return Ok(((self.versions)(frame).map_err(reject)?, Expecting::Handshake));
+        }
+        let (key, version) = (head.api_key, head.api_version);
+        if key != SaslHandshakeRequest::KEY {
+            let name = guard::shape(key).map_or("unknown", guard::RequestShape::name);
+            return Err(reject(format!(
+                "Unexpected Kafka request of type {name} during SASL handshake: the client is to set \
+                 security.protocol to SASL_PLAINTEXT or SASL_SSL"
+            )));
+        }
+        let request: SaslHandshakeRequest = decode(key, version, body)?;
+        let is_enabled = self.negotiation.begin(&request.mechanism);
+        let code = if is_enabled { ErrorCode::None } else { ErrorCode::UnsupportedSaslMechanism };
+        let response = SaslHandshakeResponse::default()
+            .with_error_code(code.code())
+            .with_mechanisms(self.negotiation.rules().mechanism_names());
+        let reply = encode(&response, version, head.correlation_id)?;
+        if !is_enabled {
+            let reason = format!("Unsupported SASL mechanism {}", &*request.mechanism);
+            return Err(SaslFailure { response: reply, error: AuthError::Sasl(reason) });
+        }
+        Ok((reply, if version == 0 { Expecting::RawToken } else { Expecting::Authenticate }))
+    }
+
+    async fn on_authenticate(
+        &mut self,
+        frame: Bytes,
+    ) -> Result<(Bytes, Option<SaslIdentity>), SaslFailure> {
+        let RequestFrame { head, body } = parse(&frame)?;
+        let (key, version) = (head.api_key, head.api_version);
+        if key != SaslAuthenticateRequest::KEY {
+            return Err(reject("another request came during SASL authentication"));
+        }
+        let request: SaslAuthenticateRequest = decode(key, version, body)?;
+        let response = SaslAuthenticateResponse::default();
+        self.negotiation.prepare(&request.auth_bytes).await;
+        match self.negotiation.step(&request.auth_bytes, self.clock.now()) {
+            Ok(reply) => {
+                let response = response.with_auth_bytes(reply.bytes);
+                let response = match version {
+                    0 => response,
+                    _ => response.with_session_lifetime_ms(reply.lifetime_ms),
+                };
+                Ok((encode(&response, version, head.correlation_id)?, reply.identity))
+            }
+            Err(reason) => {
+                let response = response
+                    .with_error_code(ErrorCode::SaslAuthenticationFailed.code())
+                    .with_error_message(Some(StrBytes::from_string(reason.clone())));
+                let reply = encode(&response, version, head.correlation_id)?;
+                Err(SaslFailure { response: reply, error: AuthError::Sasl(reason) })
+            }
+        }
+    }
+}
+
+fn invalid_size_message(prefix: [u8; SIZE_PREFIX], max: usize) -> String {
+    if let [0x16, 3, ..] = prefix {
+        return "the client speaks TLS, and this listener does not: set \
+                security.protocol=SASL_PLAINTEXT in the client"
+            .to_owned();
+    }
+    let size = i32::from_be_bytes(prefix);
+    format!("a message of {size} bytes is above sasl.server.max.receive.size={max}")
+}
+
+fn parse(frame: &Bytes) -> Result<RequestFrame, SaslFailure> {
+    frame::parse_request(frame).map_err(|error| reject(format!("request header: {error}")))
+}
+
+/// Checks a body with the guard, then decodes it.
+fn decode<R: Decodable>(key: i16, version: i16, mut body: Bytes) -> Result<R, SaslFailure> {
+    guard::check(key, version, &body).map_err(|error| reject(error.to_string()))?;
+    R::decode(&mut body, version).map_err(|error| reject(error.to_string()))
+}
+
+fn encode<R: Encodable + HeaderVersion>(
+    response: &R,
+    version: i16,
+    correlation_id: i32,
+) -> Result<Bytes, SaslFailure> {
+    let mut frame = BytesMut::with_capacity(128);
+    frame.put_u32(0);
+    let flexible = R::header_version(version) >= 1;
+    frame::ResponseHead { correlation_id, flexible }.put(&mut frame);
+    response.encode(&mut frame, version).map_err(|error| reject(error.to_string()))?;
+    let size = u32::try_from(frame.len() - SIZE_PREFIX).unwrap_or_default();
+    frame[..SIZE_PREFIX].copy_from_slice(&size.to_be_bytes());
+    Ok(frame.freeze())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,75 @@
+//! Authenticates a web console user, who has no Kafka connection.
+//!
+//! The browser has no SASL client, so this module runs the client side of the exchange. It adds no rules: the
+//! listener's mechanisms check the messages as if a client had sent them.
+//! Invariant: a failed login is delayed, as on the listener.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_config::security::ListenerSecurity;
+use ottla_security::sasl::Mechanism;
+use ottla_security::sasl::client::{Login, LoginExchange};
+
+use super::{AuthError, Authenticator};
+use crate::sasl::SaslServer;
+use crate::sasl::negotiation::{Negotiation, SaslIdentity, nonce};
+use crate::session::AuthSession;
+
+/// More steps than any mechanism needs.
+const STEPS_MAX: usize = 4;
+
+impl Authenticator {
+    /// Authenticates a user name and password. If the name is empty, the secret is an OAuth token.
+    ///
+    /// # Errors
+    /// No mechanism of the listener accepts the credentials.
+    pub async fn authenticate_user(
+        &self,
+        security: &ListenerSecurity,
+        failure_delay: Duration,
+        (name, secret): (String, String),
+    ) -> Result<Arc<AuthSession>, AuthError> {
+        let rules = security.sasl.as_ref().and_then(|sasl| self.rules(sasl));
+        let rules = rules.ok_or_else(|| AuthError::Sasl("the listener has no users".to_owned()))?;
+        for mechanism in Mechanism::ALL {
+            if name.is_empty() != (mechanism == Mechanism::OAuthBearer) {
+                continue;
+            }
+            let login = Login {
+                mechanism,
+                user: name.clone(),
+                secret: secret.clone(),
+                is_delegated: false,
+            };
+            if let Some(identity) = self.run_exchange(&rules, &login).await {
+                return Ok(Arc::new(AuthSession::sasl(identity, rules)));
+            }
+        }
+        let clock = &self.machine.clock;
+        clock.sleep_until(clock.now().mono.plus(failure_delay)).await;
+        let reason =
+            if name.is_empty() { "the token is refused" } else { "wrong name or password" };
+        Err(AuthError::Sasl(reason.to_owned()))
+    }
+
+    /// Runs both sides of one SASL exchange.
+    async fn run_exchange(&self, rules: &Arc<SaslServer>, login: &Login) -> Option<SaslIdentity> {
+        let mut negotiation = Negotiation::new(Arc::clone(rules), None);
+        if !negotiation.begin(login.mechanism.name()) {
+            return None;
+        }
+        let (mut exchange, mut message) = LoginExchange::begin(login, nonce()?);
+        for _ in 0..STEPS_MAX {
+            negotiation.prepare(&message).await;
+            let reply = negotiation.step(&message, self.machine.clock.now()).ok()?;
+            if reply.identity.is_some() {
+                return reply.identity;
+            }
+            let bytes: Bytes = reply.bytes;
+            message = exchange.step(&bytes).ok()??;
+        }
+        None
+    }
+}

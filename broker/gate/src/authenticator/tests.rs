@@ -1,0 +1,278 @@
+//! Tests the SASL exchange of a listener, message by message.
+
+use ottla_config::Secret;
+use ottla_config::security::{MechanismConfig, OAuthBearerConfig};
+use ottla_platform::clock::{ManualClock, TimeSource};
+use ottla_platform::host::Host;
+use ottla_protocol::model::MonoTime;
+use ottla_security::sasl::TokenCredential;
+use ottla_security::sasl::scram::{ScramCredential, ScramHash};
+use tokio::io::DuplexStream;
+
+use super::*;
+use crate::testing::MockProvider;
+
+struct NoCredentials;
+
+/// A broker whose data dates from a release that accepted tokens for any audience.
+struct LegacyCredentials;
+
+impl Credentials for LegacyCredentials {
+    fn scram(&self, _hash: ScramHash, _user: &str) -> Option<ScramCredential> {
+        None
+    }
+
+    fn delegated(&self, _hash: ScramHash, _token_id: &str) -> Option<TokenCredential> {
+        None
+    }
+
+    fn accepts_any_audience(&self) -> bool {
+        true
+    }
+}
+
+impl Credentials for NoCredentials {
+    fn scram(&self, _hash: ScramHash, _user: &str) -> Option<ScramCredential> {
+        None
+    }
+
+    fn delegated(&self, _hash: ScramHash, _token_id: &str) -> Option<TokenCredential> {
+        None
+    }
+}
+
+fn security(session_max: Option<Duration>) -> ListenerSecurity {
+    let line = "x.PlainLoginModule required user_ann=\"geheim\" user_bob=\"anders\";";
+    let plain =
+        MechanismConfig { name: "PLAIN".into(), jaas: Some(Secret::new(line)), session_max };
+    let scram = MechanismConfig { name: "SCRAM-SHA-256".into(), jaas: None, session_max };
+    let tokens = OAuthBearerConfig {
+        jwks_url: None,
+        jwks_refresh: Duration::ZERO,
+        jwks_retry: Duration::ZERO,
+        jwks_retry_max: Duration::ZERO,
+        audiences: Vec::new(),
+        any_audience: false,
+        issuer: None,
+        any_issuer: false,
+        subject_claim: "sub".into(),
+        clock_skew: Duration::ZERO,
+    };
+    let sasl = SaslConfig { mechanisms: vec![plain, scram], message_bytes_max: 1024, tokens };
+    ListenerSecurity { tls: None, sasl: Some(sasl) }
+}
+
+/// A client whose connection is being authenticated.
+struct Fixture {
+    client: DuplexStream,
+    clock: Arc<ManualClock>,
+    server: tokio::task::JoinHandle<Result<Authenticated, AuthError>>,
+}
+
+fn connect(session_max: Option<Duration>) -> Fixture {
+    connect_to(security(session_max))
+}
+
+fn connect_to(security: ListenerSecurity) -> Fixture {
+    connect_with(security, Arc::new(NoCredentials))
+}
+
+fn connect_with(security: ListenerSecurity, credentials: Arc<dyn Credentials>) -> Fixture {
+    let (client, server) = tokio::io::duplex(4096);
+    let clock = Arc::new(ManualClock::default());
+    let shared: Clock = clock.clone();
+    let admitted = tokio::spawn(async move {
+        let machine = Machine { clock: Arc::clone(&shared), host: Host::System };
+        let authenticator = Authenticator::new("OUT", &security, credentials, machine).unwrap();
+        let versions = |_frame: Bytes| Ok(Bytes::from_static(b"\0\0\0\x01v"));
+        let stream = Stream::Custom(Box::new(server));
+        authenticator.authenticate(&security, Duration::ZERO, stream, (&shared, &versions)).await
+    });
+    Fixture { client, clock, server: admitted }
+}
+
+impl Fixture {
+    async fn send<R: Request>(&mut self, version: i16, request: &R) -> R::Response
+    where
+        R::Response: Decodable + HeaderVersion,
+    {
+        let frame = frame::encode_request(version, 7, None, request).unwrap();
+        let mut response = self.exchange(&frame).await;
+        response.advance(4 + usize::from(R::Response::header_version(version) >= 1));
+        R::Response::decode(&mut response, version).unwrap()
+    }
+
+    async fn exchange(&mut self, frame: &[u8]) -> Bytes {
+        self.client.write_all(frame).await.unwrap();
+        let size = self.client.read_u32().await.unwrap();
+        let mut response = vec![0; size as usize];
+        self.client.read_exact(&mut response).await.unwrap();
+        response.into()
+    }
+
+    async fn handshake(&mut self, version: i16, mechanism: &'static str) -> i16 {
+        let mechanism = StrBytes::from_static_str(mechanism);
+        let request = SaslHandshakeRequest::default().with_mechanism(mechanism);
+        self.send(version, &request).await.error_code
+    }
+
+    async fn failure(self) -> String {
+        self.server.await.unwrap().unwrap_err().to_string()
+    }
+}
+
+fn auth_request(text: &'static str) -> SaslAuthenticateRequest {
+    SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(text.as_bytes()))
+}
+
+#[tokio::test]
+async fn a_client_authenticates_and_reauthenticates() {
+    let mut fixture = connect(Some(Duration::from_secs(60)));
+    let versions =
+        frame::encode_request(0, 1, None, &kafka_protocol::messages::ApiVersionsRequest::default());
+    assert_eq!(&fixture.exchange(&versions.unwrap()).await[..], b"v");
+    assert_eq!(fixture.handshake(1, "PLAIN").await, 0);
+    let response = fixture.send(2, &auth_request("\0ann\0geheim")).await;
+    assert_eq!((response.error_code, response.session_lifetime_ms), (0, 60_000));
+    let authenticated = fixture.server.await.unwrap().unwrap();
+    assert_eq!(**authenticated.session.principal(), Principal::user("ann"));
+    // Re-authentication succeeds for the same user and fails for another.
+    let session = authenticated.session;
+    fixture.clock.advance(Duration::from_secs(50));
+    let now = || TimeSource::now(&*fixture.clock);
+    assert_eq!(session.handshake("PLAIN").error_code, 0);
+    let renewed = session.authenticate(&Bytes::from_static(b"\0ann\0geheim"), now()).unwrap();
+    assert_eq!((renewed.error_code, renewed.session_lifetime_ms), (0, 60_000));
+    fixture.clock.advance(Duration::from_secs(59));
+    assert!(!session.is_expired(now().mono));
+    assert_eq!(session.handshake("PLAIN").error_code, 0);
+    let other = session.authenticate(&Bytes::from_static(b"\0bob\0anders"), now()).unwrap_err();
+    assert!(other.error_message.unwrap().contains("Cannot change principals"));
+    assert!(session.failure().is_some(), "the connection ends, or passwords could be tried on it");
+    fixture.clock.advance(Duration::from_secs(1));
+    assert!(session.is_expired(now().mono));
+}
+
+#[tokio::test]
+async fn raw_tokens_are_accepted_after_handshake_v0() {
+    let mut fixture = connect(None);
+    assert_eq!(fixture.handshake(0, "PLAIN").await, 0);
+    assert_eq!(fixture.exchange(b"\0\0\0\x0b\0ann\0geheim").await.len(), 0);
+    let authenticated = fixture.server.await.unwrap().unwrap();
+    assert!(!authenticated.session.is_expired(MonoTime::from_start(Duration::from_secs(1 << 30))));
+}
+
+#[tokio::test]
+async fn a_wrong_password_gets_an_error_and_closes_the_connection() {
+    for message in ["\0ann\0falsch", "\0eve\0geheim"] {
+        let mut fixture = connect(None);
+        fixture.handshake(1, "PLAIN").await;
+        let response = fixture.send(2, &auth_request(message)).await;
+        assert_eq!(response.error_code, ErrorCode::SaslAuthenticationFailed.code());
+        let told = response.error_message.unwrap();
+        assert_eq!(&*told, "Authentication failed: Invalid username or password");
+        assert_eq!(fixture.client.read(&mut [0; 1]).await.unwrap(), 0, "the connection ends");
+        let reason = fixture.failure().await;
+        assert!(!reason.contains("ann") && !reason.contains("geheim"), "{reason}");
+    }
+}
+
+#[tokio::test]
+async fn invalid_handshake_input_is_rejected() {
+    let mut other = connect(None);
+    assert_eq!(other.handshake(1, "GSSAPI").await, ErrorCode::UnsupportedSaslMechanism.code());
+    assert!(other.failure().await.contains("Unsupported SASL mechanism GSSAPI"));
+    for (bytes, reason) in [
+        (&[0, 1, 0, 0][..], "above sasl.server.max.receive.size=1024"),
+        (&[0x16, 3, 1, 0], "the client speaks TLS"),
+        (&[0, 0, 0, 14, 0, 3, 0, 0, 0, 0, 0, 1, 255, 255, 0, 0, 0, 0], "request of type Metadata"),
+        (&[0, 0, 0, 1, 0], "request header"),
+    ] {
+        let mut fixture = connect(None);
+        fixture.client.write_all(bytes).await.unwrap();
+        let failure = fixture.failure().await;
+        assert!(failure.contains(reason), "{failure}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_is_accepted_once_its_key_is_fetched() {
+    let provider = MockProvider::start(&["first"]).await;
+    let mut security = security(None);
+    let sasl = security.sasl.as_mut().unwrap();
+    let (name, jaas, session_max) = ("OAUTHBEARER".to_owned(), None, None);
+    sasl.mechanisms = vec![MechanismConfig { name, jaas, session_max }];
+    sasl.tokens = provider.config();
+    // The first client connects before the keys are fetched.
+    let mut fixture = connect_to(security);
+    assert_eq!(fixture.handshake(1, "OAUTHBEARER").await, 0);
+    let token_request = |user| {
+        SaslAuthenticateRequest::default().with_auth_bytes(provider.first_message(user).into())
+    };
+    assert_eq!(fixture.send(2, &token_request("ann")).await.error_code, 0);
+    let session = fixture.server.await.unwrap().unwrap().session;
+    assert_eq!(**session.principal(), Principal::user("ann"));
+    // The client re-authenticates with a token signed by a new key.
+    provider.rotate_keys(&["second"]);
+    assert_eq!(session.handshake("OAUTHBEARER").error_code, 0);
+    let (message, now) = (token_request("ann").auth_bytes, TimeSource::now(&*fixture.clock));
+    let mut prepared = std::pin::pin!(session.prepare(&message));
+    tokio::select! {
+        biased;
+        () = &mut prepared => panic!("the key is not there yet"),
+        () = std::future::ready(()) => {}
+    }
+    // The next JWKS request waits for a short backoff.
+    fixture.clock.advance(Duration::from_millis(10));
+    prepared.await;
+    assert_eq!(session.authenticate(&message, now).unwrap().error_code, 0);
+}
+
+#[tokio::test]
+async fn only_a_legacy_broker_accepts_a_token_for_another_audience() {
+    let provider = MockProvider::start(&["key"]).await;
+    let message = provider.first_message_with(r#""sub":"ann","aud":"wiki""#);
+    let cases: [(Arc<dyn Credentials>, &[u8]); 2] = [
+        (Arc::new(LegacyCredentials), b""),
+        (Arc::new(NoCredentials), br#"{"status":"invalid_token"}"#),
+    ];
+    for (credentials, response) in cases {
+        let mut security = security(None);
+        let sasl = security.sasl.as_mut().unwrap();
+        let (name, jaas, session_max) = ("OAUTHBEARER".to_owned(), None, None);
+        sasl.mechanisms = vec![MechanismConfig { name, jaas, session_max }];
+        sasl.tokens = provider.config();
+        let mut fixture = connect_with(security, credentials);
+        assert_eq!(fixture.handshake(1, "OAUTHBEARER").await, 0);
+        let token_request =
+            SaslAuthenticateRequest::default().with_auth_bytes(message.clone().into());
+        assert_eq!(&fixture.send(2, &token_request).await.auth_bytes[..], response);
+    }
+}
+
+#[tokio::test]
+async fn an_incomplete_frame_times_out() {
+    let mut fixture = connect(None);
+    fixture.client.write_all(&[0, 0, 0, 20, 0]).await.unwrap();
+    tokio::task::yield_now().await;
+    while !fixture.server.is_finished() {
+        fixture.clock.advance(Duration::from_secs(31));
+        tokio::task::yield_now().await;
+    }
+    assert!(matches!(fixture.server.await.unwrap(), Err(AuthError::Timeout)));
+}
+
+#[tokio::test]
+async fn our_own_client_authenticates() {
+    use ottla_security::sasl::Mechanism;
+    use ottla_security::sasl::client::Login;
+    for (user, allowed) in [("ann", true), ("eve", false)] {
+        let Fixture { client, server, .. } = connect(None);
+        let (user, secret) = (user.to_owned(), "geheim".to_owned());
+        let login = Some(Login { mechanism: Mechanism::Plain, user, secret, is_delegated: false });
+        let knock = crate::ClientSecurity { tls: None, login };
+        let entered = knock.handshake("localhost", Stream::Custom(Box::new(client))).await;
+        assert_eq!(entered.is_ok(), allowed);
+        assert_eq!(server.await.unwrap().is_ok(), allowed);
+    }
+}

@@ -1,0 +1,200 @@
+//! Explains client-side TLS and SASL failures with a cause and a suggested fix.
+//!
+//! All tools share these messages. An [`SecurityProblem`] never contains a password.
+
+use std::io;
+
+use ottla_security::calendar::format_utc_seconds;
+use ottla_security::sasl::Mechanism;
+use rustls::pki_types::UnixTime;
+use rustls::{AlertDescription, CertificateError, Error};
+
+/// The first two bytes of a TLS alert, which arrive in place of a frame's length.
+const TLS_ALERT_PREFIX: u32 = 0x1503;
+const PLAINTEXT_HINT: &str =
+    "set security.protocol to PLAINTEXT, or to SASL_PLAINTEXT where it asks for a password";
+
+/// The fix for a certificate created as Kafka's documentation described until 2.5.
+pub(crate) const REISSUE_HINT: &str = "sign it again with extensions, which makes it one of version 3: openssl x509 -req … -extfile FILE, \
+     where FILE has the line subjectAltName=DNS:HOST";
+
+/// Whether the error is about an X.509 version 1 certificate, which has no extensions.
+pub(crate) fn is_version_1(reason: &CertificateError) -> bool {
+    matches!(reason, CertificateError::Other(other) if format!("{other:?}").contains("UnsupportedCertVersion"))
+}
+
+/// Why a client cannot complete TLS or SASL with a listener.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{cause}")]
+pub struct SecurityProblem {
+    pub cause: String,
+    /// The suggested fix.
+    pub hint: String,
+}
+
+impl SecurityProblem {
+    pub(crate) fn new(cause: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self { cause: cause.into(), hint: hint.into() }
+    }
+
+    /// Explains an error from the handshake or the established connection. Returns `None` if neither TLS nor
+    /// SASL caused it.
+    #[must_use]
+    pub fn from_io_error(error: &io::Error) -> Option<Self> {
+        let inner = error.get_ref()?;
+        let from_tls = || Some(Self::from_tls_error("this host", inner.downcast_ref::<Error>()?));
+        inner.downcast_ref::<Self>().cloned().or_else(from_tls)
+    }
+
+    /// Explains an error from the TLS handshake with `host`, if its cause is recognized.
+    pub(crate) fn wrap_handshake_error(host: &str, error: io::Error) -> io::Error {
+        let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
+        let problem = match (inner, error.kind()) {
+            (Some(inner), _) => Self::from_tls_error(host, inner),
+            (
+                None,
+                io::ErrorKind::UnexpectedEof
+                | io::ErrorKind::ConnectionReset
+                | io::ErrorKind::BrokenPipe,
+            ) => Self::new(
+                "it ends the connection when it hears TLS, as a listener for plain text does",
+                PLAINTEXT_HINT,
+            ),
+            _ => return error,
+        };
+        io::Error::other(problem)
+    }
+
+    fn from_tls_error(host: &str, error: &Error) -> Self {
+        match error {
+            Error::InvalidCertificate(reason) => Self::from_certificate_error(host, reason),
+            Error::InvalidMessage(_) => {
+                Self::new("it answers TLS with something else", PLAINTEXT_HINT)
+            }
+            Error::AlertReceived(alert) => Self::from_alert(*alert),
+            other => Self::new(
+                format!("the TLS handshake fails: {other}"),
+                "compare ssl.enabled.protocols and ssl.cipher.suites of both sides",
+            ),
+        }
+    }
+
+    fn from_certificate_error(host: &str, reason: &CertificateError) -> Self {
+        const CLOCK_HINT: &str = "or set this machine's clock, if it is wrong";
+        let text =
+            |at: &UnixTime| format_utc_seconds(i64::try_from(at.as_secs()).unwrap_or(i64::MAX));
+        match reason {
+            CertificateError::NotValidForName => Self::hostname_mismatch(host, "other hosts"),
+            CertificateError::NotValidForNameContext { presented, .. } => {
+                let names: Vec<&str> = presented.iter().map(|name| bare_name(name)).collect();
+                Self::hostname_mismatch(host, &names.join(", "))
+            }
+            CertificateError::UnknownIssuer => Self::new(
+                "nobody whom this client trusts has signed its certificate",
+                "name the file with the authority's certificate in ssl.truststore.location \
+                 (ssl.ca.location with librdkafka)",
+            ),
+            CertificateError::Expired => Self::new(
+                "its certificate has ended",
+                format!("renew it on the broker, {CLOCK_HINT}"),
+            ),
+            CertificateError::ExpiredContext { time, not_after } => Self::new(
+                format!("its certificate ended {}, and it is {}", text(not_after), text(time)),
+                format!("renew it on the broker, {CLOCK_HINT}"),
+            ),
+            CertificateError::NotValidYet => {
+                Self::new("its certificate is not valid yet", format!("wait, {CLOCK_HINT}"))
+            }
+            CertificateError::NotValidYetContext { time, not_before } => Self::new(
+                format!("its certificate begins {}, and it is {}", text(not_before), text(time)),
+                format!("wait, {CLOCK_HINT}"),
+            ),
+            other if is_version_1(other) => {
+                Self::new("its certificate is of version 1", REISSUE_HINT)
+            }
+            other => Self::new(
+                format!("its certificate is refused: {other}"),
+                "make it anew on the broker; `ottla cert dev` shows how one looks",
+            ),
+        }
+    }
+
+    fn hostname_mismatch(host: &str, names: &str) -> Self {
+        Self::new(
+            format!("its certificate is for {names}, not for {host}"),
+            "connect by a name that it has, or make one on the broker that has this name, too",
+        )
+    }
+
+    fn from_alert(alert: AlertDescription) -> Self {
+        const KEYSTORE_HINT: &str = "name your own certificate in ssl.keystore.location \
+                           (ssl.certificate.location and ssl.key.location with librdkafka)";
+        match alert {
+            AlertDescription::CertificateRequired => {
+                Self::new("it wants to see a certificate of this client", KEYSTORE_HINT)
+            }
+            AlertDescription::UnknownCA
+            | AlertDescription::BadCertificate
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::AccessDenied => {
+                Self::new("it does not believe the certificate of this client", KEYSTORE_HINT)
+            }
+            AlertDescription::CertificateExpired => {
+                Self::new("it says that the certificate of this client has ended", "renew it")
+            }
+            // TLS 1.2 servers also send this alert for a missing client certificate.
+            AlertDescription::HandshakeFailure | AlertDescription::ProtocolVersion => Self::new(
+                "it shares no version or cipher of TLS with this client, or wants to see its certificate",
+                KEYSTORE_HINT,
+            ),
+            other => Self::new(
+                format!("it ends the TLS handshake with the alert {other:?}"),
+                "the broker's log says why",
+            ),
+        }
+    }
+
+    /// The listener has not enabled the requested mechanism.
+    pub(crate) fn unsupported_mechanism(requested: Mechanism, enabled: &[&str]) -> Self {
+        let cause = format!(
+            "the listener does not have {}; it has {}",
+            requested.name(),
+            enabled.join(", ")
+        );
+        Self::new(cause, format!("set sasl.mechanism={}", enabled.first().unwrap_or(&"PLAIN")))
+    }
+
+    /// The listener does not use SASL.
+    pub(crate) fn sasl_disabled(is_encrypted: bool) -> Self {
+        let protocol = if is_encrypted { "SSL" } else { "PLAINTEXT" };
+        Self::new("it asks nobody for a password", format!("set security.protocol={protocol}"))
+    }
+
+    /// The broker rejected the credentials.
+    pub(crate) fn authentication_failed(mechanism: Mechanism, reason: &str) -> Self {
+        let hint = match mechanism {
+            Mechanism::OAuthBearer => {
+                "get a new token; the broker's log says what is wrong with it"
+            }
+            Mechanism::Plain => "check sasl.username and sasl.password",
+            Mechanism::Scram(_) => {
+                "check sasl.username and sasl.password; `ottla user list` says who has one"
+            }
+        };
+        Self::new(reason, hint)
+    }
+
+    /// Explains an implausible frame length, which may be the start of a TLS alert.
+    pub(crate) fn from_frame_length(length: u32) -> Self {
+        if length >> 16 == TLS_ALERT_PREFIX {
+            return Self::new("it speaks TLS", "set security.protocol=SASL_SSL");
+        }
+        Self::new("it does not speak Kafka's protocol", "check the number of the port")
+    }
+}
+
+/// Extracts `localhost` from rustls' `DnsName("localhost")`.
+fn bare_name(name: &str) -> &str {
+    let inner = name.split_once('(').and_then(|(_, rest)| rest.strip_suffix(')'));
+    inner.map_or(name, |inner| inner.trim_matches('"'))
+}

@@ -1,0 +1,154 @@
+//! Loads the JSON Web Key Set (JWKS) that verifies OAUTHBEARER tokens.
+//!
+//! The keys come from a file, which is reloaded when it changes, or from an HTTP endpoint. This module does
+//! not validate claims.
+//! Invariant: without keys, no token is accepted.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ottla_config::Secret;
+use ottla_config::security::{
+    ClientAuth, KeyStoreConfig, KeyStoreFormat, OAuthBearerConfig, TlsConfig,
+};
+use ottla_protocol::model::MonoTime;
+use ottla_security::jaas::LoginModule;
+use ottla_security::sasl::oauth::{Keys, TokenRules};
+use parking_lot::Mutex;
+
+use super::SaslSetupError;
+use crate::Machine;
+use crate::file_stamps::FileStamps;
+
+mod endpoint;
+mod http_get;
+
+use endpoint::JwksEndpoint;
+
+/// The minimum interval between checks of the file. Only authenticating clients trigger a check.
+const RELOAD_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// The source of the keys.
+pub(super) enum JwksSource {
+    Unconfigured,
+    File(PathBuf, Mutex<FileKeys>),
+    Server(JwksEndpoint),
+}
+
+pub(super) struct FileKeys {
+    rules: Arc<TokenRules>,
+    stamps: FileStamps,
+    checked_at: MonoTime,
+}
+
+impl JwksSource {
+    /// `module` is the mechanism's JAAS config, which names the trust store for the JWKS endpoint.
+    pub(super) fn new(
+        config: &OAuthBearerConfig,
+        module: Option<&LoginModule>,
+        machine: &Machine,
+    ) -> Result<Self, SaslSetupError> {
+        let Some(url) = config.jwks_url.as_deref() else { return Ok(Self::Unconfigured) };
+        config_warnings(config).for_each(|note| tracing::warn!("{note}"));
+        let rules = TokenRules {
+            keys: Keys::default(),
+            audiences: config.audiences.clone(),
+            any_audience: config.any_audience,
+            issuer: config.issuer.clone(),
+            subject_claim: config.subject_claim.clone(),
+            skew_ms: i64::try_from(config.clock_skew.as_millis()).unwrap_or(i64::MAX),
+        };
+        let file = url.strip_prefix("file://").or_else(|| url.strip_prefix("file:"));
+        let file = file.or_else(|| (!url.contains("://")).then_some(url));
+        let Some(path) = file.map(PathBuf::from) else {
+            let keys = JwksEndpoint::new(url, config, tls_config(module), rules, machine);
+            return keys.map(Self::Server).map_err(SaslSetupError::Jwks);
+        };
+        let stamps = FileStamps::new([path.clone()]);
+        let keys = read_keys(&path).map_err(SaslSetupError::Jwks)?;
+        let rules = Arc::new(TokenRules { keys, ..rules });
+        let cached = FileKeys { rules, stamps, checked_at: MonoTime::default() };
+        Ok(Self::File(path, Mutex::new(cached)))
+    }
+
+    /// The current keys and validation rules for tokens.
+    pub(super) fn current(&self, now: MonoTime) -> Option<Arc<TokenRules>> {
+        let (path, cached) = match self {
+            Self::Unconfigured => return None,
+            Self::Server(keys) => return keys.current(),
+            Self::File(path, cached) => (path, cached),
+        };
+        let mut cached = cached.lock();
+        if now.since(cached.checked_at) >= RELOAD_CHECK_INTERVAL {
+            cached.checked_at = now;
+            if cached.stamps.have_changed() {
+                cached.stamps = FileStamps::new([path.clone()]);
+                match read_keys(path) {
+                    Ok(keys) => {
+                        cached.rules = Arc::new(TokenRules { keys, ..(*cached.rules).clone() })
+                    }
+                    Err(error) => {
+                        tracing::error!(error, "the token keys before stay in force");
+                    }
+                }
+            }
+        }
+        Some(Arc::clone(&cached.rules))
+    }
+
+    /// Waits for the signing key of the token in a client's message, if keys come from an endpoint.
+    pub(super) async fn wait_for_key(&self, message: &[u8]) {
+        if let Self::Server(keys) = self {
+            keys.wait_for_key(message).await;
+        }
+    }
+}
+
+/// Warnings about unset options that Apache Kafka requires at startup, with their effect here.
+fn config_warnings(config: &OAuthBearerConfig) -> impl Iterator<Item = &'static str> {
+    let audience = "sasl.oauthbearer.expected.audience is not set: tokens that name an audience may be for \
+                    others, and are refused, unless this broker took them in an earlier release already. \
+                    Set it to the name that the issuer has for this cluster; or take every token, by \
+                    sasl.oauthbearer.allow.unverified.audience=true";
+    let issuer = "sasl.oauthbearer.expected.issuer is not set: tokens of everybody are taken whose key is \
+                  known. Set it to the `iss` of your tokens, or \
+                  sasl.oauthbearer.allow.unverified.issuer=true if that is meant";
+    let no_audience = config.audiences.is_empty() && !config.any_audience;
+    let no_issuer = config.issuer.is_none() && !config.any_issuer;
+    no_audience.then_some(audience).into_iter().chain(no_issuer.then_some(issuer))
+}
+
+/// TLS settings with the trust store from the JAAS config's `ssl.truststore.*` options, or the system's if
+/// there is none.
+fn tls_config(module: Option<&LoginModule>) -> TlsConfig {
+    let option = |name: &str| {
+        let options = module.map(|module| &module.options);
+        options.and_then(|options| options.get(&format!("ssl.truststore.{name}")).cloned())
+    };
+    let is_pem = option("type").is_some_and(|kind| kind.eq_ignore_ascii_case("PEM"));
+    let file = option("location").map(|path| KeyStoreConfig::File {
+        path: PathBuf::from(path),
+        format: if is_pem { KeyStoreFormat::Pem } else { KeyStoreFormat::Java },
+        password: option("password").map(Secret::new),
+    });
+    let inline = option("certificates").map(|certificates| KeyStoreConfig::Inline {
+        certificates: Secret::new(certificates),
+        key: None,
+    });
+    TlsConfig {
+        key_store: None,
+        key_password: None,
+        trust_store: file.or(inline),
+        client_auth: ClientAuth::None,
+        protocols: vec!["TLSv1.2".to_owned(), "TLSv1.3".to_owned()],
+        cipher_suites: Vec::new(),
+        trusts_chain: false,
+        mapping_rules: "DEFAULT".to_owned(),
+    }
+}
+
+fn read_keys(path: &PathBuf) -> Result<Keys, String> {
+    let text = std::fs::read_to_string(path);
+    let keys = text.map_err(|error| error.to_string()).and_then(|text| Keys::parse(&text));
+    keys.map_err(|error| format!("{}: {error}", path.display()))
+}

@@ -1,0 +1,64 @@
+//! For tests: runs retention and compaction on one topic as if time had passed, without moving a clock.
+//!
+//! It affects no other topic, and uses only the requested time.
+
+use std::time::Duration;
+
+use ottla_protocol::model::{Now, TopicPartition};
+
+use crate::{Maintenance, compaction};
+
+/// How often retention is attempted: a Raft group has to purge entries before their segments are deleted.
+const ATTEMPTS_MAX: usize = 200;
+/// The delay after each attempt.
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Runs the maintenance that would be due after `by`. Returns false if this broker has no such topic. Blocks.
+pub fn fast_forward(context: &Maintenance, topic: &str, by: Duration) -> bool {
+    let Some(found) = context.topics.by_name(topic) else { return false };
+    let now = context.clock.now();
+    let then = Now { mono: now.mono.plus(by), wall: now.wall.plus(by) };
+    let compacts = found.config.cleanup_policy.compact;
+    for (_, partition) in found.partitions() {
+        // The active segment is not compacted, so it is rolled if it would be old enough by then.
+        let rolled = partition.maintain(|log, _| {
+            let is_old = log.settings().segment_age <= by
+                && log.segments().last().is_some_and(|(_, size)| size > 0);
+            if compacts && is_old { log.roll(now) } else { Ok(()) }
+        });
+        if !matches!(rolled, Ok(Ok(()))) {
+            tracing::warn!(partition = %partition.name(), ?rolled, "a segment cannot be closed");
+        }
+        for _ in 0..ATTEMPTS_MAX {
+            let deleted = partition.apply_retention(then);
+            let is_done = partition.inspect(|log, marks| {
+                let end = log.retention_end(then, marks.high_watermark);
+                end.is_ok_and(|end| end <= log.log_start())
+            });
+            if let Err(error) = deleted {
+                tracing::warn!(partition = %partition.name(), %error, "retention failed");
+                break;
+            }
+            if is_done.unwrap_or(true) {
+                break;
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+    }
+    if compacts {
+        let is_selected = |name: &TopicPartition| *name.topic == *topic;
+        // Only flushed segments are cleaned. A pass that finds unflushed ones has them flushed for the next
+        // pass.
+        for _ in 0..ATTEMPTS_MAX {
+            let is_unflushed = found.partitions().any(|(_, partition)| {
+                partition.inspect(|log, _| log.closed_needs_flush()).unwrap_or(false)
+            });
+            compaction::run_for(context, then, is_selected);
+            if !is_unflushed {
+                break;
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+    }
+    true
+}

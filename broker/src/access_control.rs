@@ -1,0 +1,246 @@
+//! Sets up authentication and authorization: one authenticator per listener, the authorizer and the audit
+//! log.
+//!
+//! Connects them to the users and ACLs in the cluster metadata. The rules are in `ottla_gate` and
+//! `ottla_rights`; `connections::authentication` authenticates each connection.
+//! Invariants: without a configured authorizer, no request is denied. Permissions always follow the current
+//! ACLs.
+
+mod delegation_tokens;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use ottla_config::BrokerConfig;
+use ottla_config::security::AuthorizerConfig;
+use ottla_gate::{AuthSetupError, Authenticator, Credentials, Machine};
+use ottla_protocol::model::NodeId;
+use ottla_rights::{Audit, Permissions};
+use ottla_security::Principal;
+use ottla_security::acl::{AclSet, Authorizer};
+use ottla_security::sasl::TokenCredential;
+use ottla_security::sasl::scram::{ScramCredential, ScramHash};
+use parking_lot::Mutex;
+
+use self::delegation_tokens::TokenCredentials;
+use crate::audit::{AuditError, AuditLog, AuditWriter, DecisionLogger};
+use crate::client_session::ClientSession;
+use crate::metadata::service::MetadataService;
+
+/// From this version of a node's defaults on, an OAuth token with an audience is rejected if no audience is
+/// expected.
+const AUDIENCE_CHECK_FROM: u32 = 1;
+
+/// Why authentication, authorization or the audit log cannot be set up.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    #[error(transparent)]
+    Authenticator(#[from] AuthSetupError),
+    #[error(
+        "super.users has {0:?}: write principals such as User:ann, with semicolons between them"
+    )]
+    SuperUsers(String),
+    #[error(transparent)]
+    Audit(#[from] AuditError),
+}
+
+/// A broker's authenticators, authorizer and audit log.
+#[derive(Debug)]
+pub(crate) struct AccessControl {
+    authenticators: BTreeMap<String, Arc<Authenticator>>,
+    authorizer: Option<Arc<Authorizer>>,
+    /// Allows everything. Used when no authorizer is configured, so that the audit log still records each
+    /// access.
+    allow_all: Option<(Arc<Authorizer>, Arc<AclSet>)>,
+    audit_log: Option<Arc<AuditLog>>,
+    /// Logs the authorizer's decisions.
+    decision_log: Arc<dyn Audit>,
+    /// Held until startup takes and spawns it.
+    audit_writer: Mutex<Option<AuditWriter>>,
+    users: Arc<UserStore>,
+}
+
+/// A snapshot of a user's SCRAM credentials.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct UserCredentials([Option<ScramCredential>; 2]);
+
+/// The users in the cluster's metadata, and their delegation tokens.
+#[derive(Debug, Default)]
+struct UserStore {
+    /// Set once the metadata is loaded.
+    metadata: OnceLock<Arc<MetadataService>>,
+    /// Whether the node's defaults predate the audience check, so that it accepts tokens for any audience.
+    takes_any_token: AtomicBool,
+    delegated: Option<TokenCredentials>,
+}
+
+impl Credentials for UserStore {
+    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        self.metadata.get()?.image().security().credential(user, hash).cloned()
+    }
+
+    fn delegated(&self, hash: ScramHash, token_id: &str) -> Option<TokenCredential> {
+        let image = self.metadata.get()?.image();
+        self.delegated.as_ref()?.find(image.security().tokens(), hash, token_id)
+    }
+
+    fn accepts_any_audience(&self) -> bool {
+        self.takes_any_token.load(Ordering::Relaxed)
+    }
+}
+
+impl AccessControl {
+    /// # Errors
+    /// A security setting, or a file that it names, is invalid.
+    pub(crate) fn new(config: &BrokerConfig, machine: &Machine) -> Result<Self, AccessError> {
+        let delegated = config.security.delegation.as_ref().map(TokenCredentials::new);
+        let users = Arc::new(UserStore { delegated, ..UserStore::default() });
+        let mut authenticators = BTreeMap::new();
+        for (name, security) in config.security.listeners() {
+            // Brokers with a cluster secret or shared accounts authenticate each other by those alone, so
+            // their listener gets an empty user store.
+            let is_for_brokers = (config.security.peers.secret.is_some()
+                || !security.requires_auth())
+                && config.listeners.broker_listeners().all(|listener| listener.name != name);
+            let users = if is_for_brokers { Arc::default() } else { Arc::clone(&users) };
+            let credentials: Arc<dyn Credentials> = users;
+            let authenticator = Authenticator::new(name, security, credentials, machine.clone())?;
+            authenticators.insert(name.to_owned(), Arc::new(authenticator));
+        }
+        let authorizer = config.security.authorizer.as_ref().map(authorizer).transpose()?;
+        let node = NodeId(config.node.node_id);
+        let audit =
+            config.security.audit.as_ref().map(|audit| AuditLog::open(audit, node, &machine.clock));
+        let (audit_log, writer) = audit.transpose()?.unzip();
+        let audit_log = audit_log.map(Arc::new);
+        let is_audit_only =
+            authorizer.is_none() && audit_log.as_deref().is_some_and(AuditLog::logs_allowed);
+        let everything = || Authorizer { allow_without_acl: true, ..Authorizer::default() };
+        Ok(Self {
+            authenticators,
+            authorizer,
+            allow_all: is_audit_only.then(|| (Arc::new(everything()), Arc::default())),
+            decision_log: Arc::new(DecisionLogger(audit_log.clone())),
+            audit_log,
+            audit_writer: Mutex::new(writer),
+            users,
+        })
+    }
+
+    /// A user's SCRAM credentials in the cluster metadata. They change when the password does.
+    pub(crate) fn user_credentials(&self, user: &str) -> UserCredentials {
+        UserCredentials(
+            [ScramHash::Sha256, ScramHash::Sha512].map(|hash| self.users.scram(hash, user)),
+        )
+    }
+
+    /// The audit log, if one is configured.
+    pub(crate) const fn audit_log(&self) -> Option<&Arc<AuditLog>> {
+        self.audit_log.as_ref()
+    }
+
+    /// Takes the audit log's writer. Only the first caller gets it, and must run it.
+    pub(crate) fn take_audit_writer(&self) -> Option<AuditWriter> {
+        self.audit_writer.lock().take()
+    }
+
+    /// A client's permissions under the current ACLs; `None` if requests need no authorization.
+    pub(crate) fn permissions(
+        &self,
+        client: &ClientSession,
+        acls: &Arc<AclSet>,
+        host: IpAddr,
+    ) -> Option<Arc<Permissions>> {
+        let (authorizer, acls) = match (&self.authorizer, &self.allow_all) {
+            (Some(authorizer), _) => (authorizer, acls),
+            (None, Some((authorizer, none))) => (authorizer, none),
+            (None, None) => return None,
+        };
+        Some(client.permissions((authorizer, acls), host, &self.decision_log))
+    }
+
+    /// Starts looking up users in the metadata too. `defaults` is the version of the defaults that the node
+    /// was created with.
+    pub(crate) fn set_metadata(&self, metadata: &Arc<MetadataService>, defaults: u32) {
+        self.users.takes_any_token.store(defaults < AUDIENCE_CHECK_FROM, Ordering::Relaxed);
+        // Only the first call has an effect, and there is no second one.
+        let _first = self.users.metadata.set(Arc::clone(metadata));
+    }
+
+    /// Logs a warning if stored ACLs can match no client.
+    pub(crate) fn warn_of_invalid_acls(&self, acls: &AclSet) {
+        if let Some(note) = self.authorizer.as_ref().and_then(|_| invalid_acl_warning(acls)) {
+            tracing::warn!("{note}");
+        }
+    }
+
+    /// The authenticator of the named listener.
+    pub(crate) fn authenticator(&self, listener: &str) -> Option<Arc<Authenticator>> {
+        self.authenticators.get(listener).cloned()
+    }
+
+    pub(crate) const fn authorizer(&self) -> Option<&Arc<Authorizer>> {
+        self.authorizer.as_ref()
+    }
+
+    /// When each listener's certificate expires, in seconds since 1970.
+    pub(crate) fn certificate_expiries(&self) -> impl Iterator<Item = (&str, i64)> {
+        let expiry = |authenticator: &Arc<Authenticator>| authenticator.certificate_expiry();
+        self.authenticators.iter().filter_map(move |(name, of)| Some((name.as_str(), expiry(of)?)))
+    }
+}
+
+/// Describes the ACLs that can match no client. Earlier releases accepted them, and an operator who relies on
+/// one to deny access must be warned.
+fn invalid_acl_warning(acls: &AclSet) -> Option<String> {
+    let mut invalid = acls.iter().filter_map(|acl| Some((acl, acl.validate().err()?)));
+    let (acl, reason) = invalid.next()?;
+    let others = invalid.count();
+    Some(format!(
+        "{} ACLs are for nobody, and neither allow nor deny anything; one is for {} from {:?} on {} {}: \
+         {reason}. Delete them, and add what was meant",
+        others + 1,
+        acl.principal,
+        acl.host,
+        acl.resource,
+        acl.name
+    ))
+}
+
+fn authorizer(config: &AuthorizerConfig) -> Result<Arc<Authorizer>, AccessError> {
+    let users = Principal::parse_all(&config.super_users).map_err(AccessError::SuperUsers)?;
+    let allow_without_acl = config.allow_without_acl;
+    Ok(Arc::new(Authorizer { super_users: users.into_iter().collect(), allow_without_acl }))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_security::acl::{Acl, Operation, PatternKind, Permission, ResourceKind};
+
+    use super::*;
+
+    #[test]
+    fn acls_that_match_no_client_are_reported() {
+        let acl = |principal: &str, host: &str| Acl {
+            resource: ResourceKind::Topic,
+            name: "orders".to_owned(),
+            pattern: PatternKind::Literal,
+            principal: principal.to_owned(),
+            host: host.to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Deny,
+        };
+        let mut acls = AclSet::default();
+        acls.insert(acl("User:ann", "10.0.0.0/8"));
+        assert_eq!(invalid_acl_warning(&acls), None);
+        acls.insert(acl("User:ann", "10.0.0.0/99"));
+        acls.insert(acl("bob", "*"));
+        let note = invalid_acl_warning(&acls).unwrap();
+        assert!(
+            note.starts_with("2 ACLs are for nobody") && note.contains("10.0.0.0/99"),
+            "{note}"
+        );
+    }
+}

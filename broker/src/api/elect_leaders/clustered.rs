@@ -1,0 +1,150 @@
+//! ElectLeaders in a multi-broker cluster: requests leadership transfers from the current leaders.
+//!
+//! Decides which partitions need an election, and returns Kafka's errors where none is possible. It casts no
+//! votes. An unclean election makes one replica the whole Raft group (`cluster::unclean_election`); its
+//! message names the lost data, even with error code 0.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kafka_protocol::messages::ElectLeadersResponse;
+use kafka_protocol::messages::elect_leaders_response::PartitionResult;
+use ottla_coordinator::metadata::{ControllerError, ElectionType, PartitionImage, TopicImage};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::PartitionId;
+
+use super::{RequestedPartitions, error_response, partition_result, topic_result};
+use crate::api::wire;
+use crate::cluster::groups::{LeaderTransfer, request_transfers};
+use crate::cluster::{Cluster, unclean_election};
+use crate::services::Services;
+
+type Results = BTreeMap<(String, PartitionId), (ErrorCode, Option<String>)>;
+
+pub(super) async fn elect(
+    services: Arc<Services>,
+    cluster: Arc<Cluster>,
+    election: i8,
+    requested: Option<RequestedPartitions>,
+) -> ElectLeadersResponse {
+    let election = ElectionType::from(election);
+    if let ElectionType::Unknown(code) = election {
+        let error = ControllerError::UnknownElectionType(code);
+        return error_response(requested.unwrap_or_default(), error.code(), error.message());
+    }
+    let all = requested.is_none();
+    let ElectionPlan { mut results, transfers, unclean } =
+        plan_elections(&services, election, requested);
+    let mut names = BTreeMap::new();
+    for (name, target) in &transfers {
+        names.insert((target.topic, target.partition), name.clone());
+    }
+    let moved =
+        request_transfers(&cluster, transfers.into_iter().map(|(_, target)| target).collect())
+            .await;
+    for (target, code) in moved {
+        let Some(name) = names.remove(&(target.topic, target.partition)) else { continue };
+        let code = ErrorCode::from_code(code);
+        let message = (code != ErrorCode::None).then(|| code.message().to_owned());
+        results.insert((name, PartitionId(target.partition)), (code, message));
+    }
+    let leaderless: Vec<unclean_election::PartitionRef> = unclean.keys().copied().collect();
+    let (leaders, commands) = (&services.leaders, &services.commands);
+    for (target, (code, words)) in
+        unclean_election::elect(&cluster, leaders, commands, &leaderless).await
+    {
+        let Some(name) = unclean.get(&target) else { continue };
+        results.insert((name.clone(), PartitionId(target.1)), (code, Some(words)));
+    }
+    let mut topics: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
+    for ((topic, partition), (code, message)) in results {
+        if all && code == ErrorCode::ElectionNotNeeded {
+            continue;
+        }
+        let result =
+            partition_result(partition, code.code()).with_error_message(wire::message(message));
+        topics.entry(topic).or_default().push(result);
+    }
+    let topics = topics.into_iter().map(|(topic, partitions)| topic_result(&topic, partitions));
+    ElectLeadersResponse::default().with_replica_election_results(topics.collect())
+}
+
+/// The elections to run, and the results that are already known.
+#[derive(Default)]
+struct ElectionPlan {
+    results: Results,
+    transfers: Vec<(String, LeaderTransfer)>,
+    /// Partitions without a leader or a majority, with their topic names.
+    unclean: BTreeMap<unclean_election::PartitionRef, String>,
+}
+
+fn plan_elections(
+    services: &Services,
+    election: ElectionType,
+    requested: Option<RequestedPartitions>,
+) -> ElectionPlan {
+    let (image, named) = (services.metadata.image(), requested.is_some());
+    let requested = requested.unwrap_or_else(|| {
+        let ids = |topic: &TopicImage| topic.iter().map(|(id, _)| id).collect();
+        image.topics().map(|topic| (topic.name.to_string(), ids(topic))).collect()
+    });
+    let mut plan = ElectionPlan::default();
+    for (name, partitions) in requested {
+        let topic = image.topic(&name);
+        for partition in partitions {
+            let action = match topic.map(|topic| (topic, topic.partition(partition))) {
+                None => Err(ControllerError::NoSuchTopic(name.clone())),
+                Some((_, None)) => Err(ControllerError::NoSuchPartition(name.clone(), partition)),
+                Some((topic, Some(state))) => {
+                    let stuck = named && image.lacks_majority(state);
+                    choose_action(services, topic, (partition, state), election, stuck)
+                }
+            };
+            match action {
+                Ok(ElectionAction::Transfer(target)) => plan.transfers.push((name.clone(), target)),
+                Ok(ElectionAction::Unclean(target)) => {
+                    plan.unclean.insert(target, name.clone());
+                }
+                Err(error) => {
+                    let refusal = (error.code(), error.message());
+                    plan.results.insert((name.clone(), partition), refusal);
+                }
+            }
+        }
+    }
+    plan
+}
+
+enum ElectionAction {
+    Transfer(LeaderTransfer),
+    Unclean(unclean_election::PartitionRef),
+}
+
+/// `stuck` means that the request names the partition and its leader cannot commit anything.
+fn choose_action(
+    services: &Services,
+    topic: &TopicImage,
+    (partition, state): (PartitionId, &PartitionImage),
+    election: ElectionType,
+    stuck: bool,
+) -> Result<ElectionAction, ControllerError> {
+    let view = services.leaders.view(topic.id, partition, state);
+    let preferred = state.preferred_leader();
+    match election {
+        ElectionType::Unclean if view.leader.is_some() && !stuck => {
+            Err(ControllerError::ElectionNotNeeded)
+        }
+        ElectionType::Unclean if state.replicas.len() > 1 => {
+            Ok(ElectionAction::Unclean((topic.id.as_u128(), partition.get())))
+        }
+        ElectionType::Unclean => Err(ControllerError::EligibleLeadersNotAvailable),
+        _ if view.leader == preferred => Err(ControllerError::ElectionNotNeeded),
+        _ => match preferred.filter(|node| view.leader.is_some() && view.isr.contains(node)) {
+            Some(to) => {
+                let (topic, partition) = (topic.id.as_u128(), partition.get());
+                Ok(ElectionAction::Transfer(LeaderTransfer { topic, partition, to: to.0 }))
+            }
+            None => Err(ControllerError::PreferredLeaderNotAvailable),
+        },
+    }
+}

@@ -1,0 +1,47 @@
+//! Logs and counts batches that are rejected as invalid, because many clients hide the error message.
+//!
+//! The log line is rate limited. Errors that clients retry automatically are not logged. Other modules decide
+//! to reject.
+
+use ottla_protocol::error_code::ErrorCode;
+
+use super::rejection::Rejection;
+use crate::api::handler::RequestContext;
+use crate::metadata::topics::TopicEntry;
+
+/// Counts a rejection, and logs it if the rate limit allows.
+pub(super) fn report(
+    ctx: &RequestContext,
+    topic: &TopicEntry,
+    partition: i32,
+    rejection: &Rejection,
+) {
+    if !is_invalid_batch(rejection.code) {
+        return;
+    }
+    ctx.services.metrics.count_rejected_batch(rejection.code);
+    let Some(untold) =
+        ctx.services.rejected_batches.record(&topic.name, rejection.code, ctx.now.mono)
+    else {
+        return;
+    };
+    let (error, reason) = (rejection.code.name(), rejection.message.as_deref().unwrap_or_default());
+    let (client, address) = (ctx.client_id.as_deref().unwrap_or_default(), ctx.connection.peer);
+    tracing::warn!(
+        topic = &*topic.name, partition, client, %address, error, reason, untold, "records are refused"
+    );
+}
+
+/// Whether the records themselves are invalid, so that a retry would be rejected too.
+const fn is_invalid_batch(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::CorruptMessage
+            | ErrorCode::InvalidRecord
+            | ErrorCode::InvalidTimestamp
+            | ErrorCode::MessageTooLarge
+            | ErrorCode::RecordListTooLarge
+            | ErrorCode::UnsupportedCompressionType
+            | ErrorCode::UnsupportedForMessageFormat
+    )
+}

@@ -1,0 +1,85 @@
+//! Authenticates a new connection (TLS, SASL) before its first request, and records the result in the audit
+//! log.
+//!
+//! The protocols are in `ottla_gate`; `access` creates each listener's authenticator.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use ottla_gate::{ApiVersionsFn, Authenticated};
+
+use crate::api::dispatch::{self, ClientIdCache};
+use crate::api::handler::{Dispatched, Outcome};
+use crate::client_session::{ClientSession, ConnectionInfo};
+use crate::platform::stream::Stream;
+use crate::services::Services;
+
+/// A connection that may send requests, and the bytes already read of the first one.
+type ReadyConnection = (Arc<ConnectionInfo>, Stream, BytesMut);
+
+/// Authenticates a connection as its listener's current config requires. `buffered` holds any bytes that
+/// another layer has already read.
+pub(crate) async fn authenticate(
+    services: &Arc<Services>,
+    unauthenticated: ConnectionInfo,
+    stream: Stream,
+    buffered: BytesMut,
+) -> Option<ReadyConnection> {
+    let configuration = services.configuration();
+    let security = &configuration.broker.security;
+    let authenticator = services.access.authenticator(&unauthenticated.listener);
+    let required = security.listener(&unauthenticated.listener);
+    let (Some(authenticator), Some(required)) =
+        (authenticator, required.filter(|required| !required.is_plaintext()))
+    else {
+        return Some((Arc::new(unauthenticated), stream, buffered));
+    };
+    let info = Arc::new(unauthenticated);
+    let versions = |frame: Bytes| api_versions(services, &info, frame);
+    let context = (&services.clock, &versions as ApiVersionsFn<'_>);
+    let admitted =
+        authenticator.authenticate(required, security.failure_delay, stream, context).await;
+    if let Some(audit_log) = services.access.audit_log() {
+        let principal = admitted.as_ref().map(|client| &**client.session.principal());
+        audit_log.record_login(
+            info.peer.ip(),
+            &info.listener,
+            principal.map_err(ToString::to_string),
+        );
+    }
+    match admitted {
+        Ok(Authenticated { stream, buffered, session }) => {
+            let (id, listener) = (info.id, Arc::clone(&info.listener));
+            let (peer, local, visitor) = (info.peer, info.local, ClientSession::new(session));
+            Some((
+                Arc::new(ConnectionInfo { id, peer, local, listener, client: visitor }),
+                stream,
+                buffered,
+            ))
+        }
+        Err(reason) => {
+            services.metrics.rejected_connections.inc();
+            let (peer, listener) = (info.peer, &*info.listener);
+            tracing::warn!(%peer, listener, %reason, "connection closed: it was not let in");
+            None
+        }
+    }
+}
+
+/// Handles ApiVersions, the only request that is served before authentication.
+fn api_versions(
+    services: &Arc<Services>,
+    info: &Arc<ConnectionInfo>,
+    frame: Bytes,
+) -> Result<Bytes, String> {
+    let now = services.clock.now();
+    match dispatch::client_request(services, info, &mut ClientIdCache::default(), frame, now) {
+        Dispatched::Now(Outcome::Write(response)) => {
+            let mut bytes = BytesMut::with_capacity(response.len());
+            response.copy_to(&mut bytes);
+            Ok(bytes.freeze())
+        }
+        Dispatched::Now(Outcome::Disconnect(reason)) => Err(reason),
+        _ => Err("ApiVersions is not answered".to_owned()),
+    }
+}

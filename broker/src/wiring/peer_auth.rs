@@ -1,0 +1,309 @@
+//! Configures authentication on the peer links between brokers.
+//!
+//! Chooses what the peer listener requires and how this broker authenticates to others: by the listener's own
+//! settings, the cluster secret, or accounts that all brokers share. `incoming` checks incoming connections.
+//! Invariant: with an authorizer only `super.users` count as brokers, because a client may have a certificate
+//! from the same CA. The cluster secret is known to brokers only.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use ottla_config::listener::ListenerRole;
+use ottla_config::security::{ClusterSecretConfig, ListenerSecurity};
+use ottla_config::{BrokerConfig, Secret};
+use ottla_gate::PeerSecurity;
+use ottla_replication::peer::{Dial, PeerStream};
+use ottla_security::{Principal, cluster_secret};
+
+use self::incoming::{AuthPolicy, IncomingPeerAuth, LogLimiter};
+use super::StartError;
+use crate::access_control::{AccessControl, AccessError};
+use crate::cluster::peer_listener::PeerAuthenticator;
+use crate::platform::clock::Clock;
+use crate::platform::host::Host;
+
+mod accounts;
+mod incoming;
+
+/// How this node opens and accepts peer links.
+pub(super) struct PeerAuthSetup {
+    pub(super) dial: Arc<dyn Dial>,
+    pub(super) acceptor: Option<Arc<dyn PeerAuthenticator>>,
+    /// Why this node must not form a new cluster. It may still restart in, or join, one that exists.
+    pub(super) formation_error: Option<String>,
+}
+
+/// The authentication that both ends of a link use.
+struct AuthScheme {
+    configured: ListenerSecurity,
+    /// One per account with which this broker can authenticate to a peer.
+    connectors: Vec<PeerSecurity>,
+    policy: AuthPolicy,
+    is_implicit: bool,
+}
+
+impl PeerAuthSetup {
+    /// Sets up incoming and outgoing authentication for the peer listener.
+    pub(super) fn new(
+        config: &BrokerConfig,
+        port: Option<&(Arc<str>, SocketAddr)>,
+        host: &Host,
+        access: &AccessControl,
+        clock: &Clock,
+    ) -> Result<Self, StartError> {
+        let Some((name, address)) = port else { return Ok(Self::unauthenticated(host)) };
+        let name = name.to_string();
+        let Some(security) = config.security.listener(&name) else {
+            return Ok(Self::unauthenticated(host));
+        };
+        let mut listeners = config.listeners.listeners.iter();
+        let is_shared = !listeners.any(|of| of.role == ListenerRole::Controller);
+        if is_shared && !security.is_plaintext() {
+            return Err(StartError::SharedPeerListener(name));
+        }
+        let Some(auth) = access.authenticator(&name) else {
+            return Ok(Self::unauthenticated(host));
+        };
+        let accounts = accounts::secret_lines(config, access.authorizer().map(|of| &**of));
+        let scheme = match &config.security.peers.secret {
+            Some(secret) => AuthScheme::from_secret(config, &name, security, (secret, accounts))?,
+            None if security.requires_auth() => AuthScheme::configured(config, &name, security)?,
+            None if !is_shared && !accounts.is_empty() => {
+                AuthScheme::from_accounts(config, &name, security, &accounts)?
+            }
+            None if !security.is_plaintext() => return Err(StartError::UnauthenticatedPeers(name)),
+            None => {
+                let refusal_to_form = formation_error(config, &name, access);
+                if refusal_to_form.is_some()
+                    || (accounts::clients_are_restricted(config) && !address.ip().is_loopback())
+                {
+                    tracing::warn!(%address, "{}", open_listener_warning(&name));
+                }
+                return Ok(Self {
+                    formation_error: refusal_to_form,
+                    ..Self::unauthenticated(host)
+                });
+            }
+        };
+        let AuthScheme { configured: security, connectors, policy, is_implicit } = scheme;
+        let is_optional = matches!(policy, AuthPolicy::Configured { is_required: false });
+        if is_optional && !is_implicit {
+            tracing::warn!(%address, "{}", optional_auth_warning(&name));
+        }
+        let refusal_to_form = (is_optional && requires_authentication(config, access))
+            .then(|| format!("{FORMATION_ERROR}: {}", optional_auth_warning(&name)));
+        let policy = Arc::new(policy);
+        let has_secret = is_implicit || config.security.peers.secret.is_some();
+        let guard = IncomingPeerAuth {
+            authenticator: auth,
+            security,
+            failure_delay: config.security.failure_delay,
+            authorizer: access.authorizer().filter(|_| !has_secret).cloned(),
+            audit_log: access.audit_log().cloned(),
+            policy: Arc::clone(&policy),
+            is_implicit,
+            clock: Arc::clone(clock),
+            log_limiter: LogLimiter::default(),
+        };
+        let log_limiter = LogLimiter::default();
+        Ok(Self {
+            dial: Arc::new(AuthenticatingDial {
+                host: host.clone(),
+                connectors,
+                policy,
+                clock: Arc::clone(clock),
+                log_limiter,
+            }),
+            acceptor: Some(Arc::new(guard)),
+            formation_error: refusal_to_form,
+        })
+    }
+
+    fn unauthenticated(host: &Host) -> Self {
+        Self { dial: Arc::new(host.clone()), acceptor: None, formation_error: None }
+    }
+}
+
+impl AuthScheme {
+    /// Uses the listener's own security settings.
+    fn configured(
+        config: &BrokerConfig,
+        name: &str,
+        security: &ListenerSecurity,
+    ) -> Result<Self, StartError> {
+        Ok(Self {
+            connectors: vec![build_connector(config, name, security)?],
+            configured: security.clone(),
+            policy: AuthPolicy::Configured { is_required: true },
+            is_implicit: false,
+        })
+    }
+
+    /// Uses the cluster secret. While it is optional, brokers can still connect with shared accounts, and
+    /// without TLS.
+    fn from_secret(
+        config: &BrokerConfig,
+        name: &str,
+        listener: &ListenerSecurity,
+        (secret, accounts): (&ClusterSecretConfig, Vec<String>),
+    ) -> Result<Self, StartError> {
+        let invalid = |reason| StartError::Secret { path: secret.path.clone(), reason };
+        let text =
+            std::fs::read_to_string(&secret.path).map_err(|error| invalid(error.to_string()))?;
+        cluster_secret::jaas_line(&text).map_err(|error| invalid(error.to_string()))?;
+        let mut lines = vec![format!("{text}\n")];
+        if !secret.is_required {
+            lines.extend(accounts);
+        }
+        let mut scheme = Self::from_lines(config, name, listener, &lines)?;
+        if !secret.is_required && listener.tls.is_some() {
+            let plain = ListenerSecurity { tls: None, ..listener.clone() };
+            for security in rotations(&plain, &lines).skip(1) {
+                scheme.connectors.push(build_connector(config, name, &security)?);
+            }
+        }
+        scheme.policy = AuthPolicy::Configured { is_required: secret.is_required };
+        Ok(scheme)
+    }
+
+    /// Uses the accounts that all brokers share, when no peer authentication is configured.
+    fn from_accounts(
+        config: &BrokerConfig,
+        name: &str,
+        listener: &ListenerSecurity,
+        accounts: &[String],
+    ) -> Result<Self, StartError> {
+        let mut scheme = Self::from_lines(config, name, listener, accounts)?;
+        if let Some(is_required) = config.security.peers.is_auth_required {
+            scheme.policy = AuthPolicy::Configured { is_required };
+        }
+        scheme.is_implicit = true;
+        Ok(scheme)
+    }
+
+    fn from_lines(
+        config: &BrokerConfig,
+        name: &str,
+        listener: &ListenerSecurity,
+        lines: &[String],
+    ) -> Result<Self, StartError> {
+        let all: Vec<ListenerSecurity> = rotations(listener, lines).collect();
+        let connectors = all
+            .iter()
+            .map(|security| build_connector(config, name, security))
+            .collect::<Result<_, _>>()?;
+        let security = all.into_iter().next().unwrap_or_else(|| listener.clone());
+        Ok(Self {
+            configured: security,
+            connectors,
+            policy: AuthPolicy::from_cluster(),
+            is_implicit: false,
+        })
+    }
+}
+
+/// One listener config per secret line. Each sends its own line and accepts all of them.
+fn rotations(
+    listener: &ListenerSecurity,
+    lines: &[String],
+) -> impl Iterator<Item = ListenerSecurity> {
+    (0..lines.len()).filter_map(|first| {
+        let text = [&lines[first..], &lines[..first]].concat().concat();
+        // Every line has already been parsed successfully.
+        let line = cluster_secret::jaas_line(&text).ok()?;
+        Some(listener.with_peer_auth(Secret::new(line)))
+    })
+}
+
+fn build_connector(
+    config: &BrokerConfig,
+    name: &str,
+    security: &ListenerSecurity,
+) -> Result<PeerSecurity, StartError> {
+    let connector =
+        PeerSecurity::new(name.to_owned(), security.clone(), config.security.peers.clone());
+    Ok(connector.map_err(AccessError::from)?)
+}
+
+const FORMATION_ERROR: &str = "refusing to form a new cluster whose ACLs anyone could bypass";
+
+/// Whether an open controller listener would defeat the authorizer. It does not where anonymous clients are
+/// super users anyway.
+fn requires_authentication(config: &BrokerConfig, access: &AccessControl) -> bool {
+    let restricts =
+        access.authorizer().is_some_and(|it| !it.super_users.contains(&Principal::anonymous()));
+    restricts && !config.security.peers.allows_unauthenticated
+}
+
+fn formation_error(
+    config: &BrokerConfig,
+    listener: &str,
+    access: &AccessControl,
+) -> Option<String> {
+    requires_authentication(config, access).then(|| {
+        format!(
+            "{FORMATION_ERROR}: {}. If a firewall protects the listener, set \
+             ottla.cluster.allow.unauthenticated=true instead",
+            open_listener_warning(listener)
+        )
+    })
+}
+
+fn open_listener_warning(listener: &str) -> String {
+    format!(
+        "the controller listener {listener} authenticates nobody, so anyone who reaches it can join as a \
+         broker with all permissions. Run `ottla cluster secret FILE`, copy the file to every node, and set \
+         ottla.cluster.secret.file=FILE"
+    )
+}
+
+fn optional_auth_warning(listener: &str) -> String {
+    format!(
+        "with ottla.cluster.secret.required=false anyone who reaches the controller listener {listener} can \
+         join as a broker. The setting is for the rolling restart of an existing cluster; remove it"
+    )
+}
+
+struct AuthenticatingDial {
+    host: Host,
+    connectors: Vec<PeerSecurity>,
+    policy: Arc<AuthPolicy>,
+    clock: Clock,
+    log_limiter: LogLimiter,
+}
+
+impl Dial for AuthenticatingDial {
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn PeerStream>>> {
+        Box::pin(async move {
+            let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+            let host = host.trim_start_matches('[').trim_end_matches(']');
+            let mut last_error = None;
+            for connector in &self.connectors {
+                let stream = self.host.dial(address).await?;
+                match connector.current().handshake(host, stream).await {
+                    Ok(stream) => return Ok(Box::new(stream) as Box<dyn PeerStream>),
+                    Err(error) => last_error = Some(error),
+                }
+            }
+            let allows_plain = self.policy.dials_unauthenticated();
+            if let Some(error) = last_error {
+                let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
+                if (is_denied || !allows_plain) && self.log_limiter.should_log(address, &self.clock)
+                {
+                    tracing::warn!(
+                        address, %error,
+                        "another broker does not let this one in: they have no secret in common, or no \
+                         super user with the same password in their settings"
+                    );
+                }
+                if !allows_plain {
+                    return Err(error);
+                }
+            }
+            // During a rolling restart, a peer that has not restarted yet still uses plaintext.
+            Ok(Box::new(self.host.dial(address).await?) as Box<dyn PeerStream>)
+        })
+    }
+}

@@ -1,0 +1,103 @@
+//! The client's cache of broker addresses, recently failed addresses and coordinators.
+//!
+//! The cache opens no connections. Invariant: its lock is never held across an await.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::metadata::ClusterView;
+
+/// The FindCoordinator key type, and the group id or transactional id.
+type CoordinatorKey<'a> = (i8, &'a str);
+
+#[derive(Debug, Default)]
+pub(crate) struct BrokerCache(Mutex<CacheState>);
+
+#[derive(Debug, Default)]
+struct CacheState {
+    brokers: BTreeMap<i32, String>,
+    /// Addresses that did not respond, with the most recent failure last.
+    failed: Vec<String>,
+    coordinators: BTreeMap<(i8, String), i32>,
+}
+
+impl BrokerCache {
+    fn state(&self) -> MutexGuard<'_, CacheState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether any broker has returned a broker list yet.
+    pub(crate) fn has_brokers(&self) -> bool {
+        !self.state().brokers.is_empty()
+    }
+
+    pub(crate) fn update(&self, view: &ClusterView) {
+        let brokers: BTreeMap<i32, String> =
+            view.brokers.iter().map(|broker| (broker.id, broker.address())).collect();
+        // A broker that is still starting may return an empty broker list.
+        if !brokers.is_empty() {
+            self.state().brokers = brokers;
+        }
+    }
+
+    pub(crate) fn address(&self, id: i32) -> Option<String> {
+        self.state().brokers.get(&id).cloned()
+    }
+
+    pub(crate) fn record_failure(&self, address: &str) {
+        let mut state = self.state();
+        state.failed.retain(|failed| failed != address);
+        state.failed.push(address.to_owned());
+    }
+
+    /// The addresses to try, in order: bootstrap addresses, then addresses from the metadata. Failed
+    /// addresses move to the end, with the oldest failure first.
+    pub(crate) fn candidates(&self, bootstrap: &[String]) -> Vec<String> {
+        let state = self.state();
+        let mut candidates: Vec<String> = Vec::new();
+        for address in bootstrap.iter().chain(state.brokers.values()) {
+            if !candidates.contains(address) {
+                candidates.push(address.clone());
+            }
+        }
+        let failure = |address: &String| state.failed.iter().position(|failed| failed == address);
+        candidates.sort_by_key(failure);
+        candidates
+    }
+
+    pub(crate) fn coordinator(&self, (kind, name): CoordinatorKey<'_>) -> Option<i32> {
+        self.state().coordinators.get(&(kind, name.to_owned())).copied()
+    }
+
+    pub(crate) fn set_coordinator(&self, (kind, name): CoordinatorKey<'_>, node: Option<i32>) {
+        let mut state = self.state();
+        match node {
+            Some(node) => state.coordinators.insert((kind, name.to_owned()), node),
+            None => state.coordinators.remove(&(kind, name.to_owned())),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::BrokerView;
+
+    #[test]
+    fn failed_addresses_are_tried_last() {
+        let cache = BrokerCache::default();
+        let bootstrap = ["h:1".to_owned(), "h:2".to_owned()];
+        assert!(!cache.has_brokers());
+        assert_eq!(cache.candidates(&bootstrap), ["h:1", "h:2"]);
+        let broker = |id: i32| BrokerView { id, host: "h".to_owned(), port: id, rack: None };
+        let brokers = vec![broker(1), broker(3)];
+        cache.update(&ClusterView { brokers, ..ClusterView::default() });
+        cache.update(&ClusterView::default());
+        assert!(cache.has_brokers());
+        assert_eq!(cache.candidates(&bootstrap), ["h:1", "h:2", "h:3"]);
+        cache.record_failure("h:1");
+        cache.record_failure("h:2");
+        cache.record_failure("h:1");
+        assert_eq!(cache.candidates(&bootstrap), ["h:3", "h:2", "h:1"]);
+    }
+}

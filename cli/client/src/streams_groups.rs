@@ -1,0 +1,99 @@
+//! Describes streams groups with StreamsGroupDescribe, and derives the partitions that each task reads.
+//!
+//! Other group types are in `groups`.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::messages::{
+    DescribedStreamsGroup, DescribedStreamsMember, StreamsGroupDescribeRequest, StreamsTaskIds,
+};
+
+use crate::error::ClientError;
+use crate::group_view::{GroupMemberView, GroupView, TaskView, is_described, sorted_members};
+use crate::offsets::Partition;
+use crate::{Client, text};
+
+/// The topics that the tasks of each subtopology read.
+type SourceTopics = BTreeMap<String, Vec<String>>;
+
+/// Describes a streams group. Returns `None` if the group has another type or does not exist.
+pub(crate) async fn describe(
+    client: &Client,
+    group: &str,
+    coordinator: i32,
+) -> Result<Option<GroupView>, ClientError> {
+    let response = client
+        .send_to::<StreamsGroupDescribeRequest>(coordinator, |_| StreamsGroupDescribeRequest {
+            group_ids: vec![text(group)],
+            ..StreamsGroupDescribeRequest::default()
+        })
+        .await?;
+    let Some(found) = response.groups.into_iter().next() else { return Ok(None) };
+    if !is_described(group, found.error_code, found.error_message.as_ref())? {
+        return Ok(None);
+    }
+    let sources = source_topics(&found);
+    let names: Vec<&str> = sources.values().flatten().map(String::as_str).collect();
+    // The group may have no topology. The list is then empty, which requests no topics.
+    let topics = client.metadata(Some(&names)).await?.topics;
+    let counts: BTreeMap<&str, usize> =
+        topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())).collect();
+    let members = found.members.iter().map(|described| member_view(described, &sources, &counts));
+    Ok(Some(GroupView {
+        id: group.to_owned(),
+        kind: "streams".to_owned(),
+        state: found.group_state.to_string(),
+        assignor: found.assignor_name.map(|name| name.to_string()).unwrap_or_default(),
+        coordinator,
+        members: sorted_members(members.collect()),
+    }))
+}
+
+fn source_topics(group: &DescribedStreamsGroup) -> SourceTopics {
+    let topology = group.topology.iter().filter_map(|topology| topology.subtopologies.as_ref());
+    let topics = topology.flatten().map(|subtopology| {
+        let repartition = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+        let names =
+            subtopology.source_topics.iter().chain(repartition).map(|name| name.to_string());
+        (subtopology.subtopology_id.to_string(), names.collect())
+    });
+    topics.collect()
+}
+
+fn member_view(
+    of: &DescribedStreamsMember,
+    sources: &SourceTopics,
+    counts: &BTreeMap<&str, usize>,
+) -> GroupMemberView {
+    let task_views = |role: &'static str, tasks: &[StreamsTaskIds]| -> Vec<TaskView> {
+        let each = tasks.iter().flat_map(|of| {
+            of.partitions.iter().map(move |partition| TaskView {
+                id: format!("{}_{partition}", &*of.subtopology_id),
+                role,
+            })
+        });
+        each.collect()
+    };
+    let input_partitions = |tasks: &StreamsTaskIds| -> Vec<Partition> {
+        let topics = sources.get(&*tasks.subtopology_id).into_iter().flatten();
+        let partitions = topics.flat_map(|topic| {
+            let count = counts.get(topic.as_str()).copied().unwrap_or(0);
+            let exists =
+                move |index: &&i32| usize::try_from(**index).is_ok_and(|index| index < count);
+            tasks.partitions.iter().filter(exists).map(move |index| (topic.clone(), *index))
+        });
+        partitions.collect()
+    };
+    let assignment = &of.assignment;
+    let mut tasks = task_views("active", &assignment.active_tasks);
+    tasks.extend(task_views("standby", &assignment.standby_tasks));
+    tasks.extend(task_views("warm-up", &assignment.warmup_tasks));
+    GroupMemberView {
+        member_id: of.member_id.to_string(),
+        instance_id: of.instance_id.as_ref().map(|id| id.to_string()),
+        client_id: of.client_id.to_string(),
+        host: of.client_host.to_string(),
+        partitions: assignment.active_tasks.iter().flat_map(input_partitions).collect(),
+        tasks,
+    }
+}

@@ -1,0 +1,27 @@
+//! The findings of `cluster health` about log directories that hang or are very slow.
+
+use kafka_protocol::messages::DescribeLogDirsRequest;
+use ottla_client::Client;
+use ottla_client::metadata::ClusterView;
+use ottla_protocol::messages::DirectoryStall;
+
+use super::Finding;
+
+/// The caller reports unreachable brokers.
+pub(super) async fn findings(client: &Client, view: &ClusterView) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for broker in &view.brokers {
+        let request = |_| DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
+        let Ok(response) = client.send_to(broker.id, request).await else { continue };
+        for directory in response.results {
+            let (severity, state) = match DirectoryStall::read(&directory.unknown_tagged_fields) {
+                Some(DirectoryStall::Hanging) => ("error", "hangs"),
+                Some(DirectoryStall::Slow) => ("warning", "is very slow"),
+                None => continue,
+            };
+            let finding = format!("log directory {} {state}; check its disk", &*directory.log_dir);
+            found.push(Finding { severity, subject: format!("broker {}", broker.id), finding });
+        }
+    }
+    found
+}

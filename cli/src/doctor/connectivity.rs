@@ -1,0 +1,138 @@
+//! The connectivity steps of `ottla doctor` for one address: DNS, TCP and ApiVersions.
+//!
+//! It also suggests the fix for a wrong advertised address. The check stops at the first failed step.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use ottla_client::ClientOptions;
+use ottla_client::connection::{Connection, cause_text};
+use ottla_client::error::ClientError;
+use ottla_client::metadata::BrokerView;
+use ottla_gate::ClientSecurity;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+
+use super::{Outcome, Step, StepTimer, handshake};
+use crate::units;
+
+/// Connects to `address` and appends each step to `steps`. Returns the connection if all steps succeed.
+pub(super) async fn connect(
+    address: &str,
+    (options, security): (&ClientOptions, Option<&ClientSecurity>),
+    steps: &mut Vec<Step>,
+) -> Option<Connection> {
+    let resolved = check_dns(address, steps).await?;
+    let time_limit = options.connect_timeout;
+    let socket = check_tcp(address, &resolved, time_limit, steps).await?;
+    match security {
+        Some(security) => handshake::check(address, socket, security, time_limit, steps).await?,
+        None => drop(socket),
+    }
+    let timer = StepTimer::start("apis", address);
+    match Connection::open(address, options).await {
+        Ok(connection) => {
+            let count = connection.api_versions().api_keys.len();
+            steps.push(timer.finish(Outcome::Ok, format!("speaks Kafka, {count} APIs")));
+            Some(connection)
+        }
+        Err(error) => {
+            let is_tls = security.is_none()
+                && handshake::fetch_certificate(address, time_limit).await.is_some();
+            let fix = match (&error, error.hint()) {
+                _ if is_tls => {
+                    "set security.protocol=SSL, or SASL_SSL where it asks for a password"
+                }
+                (_, Some(hint)) => hint,
+                (ClientError::Closed { .. } | ClientError::TimedOut { .. }, None) => {
+                    "a TLS or SASL listener ends plain connections like this: set security.protocol"
+                }
+                (ClientError::NotKafka { .. }, None) => {
+                    "this port serves something else: check the number"
+                }
+                _ => "the broker is too old or too new for this client",
+            };
+            let cause = if is_tls { "it speaks TLS".to_owned() } else { error.to_string() };
+            steps.push(timer.finish(Outcome::Failed, cause).fix(fix));
+            None
+        }
+    }
+}
+
+async fn check_dns(address: &str, steps: &mut Vec<Step>) -> Option<Vec<SocketAddr>> {
+    let timer = StepTimer::start("dns", address);
+    match lookup_host(address).await {
+        Ok(found) => {
+            let mut found: Vec<SocketAddr> = found.collect();
+            found.dedup();
+            let names: Vec<String> = found.iter().map(|one| one.ip().to_string()).collect();
+            steps.push(timer.finish(Outcome::Ok, names.join(", ")));
+            Some(found)
+        }
+        Err(error) => {
+            let step =
+                timer.finish(Outcome::Failed, format!("the name cannot be resolved: {error}"));
+            steps.push(step.fix("check the spelling, or add the name to DNS or /etc/hosts"));
+            None
+        }
+    }
+}
+
+async fn check_tcp(
+    address: &str,
+    resolved: &[SocketAddr],
+    time_limit: Duration,
+    steps: &mut Vec<Step>,
+) -> Option<TcpStream> {
+    let timer = StepTimer::start("tcp", address);
+    let mut last_error = "the name has no address".to_owned();
+    for target in resolved {
+        match timeout(time_limit, TcpStream::connect(target)).await {
+            Ok(Ok(socket)) => {
+                steps.push(timer.finish(Outcome::Ok, format!("connected to {target}")));
+                return Some(socket);
+            }
+            Ok(Err(error)) => last_error = format!("{target} {}", cause_text(&error)),
+            Err(_) => {
+                last_error = format!("{target} did not answer in {}", units::duration(time_limit))
+            }
+        }
+    }
+    let fix = if last_error.contains("refuses") {
+        "nothing listens there: start the broker, or check host and port in `listeners`"
+    } else {
+        "a firewall or a wrong address: check the way from here to there"
+    };
+    steps.push(timer.finish(Outcome::Failed, last_error).fix(fix));
+    None
+}
+
+/// The suggested fix when a broker's advertised address is unreachable from this machine.
+pub(super) fn advertised_fix(broker: &BrokerView, bootstrap: &str) -> String {
+    let host = bootstrap.rsplit_once(':').map_or(bootstrap, |(host, _)| host);
+    let local = broker
+        .host
+        .parse::<IpAddr>()
+        .map_or_else(|_| broker.host == "localhost", |ip| ip.is_loopback() || ip.is_unspecified());
+    let cause = if local {
+        format!("broker {} tells clients to come to {}, their own machine", broker.id, broker.host)
+    } else {
+        format!("broker {} tells clients to come to {}", broker.id, broker.address())
+    };
+    format!("{cause}; set on it: advertised.listeners=PLAINTEXT://{host}:{}", broker.port)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_names_the_line_to_change() {
+        let broker = BrokerView { id: 1, host: "localhost".to_owned(), port: 9092, rack: None };
+        let advice = advertised_fix(&broker, "kafka.example:9093");
+        assert!(advice.contains("their own machine"), "{advice}");
+        assert!(advice.ends_with("advertised.listeners=PLAINTEXT://kafka.example:9092"));
+        let broker = BrokerView { host: "10.0.0.7".to_owned(), ..broker };
+        assert!(!advertised_fix(&broker, "h:1").contains("own machine"));
+    }
+}

@@ -1,0 +1,56 @@
+//! The object store steps of `ottla doctor`: the brokers' access to the store, and the metadata backup.
+//!
+//! On request, the active controller writes, reads and deletes an object with the brokers' credentials. The
+//! CLI does not open the store itself, because it may have different credentials.
+//! Invariant: the access step is omitted if the client may not alter the cluster, or tiered storage is off.
+
+use std::time::Duration;
+
+use ottla_broker::backup::{RestoreRequest, RestoreResponse};
+use ottla_client::Client;
+use ottla_client::metadata::ClusterView;
+
+use super::{Outcome, Step, StepTimer};
+use crate::store_status;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A step for each broker whose backup or lease has a problem, or one step with the backup's age.
+pub(super) async fn check_backup(client: &Client, view: &ClusterView) -> Vec<Step> {
+    const STEP: &str = "metadata backup";
+    let timer = StepTimer::start(STEP, "");
+    let statuses = store_status::fetch_all(client, view).await;
+    let problems = statuses.iter().filter_map(|(broker, status)| {
+        let problem = status.problem()?;
+        let outcome = if problem.is_error { Outcome::Failed } else { Outcome::Warning };
+        Some(
+            StepTimer::start(STEP, format!("broker {broker}"))
+                .finish(outcome, problem.cause)
+                .fix(problem.hint),
+        )
+    });
+    let problems: Vec<Step> = problems.collect();
+    match statuses.iter().map(|(_, status)| status.backup_age_seconds).max() {
+        Some(age) if problems.is_empty() => vec![timer.finish(Outcome::Ok, format!("{age} s old"))],
+        _ => problems,
+    }
+}
+
+pub(super) async fn check_access(client: &Client) -> Option<Step> {
+    let timer = StepTimer::start("object store", "");
+    let query = RestoreRequest { check: true, ..RestoreRequest::new() };
+    loop {
+        let request = |version| query.to_request(version);
+        let response = client.send_to_controller(request, |_| false).await.ok()?;
+        match RestoreResponse::from_response(&response)? {
+            RestoreResponse::Running(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            RestoreResponse::Done(_) => {
+                return Some(timer.finish(Outcome::Ok, "writes, reads, lists and deletes"));
+            }
+            RestoreResponse::Refused { cause, cure: fix } => {
+                return Some(timer.finish(Outcome::Warning, cause).fix(fix));
+            }
+            RestoreResponse::NoStore => return None,
+        }
+    }
+}

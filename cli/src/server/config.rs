@@ -1,0 +1,271 @@
+//! Builds a server's configuration from the arguments, a file and the environment.
+//!
+//! It applies the defaults of `dev` and `--port`, and rejects `serve` without a data directory. The config
+//! crate parses the values.
+//! Invariant: a user's setting from any source overrides a default of `dev`.
+
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_broker::LogFilter;
+use ottla_config::ConfigLayers;
+use ottla_config::loader::{self, EnvironmentKind, LoadedConfig, Origin, SourceFile, Sources};
+
+use super::{DevArgs, ServeArgs};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::settings;
+
+/// Defaults for a single node on a developer's machine; Kafka's defaults are meant for clusters. Durability
+/// is not relaxed: `dev --data` keeps acknowledged records, as `serve` does.
+const DEV_DEFAULTS: &[(&str, &str)] = &[
+    // Every client that reaches the listener gets a working address, also if the broker is in a container.
+    ("advertised.listeners", "auto"),
+    ("ottla.console", "on"),
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("offsets.topic.replication.factor", "1"),
+    ("transaction.state.log.replication.factor", "1"),
+    ("transaction.state.log.min.isr", "1"),
+    ("share.coordinator.state.topic.replication.factor", "1"),
+    ("share.coordinator.state.topic.min.isr", "1"),
+];
+
+/// A validated server configuration.
+#[derive(Clone, Debug)]
+pub(super) struct ServerConfig {
+    pub(super) loaded: LoadedConfig,
+    pub(super) notes: Vec<String>,
+    pub(super) in_memory: bool,
+    pub(super) log_filter: Option<Arc<dyn LogFilter>>,
+    /// The client config file next to the server's, as `cert dev` creates it.
+    pub(super) client_config: Option<PathBuf>,
+    /// Reserves the controller's port until the broker binds it.
+    #[expect(dead_code, reason = "it is there as long as this is")]
+    pub(super) port_reservation: Option<Arc<OwnedFd>>,
+}
+
+impl ServerConfig {
+    pub(super) fn layers(&self) -> ConfigLayers {
+        self.loaded.layers()
+    }
+
+    pub(super) fn value(&self, key: &str) -> Option<&str> {
+        self.loaded.values.get(key).map(String::as_str)
+    }
+}
+
+pub(super) fn dev(
+    args: &DevArgs,
+    environment: Vec<(String, String)>,
+) -> Result<ServerConfig, Vec<Failure>> {
+    let settings = args.common.settings.clone();
+    let environment_kind = EnvironmentKind::UserShell;
+    let file = args.file.as_deref().map(read_file).transpose().map_err(|failure| vec![failure])?;
+    let mut loaded =
+        load(Sources { file, environment, environment_kind, settings, ..Sources::default() })?;
+    let mut default = |key: &str, value: String| {
+        loaded.values.entry(key.to_owned()).or_insert(value);
+    };
+    for (key, value) in DEV_DEFAULTS {
+        default(key, (*value).to_owned());
+    }
+    default("listeners", format!("PLAINTEXT://localhost:{}", args.port));
+    if args.port == 0 {
+        default("ottla.http.listener", "127.0.0.1:0".to_owned());
+    }
+    let has_log_dirs =
+        loaded.origins.contains_key("log.dirs") || loaded.origins.contains_key("log.dir");
+    if let Some(directory) = &args.data {
+        loaded.values.insert("log.dirs".to_owned(), directory_text(directory)?);
+    }
+    let in_memory = args.data.is_none() && !has_log_dirs;
+    let client_config = args.file.as_deref().map(|file| file.with_file_name("client.properties"));
+    let client_config = client_config.filter(|file| file.exists());
+    Ok(ServerConfig { client_config, ..server_config(loaded, in_memory) })
+}
+
+pub(super) fn serve(
+    args: &ServeArgs,
+    environment: Vec<(String, String)>,
+) -> Result<ServerConfig, Vec<Failure>> {
+    let file = args.file.as_deref().map(read_file).transpose().map_err(|failure| vec![failure])?;
+    let settings = args.common.settings.clone();
+    let mut loaded = load(Sources { file, environment, settings, ..Sources::default() })?;
+    if !loaded.values.contains_key("log.dirs") && !loaded.values.contains_key("log.dir") {
+        return Err(vec![
+            Failure::usage("no place for data is configured").fix(
+                "set log.dirs, in the file or with --set log.dirs=DIR; `ottla dev` needs none",
+            ),
+        ]);
+    }
+    if let Some(port) = args.port {
+        let listeners = loaded.values.get("listeners").map_or("PLAINTEXT://:9092", String::as_str);
+        let updated = with_port(listeners, port).map_err(|failure| vec![failure])?;
+        loaded.values.insert("listeners".to_owned(), updated);
+        if port == 0 {
+            let http = "127.0.0.1:0".to_owned();
+            loaded.values.entry("ottla.http.listener".to_owned()).or_insert(http);
+        }
+    }
+    Ok(server_config(loaded, false))
+}
+
+/// Loads the configuration without the adjustments of `dev` or `serve`, as `config show` does.
+pub(crate) fn load_file(
+    file: Option<&Path>,
+    environment: Vec<(String, String)>,
+    settings: &[String],
+) -> Result<LoadedConfig, Vec<Failure>> {
+    let file = file.map(read_file).transpose().map_err(|failure| vec![failure])?;
+    load(Sources { file, environment, settings: settings.to_vec(), ..Sources::default() })
+}
+
+fn server_config(mut loaded: LoadedConfig, in_memory: bool) -> ServerConfig {
+    let notes = std::mem::take(&mut loaded.notes);
+    ServerConfig {
+        loaded,
+        notes,
+        in_memory,
+        log_filter: None,
+        client_config: None,
+        port_reservation: None,
+    }
+}
+
+fn load(mut sources: Sources) -> Result<LoadedConfig, Vec<Failure>> {
+    // The broker may inherit environment variables that the user set for client commands.
+    sources.environment.retain(|(variable, _)| !settings::is_client_only(variable));
+    sources.lookup = settings::SYSTEM_LOOKUP;
+    loader::load(&sources).map_err(|error| {
+        error
+            .problems
+            .into_iter()
+            .map(|problem| {
+                Failure::new("BAD_CONFIG", problem.sentence, Exit::Usage)
+                    .with_target(origin_text(&problem.origin))
+            })
+            .collect()
+    })
+}
+
+pub(crate) fn origin_text(origin: &Origin) -> String {
+    origin.to_string()
+}
+
+fn read_file(path: &Path) -> Result<SourceFile, Failure> {
+    let bytes = std::fs::read(path).map_err(|error| {
+        Failure::usage(format!("the configuration cannot be read: {error}"))
+            .with_target(path.display().to_string())
+    })?;
+    Ok(SourceFile { path: path.to_owned(), bytes })
+}
+
+fn directory_text(directory: &Path) -> Result<String, Vec<Failure>> {
+    let text = directory.to_str().filter(|text| !text.contains(',') && !text.is_empty());
+    text.map(str::to_owned).ok_or_else(|| {
+        let message = "the name of a data directory must be text without commas";
+        vec![Failure::usage(message).with_target(directory.display().to_string())]
+    })
+}
+
+/// Replaces the port of the only listener, or of all listeners if `port` is 0.
+fn with_port(listeners: &str, port: u16) -> Result<String, Failure> {
+    let each: Vec<&str> = listeners.split(',').map(str::trim).collect();
+    if each.len() > 1 && port != 0 {
+        return Err(Failure::usage(format!(
+            "--port {port}: there are {} listeners; set their ports in `listeners`",
+            each.len()
+        )));
+    }
+    let updated = each.into_iter().map(|listener| match listener.rsplit_once(':') {
+        Some((rest, _)) => format!("{rest}:{port}"),
+        None => listener.to_owned(),
+    });
+    Ok(updated.collect::<Vec<_>>().join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::CommonArgs;
+
+    fn common(settings: &[&str]) -> CommonArgs {
+        CommonArgs {
+            settings: settings.iter().map(|text| (*text).to_owned()).collect(),
+            print: None,
+            exit_with_parent: false,
+            log: None,
+        }
+    }
+
+    fn dev_with(data: Option<&str>, port: u16, settings: &[&str]) -> ServerConfig {
+        let (file, data) = (None, data.map(Into::into));
+        let args = DevArgs { file, data, port, control: false, common: common(settings) };
+        dev(&args, Vec::new()).expect("valid")
+    }
+
+    #[test]
+    fn dev_has_defaults_that_settings_override() {
+        let plain = dev_with(None, 9092, &[]);
+        assert!(plain.in_memory);
+        assert_eq!(plain.value("listeners"), Some("PLAINTEXT://localhost:9092"));
+        assert_eq!(plain.value("ottla.http.listener"), None);
+        let free = dev_with(Some("/x"), 0, &["ottla.durability=page-cache"]);
+        assert!(!free.in_memory);
+        assert_eq!(free.value("ottla.durability"), Some("page-cache"));
+        assert_eq!(plain.value("ottla.durability"), None, "fsync, as everywhere");
+        assert_eq!(free.value("ottla.http.listener"), Some("127.0.0.1:0"));
+        assert_eq!(free.value("log.dirs"), Some("/x"));
+        assert!(!dev_with(None, 0, &["log.dirs=/y"]).in_memory);
+    }
+
+    #[test]
+    fn client_settings_in_the_environment_are_accepted() {
+        let args = DevArgs { file: None, data: None, port: 0, control: false, common: common(&[]) };
+        let start = |variable: &str| dev(&args, vec![(variable.to_owned(), "1000".to_owned())]);
+        assert!(start("OTTLA_SESSION_TIMEOUT_MS").is_ok());
+        assert!(start("OTTLA_SESSION_TIMEOUT_MSS").is_err());
+        let both = start("OTTLA_REQUEST_TIMEOUT_MS").expect("a broker's, too");
+        assert_eq!(both.value("request.timeout.ms"), Some("1000"));
+    }
+
+    #[test]
+    fn application_environment_variables_are_ignored() {
+        let args = DevArgs { file: None, data: None, port: 0, control: false, common: common(&[]) };
+        let variables = [
+            ("KAFKA_BROKER_URL", "localhost:9092"),
+            ("KAFKA_SESSION_TIMEOUT_MS", "10000"),
+            ("KAFKA_COMPRESSION_TYPE", "none"),
+            ("KAFKA_SSL_KEY_LOCATION", "/etc/ssl/app.key"),
+        ];
+        let environment = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let plain = dev(&args, Vec::new()).expect("valid");
+        let configured = dev(&args, environment.to_vec()).expect("valid");
+        assert_eq!(configured.loaded.values, plain.loaded.values);
+        assert_eq!(configured.notes.len(), 1, "{:?}", configured.notes);
+    }
+
+    #[test]
+    fn serve_needs_a_data_directory() {
+        let args =
+            |settings: &[&str], port| ServeArgs { file: None, port, common: common(settings) };
+        let failures = serve(&args(&[], None), Vec::new()).expect_err("no place");
+        assert_eq!(failures[0].exit, Exit::Usage);
+        let served = serve(&args(&["log.dirs=/x"], Some(0)), Vec::new()).expect("valid");
+        assert_eq!(served.value("listeners"), Some("PLAINTEXT://:0"));
+        let wrong = serve(&args(&["log.dirs=/x", "num.partition=3"], None), Vec::new());
+        let failures = wrong.expect_err("misspelt");
+        assert!(failures[0].message.contains("num.partitions"), "{failures:?}");
+    }
+
+    #[test]
+    fn listener_ports_are_replaced() {
+        assert_eq!(with_port("A://h:1", 5).ok().as_deref(), Some("A://h:5"));
+        assert_eq!(
+            with_port("A://h:1, B://[::1]:2", 0).ok().as_deref(),
+            Some("A://h:0,B://[::1]:0")
+        );
+        assert!(with_port("A://h:1,B://h:2", 5).is_err());
+    }
+}

@@ -1,0 +1,106 @@
+//! Signal handling for commands: SIGINT (Ctrl-C), SIGTERM (from `timeout`, services and containers) and
+//! SIGHUP.
+//!
+//! Each command does its own cleanup.
+//! Invariant: if SIGHUP is ignored at startup, as under `nohup`, it stays ignored.
+
+use std::io::{self, IsTerminal, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::exit::Exit;
+
+/// The poll interval while the other thread holds the output lock.
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Completes at the first SIGINT, SIGTERM or SIGHUP after this call, even if it arrives before the first
+/// poll. For commands that clean up before they exit.
+pub(crate) fn shutdown_signal() -> impl Future<Output = ()> {
+    let kinds = [Some(SignalKind::interrupt()), Some(SignalKind::terminate()), hangup_signal()];
+    let [mut interrupt, mut terminate, mut hang_up] = kinds.map(|kind| signal(kind?).ok());
+    async move {
+        tokio::select! {
+            () = recv_signal(&mut interrupt) => {}
+            () = recv_signal(&mut terminate) => {}
+            () = recv_signal(&mut hang_up) => {}
+        }
+    }
+}
+
+pub(crate) async fn recv_signal(signal: &mut Option<Signal>) {
+    match signal {
+        Some(signal) => {
+            signal.recv().await;
+        }
+        None => std::future::pending().await,
+    }
+}
+
+/// SIGHUP, unless the process was started with it ignored, because a handler would override that. Also `None`
+/// if the disposition cannot be determined.
+pub(crate) fn hangup_signal() -> Option<SignalKind> {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let is_enabled = ignored_signals(&status).is_some_and(|ignored| ignored & 1 == 0);
+    is_enabled.then(SignalKind::hangup)
+}
+
+/// Parses the mask of ignored signals. Bit 0 is signal 1, SIGHUP.
+fn ignored_signals(status: &str) -> Option<u64> {
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+    u64::from_str_radix(mask.trim(), 16).ok()
+}
+
+/// A lock that lets either the command or the Ctrl-C handler write the final output.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OutputLock(Arc<AtomicBool>);
+
+impl OutputLock {
+    /// Blocks until the lock is acquired. If the other thread holds it, the process is about to exit.
+    pub(crate) fn acquire(&self) {
+        while self.0.swap(true, Ordering::AcqRel) {
+            std::thread::park_timeout(LOCK_POLL_INTERVAL);
+        }
+    }
+
+    pub(crate) fn release(&self) {
+        self.0.store(false, Ordering::Release);
+    }
+}
+
+/// On Ctrl-C, calls `on_interrupt` and exits the process. A dedicated thread waits for the signal, because
+/// the command may be blocked on a file or on terminal input.
+pub(crate) fn exit_on_ctrl_c(
+    output_lock: OutputLock,
+    on_interrupt: impl FnOnce() + Send + 'static,
+) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    // Register before spawning the thread, so that no signal is missed.
+    let mut interrupt = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
+    std::thread::spawn(move || {
+        runtime.block_on(interrupt.recv());
+        output_lock.acquire();
+        on_interrupt();
+        let mut err = io::stderr();
+        if err.is_terminal() {
+            // End the prompt or progress line, so that the shell starts on a new line.
+            writeln!(err).ok();
+        }
+        std::process::exit(Exit::Interrupted.code().into());
+    });
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ignored_signals_are_read() {
+        let status = "SigBlk:\t0000000000000000\nSigIgn:\t0000000000001001\n";
+        assert_eq!(ignored_signals(status), Some(0x1001));
+        assert_eq!(ignored_signals(""), None);
+    }
+}

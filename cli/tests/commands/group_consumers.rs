@@ -1,0 +1,87 @@
+//! Tests of `consume --group`: coordinator failover, and leaving the group on a signal.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use ottla_harness::blocking::TestCluster;
+use rustix::process::{Pid, Signal, kill_process};
+
+/// A process that is killed when the test ends or fails.
+struct Consumer(Child);
+
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+fn ottla(bootstrap: &str, args: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command
+        .args(args.split(' '))
+        .env_clear()
+        .env("OTTLA_BOOTSTRAP_SERVERS", bootstrap)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped());
+    command
+}
+
+/// The node id of a group's coordinator, from `group describe`.
+fn coordinator(bootstrap: &str, group: &str) -> i32 {
+    let output = ottla(bootstrap, &format!("group describe {group} --format json"))
+        .output()
+        .expect("it runs");
+    let text = String::from_utf8(output.stdout).expect("text");
+    let (_, after) = text.split_once("\"coordinator\":").expect(&text);
+    let digits: String = after.trim_start().chars().take_while(char::is_ascii_digit).collect();
+    digits.parse().expect(&text)
+}
+
+#[test]
+fn a_group_consumer_survives_the_loss_of_its_coordinator() {
+    let mut cluster = TestCluster::builder()
+        .brokers(3)
+        .topic_with("t", |t| t.partitions(1).replicas(3))
+        .config("group.initial.rebalance.delay.ms", "0")
+        .start_blocking()
+        .unwrap();
+    let bootstrap = cluster.bootstrap().to_owned();
+    cluster.produce("t", 0, &[(b"", b"before")]).unwrap();
+    let mut consumer = Consumer(
+        ottla(
+            &bootstrap,
+            "consume t -o start --group g -X session.timeout.ms=30000 -X heartbeat.interval.ms=50",
+        )
+        .spawn()
+        .unwrap(),
+    );
+    let mut lines = BufReader::new(consumer.0.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "before");
+    cluster.kill(coordinator(&bootstrap, "g"));
+    cluster.produce("t", 0, &[(b"", b"after")]).unwrap();
+    // Delivery is at least once, so an uncommitted record may be repeated.
+    let mut rest = lines.map(Result::unwrap).skip_while(|line| line == "before");
+    assert_eq!(rest.next().as_deref(), Some("after"), "it goes on");
+}
+
+#[test]
+fn a_stopped_consumer_leaves_its_group() {
+    let cluster = TestCluster::builder()
+        .topic("t", 1)
+        .config("group.initial.rebalance.delay.ms", "0")
+        .start_blocking()
+        .unwrap();
+    cluster.produce("t", 0, &[(b"", b"first")]).unwrap();
+    for signal in [Signal::TERM, Signal::INT] {
+        let mut consumer =
+            Consumer(ottla(cluster.bootstrap(), "consume t -o start --group g").spawn().unwrap());
+        let mut lines = BufReader::new(consumer.0.stdout.take().unwrap()).lines();
+        assert_eq!(lines.next().unwrap().unwrap(), "first");
+        kill_process(Pid::from_child(&consumer.0), signal).unwrap();
+        assert_eq!(consumer.0.wait().unwrap().code(), Some(130), "{signal:?}");
+        // The deletion would be rejected if the group still had a member.
+        let deleted = ottla(cluster.bootstrap(), "group delete g --yes").output().unwrap();
+        assert!(deleted.status.success(), "{signal:?}: {deleted:?}");
+    }
+}

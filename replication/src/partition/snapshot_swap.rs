@@ -1,0 +1,115 @@
+//! Replaces a partition's log with a snapshot received from a peer.
+//!
+//! Names the staging directory of the incoming log, and swaps the logs under the partition's lock. It does
+//! not decide whether to replace a log.
+//!
+//! Invariant: the incoming log is durable before it replaces the old one, and is committed up to its end.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ottla_protocol::model::{Now, Offset, Uuid};
+use ottla_storage::log_dir::{DirStage, PartitionDirName};
+use ottla_storage::{
+    IncomingLog, IncomingLogError, LogError, LogManifest, OutgoingLog, ReplaceLogError,
+};
+
+use super::flushing::LogFlush;
+use super::{Partition, RemoteState};
+use crate::raft::SnapshotProvider;
+
+/// File names have at most 255 bytes, and a truncated topic name would be mistaken for another topic.
+const NAME_BYTES_MAX: usize = 255;
+
+impl SnapshotProvider for Partition {
+    fn open_transfer(&self, next: Offset) -> io::Result<OutgoingLog> {
+        let shipment = self.inspect(|log, _| log.outgoing(next)).map_err(io::Error::other)?;
+        shipment.map_err(io::Error::other)
+    }
+
+    fn local_start(&self) -> Offset {
+        self.watermarks().local_start
+    }
+
+    fn remote_state(&self) -> Option<RemoteState> {
+        Self::remote_state(self)
+    }
+}
+
+impl Partition {
+    /// Starts receiving a log in an unused directory next to the current log. Transfers before the last
+    /// restart may have left directories behind, and the swap also needs a free name for the old log.
+    pub(crate) fn begin_incoming_log(
+        &self,
+        manifest: LogManifest,
+        now: Now,
+    ) -> Result<IncomingLog, IncomingLogError> {
+        let state = self.state.lock();
+        let (dir_name, text) = loop {
+            let number = self.incoming_count.fetch_add(1, Ordering::Relaxed) + 1;
+            let name_in = |stage| {
+                PartitionDirName::in_stage(self.name.clone(), stage, Uuid::from_u128(number.into()))
+            };
+            let (dir_name, old_dir) = (name_in(DirStage::Future), name_in(DirStage::Deleting));
+            if !state.log.sibling_exists(&dir_name.text())?
+                && !state.log.sibling_exists(&old_dir.text())?
+            {
+                let text = dir_name.text();
+                break (dir_name, text);
+            }
+        };
+        if PartitionDirName::parse(&text).as_ref() != Some(&dir_name) || text.len() > NAME_BYTES_MAX
+        {
+            let name = &self.name;
+            let text = format!("the name of {name} is too long for the folder of a second log");
+            return Err(IncomingLogError::Invalid(text));
+        }
+        let dir = state.log.dir().with_file_name(text);
+        state.log.incoming(dir, manifest, now)
+    }
+
+    /// Replaces the log with a received one, which is fully committed. Durable on return.
+    pub(crate) fn replace_log(
+        self: &Arc<Self>,
+        incoming: IncomingLog,
+        now: Now,
+    ) -> Result<(), ReplaceLogError> {
+        let name =
+            incoming.dir().file_name().and_then(|name| PartitionDirName::parse(name.to_str()?));
+        let mut state = self.state.lock();
+        let Some(name) = name else {
+            let (action, path) = ("name the folder of", incoming.dir().to_path_buf());
+            let source = io::ErrorKind::InvalidInput.into();
+            return Err(ReplaceLogError::Unchanged(LogError::Io { action, path, source }));
+        };
+        let old_dir = PartitionDirName { stage: DirStage::Deleting, ..name };
+        let old_dir = state.log.dir().with_file_name(old_dir.text());
+        let exchanged = state.log.replace_with(incoming, &old_dir, now);
+        let old_dir = match exchanged {
+            Ok(old_dir) => old_dir,
+            Err(error) => {
+                let (ReplaceLogError::Unchanged(log) | ReplaceLogError::Interrupted(log)) = &error;
+                self.handle_log_error(state, log);
+                return Err(error);
+            }
+        };
+        // Pending flushes of the old log must not apply to the new one.
+        state.flush = Arc::new(LogFlush::new(Arc::downgrade(self)));
+        let end = state.log.log_end();
+        self.log_end.store(end.get(), Ordering::Release);
+        self.log_replaced.store(true, Ordering::Release);
+        let bytes = state.bytes_committed;
+        let wakeups = self.advance_high_watermark(&mut state, end, bytes);
+        drop(state);
+        wakeups.notify();
+        old_dir.remove();
+        Ok(())
+    }
+
+    /// Whether the log was replaced or emptied since the last call, which invalidates any state about its
+    /// files.
+    pub(crate) fn take_log_replaced(&self) -> bool {
+        self.log_replaced.swap(false, Ordering::AcqRel)
+    }
+}

@@ -1,0 +1,402 @@
+//! The election driver: one task that monitors all peers and groups of a broker.
+//!
+//! It ticks the failure detector and the election scheduler, and executes their decisions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
+
+use super::groups::{GroupRpc, GroupStarter};
+use super::links::Links;
+use crate::elections::{
+    ElectionScheduler, KnownLeader, LeaderlessGroup, RestartScheduler, leaderless_cause,
+};
+use crate::leadership::Claim;
+use crate::liveness::{FailureDetector, Liveness, LivenessEvent};
+use crate::raft::GroupId;
+
+/// The interval of liveness checks. Well below the suspicion timeout, and equal to the heartbeat interval, so
+/// that an idle process wakes once for both.
+const TICK: Duration = Duration::from_millis(125);
+/// The minimum interval between scans of all groups. The interval is also at least `SCAN_PAUSE_FACTOR` times
+/// the last scan's duration, since scanning thousands of groups would take a whole core while leaderships
+/// move.
+const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const SCAN_PAUSE_FACTOR: u32 = 5;
+/// The interval of ISR checks. The lag limit for the ISR is many times longer.
+const ISR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long ISR checks continue after the last append response, which takes a moment to become visible.
+const ISR_CHECK_WINDOW: Duration = Duration::from_secs(3);
+/// How long groups may take to accept a request from the driver.
+const GROUP_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) struct ElectionDriver {
+    links: Arc<Links>,
+    starter: Option<Arc<dyn GroupStarter>>,
+    elections: ElectionScheduler,
+    restarts: RestartScheduler,
+    last_scan: MonoTime,
+    /// How long the last scan took.
+    scan_duration: Duration,
+    /// When the ISRs of all locally led groups were last computed.
+    last_isr_check: MonoTime,
+    /// The last observed count of appends to other brokers, and when it changed.
+    appends: (u64, MonoTime),
+    /// When that count was last found to be idle.
+    idle_at: MonoTime,
+    /// A group has stopped and may be restarted.
+    has_stopped_groups: bool,
+    /// The version of the leadership table when the last scan began.
+    seen_version: u64,
+    /// Groups led here whose ISR lacks a replica on a live broker. They are checked at every tick.
+    joining: BTreeSet<GroupId>,
+    /// Requests to groups from the latest checks. They are sent together, without waiting for a busy group.
+    step_downs: Vec<BoxFuture<'static, ()>>,
+    probes: Vec<BoxFuture<'static, ()>>,
+}
+
+impl ElectionDriver {
+    pub(crate) fn new(links: Arc<Links>, starter: Option<Arc<dyn GroupStarter>>) -> Self {
+        let shared = &links.shared;
+        let settings = shared.settings.elections.clone();
+        let now = shared.now();
+        let elections = ElectionScheduler::new(shared.me, settings, now);
+        Self {
+            elections,
+            restarts: RestartScheduler::default(),
+            starter,
+            last_scan: now,
+            scan_duration: Duration::ZERO,
+            last_isr_check: now,
+            appends: (0, now),
+            idle_at: MonoTime::default(),
+            has_stopped_groups: false,
+            seen_version: 0,
+            joining: BTreeSet::new(),
+            step_downs: Vec::new(),
+            probes: Vec::new(),
+            links,
+        }
+    }
+
+    pub(crate) async fn run(mut self) {
+        let shared = Arc::clone(&self.links.shared);
+        let mut tick = shared.next_tick(TICK);
+        let mut groups = shared.groups.subscribe();
+        let mut scan = true;
+        loop {
+            let now = shared.now();
+            let since = now.since(self.last_scan);
+            let pause = SCAN_INTERVAL_MIN.max(self.scan_duration * SCAN_PAUSE_FACTOR);
+            if scan && since < pause {
+                tokio::time::sleep(pause - since).await;
+            }
+            let liveness_changed = self.update_liveness();
+            if liveness_changed {
+                // Force an ISR check: a suspected peer is out of sync at once.
+                self.last_isr_check = MonoTime::default();
+            }
+            let regular = since >= shared.settings.elections.scan_interval;
+            if liveness_changed
+                || scan
+                || self.is_newly_down(now)
+                || (regular && self.needs_scan(now))
+            {
+                groups.mark_unchanged();
+                drop(shared.groups.take_changes());
+                self.scan_groups();
+                scan = false;
+            }
+            self.campaign();
+            self.send_requests();
+            let next = self.elections.deadline().map(|due| due.since(shared.now()));
+            tokio::select! {
+                biased;
+                () = shared.stopped() => return,
+                () = tokio::time::sleep_until(tick) => {
+                    tick = shared.next_tick(TICK);
+                    self.check_joining();
+                }
+                Ok(()) = groups.changed() => scan |= !self.check_changed_groups(),
+                () = sleep_or_pend(next) => {}
+            }
+        }
+    }
+
+    /// Whether a scan may find anything new. With thousands of groups, scans are most of an idle broker's
+    /// work.
+    fn needs_scan(&mut self, now: MonoTime) -> bool {
+        self.needs_isr_check(now)
+            || self.seen_version != self.links.shared.table.version()
+            || self.elections.deadline().is_some()
+            || self.has_stopped_groups
+            || !self.joining.is_empty()
+    }
+
+    /// Whether a suspected peer has come to count as down since the last scan.
+    fn is_newly_down(&self, now: MonoTime) -> bool {
+        let shared = &self.links.shared;
+        let since = shared.liveness.lock().last_suspicion();
+        let down = since.map(|since| since.plus(shared.settings.down_after));
+        down.is_some_and(|down| self.last_scan < down && down <= now)
+    }
+
+    fn check_joining(&mut self) {
+        let shared = Arc::clone(&self.links.shared);
+        let now = shared.now();
+        let groups: Vec<_> =
+            self.joining.iter().filter_map(|id| Some((*id, shared.groups.get(id)?))).collect();
+        if groups.is_empty() {
+            return;
+        }
+        let liveness = shared.liveness.lock().clone();
+        for (id, group) in groups {
+            self.check_group(&id, &*group, (now, false), &liveness);
+        }
+    }
+
+    fn send_requests(&mut self) {
+        let mut requests = std::mem::take(&mut self.step_downs);
+        if !requests.is_empty() && !self.links.shared.is_shutting_down() {
+            tracing::warn!(
+                partitions = requests.len(),
+                "stepping down as leader: a majority of the replicas cannot be reached"
+            );
+        }
+        requests.append(&mut self.probes);
+        if !requests.is_empty() {
+            tokio::spawn(tokio::time::timeout(GROUP_REQUEST_TIMEOUT, join_all(requests)));
+        }
+    }
+
+    /// Announces that this node leads a group, with its ISR.
+    fn claim(
+        &mut self,
+        (id, group): (&GroupId, &dyn GroupRpc),
+        epoch: LeaderEpoch,
+        (now, check_isr): (MonoTime, bool),
+        liveness: &FailureDetector,
+    ) {
+        let shared = &self.links.shared;
+        let is_claimed = |claim: Option<&Claim>| {
+            claim.is_some_and(|it| it.leader == shared.me && it.epoch == epoch)
+        };
+        if !check_isr && shared.table.with_claim(id, is_claimed) && !self.joining.contains(id) {
+            return;
+        }
+        let voters = group.established_voters();
+        // The ISR outlasts its leader, as in Kafka. After a restart of all replicas it is not known.
+        let mut before = match shared.table.last_known(id) {
+            Some(claim) => claim.isr,
+            None if group.is_new() => voters.clone(),
+            None => Vec::new(),
+        };
+        before.retain(|node| liveness.is_alive(*node));
+        let mut isr = group.isr(now.since(self.idle_at), &before);
+        isr.retain(|node| !matches!(liveness.status(*node), Liveness::Suspected { .. }));
+        if voters.iter().any(|node| liveness.is_alive(*node) && !isr.contains(node)) {
+            self.joining.insert(*id);
+            // In an idle group nothing else would make the follower respond.
+            self.probes.extend(check_isr.then(|| group.probe_followers()));
+        } else {
+            self.joining.remove(id);
+        }
+        shared.table.claim(*id, epoch, isr);
+    }
+
+    /// Whether an ISR may have changed since the last check. None does while nothing is appended.
+    fn needs_isr_check(&mut self, now: MonoTime) -> bool {
+        let appends = self.links.shared.appends();
+        if self.appends.0 != appends {
+            self.appends = (appends, now);
+        }
+        let is_active = now.since(self.appends.1) < ISR_CHECK_WINDOW;
+        if !is_active {
+            self.idle_at = now;
+        }
+        is_active && now.since(self.last_isr_check) >= ISR_CHECK_INTERVAL
+    }
+
+    /// Ticks the failure detector, and returns whether anything changed.
+    fn update_liveness(&self) -> bool {
+        let shared = &self.links.shared;
+        shared.feed_failure_detector();
+        let events = shared.liveness.lock().tick(shared.now());
+        for event in &events {
+            match event {
+                LivenessEvent::Suspected(node) => {
+                    // When a whole cluster stops, some nodes stop before the others.
+                    if !shared.is_shutting_down() {
+                        tracing::warn!(%node, "node {node} does not respond and is suspected to be down");
+                    }
+                    shared.table.suspect(*node);
+                    shared.groups.running().iter().for_each(|(_, group)| group.peer_down(*node));
+                }
+                LivenessEvent::Connected(node) => {
+                    tracing::info!(%node, "connected to node {node}");
+                    shared.table.clear_suspicion(*node);
+                }
+            }
+        }
+        let restarted = std::mem::take(&mut *shared.restarted.lock());
+        for node in &restarted {
+            shared.groups.running().iter().for_each(|(_, group)| group.peer_down(*node));
+        }
+        !events.is_empty() || !restarted.is_empty()
+    }
+
+    /// Checks the groups whose leader changed. Returns false if other changes require a full scan.
+    fn check_changed_groups(&mut self) -> bool {
+        let shared = Arc::clone(&self.links.shared);
+        let changes = shared.groups.take_changes();
+        let (now, liveness) = (shared.now(), shared.liveness.lock().clone());
+        for id in &changes.leader_changed {
+            if let Some(group) = shared.groups.get(id) {
+                self.check_group(id, &*group, (now, false), &liveness);
+            }
+        }
+        !changes.needs_scan
+    }
+
+    /// Checks the leadership of all groups, and updates this node's claims.
+    fn scan_groups(&mut self) {
+        let shared = Arc::clone(&self.links.shared);
+        let now = shared.now();
+        self.last_scan = now;
+        self.seen_version = shared.table.version();
+        let check_isr = self.last_isr_check == MonoTime::default()
+            || now.since(self.last_isr_check) >= ISR_CHECK_INTERVAL;
+        if check_isr {
+            self.last_isr_check = now;
+        }
+        let liveness = shared.liveness.lock().clone();
+        let running = shared.groups.running();
+        for (id, group) in &running {
+            self.check_group(id, &**group, (now, check_isr), &liveness);
+        }
+        let runs = |id: &GroupId| running.binary_search_by_key(id, |(id, _)| *id).is_ok();
+        for id in self.elections.pending().iter().filter(|id| !runs(id)) {
+            self.elections.resolve(id, now);
+        }
+        // This node no longer leads groups that were deleted, moved away or stopped.
+        for id in shared.table.led_by(shared.me).iter().filter(|id| !runs(id)) {
+            shared.table.withdraw_claim(id);
+        }
+        self.joining.retain(runs);
+        shared.table.prune_ended(runs);
+        self.restart(now);
+        self.scan_duration = shared.now().since(now);
+    }
+
+    /// Updates this node's claim on a group, and schedules an election if one is needed. With `check_isr`,
+    /// the ISR is recomputed.
+    fn check_group(
+        &mut self,
+        id: &GroupId,
+        group: &dyn GroupRpc,
+        (now, check_isr): (MonoTime, bool),
+        liveness: &FailureDetector,
+    ) {
+        let shared = Arc::clone(&self.links.shared);
+        let local = group.leadership();
+        if local.leads_here {
+            self.claim((id, group), local.epoch, (now, check_isr), liveness);
+        } else {
+            self.joining.remove(id);
+            shared.table.withdraw_claim(id);
+        }
+        let lacks_majority = |since| {
+            liveness.last_suspicion().is_some()
+                && group.voter_sets().iter().any(|voters| liveness.lacks_majority(voters, since))
+        };
+        let down_since =
+            MonoTime::from_start(now.since_start().saturating_sub(shared.settings.down_after));
+        if local.leader == Some(group.replica()) && lacks_majority(down_since) {
+            self.step_downs.push(group.step_down(local.epoch));
+        }
+        let known = KnownLeader {
+            epoch: local.epoch,
+            leader: local.leader.map(|replica| replica.node),
+            leads_here: local.leads_here,
+        };
+        let find_cause =
+            |claim: Option<&_>| leaderless_cause(shared.me, known, claim, |n| liveness.status(n));
+        let Some(cause) = shared.table.with_claim(id, find_cause).filter(|_| !lacks_majority(now))
+        else {
+            self.elections.resolve(id, now);
+            return;
+        };
+        let preference = group.preference();
+        let claims_known = preference.iter().all(|node| {
+            *node == shared.me
+                || shared.has_claims_from(*node)
+                || matches!(liveness.status(*node), Liveness::Suspected { .. })
+        });
+        let is_term_zero = local.epoch == LeaderEpoch::ZERO;
+        let (preference, lease_left) = (&*preference, group.lease_left());
+        // The first two entries are the membership and the first leader's blank entry.
+        let is_new = is_term_zero || group.last_index().is_some_and(|last| last <= 1);
+        let request = LeaderlessGroup {
+            group: *id,
+            cause,
+            preference,
+            claims_known,
+            is_term_zero,
+            is_new,
+            lease_left,
+        };
+        let random = |below| shared.random_u64() % below;
+        self.elections.on_leaderless(&request, |n| liveness.status(n), now, random);
+    }
+
+    fn restart(&mut self, now: MonoTime) {
+        let shared = &self.links.shared;
+        let stopped = shared.groups.all_stopped();
+        self.has_stopped_groups = !stopped.is_empty();
+        let Some(starter) = &self.starter else { return };
+        let random = |below| shared.random_u64() % below;
+        let due = self.restarts.take_due(&stopped, &shared.settings.elections, now, random);
+        for id in due {
+            tracing::info!(group = %id, "starting a stopped replica again");
+            tokio::spawn(starter.restart(id));
+        }
+    }
+
+    /// Starts the elections that are due.
+    fn campaign(&mut self) {
+        let shared = &self.links.shared;
+        let due = self.elections.take_due(shared.now(), |below| shared.random_u64() % below);
+        // A node that is shutting down must not win back the leaderships that it transfers.
+        if due.is_empty() || shared.is_shutting_down() {
+            return;
+        }
+        let mut groups: Vec<Arc<dyn GroupRpc>> =
+            due.iter().filter_map(|id| shared.groups.get(id)).collect();
+        // An election cannot succeed without a reachable majority, and many groups would keep retrying.
+        let reached = |node: &NodeId| *node == shared.me || self.links.is_connected(*node);
+        let has_majority = |nodes: &Vec<NodeId>| {
+            nodes.iter().filter(|node| reached(node)).count() * 2 > nodes.len() || nodes.is_empty()
+        };
+        groups.retain(|group| group.voter_sets().iter().all(has_majority));
+        tracing::debug!(groups = groups.len(), "standing for election");
+        // Not awaited: a busy group must not delay failure detection.
+        tokio::spawn(async move {
+            let electing = join_all(groups.iter().map(|group| group.elect()));
+            if tokio::time::timeout(GROUP_REQUEST_TIMEOUT, electing).await.is_err() {
+                tracing::warn!(
+                    "groups take more than {GROUP_REQUEST_TIMEOUT:?} to begin an election"
+                );
+            }
+        });
+    }
+}
+
+async fn sleep_or_pend(span: Option<Duration>) {
+    match span {
+        Some(span) => tokio::time::sleep(span.max(Duration::from_millis(1))).await,
+        None => std::future::pending().await,
+    }
+}

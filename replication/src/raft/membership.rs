@@ -1,0 +1,180 @@
+//! Membership changes of a Raft group: adding and removing voters and learners.
+//!
+//! A change starts only if it can complete. The caller decides which replicas should be members.
+
+use std::collections::BTreeSet;
+
+use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
+use openraft::impls::EmptyNode;
+use openraft::type_config::TypeConfigExt;
+
+use super::{Group, GroupError, Membership, ReplicaId, TypeConfig};
+
+/// How removed voters are treated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RemovedVoters {
+    /// They keep receiving the log, as learners.
+    KeepAsLearners,
+    Remove,
+}
+
+impl Group {
+    /// The newest membership that this replica knows.
+    #[must_use]
+    pub fn membership(&self) -> Membership {
+        self.raft.metrics().borrow_watched().membership_config.membership().clone()
+    }
+
+    /// The voters of the last locally committed membership; during a change, the old voters. A new voter can
+    /// lead only after the change completes, so it must not count as in sync before.
+    pub(super) fn established_voters(&self) -> BTreeSet<ReplicaId> {
+        let applied = self.log.applied.lock();
+        let configs = applied.membership.membership().get_joint_config();
+        configs.first().cloned().unwrap_or_default()
+    }
+
+    /// Whether the group is in joint consensus. Until the change completes, commits and elections also need a
+    /// majority of the old voters.
+    #[must_use]
+    pub fn is_joint(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.membership().get_joint_config().len() > 1
+    }
+
+    /// Completes a change whose joint membership is committed, after the leader that started it failed or
+    /// stopped waiting. Removed voters become learners or leave.
+    ///
+    /// # Errors
+    /// As [`Self::change_voters`].
+    pub async fn finish_joint_change(&self, removed: RemovedVoters) -> Result<(), GroupError> {
+        self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), None, removed).await
+    }
+
+    /// Adds a replica that gets the log and has no vote.
+    ///
+    /// # Errors
+    /// Not the leader, or another change is under way.
+    pub async fn add_learner(&self, replica: ReplicaId) -> Result<(), GroupError> {
+        self.check_may_change_members().await?;
+        if self.membership().get_node(&replica).is_some() {
+            return Ok(());
+        }
+        let added = self.raft.add_learner(replica, EmptyNode {}, false).await;
+        added.map(|_| ()).map_err(|error| self.rejected_error(&error))
+    }
+
+    /// Makes exactly these replicas the voters, through a joint membership, and removes all others. Returns
+    /// once that is committed.
+    ///
+    /// # Errors
+    /// Not the leader, another change is in progress, or the new voters could not form a quorum.
+    pub async fn change_voters(&self, voters: BTreeSet<ReplicaId>) -> Result<(), GroupError> {
+        let after = voters.clone();
+        self.change_membership(
+            ChangeMembers::ReplaceAllVoters(voters),
+            Some(after),
+            RemovedVoters::Remove,
+        )
+        .await
+    }
+
+    /// Promotes learners to voters. Returns once that is committed.
+    ///
+    /// # Errors
+    /// As [`Self::change_voters`].
+    pub async fn add_voters(&self, voters: BTreeSet<ReplicaId>) -> Result<(), GroupError> {
+        let after = self.voters().union(&voters).copied().collect();
+        self.change_membership(
+            ChangeMembers::AddVoterIds(voters),
+            Some(after),
+            RemovedVoters::KeepAsLearners,
+        )
+        .await
+    }
+
+    /// Removes voters, which become learners or leave. Returns once that is committed. A leader among them
+    /// then steps down.
+    ///
+    /// # Errors
+    /// As [`Self::change_voters`].
+    pub async fn remove_voters(
+        &self,
+        voters: BTreeSet<ReplicaId>,
+        removed: RemovedVoters,
+    ) -> Result<(), GroupError> {
+        let after = self.voters().difference(&voters).copied().collect();
+        self.change_membership(ChangeMembers::RemoveVoters(voters), Some(after), removed).await
+    }
+
+    /// Ends replication to learners.
+    ///
+    /// # Errors
+    /// As [`Self::change_voters`].
+    pub async fn remove_learners(&self, learners: BTreeSet<ReplicaId>) -> Result<(), GroupError> {
+        self.change_membership(ChangeMembers::RemoveNodes(learners), None, RemovedVoters::Remove)
+            .await
+    }
+
+    /// `after` is the resulting voter set, if this starts a change of voters.
+    async fn change_membership(
+        &self,
+        change: ChangeMembers<ReplicaId, EmptyNode>,
+        after: Option<BTreeSet<ReplicaId>>,
+        removed: RemovedVoters,
+    ) -> Result<(), GroupError> {
+        self.check_may_change_members().await?;
+        if let Some(after) = after {
+            self.check_new_voters(&after).await?;
+        }
+        let changed =
+            self.raft.change_membership(change, removed == RemovedVoters::KeepAsLearners).await;
+        changed.map(|_| ()).map_err(|error| self.rejected_error(&error))
+    }
+
+    /// Checks that these replicas can work as the voters: a majority of them, and every new one, responds now
+    /// and is caught up. A change that starts without them can be neither completed nor rolled back.
+    async fn check_new_voters(&self, after: &BTreeSet<ReplicaId>) -> Result<(), GroupError> {
+        let before = self.voters();
+        let (end, requested_at) = (self.log.partition.log_end(), TypeConfig::now());
+        self.heartbeat().await;
+        let mut metrics = self.raft.metrics();
+        let mut absent = BTreeSet::new();
+        let responses = async {
+            loop {
+                let followers = self.followers();
+                let has_all = |id: &ReplicaId| {
+                    let is_local = *id == self.replica();
+                    let follower = followers
+                        .iter()
+                        .find(|follower| follower.replica == *id && follower.matched >= end);
+                    is_local
+                        || follower.is_some()
+                            && self.last_acked(*id).is_some_and(|at| at >= requested_at)
+                };
+                absent = after.iter().filter(|id| !has_all(id)).copied().collect();
+                let is_minority = absent.len() * 2 < after.len();
+                if (is_minority && absent.is_subset(&before)) || metrics.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        match tokio::time::timeout(self.lease * 2, responses).await {
+            Ok(()) => Ok(()),
+            Err(_) => Err(GroupError::VotersUnavailable(self.id(), absent)),
+        }
+    }
+
+    fn voters(&self) -> BTreeSet<ReplicaId> {
+        self.membership().voter_ids().collect()
+    }
+
+    /// A leader that a change has removed keeps leading for a moment. Another change at that time would fail
+    /// an assertion in openraft, so it is left to the successor.
+    async fn check_may_change_members(&self) -> Result<(), GroupError> {
+        self.renew_lease().await?;
+        let belongs = self.membership().get_node(&self.replica()).is_some();
+        if belongs { Ok(()) } else { Err(GroupError::NotLeader(self.id())) }
+    }
+}

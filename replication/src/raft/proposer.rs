@@ -1,0 +1,150 @@
+//! Queues a group's proposals and passes them to Raft in ordered batches, retrying if only the lease had
+//! expired.
+//!
+//! The task that drains the queue runs only while there are proposals. Raft does the appending.
+//!
+//! Invariant: proposals reach the log in submission order. Raft accepts or rejects each message as a whole,
+//! and the next message is sent only after the previous one was accepted. Proposals queued behind a rejected
+//! one are rejected too.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::ReadPolicy;
+use parking_lot::Mutex;
+
+use super::group_log::GroupLog;
+use super::{Batch, InFlightProposal, Proposal, Raft};
+use ottla_turns::task_group::TaskGroup;
+use ottla_turns::wait::{Countdown, Waiting};
+
+/// The maximum bytes of batches in one message, unless the first batch is larger.
+const MESSAGE_BYTES: usize = 4 << 20;
+const MESSAGE_COUNT: usize = 512;
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Arc<Proposal>>,
+    running: bool,
+    closed: bool,
+}
+
+/// The proposal queue of a group.
+pub(super) struct Proposer {
+    raft: Raft,
+    log: Arc<GroupLog>,
+    queue: Mutex<Queue>,
+    /// How long a leader tries to renew its lease.
+    renew_timeout: Duration,
+    /// The Raft instance's task group, so that messages to and from it need no thread switch.
+    tasks: Arc<TaskGroup>,
+}
+
+impl Proposer {
+    pub(super) fn new(
+        raft: Raft,
+        log: Arc<GroupLog>,
+        renew_timeout: Duration,
+        tasks: Arc<TaskGroup>,
+    ) -> Arc<Self> {
+        Arc::new(Self { raft, log, queue: Mutex::default(), renew_timeout, tasks })
+    }
+
+    pub(super) fn propose(self: &Arc<Self>, proposal: Arc<Proposal>) {
+        if self.log.leadership().leader != Some(self.log.me) {
+            proposal.submission.mark_not_leader();
+            return;
+        }
+        let mut queue = self.queue.lock();
+        if queue.closed {
+            drop(queue);
+            proposal.submission.mark_not_leader();
+            return;
+        }
+        queue.waiting.push_back(proposal);
+        if !std::mem::replace(&mut queue.running, true) {
+            drop(queue);
+            drop(self.tasks.spawn(Arc::clone(self).run()));
+        }
+    }
+
+    /// Rejects all queued and future proposals.
+    pub(super) fn close(&self) {
+        let mut queue = self.queue.lock();
+        queue.closed = true;
+        let waiting = std::mem::take(&mut queue.waiting);
+        drop(queue);
+        waiting.iter().for_each(|proposal| proposal.submission.mark_not_leader());
+    }
+
+    async fn run(self: Arc<Self>) {
+        while let Some(message) = self.take_message() {
+            self.send(&message).await;
+            // Proposals that are still pending were finally rejected. Reject the queued ones too: otherwise a
+            // new producer's second batch would be accepted without its first.
+            let rejected = message.iter().any(|proposal| proposal.submission.is_pending());
+            message.iter().for_each(|proposal| proposal.submission.mark_not_leader());
+            if rejected {
+                let queued = std::mem::take(&mut self.queue.lock().waiting);
+                queued.iter().for_each(|proposal| proposal.submission.mark_not_leader());
+            }
+        }
+    }
+
+    fn take_message(&self) -> Option<Vec<Arc<Proposal>>> {
+        let mut queue = self.queue.lock();
+        let mut bytes = 0;
+        let mut count = 0;
+        for proposal in queue.waiting.iter().take(MESSAGE_COUNT) {
+            bytes += proposal.batch.payload.len();
+            if count > 0 && bytes > MESSAGE_BYTES {
+                break;
+            }
+            count += 1;
+        }
+        if count == 0 {
+            queue.running = false;
+            return None;
+        }
+        Some(queue.waiting.drain(..count).collect())
+    }
+
+    async fn send(&self, message: &[Arc<Proposal>]) {
+        let mut tried = false;
+        loop {
+            let countdown = Countdown::held();
+            let batches: Vec<Batch> = message
+                .iter()
+                .map(|proposal| {
+                    countdown.add();
+                    let (proposal, countdown) = (Arc::clone(proposal), Arc::clone(&countdown));
+                    Batch::Proposed(Arc::new(InFlightProposal { proposal, countdown }))
+                })
+                .collect();
+            let sent = self.raft.client_write_many(batches).await;
+            countdown.done();
+            if sent.is_err() {
+                return;
+            }
+            Waiting(countdown).await;
+            let rejected = message.iter().any(|proposal| proposal.submission.is_pending());
+            let leads = self.log.leadership().leader == Some(self.log.me);
+            if !rejected || !leads || tried {
+                return;
+            }
+            // The leader of an idle group has no lease, so it confirms its leadership with the followers.
+            tried = true;
+            let _permit = self.log.journal.renewals.acquire().await;
+            let renewal = self.raft.get_read_log_id(ReadPolicy::ReadIndex);
+            match tokio::time::timeout(self.renew_timeout, renewal).await {
+                Ok(Ok(_)) => {}
+                Ok(Err(error)) => {
+                    tracing::debug!(group = %self.log.id, %error, "the lease was not renewed");
+                    return;
+                }
+                Err(_) => return,
+            }
+        }
+    }
+}

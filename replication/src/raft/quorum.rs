@@ -1,0 +1,98 @@
+//! Counts a group's voters and the replicas that have an offset.
+//!
+//! Producers wait for that count when `min.insync.replicas` exceeds the majority. This module does not decide
+//! commits.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use ottla_protocol::model::{NodeId, Offset};
+
+use super::{FollowerProgress, Group};
+use crate::peer::GroupRpc as _;
+
+/// After this time, a leader that gave up leadership ends its term itself and may campaign again. Its
+/// followers cannot elect another leader if one of them is down and the other lacks entries.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Group {
+    /// The number of voters, including this leader, that are known to have all records below `at` on disk.
+    #[must_use]
+    pub fn replicas_at(&self, at: Offset) -> usize {
+        let followers = self.followers();
+        // Two followers commit without the leader, whose own sync may hang.
+        let metrics = self.raft.metrics();
+        let local_id = metrics
+            .borrow_watched()
+            .replication
+            .as_ref()
+            .and_then(|all| *all.get(&self.replica())?);
+        let synced = local_id.and_then(|id| self.log.with_map(|map| map.point(id.index)));
+        let local = usize::from(synced.is_some_and(|point| point.end >= at));
+        local + followers.iter().filter(|follower| follower.voter && follower.matched >= at).count()
+    }
+
+    /// The number of replicas that a commit needs: a majority of the voters.
+    #[must_use]
+    pub fn majority(&self) -> usize {
+        self.membership().voter_ids().count() / 2 + 1
+    }
+
+    /// The number of voters other than this replica.
+    pub(crate) fn other_voter_count(&self) -> usize {
+        self.membership().voter_ids().filter(|voter| *voter != self.replica()).count()
+    }
+
+    /// The other voters are a majority.
+    pub(crate) fn is_replaceable(&self) -> bool {
+        self.other_voter_count() >= self.majority()
+    }
+
+    /// Gives up leadership, if this replica has it. Does not wait for the disk.
+    pub(crate) fn give_up_leadership(&self) {
+        let Some(epoch) = self.log.give_up_leadership() else { return };
+        let step_down = self.step_down(epoch);
+        self.runtime.spawn(async move {
+            tokio::time::sleep(SUCCESSOR_TIMEOUT).await;
+            step_down.await;
+        });
+    }
+
+    /// This replica leads, and the others can elect a leader and commit without it.
+    pub(crate) fn is_dispensable(&self) -> bool {
+        let now = self.now().mono;
+        let keeps_up = |follower: &&FollowerProgress| {
+            follower.voter && follower.caught_up.is_some_and(|at| now.since(at) <= self.lag_max)
+        };
+        self.leadership().leads_here
+            && self.followers().iter().filter(keeps_up).count() >= self.majority()
+    }
+
+    /// Sets how many replicas producers may wait for. None of those is treated as a spare follower.
+    pub fn set_required_replicas(&self, replicas: usize) {
+        self.required_replicas.store(replicas, Ordering::Relaxed);
+    }
+
+    /// Waits until `replicas` replicas have all records below `at`, or this replica no longer leads.
+    pub async fn wait_replicated(&self, at: Offset, replicas: usize) {
+        let mut metrics = self.raft().metrics();
+        while self.leadership().leader == Some(self.replica()) && self.replicas_at(at) < replicas {
+            if !matches!(self.unless_suspended(metrics.changed()).await, Ok(Ok(()))) {
+                return;
+            }
+        }
+    }
+
+    /// Discards the caught-up times of the replicas on `node`, with which contact was lost.
+    pub(super) fn on_peer_lost(&self, node: NodeId) {
+        if self.leadership().leader != Some(self.replica()) {
+            return;
+        }
+        let now = self.now().mono;
+        self.led_since(now);
+        let mut progress = self.progress.lock();
+        progress.caught_up.retain(|replica, _| replica.node != node);
+        progress.isr.on_peer_lost(node, now);
+    }
+}

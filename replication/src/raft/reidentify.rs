@@ -1,0 +1,292 @@
+//! Resolves a replica's id after a move between log directories (KIP-113) or an unclean election.
+//!
+//! Decides which state the replica keeps and which it discards. It neither moves logs nor decides on unclean
+//! elections.
+//!
+//! A replica that moves remains the same voter. Its votes and other journal state travel in its log's
+//! directory, so they appear in the new log directory atomically with the log. The old log directory's id
+//! cannot be reused for this group: a replica created there later is a different one, because it lacks the
+//! votes.
+//!
+//! Invariants: at most one directory represents an id at any moment. An id that has voted is never used
+//! without its votes.
+//!
+//! In a new formation all replicas have new ids. One of them starts the group from its log, and the others
+//! discard theirs.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, Uuid};
+
+use super::group_log::{Clock, GroupLog, GroupLogParts, RecoverError};
+use super::journal::{
+    GroupRecords, Identity, MoveStage, Point, Record, decode_frames, encode_frames,
+};
+use super::{Group, GroupError, GroupId, Journal, Membership, ReplicaId, StoredMembership, Vote};
+use crate::partition::Partition;
+
+/// The maximum number of records in one journal frame.
+const RECORDS_PER_FRAME: usize = 1_024;
+
+/// A group's new formation from the cluster metadata, as it applies to one replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NewFormation {
+    /// Counts the formations of the group.
+    pub number: u32,
+    /// The replica's new id; `None` if the metadata refers to a replica in another directory instead.
+    pub key: Option<Uuid>,
+    /// The node whose replica starts the group.
+    pub leader: NodeId,
+    /// The highest known epoch of any earlier leader.
+    pub epoch: LeaderEpoch,
+}
+
+/// A local log that is, or will become, a replica.
+#[derive(Clone)]
+pub struct LocalLog {
+    pub id: GroupId,
+    pub node: NodeId,
+    /// The log directory that holds the partition.
+    pub directory: Uuid,
+    pub partition: Arc<Partition>,
+    /// The journal of that directory.
+    pub journal: Arc<Journal>,
+    /// An id that has never been used.
+    pub unused_id: Uuid,
+    pub clock: Clock,
+}
+
+impl std::fmt::Debug for LocalLog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LocalLog").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+impl LocalLog {
+    fn replica(&self, key: Uuid) -> ReplicaId {
+        ReplicaId { node: self.node, directory: key }
+    }
+
+    /// The arguments for opening this log as replica `me`.
+    pub(crate) fn log_parts(&self, me: ReplicaId) -> GroupLogParts {
+        let (partition, journal) = (Arc::clone(&self.partition), Arc::clone(&self.journal));
+        GroupLogParts { id: self.id, me, partition, journal, clock: Arc::clone(&self.clock) }
+    }
+
+    fn journal_state(&self) -> GroupRecords {
+        self.journal.group(self.id).unwrap_or_default()
+    }
+
+    async fn set_identity(&self, key: Uuid, formation: u32) -> io::Result<()> {
+        let identity = Identity { key, formation, move_id: Uuid::nil() };
+        self.journal.commit(&[Record::Identity(self.id, identity)]).await
+    }
+}
+
+/// The current id and formation number of the replica in a directory.
+#[must_use]
+pub fn identity_of(journal: &Journal, id: GroupId, directory: Uuid) -> (Uuid, u32) {
+    let identity = journal.group(id).and_then(|known| known.identity);
+    identity.map_or((directory, 0), |identity| (identity.key, identity.formation))
+}
+
+/// Determines a replica's id before its group starts. Imports the state from a move, and joins a new
+/// formation if there is one. All changes are durable on return.
+///
+/// # Errors
+/// A disk error, or log and journal are inconsistent.
+pub async fn identify(
+    local: &LocalLog,
+    new_formation: Option<NewFormation>,
+) -> Result<ReplicaId, GroupError> {
+    let recover = |error| GroupError::Recover(local.id, error);
+    import_raft_state(local).await.map_err(recover)?;
+    let known = local.journal_state();
+    let empty = local.partition.log_end() == Offset::ZERO;
+    if known.moved && empty {
+        // The previous replica moved out of this directory with its votes.
+        tracing::info!(group = %local.id, key = %local.unused_id, "a new replica where another one was");
+        local.journal.commit(&[Record::Moved(local.id, MoveStage::Done)]).await?;
+        local
+            .set_identity(
+                local.unused_id,
+                new_formation.map_or(0, |new_formation| new_formation.number),
+            )
+            .await?;
+        return Ok(local.replica(local.unused_id));
+    }
+    let (key, formation) = identity_of(&local.journal, local.id, local.directory);
+    let Some(new_formation) =
+        new_formation.filter(|new_formation| new_formation.number > formation)
+    else {
+        return Ok(local.replica(key));
+    };
+    let is_blank = known.has_no_history() && empty;
+    let new = match new_formation.key {
+        Some(given) => given,
+        // This replica was created after the formation, and is empty.
+        None if is_blank => key,
+        None => local.unused_id,
+    };
+    let is_founder =
+        new_formation.leader == local.node && (new_formation.key.is_some() || !is_blank);
+    if is_founder {
+        start_formation(local, key, (new, new_formation)).await?;
+    } else if is_blank {
+        local.set_identity(new, new_formation.number).await?;
+    } else {
+        discard_log(local, (new, new_formation)).await?;
+    }
+    Ok(local.replica(new))
+}
+
+/// Encodes the state that travels with a moving log: the replica's journal records and the move's id.
+#[must_use]
+pub fn export_raft_state(
+    journal: &Journal,
+    id: GroupId,
+    directory: Uuid,
+    move_id: Uuid,
+) -> Vec<u8> {
+    let (key, formation) = identity_of(journal, id, directory);
+    let mut known = journal.group(id).unwrap_or_default();
+    known.moved = false;
+    known.identity = None;
+    let mut records = known.records(id);
+    records.push(Record::Identity(id, Identity { key, formation, move_id }));
+    encode_frames(&records)
+}
+
+/// Imports into the journal the state that came with a log from another directory.
+async fn import_raft_state(local: &LocalLog) -> Result<(), RecoverError> {
+    let Some(bytes) = local.partition.inspect(|log, _| log.read_move_state())?? else {
+        return Ok(());
+    };
+    let decoded = decode_frames(&bytes).and_then(|records| match records.last() {
+        Some(Record::Identity(id, identity)) if *id == local.id => Some((*identity, records)),
+        _ => None,
+    });
+    let Some((identity, records)) = decoded else {
+        let text = "what this replica voted in another directory is not known any more".to_owned();
+        return Err(RecoverError::Inconsistent(text));
+    };
+    if local.journal_state().identity != Some(identity) {
+        let mut all = vec![Record::Forget(local.id)];
+        all.extend(records);
+        // The last record marks the import as complete. Without it, a restart repeats the import.
+        for chunk in all.chunks(RECORDS_PER_FRAME) {
+            local.journal.commit(chunk).await?;
+        }
+        tracing::info!(group = %local.id, "a replica goes on in another directory");
+    }
+    // Remove the file before the replica votes: it must never be imported again.
+    Ok(local.partition.inspect(|log, _| log.remove_move_state())??)
+}
+
+/// Makes a replica the only member of its group, with its current log.
+async fn start_formation(
+    local: &LocalLog,
+    before: Uuid,
+    (key, new_formation): (Uuid, NewFormation),
+) -> Result<(), GroupError> {
+    let before = local.replica(before);
+    let log = GroupLog::recover(local.log_parts(before))
+        .await
+        .map_err(|error| GroupError::Recover(local.id, error))?;
+    let last = log.with_map(|map| map.last());
+    let (start, end) = (log.partition.watermarks().log_start, log.partition.log_end());
+    // Uploaded records that this replica lacks are in tiered storage, so the log restarts after them.
+    let uploaded = log.partition.remote_state().map_or(Offset::ZERO, |remote| remote.uploaded);
+    let end = end.max(uploaded);
+    drop(log);
+    let known = local.journal_state();
+    let terms = [
+        last.map(|last| last.term),
+        known.vote.map(|vote| vote.leader_id.term),
+        known.lost_term,
+        known.removed_at.map(|left| left.term),
+        u64::try_from(new_formation.epoch.get()).ok(),
+    ];
+    // Higher than any known term, so that earlier votes no longer bind any replica.
+    let term = terms.into_iter().flatten().max().unwrap_or(0) + 1;
+    let point = Point { index: last.map_or(0, |last| last.index), term, end };
+    let me = local.replica(key);
+    let voters = Membership::new_with_defaults(vec![BTreeSet::from([me])], []);
+    let members = StoredMembership::new(Some(point.log_id()), voters);
+    let identity = Identity { key, formation: new_formation.number, move_id: Uuid::nil() };
+    tracing::error!(
+        group = %local.id, epoch = term + 1, %start, %end,
+        "UNCLEAN ELECTION: this replica alone is the group from now on; what others had acknowledged beyond \
+         offset {end} is lost"
+    );
+    let records = [
+        Record::Purge(local.id, point, members),
+        Record::Vote(local.id, Vote::new(term, me)),
+        // Written last: without it, a restart repeats all of this.
+        Record::Identity(local.id, identity),
+    ];
+    Ok(local.journal.commit(&records).await?)
+}
+
+/// Discards a log that belongs to an earlier formation.
+async fn discard_log(
+    local: &LocalLog,
+    (key, new_formation): (Uuid, NewFormation),
+) -> Result<(), GroupError> {
+    let marks = local.partition.watermarks();
+    let known = local.journal_state();
+    let committed = known.applied().map_or(Offset::ZERO, |point| point.end);
+    // A node that rejoins a recovered cluster does not know the survivor's id.
+    let source = match new_formation.leader {
+        NodeId(..0) => "another node".to_owned(),
+        node => format!("node {node}"),
+    };
+    tracing::error!(
+        group = %local.id,
+        log_start = %marks.log_start,
+        log_end = %marks.log_end,
+        "UNCLEAN ELECTION: the group was restarted from the replica of {source} while this one was away. The \
+         log here, offsets {} to {}, of which at least those below {committed} were committed, is not the \
+         group's any more and is replaced by that of {source}",
+        marks.log_start,
+        marks.log_end
+    );
+    let nothing = Point { index: 0, term: 0, end: Offset::ZERO };
+    let identity = Identity { key, formation: new_formation.number, move_id: Uuid::nil() };
+    let records = [Record::Removed(local.id, nothing), Record::Identity(local.id, identity)];
+    Ok(local.journal.commit(&records).await?)
+}
+
+/// A replica's state as a candidate in an unclean election.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CandidateStatus {
+    /// Term and index of its last entry.
+    pub last: Option<(u64, u64)>,
+    pub log_end: Offset,
+    /// The replica knows that all records below this offset are committed.
+    pub committed: Offset,
+    /// The latest term that the replica has seen.
+    pub epoch: LeaderEpoch,
+    /// Whether the replica has all entries that it ever acknowledged.
+    pub is_complete: bool,
+    pub voters: Vec<ReplicaId>,
+}
+
+impl Group {
+    /// This replica's state as a candidate in an unclean election.
+    #[must_use]
+    pub fn candidate_status(&self) -> CandidateStatus {
+        let last = self.log.with_map(|map| map.last());
+        let marks = self.log.partition.watermarks();
+        CandidateStatus {
+            last: last.map(|last| (last.term, last.index)),
+            log_end: marks.log_end,
+            committed: marks.high_watermark,
+            epoch: self.leadership().epoch,
+            is_complete: self.may_lead(),
+            voters: self.membership().voter_ids().collect(),
+        }
+    }
+}

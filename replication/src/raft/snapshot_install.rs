@@ -1,0 +1,231 @@
+//! Receives and installs a snapshot, and completes an installation that a crash interrupted.
+//!
+//! Raft decides which snapshot to install.
+//!
+//! An install marker names the last entry of the received log. It is stored in the directory that replaces
+//! the log, so both appear atomically. The journal describes the old log until it also holds the marker's
+//! records. If startup finds a newer marker, it copies them into the journal.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
+use ottla_protocol::model::Offset;
+use ottla_storage::LogManifest;
+
+use super::entry_map::EntryMap;
+use super::group_log::{GroupLog, RecoverError};
+use super::journal::{Journal, Point, Record, decode_frames, encode_frames};
+use super::snapshot::{ReceivedLog, SnapshotLog, read_head};
+use super::{
+    GroupId, Raft, Snapshot, SnapshotContent, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+};
+use crate::partition::Partition;
+use crate::partition::remote::{RemoteState, write_remote_state_file};
+use crate::peer::{GroupFault, GroupFuture, IncomingSnapshot, SnapshotSink, SnapshotSource};
+
+/// The chunk size for copying a local snapshot.
+const COPY_BYTES: usize = 1 << 20;
+
+/// Writes an incoming snapshot to its staging directory.
+pub(super) struct SnapshotReceiver {
+    raft: Raft,
+    log: Arc<GroupLog>,
+    vote: Vote,
+    meta: SnapshotMeta,
+    received: ReceivedLog,
+}
+
+impl SnapshotReceiver {
+    pub(super) fn begin(
+        raft: Raft,
+        log: Arc<GroupLog>,
+        snapshot: IncomingSnapshot,
+    ) -> io::Result<Self> {
+        let received = log.begin_incoming(read_head(snapshot.head)?)?;
+        Ok(Self { raft, log, vote: snapshot.vote, meta: snapshot.meta, received })
+    }
+}
+
+impl SnapshotSink for SnapshotReceiver {
+    fn write(&mut self, bytes: Bytes) -> io::Result<()> {
+        self.log.admit_snapshot(self.received.log.manifest().log_bytes, bytes.len())?;
+        self.received.log.write(bytes, self.log.now()).map_err(io::Error::other)
+    }
+
+    fn finish(self: Box<Self>) -> GroupFuture<SnapshotResponse<TypeConfig>> {
+        Box::pin(async move {
+            let Self { raft, log, vote, meta, mut received } = *self;
+            let fault = |error: &dyn std::fmt::Display| GroupFault(error.to_string());
+            if let Some(response) =
+                log.commit_if_present(&raft, vote, &meta).await.map_err(|e| fault(&e))?
+            {
+                return Ok(response);
+            }
+            log.finish_incoming(&mut received, &meta).map_err(|error| fault(&error))?;
+            let next = received.log.manifest().next;
+            let snapshot = SnapshotContent { next, log: SnapshotLog::Received(Box::new(received)) };
+            let installed = raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
+            installed.map_err(|error| fault(&error))
+        })
+    }
+}
+
+fn point_of(meta: &SnapshotMeta, end: Offset) -> io::Result<Point> {
+    let id = meta.last_log_id.ok_or_else(|| io::Error::other("a snapshot of nothing"))?;
+    Ok(Point { index: id.index, term: id.leader_id.term, end })
+}
+
+impl GroupLog {
+    /// Handles a snapshot whose last entry this replica already has. The log may even extend beyond it,
+    /// because responses to the leader can be lost. Raft is only notified that the entry is committed:
+    /// openraft would take an installed snapshot for the end of the log.
+    async fn commit_if_present(
+        &self,
+        raft: &Raft,
+        vote: Vote,
+        meta: &SnapshotMeta,
+    ) -> Result<Option<SnapshotResponse<TypeConfig>>, impl std::fmt::Display + use<>> {
+        let Some(last) = meta
+            .last_log_id
+            .filter(|last| self.with_map(|map| map.log_id(last.index)) == Some(*last))
+        else {
+            return Ok(None);
+        };
+        let committed = AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(last),
+            entries: Vec::new(),
+            leader_commit: Some(last),
+        };
+        raft.append_entries(committed).await.map(|response| match response {
+            // The entry was truncated meanwhile.
+            AppendEntriesResponse::Conflict => None,
+            AppendEntriesResponse::HigherVote(vote) => Some(SnapshotResponse::new(vote)),
+            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
+                Some(SnapshotResponse::new(vote))
+            }
+        })
+    }
+
+    fn begin_incoming(
+        &self,
+        (manifest, remote): (LogManifest, Option<RemoteState>),
+    ) -> io::Result<ReceivedLog> {
+        let log =
+            self.partition.begin_incoming_log(manifest, self.now()).map_err(io::Error::other)?;
+        Ok(ReceivedLog { log, remote })
+    }
+
+    fn finish_incoming(&self, received: &mut ReceivedLog, meta: &SnapshotMeta) -> io::Result<()> {
+        let ReceivedLog { log, remote } = received;
+        let point = point_of(meta, log.manifest().next)?;
+        if let Some(mark) = remote {
+            log.set_tiered_range(Some(mark.tier()));
+            // After a crash, startup opens this log before the journal has its remote state.
+            write_remote_state_file(&log.remote_state_file(), self.id, mark)
+                .map_err(io::Error::other)?;
+        }
+        let mark =
+            encode_frames(&install_records(self.id, point, &meta.last_membership, remote.as_ref()));
+        log.finish(&mark, self.now()).map_err(io::Error::other)
+    }
+
+    /// Replaces this replica's log with a snapshot's log.
+    pub(super) async fn install(
+        &self,
+        meta: &SnapshotMeta,
+        content: SnapshotContent,
+    ) -> io::Result<()> {
+        let ReceivedLog { log, remote } = match content.log {
+            SnapshotLog::Received(received) => *received,
+            SnapshotLog::Local(..) => self.copy_local_snapshot(meta, content)?,
+        };
+        let point = point_of(meta, log.manifest().next)?;
+        self.partition.replace_log(log, self.now()).map_err(io::Error::other)?;
+        let records = install_records(self.id, point, &meta.last_membership, remote.as_ref());
+        record_install(&self.journal, records, point).await?;
+        self.partition.install_remote_state(remote);
+        self.remove_install_marker();
+        self.reset_map_after(point);
+        Ok(())
+    }
+
+    /// Stages a snapshot that was not received over the network.
+    fn copy_local_snapshot(
+        &self,
+        meta: &SnapshotMeta,
+        mut content: SnapshotContent,
+    ) -> io::Result<ReceivedLog> {
+        content.open()?;
+        let mut received = self.begin_incoming(read_head(content.head())?)?;
+        let mut at = 0;
+        while at < content.bytes() {
+            let bytes = content.read(at, COPY_BYTES)?;
+            at += bytes.len() as u64;
+            received.log.write(bytes, self.now()).map_err(io::Error::other)?;
+        }
+        self.finish_incoming(&mut received, meta)?;
+        Ok(received)
+    }
+
+    fn remove_install_marker(&self) {
+        remove_install_marker(self.id, &self.partition);
+    }
+
+    fn reset_map_after(&self, point: Point) {
+        self.replace_map(EntryMap::starting_after(Some(point)), point.end);
+    }
+}
+
+fn remove_install_marker(id: GroupId, partition: &Partition) {
+    if let Ok(Err(error)) = partition.inspect(|log, _| log.remove_snapshot_marker()) {
+        tracing::debug!(group = %id, %error, "the mark of an installed snapshot stays");
+    }
+}
+
+/// The journal records that describe an installed snapshot.
+fn install_records(
+    id: GroupId,
+    point: Point,
+    members: &StoredMembership,
+    remote: Option<&RemoteState>,
+) -> Vec<Record> {
+    let mut records = vec![Record::Installed(id, point, members.clone())];
+    records.extend(remote.map(|state| Record::Remote(id, Arc::new(state.clone()))));
+    records
+}
+
+async fn record_install(
+    journal: &Arc<Journal>,
+    mut records: Vec<Record>,
+    point: Point,
+) -> io::Result<()> {
+    records.extend(records.first().map(|first| Record::Synced(first.group(), point.end)));
+    journal.commit(&records).await
+}
+
+/// Updates the journal for a snapshot that replaced the log just before a crash.
+pub(super) async fn resume(
+    id: GroupId,
+    partition: &Partition,
+    journal: &Arc<Journal>,
+) -> Result<(), RecoverError> {
+    let Some(marker) = partition.inspect(|log, _| log.snapshot_marker())?? else { return Ok(()) };
+    let decoded =
+        decode_frames(&marker).filter(|all| all.iter().all(|record| record.group() == id));
+    let Some((point, records)) = decoded.and_then(|all| match all.first() {
+        Some(Record::Installed(_, point, _)) => Some((*point, all)),
+        _ => None,
+    }) else {
+        let text = "it is not known which entries came with the last snapshot".to_owned();
+        return Err(RecoverError::Inconsistent(text));
+    };
+    let purged = journal.group(id).and_then(|records| records.purged);
+    if purged.is_none_or(|(purged, _)| purged.index < point.index) {
+        record_install(journal, records, point).await?;
+    }
+    remove_install_marker(id, partition);
+    Ok(())
+}

@@ -1,0 +1,292 @@
+//! Periodic maintenance of all partitions, and clean shutdown: retention, removal of deleted files,
+//! checkpoints and closing.
+//!
+//! The caller schedules these steps.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_protocol::model::{Now, Offset, TopicPartition};
+use ottla_storage::checkpoint::{CheckpointKind, PartitionOffsets};
+use ottla_storage::{CloseStep, LogHealth, PartitionLog};
+
+use super::directories::Directory;
+use super::{HostedPartition, Replicas};
+use crate::partition::{Partition, PartitionError};
+
+/// The number of logs that share their syncs when they are closed. More would delay other syncs on that disk.
+const CLOSE_BATCH_SIZE: usize = 256;
+/// From so many logs on, their leader epochs are saved with shared syncs.
+const SHARED_SYNC_LOGS_MIN: usize = 16;
+
+/// The recovery point to checkpoint, below which startup treats corruption as damage. Reported damage stays
+/// below it. Otherwise startup after a power cut would truncate the log there, and its offsets would be
+/// reused.
+fn checkpoint_offset(log: &PartitionLog) -> Offset {
+    match log.health() {
+        LogHealth::Damaged(damage) => damage.from.next(),
+        LogHealth::Healthy | LogHealth::Offline(_) | LogHealth::Full => log.recovery_point(),
+    }
+}
+
+/// Saves leader epochs, because the recovery point cannot pass unsaved ones. If it moved back for that
+/// reason, the next startup would mistake corruption of long-acknowledged records for a torn tail. For
+/// groups, the journal records the durable offset.
+fn save_epochs(directory: &Directory, mut logs: Vec<Arc<Partition>>) {
+    let is_behind = |log: &PartitionLog| {
+        log.recovery_point() < log.flushed() && *log.health() == LogHealth::Healthy
+    };
+    logs.retain(|it| !it.is_replicated() && it.inspect(|log, _| is_behind(log)).unwrap_or(false));
+    if logs.len() >= SHARED_SYNC_LOGS_MIN {
+        // The second round makes the files' new names durable.
+        for _round in 0..2 {
+            let unflushed = logs.iter().filter_map(|partition| partition.unflushed());
+            directory.dir_handle().flusher.flush_together(unflushed.collect());
+        }
+    }
+    for partition in logs {
+        let saved =
+            partition.maintain(|log, _| if is_behind(log) { log.flush_now() } else { Ok(()) });
+        if let Ok(Err(error)) = saved {
+            tracing::warn!(partition = %partition.name(), %error, "the epochs are not saved");
+            partition.report_log_error(&error);
+        }
+    }
+}
+
+/// Closes logs of one directory with a few shared syncs. Returns false if any log could not be closed.
+fn close_together(directory: &Directory, logs: &[Arc<Partition>], now: Now) -> bool {
+    let mut open: Vec<&Arc<Partition>> = logs.iter().collect();
+    for step in CloseStep::ALL {
+        open.retain(|partition| {
+            let closed = partition.close_step(step, now).inspect_err(|error| {
+                tracing::error!(partition = %partition.name(), %error, "not closed cleanly");
+            });
+            closed.is_ok()
+        });
+        // The second round makes the new names of epochs' files durable.
+        for _round in 0..2 {
+            let unflushed = open.iter().filter_map(|partition| partition.unflushed());
+            directory.dir_handle().flusher.flush_all(unflushed);
+        }
+    }
+    open.len() == logs.len()
+}
+
+impl Replicas {
+    /// Rolls and deletes segments according to each topic's retention.
+    pub fn apply_retention(&self, now: Now) {
+        for partition in self.responsive_partitions() {
+            match partition.apply_retention(now) {
+                Ok(deleted) if !deleted.is_empty() => {
+                    tracing::info!(partition = %partition.name(), segments = deleted.len(),
+                        "retention deleted segments");
+                }
+                Err(PartitionError::Deleted(_)) | Ok(_) => {}
+                Err(error) => {
+                    tracing::error!(partition = %partition.name(), %error, "retention failed");
+                }
+            }
+        }
+    }
+
+    /// Forgets producers that wrote nothing for `producer.id.expiration.ms`.
+    pub fn expire_producers(&self, now: Now) {
+        for partition in self.responsive_partitions() {
+            // This fails only for a deleted partition, which has no producers.
+            let _deleted = partition.maintain(|log, _| log.expire_producers(now.wall));
+        }
+    }
+
+    /// Requests the flushes that `flush.ms` and `flush.messages` require; with durability `fsync` there are
+    /// none. Also retries flushes that ran out of space.
+    pub fn flush_due(&self, now: Now) {
+        for partition in self.responsive_partitions() {
+            // A Raft replica reopens its log when it is restarted.
+            if partition.is_full()
+                && !partition.is_replicated()
+                && let Err(error) = partition.reopen_if_full(now)
+            {
+                tracing::debug!(partition = %partition.name(), %error, "not opened anew yet");
+            }
+            partition.flush_if_due(now.mono);
+        }
+        for directory in self.directories.all().iter().filter(|dir| dir.is_responsive()) {
+            if let Some(journal) = directory.journal_if_open() {
+                journal.retry_flush();
+            }
+        }
+    }
+
+    /// Removes the segment files and partition directories that are due for deletion.
+    pub fn remove_deleted(&self, now: Now) {
+        for partition in self.responsive_partitions() {
+            if let Ok(Err(error)) = partition.maintain(|log, _| log.remove_deleted(now.mono)) {
+                tracing::warn!(partition = %partition.name(), %error, "files not removed");
+                partition.report_log_error(&error);
+            }
+        }
+        for directory in self.directories.all().iter().filter(|dir| dir.is_responsive()) {
+            for path in directory.take_removals() {
+                match self.fs.remove_dir_all(&path) {
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                        tracing::warn!(path = %path.display(), %error, "folder not removed");
+                        directory.schedule_removal(path);
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    /// Writes each log's recovery point and a producer snapshot, which keep crash recovery short.
+    pub fn checkpoint_recovery_points(&self) {
+        // Evaluated once: a directory that was skipped must not be marked as recovered.
+        let responding = self.directories.all().iter().filter(|dir| dir.is_responsive());
+        let responding: Vec<_> = responding.map(|dir| dir.id()).collect();
+        self.checkpoint_recovery_points_of(|dir| responding.contains(&dir.id()));
+    }
+
+    fn checkpoint_recovery_points_of(&self, wanted: impl Fn(&Directory) -> bool + Copy) {
+        for partition in self.responsive_partitions() {
+            let taken = partition.maintain(|log, _| match log.producer_snapshot_due() {
+                true => log.take_producer_snapshot(),
+                false => Ok(()),
+            });
+            if let Ok(Err(error)) = taken {
+                tracing::warn!(partition = %partition.name(), %error, "no producer snapshot");
+                partition.report_log_error(&error);
+            }
+        }
+        self.write_recovery_points(wanted);
+        self.checkpoint(CheckpointKind::Replication, wanted, |hosted| {
+            Some(hosted.partition.high_watermark())
+        });
+        for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
+        {
+            if let Err(error) = directory.log_dir().mark_recovered() {
+                tracing::warn!(%error, "the boot is not noted");
+            }
+        }
+    }
+
+    fn partitions_in(&self, directory: &Directory) -> Vec<Arc<Partition>> {
+        let all = self.partitions.read();
+        let here = all.values().filter(|it| it.directory.id() == directory.id());
+        here.map(|it| Arc::clone(&it.partition)).collect()
+    }
+
+    fn write_recovery_points(&self, wanted: impl Fn(&Directory) -> bool) {
+        for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
+        {
+            save_epochs(directory, self.partitions_in(directory));
+        }
+        self.checkpoint(CheckpointKind::RecoveryPoint, wanted, |hosted| {
+            hosted.partition.inspect(|log, _| checkpoint_offset(log)).ok()
+        });
+    }
+
+    /// Called before a partition is created. After a crash, the checkpoints of an earlier log with the same
+    /// name would apply to the new one, and records that it never had would count as lost.
+    pub(super) fn clear_stale_checkpoints(&self, directory: &Directory, name: &TopicPartition) {
+        if directory.has_checkpoint(name) {
+            // Even if the directory hangs: the new log must not exist before this is written.
+            self.write_recovery_points(|other| other.id() == directory.id());
+            self.write_log_starts(|other| other.id() == directory.id());
+        }
+    }
+
+    /// Writes log starts that DeleteRecords moved beyond their segments.
+    pub fn checkpoint_log_starts(&self) {
+        self.write_log_starts(Directory::is_responsive);
+    }
+
+    pub(super) fn write_log_starts(&self, wanted: impl Fn(&Directory) -> bool) {
+        self.checkpoint(CheckpointKind::LogStart, wanted, |hosted| {
+            let start = hosted.partition.watermarks().local_start;
+            (start > Offset::ZERO).then_some(start)
+        });
+    }
+
+    /// Writes a checkpoint file. Logs that are not open yet keep their previous entries.
+    fn checkpoint(
+        &self,
+        kind: CheckpointKind,
+        wanted: impl Fn(&Directory) -> bool,
+        value: impl Fn(&HostedPartition) -> Option<Offset>,
+    ) {
+        for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
+        {
+            // Clone the map, because `value` takes locks that a hanging disk may hold up.
+            let partitions = self.partitions.read().clone();
+            let mut offsets = directory.checkpointed(kind);
+            offsets.retain(|name, _| directory.holds(name) && !partitions.contains_key(name));
+            let here = partitions.iter().filter(|(_, it)| it.directory.id() == directory.id());
+            offsets.extend(here.filter_map(|(name, it)| Some((name.clone(), value(it)?))));
+            drop(partitions);
+            if self.write_checkpoint(directory, kind, &offsets) {
+                directory.set_checkpointed(kind, offsets);
+            }
+        }
+    }
+
+    /// Updates the checkpoints of both directories after a replica has moved.
+    pub(super) fn checkpoint_moved(&self, from: &Directory, to: &Directory) {
+        // The new directory first: a duplicate entry is harmless.
+        for directory in [to, from] {
+            self.write_checkpoint(directory, CheckpointKind::Cleaner, &directory.all_cleaned());
+        }
+        let wanted = |dir: &Directory| [from.id(), to.id()].contains(&dir.id());
+        self.write_log_starts(wanted);
+        self.checkpoint_recovery_points_of(wanted);
+    }
+
+    pub(super) fn write_checkpoint(
+        &self,
+        directory: &Directory,
+        kind: CheckpointKind,
+        offsets: &PartitionOffsets,
+    ) -> bool {
+        let written = directory.log_dir().write_checkpoint(kind, offsets);
+        if let Err(error) = &written {
+            let path: &Path = directory.log_dir().path();
+            tracing::error!(path = %path.display(), %error, "checkpoint not written");
+            if error.is_disk_fault() {
+                directory.dir_handle().fail(&error.to_string());
+            }
+        }
+        written.is_ok()
+    }
+
+    /// Flushes and closes every log, then writes the clean shutdown markers. A directory with a log that
+    /// cannot be closed gets no marker, so that the next startup recovers it.
+    pub fn close(&self, now: Now) {
+        let mut unclean = BTreeSet::new();
+        for directory in self.directories.all().iter().filter(|dir| dir.is_online()) {
+            for logs in self.partitions_in(directory).chunks(CLOSE_BATCH_SIZE) {
+                if !close_together(directory, logs, now) {
+                    unclean.insert(directory.id());
+                }
+            }
+            if let Some(journal) = directory.journal_if_open() {
+                journal.compact();
+            }
+        }
+        self.checkpoint_recovery_points();
+        self.checkpoint_log_starts();
+        for directory in self.directories.all() {
+            if unclean.contains(&directory.id()) || !directory.is_online() {
+                continue;
+            }
+            if let Err(error) = directory.log_dir().mark_clean_shutdown(-1) {
+                let path = directory.log_dir().path();
+                tracing::error!(path = %path.display(), %error, "clean shutdown not marked");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

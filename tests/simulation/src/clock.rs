@@ -1,0 +1,110 @@
+//! Simulated clocks: the run's global time, and per-host wall clocks that can jump. None reads real time.
+//!
+//! This module also captures the panics of a run.
+
+use std::cell::Cell;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use ottla_broker::clock::{Sleep, TimeSource};
+use ottla_protocol::model::{MonoTime, Now, Timestamp};
+
+thread_local! {
+    static ELAPSED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// The simulated time, for code that runs outside any host.
+#[must_use]
+pub fn elapsed() -> Duration {
+    ELAPSED.get()
+}
+
+/// The scenario calls this between its steps.
+pub fn set_elapsed(elapsed: Duration) {
+    ELAPSED.set(elapsed);
+}
+
+/// The wall time at the start of a run.
+const WALL_START: i64 = 1_700_000_000_000;
+
+/// The offset of a host's wall clock, in milliseconds. Clones share the value.
+#[derive(Clone, Debug, Default)]
+pub struct WallSkew(Arc<AtomicI64>);
+
+impl WallSkew {
+    pub fn jump(&self, millis: i64) {
+        self.0.fetch_add(millis, Ordering::Relaxed);
+    }
+}
+
+/// A host's clocks: simulated time, and a wall clock that may jump.
+pub struct HostClock {
+    start: tokio::time::Instant,
+    skew: WallSkew,
+}
+
+impl fmt::Debug for HostClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HostClock").field("skew", &self.skew).finish_non_exhaustive()
+    }
+}
+
+impl HostClock {
+    /// Creates the clock of the current host.
+    #[must_use]
+    pub fn new(skew: WallSkew) -> Self {
+        Self { start: tokio::time::Instant::now(), skew }
+    }
+}
+
+impl TimeSource for HostClock {
+    fn now(&self) -> Now {
+        let elapsed = turmoil::sim_elapsed().unwrap_or_else(elapsed);
+        let wall = i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX);
+        Now {
+            mono: MonoTime::from_start(self.start.elapsed()),
+            wall: Timestamp(WALL_START + wall + self.skew.0.load(Ordering::Relaxed)),
+        }
+    }
+
+    fn sleep_until(&self, deadline: MonoTime) -> Sleep {
+        // Caps the deadline at about a century, because tokio's clock cannot represent every duration.
+        let span = deadline.since_start().min(Duration::from_secs(3_000_000_000));
+        Box::pin(tokio::time::sleep_until(self.start + span))
+    }
+}
+
+/// The clock for components outside any host, such as the object store.
+#[derive(Debug)]
+pub struct GlobalClock;
+
+impl TimeSource for GlobalClock {
+    fn now(&self) -> Now {
+        let elapsed = turmoil::sim_elapsed().unwrap_or_else(elapsed);
+        let wall = i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX);
+        Now { mono: MonoTime::from_start(elapsed), wall: Timestamp(WALL_START + wall) }
+    }
+
+    fn sleep_until(&self, deadline: MonoTime) -> Sleep {
+        let left = deadline.since_start().saturating_sub(self.now().mono.since_start());
+        Box::pin(tokio::time::sleep(left))
+    }
+}
+
+static PANICS: parking_lot::Mutex<Vec<String>> = parking_lot::Mutex::new(Vec::new());
+
+/// Records every panic in the process, inside a task or not, as a violation.
+pub fn capture_panics() {
+    std::panic::set_hook(Box::new(|info| {
+        PANICS.lock().push(info.to_string().replace('\n', " "));
+    }));
+}
+
+/// The panics so far.
+#[must_use]
+pub fn take_panics() -> Vec<crate::check::Violation> {
+    let all = std::mem::take(&mut *PANICS.lock());
+    all.into_iter().map(|message| crate::check::Violation { check: "panic", message }).collect()
+}
