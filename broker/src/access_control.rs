@@ -1,8 +1,8 @@
 //! Sets up authentication and authorization: one authenticator per listener, the authorizer and the audit
 //! log.
 //!
-//! Connects them to the users and ACLs in the cluster metadata. The rules are in `ottla_gate` and
-//! `ottla_rights`; `connections::authentication` authenticates each connection.
+//! Connects them to the users and ACLs in the cluster metadata. The rules are in `ottla_authentication` and
+//! `ottla_authorization`; `connections::authentication` authenticates each connection.
 //! Invariants: without a configured authorizer, no request is denied. Permissions always follow the current
 //! ACLs.
 
@@ -15,9 +15,9 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_config::BrokerConfig;
 use ottla_config::security::AuthorizerConfig;
-use ottla_gate::{AuthSetupError, Authenticator, Credentials, Machine};
+use ottla_authentication::{AuthSetupError, Authenticator, Credentials, Machine};
 use ottla_protocol::model::NodeId;
-use ottla_rights::{Audit, Permissions};
+use ottla_authorization::{Audit, Permissions};
 use ottla_security::Principal;
 use ottla_security::acl::{AclSet, Authorizer};
 use ottla_security::sasl::TokenCredential;

@@ -15,7 +15,7 @@ use ottla_config::security::{ClientAuth, ListenerSecurity, SaslConfig};
 use ottla_console::{
     Caller, Console, ConsoleRequest, ConsoleSettings, Host, HostInfo, LoginMode, Visibility,
 };
-use ottla_gate::{AuthError, AuthSession};
+use ottla_authentication::{AuthError, AuthSession};
 use ottla_protocol::frame;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;

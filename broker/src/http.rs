@@ -29,7 +29,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use ottla_config::BrokerConfig;
 use ottla_config::security::{HTTP, ListenerSecurity};
 use ottla_console::{Body, Console, HttpPeer};
-use ottla_gate::{ApiVersionsFn, Authenticator, Stream};
+use ottla_authentication::{ApiVersionsFn, Authenticator, Stream};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;

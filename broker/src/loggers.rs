@@ -23,7 +23,7 @@ const GROUPS: &[&str] =
     &["ottla_broker_coordinators::groups", "ottla_broker_coordinators::runtime"];
 const STORAGE: &[&str] = &["ottla_storage", "ottla_broker_maintenance"];
 const CLEANER: &[&str] = &["ottla_broker_maintenance::compaction"];
-const TIERING: &[&str] = &["ottla_tiering", "ottla_objects", "ottla_backup"];
+const TIERING: &[&str] = &["ottla_tiering", "ottla_object_store", "ottla_backup"];
 
 /// Logger names and their targets, by name. A logger reports the level of its first target.
 const LOGGERS: &[(&str, &[&str])] = &[
@@ -41,7 +41,7 @@ const LOGGERS: &[(&str, &[&str])] = &[
     ("kafka.server", &["ottla_broker"]),
     ("kafka.server.KafkaApis", &["ottla_broker::api"]),
     ("org.apache.kafka", &["ottla"]),
-    ("org.apache.kafka.common.security", &["ottla_gate"]),
+    ("org.apache.kafka.common.security", &["ottla_authentication"]),
     ("org.apache.kafka.controller", CONTROLLER),
     ("org.apache.kafka.coordinator.group", GROUPS),
     ("org.apache.kafka.raft", &["ottla_replication"]),

@@ -144,7 +144,7 @@ impl Services {
     }
 }
 
-impl ottla_rights::TopicLookup for Services {
+impl ottla_authorization::TopicLookup for Services {
     fn name_of(&self, id: Uuid) -> Option<String> {
         self.topics.by_id(id).map(|topic| topic.name.to_string())
     }

@@ -24,7 +24,7 @@ use ottla_client::offsets::Isolation;
 use ottla_client::producer::{Producer, ProducerSettings, Target};
 use ottla_client::quorum;
 use ottla_client::records::Step as Visit;
-use ottla_gate::ClientSecurity;
+use ottla_authentication::ClientSecurity;
 use serde::Serialize;
 use serde_json::json;
 

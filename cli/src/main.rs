@@ -44,6 +44,7 @@ mod suggest;
 mod topic;
 mod txn;
 mod user;
+mod values;
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
@@ -52,7 +53,7 @@ use args::{Cli, Color, Command, GlobalArgs, ServerCommand};
 use context::{Context, warn};
 use exit::Exit;
 use failure::Failure;
-use ottla_words::{glob, position, units};
+use crate::values::{glob, position, units};
 use output::{Format, Report, TableStyle};
 use settings::{SettingSources, Settings};
 use signals::OutputLock;

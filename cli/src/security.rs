@@ -1,6 +1,6 @@
 //! Builds the client's TLS and SASL configuration from settings with Java's or librdkafka's names.
 //!
-//! The protocols are implemented in `ottla_gate`.
+//! The protocols are implemented in `ottla_authentication`.
 //! Invariant: no message contains a password.
 
 use std::path::PathBuf;
@@ -10,8 +10,8 @@ use ottla_client::handshake::{AsyncStream, Diagnosis, Handshake, HandshakeFuture
 use ottla_config::Secret;
 use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
 use ottla_config::value::split_list;
-use ottla_gate::tls::{HostCheck, TlsClient};
-use ottla_gate::{ClientSecurity, SecurityProblem, Stream};
+use ottla_authentication::tls::{HostCheck, TlsClient};
+use ottla_authentication::{ClientSecurity, SecurityProblem, Stream};
 use ottla_security::jaas::LoginModule;
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Login;

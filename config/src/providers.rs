@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use ottla_expressions::{Charset, Syntax};
+use ottla_regex::{Charset, Syntax};
 
 use crate::properties;
 use crate::value::split_list;
@@ -218,7 +218,7 @@ impl Providers<'_> {
     fn check_allowlist(self, alias: &str, variable: &str) -> Result<(), String> {
         let Some(pattern) = self.setting(alias, ALLOWLIST) else { return Ok(()) };
         let allowed =
-            ottla_expressions::compile(pattern, Syntax::Java, Charset::Any, PATTERN_BYTES_MAX)
+            ottla_regex::compile(pattern, Syntax::Java, Charset::Any, PATTERN_BYTES_MAX)
                 .map_err(|error| format!("{KEY}.{alias}.{ALLOWLIST} is invalid: {error}"))?;
         if allowed.is_match(variable) {
             return Ok(());

@@ -11,9 +11,11 @@
 
 pub mod dir_handle;
 pub mod partition;
+pub mod executor;
 pub mod peer;
+pub mod wire;
 pub mod raft;
 pub mod replicas;
 
 pub use ottla_leaders::{elections, leadership, liveness};
-pub use ottla_turns::{inline_scope, lock, movable, wait, workers};
+pub use crate::executor::{inline_scope, lock, movable, wait, workers};

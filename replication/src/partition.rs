@@ -35,7 +35,7 @@ use ottla_storage::{
     AbortedTxn, AppendError, AppendInfo, AppendOrigin, CloseStep, LeaderAppend, LeaderBatch,
     LogError, LogHealth, LogRead, LogSettings, LogSlice, MinOneBatch, PartitionLog, ReadError,
 };
-use ottla_turns::lock::{Mutex, MutexGuard};
+use crate::executor::lock::{Mutex, MutexGuard};
 use parking_lot::RwLock;
 
 pub use remote::{RemoteState, RemoteStateError, UploadLag, UploadRange, UploadSource};
@@ -47,7 +47,7 @@ use self::watches::{Wakeups, Watches};
 use crate::dir_handle::LogDirHandle;
 use crate::raft::{Group, Proposal};
 use group::CommitRule;
-use ottla_turns::wait::{Countdown, Watch};
+use crate::executor::wait::{Countdown, Watch};
 
 /// The isolation level, which sets the upper bound of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

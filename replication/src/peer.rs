@@ -40,10 +40,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::model::{NodeId, Uuid};
-use ottla_turns::task_group;
-use ottla_wire::frame::{FrameKind, OutFrame};
-use ottla_wire::handshake::PeerChannel;
-use ottla_wire::primitives::WireWrite;
+use crate::executor::task_group;
+use crate::wire::frame::{FrameKind, OutFrame};
+use crate::wire::handshake::PeerChannel;
+use crate::wire::primitives::WireWrite;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -56,9 +56,9 @@ pub use groups::{
 };
 pub use network::GroupNetwork;
 pub use ottla_leaders::throttle::{Throttle, ThrottleSettings, ThrottledReplicas};
-pub use ottla_wire::error::{Fault, HandshakeRejection, LinkError, PeerError};
-pub use ottla_wire::handshake::{MAGIC, PeerInfo};
-pub use ottla_wire::primitives::CodecError;
+pub use crate::wire::error::{Fault, HandshakeRejection, LinkError, PeerError};
+pub use crate::wire::handshake::{MAGIC, PeerInfo};
+pub use crate::wire::primitives::CodecError;
 pub use raft_codec::SnapshotMeta;
 pub use settings::PeerSettings;
 pub use shared::{PeerProblem, WallClock};
@@ -140,7 +140,7 @@ impl Peers {
         }));
         let links = Arc::new(Links::new(Arc::clone(&shared), runtime.clone()));
         let driver = ElectionDriver::new(Arc::clone(&links), parts.starter);
-        let task = runtime.spawn(ottla_turns::movable::movable(driver.run()));
+        let task = runtime.spawn(crate::executor::movable::movable(driver.run()));
         let peers = Arc::new(Self {
             shared,
             runtime,

@@ -21,7 +21,7 @@ use ottla_coordinator::group::{
 };
 use ottla_coordinator::metadata::GROUP_VERSION;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_rights::Permissions;
+use ottla_authorization::Permissions;
 use ottla_security::acl::{Operation, ResourceKind};
 
 use super::error::KafkaError;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Now};
-use ottla_rights::Permissions;
+use ottla_authorization::Permissions;
 
 use super::active_controller::ActiveController;
 use crate::client_session::ConnectionInfo;

@@ -16,7 +16,7 @@ use ottla_coordinator::metadata::{
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::PartitionId;
-use ottla_rights::Completion;
+use ottla_authorization::Completion;
 
 use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
 use super::wire;

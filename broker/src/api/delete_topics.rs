@@ -12,7 +12,7 @@ use ottla_coordinator::metadata::{
     ControllerError, DeleteTopics as DeleteTopicsCommand, DeletedTopic, TopicToDelete,
 };
 use ottla_protocol::error_code::ErrorCode;
-use ottla_rights::Completion;
+use ottla_authorization::Completion;
 
 use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
 use super::wire;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, Request};
 use ottla_protocol::guard;
-use ottla_rights::{Authorization, AuthzContext, Completion, TopicLookup};
+use ottla_authorization::{Authorization, AuthzContext, Completion, TopicLookup};
 
 use super::handler::{
     ApiHandler, Dispatched, HandlerOutput, Outcome, QuotaAccounting, Reply, RequestContext,
@@ -88,7 +88,7 @@ where
             let topics: Arc<dyn TopicLookup> = ctx.services.clone();
             let auth =
                 AuthzContext { permissions: &permissions, version: ctx.version, topics: &topics };
-            match ottla_rights::authorize(&mut request, &auth) {
+            match ottla_authorization::authorize(&mut request, &auth) {
                 Authorization::Allowed => run_handler::<H>(ctx, request, quota.as_mut()),
                 Authorization::Partial(complete) => {
                     with_completion(run_handler::<H>(ctx, request, quota.as_mut()), complete)

@@ -11,7 +11,7 @@ use ottla_faults::{
     End, FaultAction, Faults, Injection, RawRequest, TESTKIT_CLIENT_ID, inject_error, with_error,
     without_session,
 };
-use ottla_rights::TopicLookup;
+use ottla_authorization::TopicLookup;
 
 use super::entry::ApiEntry;
 use super::handler::{Dispatched, Outcome, RequestContext};

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::protocol::Request;
-use ottla_rights::Completion;
+use ottla_authorization::Completion;
 
 pub(crate) use super::active_controller::ActiveController;
 pub(crate) use super::context::RequestContext;

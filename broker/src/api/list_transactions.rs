@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{
     Input, ListRequest, ListedTransaction, Reply as TransactionReply, TransactionError,
 };
-use ottla_expressions::{Charset, Error, Regex, Syntax};
+use ottla_regex::{Charset, Error, Regex, Syntax};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::ProducerId;
 
@@ -84,7 +84,7 @@ fn compile_pattern(text: &str) -> Result<Option<Regex>, Error> {
     if text.is_empty() {
         return Ok(None);
     }
-    ottla_expressions::compile(text, Syntax::Re2, Charset::Any, PATTERN_BYTES_MAX).map(Some)
+    ottla_regex::compile(text, Syntax::Re2, Charset::Any, PATTERN_BYTES_MAX).map(Some)
 }
 
 fn matches(pattern: Option<&Regex>, listed: &ListedTransaction) -> bool {

@@ -1,7 +1,7 @@
 //! SaslHandshake (key 17), versions 0-1.
 //!
 //! Behaviour: starts re-authentication (KIP-368). A listener without SASL returns ILLEGAL_SASL_STATE. A
-//! connection's first handshake never gets here: `ottla_gate` handles it.
+//! connection's first handshake never gets here: `ottla_authentication` handles it.
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};

@@ -1,12 +1,12 @@
 //! Authenticates a new connection (TLS, SASL) before its first request, and records the result in the audit
 //! log.
 //!
-//! The protocols are in `ottla_gate`; `access` creates each listener's authenticator.
+//! The protocols are in `ottla_authentication`; `access` creates each listener's authenticator.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ottla_gate::{ApiVersionsFn, Authenticated};
+use ottla_authentication::{ApiVersionsFn, Authenticated};
 
 use crate::api::dispatch::{self, ClientIdCache};
 use crate::api::handler::{Dispatched, Outcome};

@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_config::tiered_storage::StoreConfig;
-use ottla_gate::Machine;
-use ottla_objects::{
+use ottla_authentication::Machine;
+use ottla_object_store::{
     KeyRing, ObjectInfo, ObjectStore, ObjectStream, StoreError, StoreErrorKind, StoreOptions,
     UploadSource,
 };
@@ -55,7 +55,7 @@ fn open_now(config: &StoreConfig, machine: &Machine) -> Result<Arc<dyn ObjectSto
     let encryption = config.encryption.as_ref();
     let access =
         StoreOptions { prefix, credentials, encryption, ..StoreOptions::new(&config.address) };
-    ottla_objects::open(access, machine)
+    ottla_object_store::open(access, machine)
 }
 
 #[derive(Debug)]

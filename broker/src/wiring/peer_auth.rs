@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use ottla_config::listener::ListenerRole;
 use ottla_config::security::{ClusterSecretConfig, ListenerSecurity};
 use ottla_config::{BrokerConfig, Secret};
-use ottla_gate::PeerSecurity;
+use ottla_authentication::PeerSecurity;
 use ottla_replication::peer::{Dial, PeerStream};
 use ottla_security::{Principal, cluster_secret};
 

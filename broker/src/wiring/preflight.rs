@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_config::BrokerConfig;
-use ottla_gate::Machine;
-use ottla_objects::ObjectStore;
+use ottla_authentication::Machine;
+use ottla_object_store::ObjectStore;
 use ottla_protocol::model::NodeId;
 use ottla_replication::replicas::OpenError;
 use ottla_storage::checkpoint::MetaProperties;

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_config::BrokerConfig;
-use ottla_gate::Machine;
-use ottla_objects::{LeasedStore, ObjectStore, StoreError};
+use ottla_authentication::Machine;
+use ottla_object_store::{LeasedStore, ObjectStore, StoreError};
 use ottla_replication::replicas::Replicas;
 use ottla_storage::fs::FileSystem;
 use ottla_tiering::{RemoteReader, RemoteReaderParts};

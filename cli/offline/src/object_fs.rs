@@ -15,11 +15,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use ottla_protocol::model::{Offset, TopicPartition, Uuid, kafka_uuid_text};
-use ottla_remote::encryption::ENCRYPTION_OVERHEAD;
-use ottla_remote::manifest::Span;
-use ottla_remote::names::SegmentName;
-pub use ottla_remote::{DataKey, Encryption};
-use ottla_remote::{Manifest, ObjectKind, chunks};
+use ottla_tiering_model::encryption::ENCRYPTION_OVERHEAD;
+use ottla_tiering_model::manifest::Span;
+use ottla_tiering_model::names::SegmentName;
+pub use ottla_tiering_model::{DataKey, Encryption};
+use ottla_tiering_model::{Manifest, ObjectKind, chunks};
 use ottla_storage::file_name::{
     FileKind, FileStage, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, SegmentFileName,
 };

@@ -9,7 +9,7 @@ use ottla_client::ClientOptions;
 use ottla_client::connection::{Connection, cause_text};
 use ottla_client::error::ClientError;
 use ottla_client::metadata::BrokerView;
-use ottla_gate::ClientSecurity;
+use ottla_authentication::ClientSecurity;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 

@@ -10,7 +10,7 @@ use kafka_protocol::messages::DescribeAclsRequest;
 use ottla_client::connection::Connection;
 use ottla_client::error::ClientError;
 use ottla_client::{Client, ClientOptions, quorum};
-use ottla_gate::ClientSecurity;
+use ottla_authentication::ClientSecurity;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::{Outcome, Step, StepTimer};

@@ -6,7 +6,7 @@
 use std::io;
 use std::time::Duration;
 
-use ottla_gate::{ClientSecurity, SecurityProblem, Stream, probe_mechanisms, tls};
+use ottla_authentication::{ClientSecurity, SecurityProblem, Stream, probe_mechanisms, tls};
 use ottla_security::calendar::format_utc_seconds;
 use ottla_security::certificate::Certificate;
 use tokio::net::TcpStream;

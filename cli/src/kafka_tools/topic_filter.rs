@@ -2,7 +2,7 @@
 //!
 //! Invariant: the expression has to match the whole name.
 
-use ottla_expressions::{Charset, Regex, Syntax, compile};
+use ottla_regex::{Charset, Regex, Syntax, compile};
 
 use super::error::{ToolError, ToolResult};
 

@@ -14,8 +14,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use ottla_broker::clock::SystemClock;
 use ottla_broker::host::Host;
 use ottla_config::tiered_storage::{EncryptionConfig, KeyPairConfig};
-use ottla_gate::Machine;
-use ottla_objects::{ObjectStore, StoreError, StoreErrorKind, StoreOptions};
+use ottla_authentication::Machine;
+use ottla_object_store::{ObjectStore, StoreError, StoreErrorKind, StoreOptions};
 use ottla_offline::object_fs::{DataKey, Encryption, ObjectFileSystem, ObjectSource, StoreAddress};
 use ottla_storage::fs::{FileSystem, OsFileSystem};
 use tokio::runtime::{Builder, Runtime};
@@ -71,7 +71,7 @@ impl BlockingStore {
             encryption: Some(&keys),
             ..StoreOptions::new(address)
         };
-        let store = ottla_objects::open(access, &machine).map_err(io::Error::other)?;
+        let store = ottla_object_store::open(access, &machine).map_err(io::Error::other)?;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         Ok(Self { store, runtime: Some(runtime) })
     }

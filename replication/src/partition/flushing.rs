@@ -17,7 +17,7 @@ use ottla_storage::{LogError, LogHealth};
 use super::group::CommitRule;
 use super::{Partition, ServingStatus, State, Wakeups};
 use crate::dir_handle::LogDirHandle;
-use ottla_turns::inline_scope;
+use crate::executor::inline_scope;
 
 /// The flush target for a partition's current log.
 #[derive(Debug)]

@@ -23,7 +23,7 @@ use super::submission::{AckLevel, Submission};
 use super::{Partition, PartitionError, ServingStatus, State, SubmittedBatch, Wakeups, Watermarks};
 use crate::raft::defects::Defect;
 use crate::raft::{Group, GroupLog, Proposal};
-use ottla_turns::wait::Countdown;
+use crate::executor::wait::Countdown;
 
 /// Callbacks from a partition to its group.
 pub(crate) trait GroupLogEvents: Send + Sync {

@@ -12,7 +12,7 @@ use ottla_storage::AppendInfo;
 use parking_lot::Mutex;
 
 use super::PartitionError;
-use ottla_turns::wait::Countdown;
+use crate::executor::wait::Countdown;
 
 /// The stage that a batch must reach before its producer is notified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

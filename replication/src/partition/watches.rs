@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_protocol::model::Offset;
 
 use super::{Isolation, Partition, Submission};
-use ottla_turns::wait::{Countdown, Watch};
+use crate::executor::wait::{Countdown, Watch};
 
 #[derive(Debug, Default)]
 pub(super) struct Watches {

@@ -30,8 +30,8 @@ use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError};
 use ottla_leaders::spare::{LeaderProgress, SpareFollower};
 use ottla_protocol::model::MonoTime;
-use ottla_wire::error::PeerError;
-use ottla_wire::primitives::WireReader;
+use crate::wire::error::PeerError;
+use crate::wire::primitives::WireReader;
 use tokio::time::Sleep;
 
 use super::calls::{CallResult, ResponseReceiver};

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::model::MonoTime;
-use ottla_wire::error::{Fault, LinkError, PeerError};
-use ottla_wire::frame::{Frame, FrameKind};
-use ottla_wire::primitives::WireReader;
+use crate::wire::error::{Fault, LinkError, PeerError};
+use crate::wire::frame::{Frame, FrameKind};
+use crate::wire::primitives::WireReader;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 
 use ottla_protocol::model::NodeId;
-use ottla_wire::error::{HandshakeRejection, LinkError};
-use ottla_wire::frame::{FrameKind, FrameReader, OutFrame};
-use ottla_wire::handshake::{
+use crate::wire::error::{HandshakeRejection, LinkError};
+use crate::wire::frame::{FrameKind, FrameReader, OutFrame};
+use crate::wire::handshake::{
     HELLO_BYTES_MAX, Hello, MAGIC, PeerChannel, PeerInfo, VERSION, check_welcome, read_info,
 };
-use ottla_wire::primitives::WireReader;
+use crate::wire::primitives::WireReader;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 
 use super::dial::PeerStream;

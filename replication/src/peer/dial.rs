@@ -6,7 +6,7 @@ use std::io;
 
 use futures_util::future::BoxFuture;
 use ottla_protocol::model::NodeId;
-use ottla_wire::handshake::PeerInfo;
+use crate::wire::handshake::PeerInfo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A connection to a peer: TCP, TLS over TCP, or a test stream.

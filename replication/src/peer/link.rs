@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::model::{MonoTime, NodeId};
-use ottla_wire::error::{LinkError, PeerError};
-use ottla_wire::frame::{FrameKind, OutFrame};
-use ottla_wire::handshake::{PeerChannel, PeerInfo};
-use ottla_wire::heartbeat::{Heartbeat, HeartbeatAck};
+use crate::wire::error::{LinkError, PeerError};
+use crate::wire::frame::{FrameKind, OutFrame};
+use crate::wire::handshake::{PeerChannel, PeerInfo};
+use crate::wire::heartbeat::{Heartbeat, HeartbeatAck};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use ottla_leaders::token_bucket::TokenBucket;
 use ottla_protocol::model::NodeId;
-use ottla_wire::handshake::PeerChannel;
+use crate::wire::handshake::PeerChannel;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::link::Link;
 use super::network::BulkRateLimiter;
 use super::shared::Shared;
-use ottla_turns::task_group;
+use crate::executor::task_group;
 
 /// All links, by node and channel.
 pub(crate) struct Links {

@@ -22,10 +22,10 @@ use openraft::raft::{
 use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use ottla_leaders::spare::is_spare;
 use ottla_leaders::token_bucket::TokenBucket;
-use ottla_wire::error::PeerError;
-use ottla_wire::frame::{FrameKind, OutFrame};
-use ottla_wire::handshake::{BY_KEY, PeerChannel};
-use ottla_wire::primitives::{CodecError, WireReader, WireWrite};
+use crate::wire::error::PeerError;
+use crate::wire::frame::{FrameKind, OutFrame};
+use crate::wire::handshake::{BY_KEY, PeerChannel};
+use crate::wire::primitives::{CodecError, WireReader, WireWrite};
 use parking_lot::Mutex;
 
 use super::appends::{AppendStream, payload_bytes};

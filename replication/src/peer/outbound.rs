@@ -8,7 +8,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use ottla_wire::frame::OutFrame;
+use crate::wire::frame::OutFrame;
 use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -174,7 +174,7 @@ fn advance(buffers: &mut VecDeque<Bytes>, mut written: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_wire::frame::{FrameKind, FrameReader};
+    use crate::wire::frame::{FrameKind, FrameReader};
 
     fn frame(correlation: u64, payload: &[u8]) -> OutFrame {
         let payload = vec![Bytes::copy_from_slice(payload)];

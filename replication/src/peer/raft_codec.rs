@@ -18,7 +18,7 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use ottla_protocol::model::Offset;
-use ottla_wire::primitives::{CodecError, WireReader, WireWrite, put_option};
+use crate::wire::primitives::{CodecError, WireReader, WireWrite, put_option};
 
 use crate::partition::remote::RemoteState;
 use crate::raft::{

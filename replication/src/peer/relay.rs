@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use ottla_protocol::model::NodeId;
-use ottla_wire::error::LinkError;
-use ottla_wire::handshake::{Hello, PeerChannel};
+use crate::wire::error::LinkError;
+use crate::wire::handshake::{Hello, PeerChannel};
 
 use super::connect::{Connected, connect, connect_via};
 use super::dial::PeerStream;

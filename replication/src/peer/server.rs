@@ -17,11 +17,11 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use ottla_protocol::model::{NodeId, Uuid};
-use ottla_wire::error::{Fault, HandshakeRejection, LinkError};
-use ottla_wire::frame::{Frame, FrameKind, FrameReader, OutFrame};
-use ottla_wire::handshake::{BY_KEY, HELLO_BYTES_MAX, Hello, PeerChannel, PeerInfo, put_info};
-use ottla_wire::heartbeat::{Heartbeat, HeartbeatAck};
-use ottla_wire::primitives::{CodecError, WireReader, WireWrite};
+use crate::wire::error::{Fault, HandshakeRejection, LinkError};
+use crate::wire::frame::{Frame, FrameKind, FrameReader, OutFrame};
+use crate::wire::handshake::{BY_KEY, HELLO_BYTES_MAX, Hello, PeerChannel, PeerInfo, put_info};
+use crate::wire::heartbeat::{Heartbeat, HeartbeatAck};
+use crate::wire::primitives::{CodecError, WireReader, WireWrite};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 

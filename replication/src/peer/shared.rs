@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use ottla_leaders::throttle::Throttle;
 use ottla_protocol::model::{MonoTime, NodeId, Timestamp, Uuid};
-use ottla_wire::error::{HandshakeRejection, LinkError};
-use ottla_wire::handshake::PeerInfo;
+use crate::wire::error::{HandshakeRejection, LinkError};
+use crate::wire::handshake::PeerInfo;
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;

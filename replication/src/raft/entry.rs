@@ -18,7 +18,7 @@ use ottla_storage::{AppendOrigin, LeaderBatch};
 use super::{CommittedLeaderId, LogId, Membership, ReplicaId};
 use crate::partition::Submission;
 use crate::partition::remote::RemoteState;
-use ottla_turns::wait::Countdown;
+use crate::executor::wait::Countdown;
 
 /// A Raft log entry.
 #[derive(Clone, Debug)]

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::partition::Partition;
 use crate::peer::GroupNetwork;
-use ottla_turns::task_group::TaskGroup;
+use crate::executor::task_group::TaskGroup;
 
 /// The settings of a group.
 #[derive(Clone)]

@@ -21,7 +21,7 @@ use std::time::Duration;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Now, Offset};
-use ottla_turns::lock::Mutex;
+use crate::executor::lock::Mutex;
 
 use super::defects::Defect;
 use super::entry_map::EntryMap;

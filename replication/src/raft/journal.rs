@@ -25,7 +25,7 @@ use ottla_protocol::model::Offset;
 use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket};
 use ottla_storage::fs::{File, FileSystem, OpenMode, is_out_of_descriptors};
 use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
-use ottla_turns::lock::Mutex;
+use crate::executor::lock::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 pub(super) use anchors::ANCHOR_GAP;

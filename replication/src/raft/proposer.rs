@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 
 use super::group_log::GroupLog;
 use super::{Batch, InFlightProposal, Proposal, Raft};
-use ottla_turns::task_group::TaskGroup;
-use ottla_turns::wait::{Countdown, Waiting};
+use crate::executor::task_group::TaskGroup;
+use crate::executor::wait::{Countdown, Waiting};
 
 /// The maximum bytes of batches in one message, unless the first batch is larger.
 const MESSAGE_BYTES: usize = 4 << 20;

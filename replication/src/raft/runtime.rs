@@ -1,6 +1,6 @@
 //! The async runtime for openraft: tokio with smaller channels, and one task group per Raft instance.
 //!
-//! [`ottla_turns::task_group`] does the scheduling.
+//! [`crate::executor::task_group`] does the scheduling.
 //!
 //! A tokio channel preallocates inline space for 32 messages. openraft creates four channels per instance,
 //! with messages of a few hundred bytes, and an idle instance needs none of that space. So messages are boxed
@@ -18,7 +18,7 @@ use openraft::rt::{
 use openraft_rt_tokio::TokioRuntime;
 use tokio::sync::mpsc;
 
-use ottla_turns::task_group::{self, TaskError, TaskHandle};
+use crate::executor::task_group::{self, TaskError, TaskHandle};
 use watch::SmallWatch;
 
 /// tokio, except for [`SmallMpsc`], [`SmallWatch`] and task spawning.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use ottla_storage::activity::DiskActivity;
-use ottla_turns::task_group::Pause;
-use ottla_turns::workers;
+use crate::executor::task_group::Pause;
+use crate::executor::workers;
 
 use crate::partition::Partition;
 

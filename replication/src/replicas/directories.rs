@@ -19,7 +19,7 @@ use ottla_storage::fs::{DiskId, FileSystem};
 use ottla_storage::log_dir::{
     DirIdentity, DirStage, LogDir, LogDirCandidate, LogDirError, PartitionDirName, choose_log_dir,
 };
-use ottla_turns::lock::Mutex;
+use crate::executor::lock::Mutex;
 use tokio::sync::Notify;
 
 use super::{NodeIdentity, OpenError};

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ottla_storage::activity::DiskActivity;
 use ottla_storage::flush::FlushCoordinator;
 use ottla_storage::fs::{DirEntry, DiskId, DiskSpace, File, FileSystem, LockGuard, OpenMode};
-use ottla_turns::workers;
+use crate::executor::workers;
 
 /// Wraps `inner`, unless it has no disk.
 pub(super) fn monitored(inner: Arc<dyn FileSystem>, roots: &[PathBuf]) -> Arc<dyn FileSystem> {

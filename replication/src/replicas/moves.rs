@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use ottla_protocol::model::{Offset, TopicPartition, Uuid};
 use ottla_storage::PartitionLog;
 use ottla_storage::log_dir::{DirStage, PartitionDirName};
-use ottla_turns::lock::Mutex;
+use crate::executor::lock::Mutex;
 use tokio::sync::Notify;
 
 use super::directories::Directory;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use ottla_protocol::model::{Offset, TopicPartition};
 use ottla_storage::activity::{DiskCondition, SAMPLE_INTERVAL, Samples};
-use ottla_turns::movable;
+use crate::executor::movable;
 
 use super::Replicas;
 use super::directories::Directory;

@@ -2,7 +2,7 @@
 
 use bytes::{Buf as _, Bytes};
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
-use ottla_gate::Stream;
+use ottla_authentication::Stream;
 use ottla_protocol::frame;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

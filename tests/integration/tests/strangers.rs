@@ -1,7 +1,7 @@
 //! Tests the memory and time limits for unauthenticated connections.
 //!
 //! Many are opened at once, and a regular client must not be affected. The tests use a manual clock and a
-//! counting allocator. The handshake messages are tested in `ottla_gate`.
+//! counting allocator. The handshake messages are tested in `ottla_authentication`.
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
@@ -31,7 +31,7 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn start_with_retries(clock: &Arc<ManualClock>) -> TestBroker {
     let store =
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../../broker/security/src/stores/files/java.p12");
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files/java.p12");
     assert!(Path::new(store).exists());
     let settings = [
         "listeners=CONTROL://127.0.0.1:0,SECRET://127.0.0.1:0,PASSWORD://127.0.0.1:0",

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_objects::memory::{Faults, MemoryStore};
+use ottla_object_store::memory::{Faults, MemoryStore};
 use parking_lot::Mutex;
 
 use crate::clock::GlobalClock;

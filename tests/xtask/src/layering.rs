@@ -17,53 +17,48 @@ const PROTOCOL: &str = "ottla-protocol";
 const CONFIG: &str = "ottla-config";
 const STORAGE: &str = "ottla-storage";
 const CONTROLLER: &str = "ottla-controller";
-const EXPRESSIONS: &str = "ottla-expressions";
+const REGEX: &str = "ottla-regex";
 const COORDINATOR: &str = "ottla-coordinator";
 const SHARE: &str = "ottla-share";
-const REMOTE: &str = "ottla-remote";
+const TIERING_MODEL: &str = "ottla-tiering-model";
 const LEADERS: &str = "ottla-leaders";
-const TURNS: &str = "ottla-turns";
-const WIRE: &str = "ottla-wire";
 const REPLICATION: &str = "ottla-replication";
 const SECURITY: &str = "ottla-security";
 const PLATFORM: &str = "ottla-platform";
 const NET: &str = "ottla-net";
-const OBJECTS: &str = "ottla-objects";
+const OBJECT_STORE: &str = "ottla-object-store";
 const TIERING: &str = "ottla-tiering";
 const BACKUP: &str = "ottla-backup";
 const METADATA: &str = "ottla-broker-metadata";
 const CLUSTER: &str = "ottla-broker-cluster";
 const COORDINATORS: &str = "ottla-broker-coordinators";
 const MAINTENANCE: &str = "ottla-broker-maintenance";
-const GATE: &str = "ottla-gate";
-const RIGHTS: &str = "ottla-rights";
+const AUTHENTICATION: &str = "ottla-authentication";
+const AUTHORIZATION: &str = "ottla-authorization";
 const CONSOLE: &str = "ottla-console";
 const FAULTS: &str = "ottla-faults";
 const TESTKIT: &str = "ottla-testkit";
 const BROKER: &str = "ottla-broker";
 const OFFLINE: &str = "ottla-offline";
 const CLIENT: &str = "ottla-client";
-const WORDS: &str = "ottla-words";
 
 /// The allowed dependencies of each shipped crate. Crates under `tests/` may use any.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (PROTOCOL, &[]),
-    (CONFIG, &[EXPRESSIONS]),
+    (CONFIG, &[REGEX]),
     (STORAGE, &[PROTOCOL, CONFIG]),
-    (REMOTE, &[PROTOCOL]),
-    (EXPRESSIONS, &[]),
-    (SECURITY, &[EXPRESSIONS]),
+    (TIERING_MODEL, &[PROTOCOL]),
+    (REGEX, &[]),
+    (SECURITY, &[REGEX]),
     (CONTROLLER, &[PROTOCOL, CONFIG, SECURITY]),
-    (COORDINATOR, &[PROTOCOL, CONTROLLER, EXPRESSIONS]),
+    (COORDINATOR, &[PROTOCOL, CONTROLLER, REGEX]),
     (SHARE, &[PROTOCOL, COORDINATOR]),
     (LEADERS, &[PROTOCOL]),
-    (TURNS, &[STORAGE]),
-    (WIRE, &[PROTOCOL, LEADERS]),
-    (REPLICATION, &[PROTOCOL, CONFIG, STORAGE, LEADERS, TURNS, WIRE]),
+    (REPLICATION, &[PROTOCOL, CONFIG, STORAGE, LEADERS]),
     (PLATFORM, &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, REPLICATION]),
     (NET, &[PROTOCOL, CONFIG, SECURITY, STORAGE, REPLICATION, PLATFORM]),
-    (OBJECTS, &[PROTOCOL, CONFIG, GATE, PLATFORM]),
-    (TIERING, &[PROTOCOL, CONFIG, STORAGE, REMOTE, REPLICATION, PLATFORM, METADATA, OBJECTS]),
+    (OBJECT_STORE, &[PROTOCOL, CONFIG, AUTHENTICATION, PLATFORM]),
+    (TIERING, &[PROTOCOL, CONFIG, STORAGE, TIERING_MODEL, REPLICATION, PLATFORM, METADATA, OBJECT_STORE]),
     (
         BACKUP,
         &[
@@ -71,13 +66,13 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             CONFIG,
             STORAGE,
             COORDINATOR,
-            REMOTE,
+            TIERING_MODEL,
             REPLICATION,
             PLATFORM,
             METADATA,
             CLUSTER,
             COORDINATORS,
-            OBJECTS,
+            OBJECT_STORE,
             TIERING,
         ],
     ),
@@ -94,7 +89,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             PROTOCOL,
             CONFIG,
             STORAGE,
-            EXPRESSIONS,
+            REGEX,
             SECURITY,
             COORDINATOR,
             SHARE,
@@ -104,24 +99,23 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             MAINTENANCE,
             CLUSTER,
             COORDINATORS,
-            GATE,
-            RIGHTS,
+            AUTHENTICATION,
+            AUTHORIZATION,
             CONSOLE,
             FAULTS,
-            REMOTE,
+            TIERING_MODEL,
             NET,
-            OBJECTS,
+            OBJECT_STORE,
             TIERING,
             BACKUP,
         ],
     ),
     (CONSOLE, &[PROTOCOL, SECURITY, COORDINATOR, PLATFORM]),
-    (GATE, &[PROTOCOL, CONFIG, SECURITY, PLATFORM]),
-    (RIGHTS, &[PROTOCOL, SECURITY]),
-    (FAULTS, &[PROTOCOL, SECURITY, RIGHTS]),
-    (OFFLINE, &[PROTOCOL, STORAGE, REMOTE]),
+    (AUTHENTICATION, &[PROTOCOL, CONFIG, SECURITY, PLATFORM]),
+    (AUTHORIZATION, &[PROTOCOL, SECURITY]),
+    (FAULTS, &[PROTOCOL, SECURITY, AUTHORIZATION]),
+    (OFFLINE, &[PROTOCOL, STORAGE, TIERING_MODEL]),
     (CLIENT, &[PROTOCOL]),
-    (WORDS, &[]),
     (TESTKIT, &[PROTOCOL, STORAGE, BROKER, FAULTS, CLIENT]),
     (
         "ottla",
@@ -132,21 +126,20 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             SECURITY,
             COORDINATOR,
             REPLICATION,
-            GATE,
-            OBJECTS,
+            AUTHENTICATION,
+            OBJECT_STORE,
             BROKER,
             OFFLINE,
             CLIENT,
-            EXPRESSIONS,
+            REGEX,
             TESTKIT,
-            WORDS,
         ],
     ),
 ];
 
 /// Crates that must not use a runtime, sockets, a clock or randomness.
 const PURE: &[&str] =
-    &[PROTOCOL, CONFIG, STORAGE, REMOTE, EXPRESSIONS, SECURITY, CONTROLLER, COORDINATOR, SHARE];
+    &[PROTOCOL, CONFIG, STORAGE, TIERING_MODEL, REGEX, SECURITY, CONTROLLER, COORDINATOR, SHARE];
 
 /// Packages that provide a runtime, sockets, a clock or randomness. `rand_core`, which ciphers and hashes
 /// depend on, is allowed because it only defines traits. The implementations, `getrandom` and `rand`, are
@@ -180,7 +173,7 @@ const IMPURE: &[&str] = &[
 /// Unavoidable and harmless transitive dependencies: crate, package, reason.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
     (SECURITY, "getrandom", "ring makes keys with it, and nothing here makes any"),
-    (REMOTE, "getrandom", "as for the security crate"),
+    (TIERING_MODEL, "getrandom", "as for the security crate"),
     (CONTROLLER, "getrandom", "below the security crate"),
     (COORDINATOR, "getrandom", "below the security crate"),
     (SHARE, "getrandom", "below the security crate"),

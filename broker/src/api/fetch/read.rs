@@ -13,7 +13,7 @@ use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset, Uuid};
 use ottla_replication::partition::{
     Isolation, Partition, PartitionError, PartitionRead, ReadPlan, Watermarks,
 };
-use ottla_rights::Permissions;
+use ottla_authorization::Permissions;
 use ottla_security::acl::Operation;
 use ottla_storage::{MinOneBatch, ReadError};
 

@@ -1,7 +1,7 @@
 //! Authenticates incoming connections on the peer listener.
 //!
 //! A setting or the cluster's state decides whether unauthenticated peers are accepted. TLS and SASL are in
-//! `ottla_gate`.
+//! `ottla_authentication`.
 //! Invariant: a cluster that requires authentication never accepts an unauthenticated peer as a broker.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_config::security::ListenerSecurity;
-use ottla_gate::{Authenticated, Authenticator};
+use ottla_authentication::{Authenticated, Authenticator};
 use ottla_protocol::model::MonoTime;
 use ottla_replication::peer::MAGIC;
 use ottla_security::Principal;
@@ -138,7 +138,7 @@ impl IncomingPeerAuth {
     ) -> Option<Admitted> {
         let Incoming { stream, local, peer } = incoming;
         let versions = |_: Bytes| Err("only brokers are served here".to_owned());
-        let context = (&self.clock, &versions as ottla_gate::ApiVersionsFn<'_>);
+        let context = (&self.clock, &versions as ottla_authentication::ApiVersionsFn<'_>);
         let admitted =
             self.authenticator.authenticate(security, self.failure_delay, stream, context).await;
         let reason = match admitted {

@@ -3,9 +3,9 @@
 use std::ops::ControlFlow;
 
 use ottla_protocol::model::{NodeId, PartitionId, Timestamp};
-use ottla_remote::ChunkIndex;
-use ottla_remote::manifest::{IndexSpans, RemoteSegmentMetadata};
-use ottla_remote::segment_list::IndexSizes;
+use ottla_tiering_model::ChunkIndex;
+use ottla_tiering_model::manifest::{IndexSpans, RemoteSegmentMetadata};
+use ottla_tiering_model::segment_list::IndexSizes;
 use ottla_storage::fs::OsFileSystem;
 
 use super::*;

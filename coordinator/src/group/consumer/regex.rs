@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_expressions::{Charset, Regex, Syntax};
+use ottla_regex::{Charset, Regex, Syntax};
 use ottla_protocol::model::{Timestamp, TopicName, Uuid};
 
 use super::ConsumerGroup;
@@ -136,6 +136,6 @@ pub(super) fn compile_regex(regex: &str) -> Result<Regex, String> {
     if regex.len() > NAME_MAX {
         return Err(format!("it is longer than {NAME_MAX} bytes"));
     }
-    ottla_expressions::compile(regex, Syntax::Re2, Charset::Ascii, REGEX_BYTES_MAX)
+    ottla_regex::compile(regex, Syntax::Re2, Charset::Ascii, REGEX_BYTES_MAX)
         .map_err(|error| error.to_string())
 }

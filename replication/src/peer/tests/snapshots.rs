@@ -7,7 +7,7 @@ use openraft::RaftNetworkV2;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use ottla_protocol::model::NodeId;
-use ottla_wire::handshake::PeerChannel;
+use crate::wire::handshake::PeerChannel;
 use tokio::time::Instant;
 
 use super::appends::client;

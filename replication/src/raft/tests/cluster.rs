@@ -31,7 +31,7 @@ use crate::partition::{
 };
 use crate::raft::journal::Journal;
 use crate::raft::{Group, GroupError, GroupId, GroupParts, GroupSettings, ReplicaId};
-use ottla_turns::wait::{Countdown, Waiting};
+use crate::executor::wait::{Countdown, Waiting};
 
 pub(super) const GROUP: GroupId = GroupId { topic: Uuid::from_u128(77), partition: PartitionId(0) };
 

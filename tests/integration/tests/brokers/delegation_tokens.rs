@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
     DescribeDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_gate::{ClientSecurity, Stream};
+use ottla_authentication::{ClientSecurity, Stream};
 use ottla_harness::{Builder, TestCluster};
 use ottla_integration::typed::call;
 use ottla_protocol::error_code::ErrorCode;

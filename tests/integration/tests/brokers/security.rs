@@ -1,7 +1,7 @@
 //! End-to-end tests of authentication and authorization: passwords, ACLs and certificates.
 //!
 //! They go from creating a user to checking what the user may do. The permissions of each API are tested in
-//! `ottla_rights`. The SASL messages are not tested here.
+//! `ottla_authorization`. The SASL messages are not tested here.
 
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
@@ -25,8 +25,8 @@ use ottla_config::loader::{self, Sources};
 use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
 use ottla_differential::scenario::authorization;
 use ottla_differential::schema::Schemas;
-use ottla_gate::tls::{HostCheck, TlsClient};
-use ottla_gate::{ClientSecurity, Stream};
+use ottla_authentication::tls::{HostCheck, TlsClient};
+use ottla_authentication::{ClientSecurity, Stream};
 use ottla_harness::TestCluster;
 use ottla_integration::typed::call;
 use ottla_protocol::error_code::ErrorCode;
@@ -145,7 +145,7 @@ async fn an_administrator_creates_a_user_and_grants_it_an_acl() {
 }
 
 fn key_store_path(name: &str) -> PathBuf {
-    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../../broker/security/src/stores/files");
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files");
     Path::new(files).join(name)
 }
 

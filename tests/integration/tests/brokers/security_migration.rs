@@ -17,8 +17,8 @@ use ottla_client::producer::{Producer, ProducerSettings, Target};
 use ottla_client::records::Step;
 use ottla_client::{Client, ClientOptions};
 use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
-use ottla_gate::tls::{HostCheck, TlsClient};
-use ottla_gate::{ClientSecurity, Stream};
+use ottla_authentication::tls::{HostCheck, TlsClient};
+use ottla_authentication::{ClientSecurity, Stream};
 use ottla_harness::TestCluster;
 use ottla_integration::payload;
 use ottla_protocol::model::Timestamp;
@@ -35,7 +35,7 @@ const PARTITIONS: i32 = 3;
 type WriterHandle = std::thread::JoinHandle<Vec<String>>;
 
 fn key_store_path(name: &str) -> PathBuf {
-    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../../broker/security/src/stores/files");
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files");
     Path::new(files).join(name)
 }
 

@@ -1,7 +1,7 @@
 //! Tests tiered storage as clients see it, with a directory as the object store.
 //!
 //! Covers reads, offsets and configs of topics whose older records are only in the store. The object formats
-//! are tested in `storage/remote`, and store failures in `broker/tiering`.
+//! are tested in `tiering/model`, and store failures in `tiering`.
 
 mod consumer;
 mod dynamic_config;

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ottla_objects::memory::MemoryStore;
-use ottla_remote::Manifest;
-use ottla_remote::names::{ObjectKind, SegmentName, segment};
+use ottla_object_store::memory::MemoryStore;
+use ottla_tiering_model::Manifest;
+use ottla_tiering_model::names::{ObjectKind, SegmentName, segment};
 use ottla_storage::fs::FileSystem as _;
 
 use crate::disk::HostDisk;

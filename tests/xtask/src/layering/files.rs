@@ -44,7 +44,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 /// Existing cycles that are still to be removed: the directory, and the modules that may be involved. Do not
 /// add any.
 const KNOWN_CYCLES: &[(&str, &str)] = &[
-    ("cli/client/src", "epochs fetcher records"),
+    ("client/src", "epochs fetcher records"),
     ("cli/offline/src", "batches dump fates old_formats records"),
     ("cli/src", "secure settings"),
     ("cli/src", "args bench completion consume log txn"),

@@ -107,7 +107,7 @@ fn members_with_other_permissions_match_only_new_topics() {
     assert!(finds(&mut fixture, "o2"));
 }
 
-/// The syntax is tested in detail in `ottla_expressions`.
+/// The syntax is tested in detail in `ottla_regex`.
 #[test]
 fn expressions_of_re2_are_understood() {
     let mut fixture = Fixture::new();

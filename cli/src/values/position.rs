@@ -1,0 +1,229 @@
+//! Parses log positions (`start`, `end`, `N`, `+N`, `-N`, `@TIME`) and ranges of them, and resolves them to
+//! offsets.
+//!
+//! The caller supplies the log's bounds, so no broker is contacted. Invariant: a resolved offset lies between
+//! the log's start and end.
+
+use jiff::tz::TimeZone;
+
+use crate::values::units::{local_time, parse_time};
+
+/// A position in a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Position {
+    Start,
+    End,
+    Offset(i64),
+    /// `+N`: N offsets after the start.
+    AfterStart(i64),
+    /// `-N`: N offsets before the end.
+    BeforeEnd(i64),
+    /// `@TIME`: the first record at or after this timestamp, in epoch milliseconds.
+    Time(i64),
+}
+
+/// A range of positions with an exclusive end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PositionRange {
+    pub(crate) from: Option<Position>,
+    pub(crate) to: Option<Position>,
+}
+
+/// The current time and time zone, for parsing relative and local times.
+#[derive(Clone, Debug)]
+pub(crate) struct Clock {
+    pub(crate) now_ms: i64,
+    pub(crate) zone: TimeZone,
+}
+
+impl Clock {
+    #[must_use]
+    pub(crate) fn system() -> Self {
+        let zone = TimeZone::system();
+        // Use UTC if no time zone is configured, as in most containers. An unrecognized name in TZ does not
+        // fall back to UTC.
+        let is_set = std::env::var_os("TZ").is_some_and(|name| !name.is_empty());
+        let zone = if zone.is_unknown() && !is_set { TimeZone::UTC } else { zone };
+        Self { now_ms: jiff::Timestamp::now().as_millisecond(), zone }
+    }
+}
+
+/// A partition's start and end offsets, and the result of the timestamp lookup for [`Position::Time`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Bounds {
+    pub(crate) start: i64,
+    pub(crate) end: i64,
+    /// The offset at the requested time, or `None` if all records are older.
+    pub(crate) at_time: Option<i64>,
+}
+
+/// Parses a time into epoch milliseconds. Uses the clock's time zone if the text has none.
+///
+/// # Errors
+/// Returns a message that lists the accepted formats.
+pub(crate) fn parse_timestamp(text: &str, clock: &Clock) -> Result<i64, String> {
+    parse_time(text, clock.now_ms, &clock.zone).ok_or_else(|| {
+        if parse_time(text, clock.now_ms, &TimeZone::UTC).is_some() {
+            return format!(
+                "\"{text}\": the time zone in TZ is not known here; write an offset, as in \
+                 2026-12-20T09:00+01:00"
+            );
+        }
+        format!(
+            "\"{text}\" is no time: use RFC 3339, a date, epoch seconds or milliseconds, or a span \
+             such as -1h"
+        )
+    })
+}
+
+impl Position {
+    /// Parses a position.
+    ///
+    /// # Errors
+    /// Returns a message that lists the accepted formats.
+    pub(crate) fn parse(text: &str, clock: &Clock) -> Result<Self, String> {
+        let invalid = || {
+            format!(
+                "\"{text}\" is no place in a log: use start, end, an offset, +N (after the start), \
+                 -N (before the end) or @TIME"
+            )
+        };
+        let number = |digits: &str| digits.parse::<i64>().ok().filter(|n| *n >= 0);
+        match text {
+            "start" | "earliest" | "oldest" | "beginning" => return Ok(Self::Start),
+            "end" | "latest" | "newest" => return Ok(Self::End),
+            _ => {}
+        }
+        if let Some(time) = text.strip_prefix('@') {
+            return parse_timestamp(time, clock).map(Self::Time);
+        }
+        let position = if let Some(digits) = text.strip_prefix('+') {
+            number(digits).map(Self::AfterStart)
+        } else if let Some(digits) = text.strip_prefix('-') {
+            number(digits).map(Self::BeforeEnd)
+        } else {
+            number(text).map(Self::Offset)
+        };
+        position.ok_or_else(invalid)
+    }
+
+    /// The offset in a partition with these bounds.
+    #[must_use]
+    pub(crate) fn resolve(self, bounds: Bounds) -> i64 {
+        let offset = match self {
+            Self::Start => bounds.start,
+            Self::End => bounds.end,
+            Self::Offset(offset) => offset,
+            Self::AfterStart(count) => bounds.start.saturating_add(count),
+            Self::BeforeEnd(count) => bounds.end.saturating_sub(count),
+            Self::Time(_) => bounds.at_time.unwrap_or(bounds.end),
+        };
+        offset.clamp(bounds.start, bounds.end.max(bounds.start))
+    }
+
+    /// Describes a time position for a command's plan. The text includes the UTC offset, so that the user
+    /// sees which time zone was used.
+    #[must_use]
+    pub(crate) fn describe_time(self, clock: &Clock) -> Option<String> {
+        let timestamp = local_time(self.time()?, &clock.zone);
+        Some(format!("the first records at or after {timestamp}"))
+    }
+
+    /// The timestamp that must be looked up before this position can be resolved.
+    #[must_use]
+    pub(crate) const fn time(self) -> Option<i64> {
+        match self {
+            Self::Time(timestamp) => Some(timestamp),
+            _ => None,
+        }
+    }
+}
+
+impl PositionRange {
+    /// Parses `A`, `A..`, `..B`, `A..B`, or rpk's `A:B`.
+    ///
+    /// # Errors
+    /// Returns a message that lists the accepted formats.
+    pub(crate) fn parse(text: &str, clock: &Clock) -> Result<Self, String> {
+        let side = |part: &str| match part {
+            "" => Ok(None),
+            part => Position::parse(part, clock).map(Some),
+        };
+        if let Some((from, to)) = text.split_once("..") {
+            return Ok(Self { from: side(from)?, to: side(to)? });
+        }
+        let error = match Position::parse(text, clock) {
+            Ok(from) => return Ok(Self { from: Some(from), to: None }),
+            Err(error) => error,
+        };
+        // Times contain colons too, so use the first split that gives two valid positions.
+        let splits = text.match_indices(':').filter_map(|(at, _)| {
+            let (from, to) = (side(&text[..at]).ok()?, side(&text[at + 1..]).ok()?);
+            (from.is_some() || to.is_some()).then_some(Self { from, to })
+        });
+        splits.into_iter().next().ok_or(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: i64 = 1_700_000_000_000;
+
+    fn clock() -> Clock {
+        Clock { now_ms: NOW, zone: TimeZone::UTC }
+    }
+
+    #[test]
+    fn positions_parse() {
+        for (text, expected) in [
+            ("start", Position::Start),
+            ("latest", Position::End),
+            ("12", Position::Offset(12)),
+            ("+5", Position::AfterStart(5)),
+            ("-5", Position::BeforeEnd(5)),
+            ("@-1h", Position::Time(NOW - 3_600_000)),
+            ("@2023-11-14T22:13:20Z", Position::Time(NOW)),
+        ] {
+            assert_eq!(Position::parse(text, &clock()), Ok(expected));
+        }
+        for invalid in ["", "x", "--1", "+-1", "@tomorrow", "1.5"] {
+            assert!(Position::parse(invalid, &clock()).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn ranges_parse() {
+        let range = |from, to| Ok(PositionRange { from, to });
+        let parse = |text: &str| PositionRange::parse(text, &clock());
+        assert_eq!(parse("5"), range(Some(Position::Offset(5)), None));
+        assert_eq!(parse("5..9"), range(Some(Position::Offset(5)), Some(Position::Offset(9))));
+        assert_eq!(parse("..9"), range(None, Some(Position::Offset(9))));
+        assert_eq!(parse("start:end"), range(Some(Position::Start), Some(Position::End)));
+        assert_eq!(
+            parse("@2023-11-14T22:13:20Z:end"),
+            range(Some(Position::Time(NOW)), Some(Position::End))
+        );
+        assert!(parse("a..b").is_err());
+        assert!(parse(":").is_err());
+    }
+
+    #[test]
+    fn resolution_stays_within_the_log() {
+        let bounds = Bounds { start: 10, end: 20, at_time: None };
+        for (position, expected) in [
+            (Position::Start, 10),
+            (Position::End, 20),
+            (Position::Offset(5), 10),
+            (Position::AfterStart(3), 13),
+            (Position::BeforeEnd(4), 16),
+            (Position::BeforeEnd(400), 10),
+            (Position::Time(1), 20),
+        ] {
+            assert_eq!(position.resolve(bounds), expected, "{position:?}");
+        }
+        let found = Bounds { at_time: Some(12), ..bounds };
+        assert_eq!(Position::Time(1).resolve(found), 12);
+    }
+}

@@ -1,0 +1,219 @@
+//! Inline scopes: a thread runs the tasks that it wakes itself, instead of waking other threads.
+//!
+//! Waking another thread costs more than most steps of replicating a record. So a thread that handles a
+//! client request or a peer frame opens a scope. The task groups that it wakes ([`crate::executor::task_group`]) run on
+//! the same thread, one after another, when the scope ends. Their writes to peers go out before this thread
+//! syncs a disk. The sync runs as a separate task, so that if the disk blocks, other threads can serve the
+//! connection or group that opened the scope.
+//!
+//! Invariant: a task never runs inside the call that wakes it, but only at the end of the outermost scope,
+//! where no lock is held.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ottla_storage::flush::DeferredFlush;
+use tokio::runtime::Handle;
+
+/// After this many steps the rest is left to other threads, so that the scope's owner can continue.
+const STEPS_MAX: usize = 256;
+
+/// Work that any thread can run.
+pub trait Work: Send + Sync {
+    /// Runs the ready work on this thread.
+    fn run_inline(self: Arc<Self>);
+    /// Leaves the work to a runtime task.
+    fn wake_on_runtime(self: Arc<Self>);
+}
+
+#[derive(Default)]
+struct Scope {
+    queue: VecDeque<Arc<dyn Work>>,
+    flushes: Vec<DeferredFlush>,
+}
+
+thread_local! {
+    static SCOPE: RefCell<Option<Scope>> = const { RefCell::new(None) };
+}
+
+/// Runs `body`, and then the work that it deferred. Must be called with no lock held, within a tokio runtime.
+pub fn run<T>(body: impl FnOnce() -> T) -> T {
+    let is_outermost = SCOPE.with_borrow_mut(|scope| {
+        let is_first = scope.is_none();
+        if is_first {
+            *scope = Some(Scope::default());
+        }
+        is_first
+    });
+    if !is_outermost {
+        return body();
+    }
+    let guard = ScopeGuard;
+    let result = body();
+    for _ in 0..STEPS_MAX {
+        let next = SCOPE.with_borrow_mut(|scope| scope.as_mut()?.queue.pop_front());
+        let Some(work) = next else { break };
+        work.run_inline();
+    }
+    drop(guard);
+    result
+}
+
+/// Defers `work` to the end of this thread's scope. Returns false if there is no scope.
+pub fn defer<W: Work + 'static>(work: &Arc<W>) -> bool {
+    SCOPE.with_borrow_mut(|scope| {
+        let Some(scope) = scope else { return false };
+        let is_last =
+            |last: &Arc<dyn Work>| std::ptr::addr_eq(Arc::as_ptr(last), Arc::as_ptr(work));
+        if !scope.queue.back().is_some_and(is_last) {
+            scope.queue.push_back(Arc::clone(work) as Arc<dyn Work>);
+        }
+        true
+    })
+}
+
+/// Runs a flush after the current scope, or at once if there is none.
+pub fn defer_flush(deferred: DeferredFlush) {
+    let unscoped = SCOPE.with_borrow_mut(|scope| match scope {
+        Some(scope) => {
+            scope.flushes.push(deferred);
+            None
+        }
+        None => Some(deferred),
+    });
+    if let Some(deferred) = unscoped {
+        deferred.flush();
+    }
+}
+
+/// Hands the scope's deferred work to other threads, because this thread is about to block.
+pub(crate) fn hand_off() {
+    let gathered = SCOPE.with_borrow_mut(|scope| scope.as_mut().map(std::mem::take));
+    let Some(Scope { queue, flushes }) = gathered else { return };
+    queue.into_iter().for_each(Work::wake_on_runtime);
+    flushes.into_iter().for_each(DeferredFlush::hand_off);
+}
+
+/// Ends a scope on drop, also after a panic.
+struct ScopeGuard;
+
+impl Drop for ScopeGuard {
+    fn drop(&mut self) {
+        let Some(Scope { queue, flushes }) = SCOPE.with_borrow_mut(Option::take) else { return };
+        queue.into_iter().for_each(Work::wake_on_runtime);
+        // Without a runtime they are flushed here, as they are dropped.
+        if !flushes.is_empty()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            // This thread runs the new task next. The task that was next before can now be stolen by other
+            // workers.
+            drop(
+                runtime.spawn(async { run(|| flushes.into_iter().for_each(DeferredFlush::flush)) }),
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::Duration;
+
+    use ottla_protocol::model::MonoTime;
+    use ottla_storage::flush::{FlushJob, FlushOptions, FlushTarget, FlushThread, FlushTicket};
+    use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
+    use ottla_storage::fs::{File, FileSystem, OpenMode};
+    use parking_lot::Mutex;
+    use tokio::sync::{Notify, mpsc};
+
+    use super::*;
+    use crate::executor::task_group;
+
+    /// A flush target whose syncs are fast, until one blocks the thread that runs it inline.
+    #[derive(Debug)]
+    struct StallingTarget {
+        ticket: FlushTicket,
+        file: Arc<dyn File>,
+        stall: Mutex<Option<Stall>>,
+    }
+
+    #[derive(Debug)]
+    struct Stall {
+        begun: mpsc::UnboundedSender<()>,
+        over: std::sync::mpsc::Receiver<()>,
+    }
+
+    impl FlushTarget for StallingTarget {
+        fn ticket(&self) -> &FlushTicket {
+            &self.ticket
+        }
+
+        fn begin(&self) -> FlushJob {
+            let is_ours = std::thread::current().name() != Some("flush");
+            if is_ours && let Some(stall) = self.stall.lock().take() {
+                stall.begun.send(()).expect("somebody waits");
+                // Also when the test has failed.
+                let _over = stall.over.recv();
+            }
+            FlushJob { files: vec![Arc::clone(&self.file)], ..FlushJob::default() }
+        }
+
+        fn complete(&self, _: FlushJob, _: std::io::Result<()>) {}
+    }
+
+    /// The clock advances further at each read, so that the disk seems idle for longer than it was busy.
+    fn idle_disk_options() -> FlushOptions {
+        let reads = AtomicU64::new(0);
+        let clock = move || {
+            let count = reads.fetch_add(1, Ordering::SeqCst);
+            MonoTime::from_start(Duration::from_nanos(count * count))
+        };
+        FlushOptions {
+            clock: Some(Arc::new(clock)),
+            on_stall: Some(Arc::new(|| {})),
+            ..FlushOptions::default()
+        }
+    }
+
+    /// A peer connection is such a task group, and its heartbeats must not wait for a disk.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_task_keeps_running_while_its_deferred_flush_blocks() {
+        let fs: Arc<dyn FileSystem> = Arc::new(SimFileSystem::new(1, SimOptions::default()));
+        let root = PathBuf::from("/data");
+        fs.create_dir_all(&root).expect("a folder");
+        let thread = FlushThread::spawn(Arc::clone(&fs), root.clone(), idle_disk_options())
+            .expect("a thread");
+        let flush = thread.coordinator();
+        let (begun, mut has_begun) = mpsc::unbounded_channel();
+        let (end, over) = std::sync::mpsc::channel();
+        let file = fs.open(&root.join("log"), OpenMode::Create).expect("a file");
+        let stall = Mutex::new(None);
+        let log = Arc::new(StallingTarget { ticket: FlushTicket::new(), file, stall });
+        let target: Arc<dyn FlushTarget> = Arc::<StallingTarget>::clone(&log);
+        flush.flush_all([Arc::clone(&target)]);
+        *log.stall.lock() = Some(Stall { begun, over });
+
+        let (asked, (answer, mut answered)) = (Arc::new(Notify::new()), mpsc::unbounded_channel());
+        let asks = Arc::clone(&asked);
+        let serving = tokio::spawn(task_group::run_as_group(async move {
+            // While the flush thread is awake, it runs the flush itself.
+            let deferred = loop {
+                match flush.request_deferred(&target, 1) {
+                    Some(deferred) => break deferred,
+                    None => tokio::task::yield_now().await,
+                }
+            };
+            defer_flush(deferred);
+            asks.notified().await;
+            answer.send(()).expect("somebody waits");
+        }));
+        has_begun.recv().await.expect("a thread is kept");
+        asked.notify_one();
+        let served = tokio::time::timeout(Duration::from_secs(5), answered.recv()).await;
+        end.send(()).expect("a thread is kept");
+        serving.await.expect("it ends");
+        assert_eq!(served, Ok(Some(())), "it waited for the disk");
+    }
+}

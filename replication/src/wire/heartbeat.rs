@@ -1,0 +1,121 @@
+//! The encoding of peer heartbeats and their responses. Sending and handling them is in `ottla-replication`.
+
+use bytes::Bytes;
+use ottla_leaders::leadership::{Announcement, Announcements};
+use ottla_protocol::model::Timestamp;
+
+use crate::wire::primitives::{CodecError, GROUP_BYTES_MIN, WireReader, WireWrite, put_option};
+
+/// Shows that a broker is alive, and carries its leadership changes and its count of resumed groups. There is
+/// one per pair of brokers, regardless of the number of groups.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Heartbeat {
+    pub wall: Timestamp,
+    pub announcements: Announcements,
+    /// `Groups::resumed_count` of the sender.
+    pub resumed_groups: u64,
+    /// For how many milliseconds the sender has read nothing on the receiver's connections. It distinguishes
+    /// a slow link from a cut one while responses wait behind a large frame. Older releases do not send it.
+    pub inbound_silence_ms: u64,
+}
+
+/// The response to a heartbeat.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HeartbeatAck {
+    pub wall: Timestamp,
+    /// [`Announcements::upto`] of the heartbeat.
+    pub upto: u64,
+}
+
+impl Heartbeat {
+    /// Appends the wire encoding.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        out.put_signed(self.wall.get());
+        out.put_varint(self.announcements.upto);
+        out.put_len(self.announcements.changes.len());
+        for change in &self.announcements.changes {
+            out.put_group(&change.group);
+            out.put_epoch(change.epoch);
+            put_option(out, change.isr.as_ref(), |out, isr| {
+                out.put_len(isr.len());
+                for node in isr {
+                    out.put_node(*node);
+                }
+            });
+        }
+        out.put_varint(self.resumed_groups);
+        out.put_varint(self.inbound_silence_ms);
+    }
+
+    /// Decodes the output of [`Self::put`].
+    pub fn read(head: Bytes) -> Result<Self, CodecError> {
+        let mut read = WireReader::new(head);
+        let wall = Timestamp(read.signed("a clock")?);
+        let upto = read.varint("a number")?;
+        let changes = read.list("leaderships", GROUP_BYTES_MIN + 2, |read| {
+            Ok(Announcement {
+                group: read.group()?,
+                epoch: read.epoch()?,
+                isr: read.option("replicas", |read| read.list("replicas", 1, WireReader::node))?,
+            })
+        })?;
+        let resumed_groups = read.varint("a number of groups")?;
+        let inbound_silence_ms = if read.remaining() > 0 { read.varint("a duration")? } else { 0 };
+        Ok(Self {
+            wall,
+            announcements: Announcements { upto, changes },
+            resumed_groups,
+            inbound_silence_ms,
+        })
+    }
+}
+
+impl HeartbeatAck {
+    /// Appends the wire encoding.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        out.put_signed(self.wall.get());
+        out.put_varint(self.upto);
+    }
+
+    /// Decodes the output of [`Self::put`].
+    pub fn read(head: Bytes) -> Result<Self, CodecError> {
+        let mut read = WireReader::new(head);
+        let wall = Timestamp(read.signed("a clock")?);
+        Ok(Self { wall, upto: read.varint("a number")? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
+
+    use super::*;
+    use ottla_leaders::GroupId;
+
+    #[test]
+    fn a_heartbeat_round_trips_and_a_truncated_one_is_rejected() {
+        let group = GroupId { topic: Uuid::from_u128(5), partition: PartitionId(3) };
+        let changes = vec![
+            Announcement { group, epoch: LeaderEpoch(4), isr: Some(vec![NodeId(1), NodeId(2)]) },
+            Announcement { group, epoch: LeaderEpoch(5), isr: None },
+        ];
+        let sent = Heartbeat {
+            wall: Timestamp(-1),
+            announcements: Announcements { upto: 9, changes },
+            resumed_groups: 300,
+            inbound_silence_ms: 7,
+        };
+        let mut out = Vec::new();
+        sent.put(&mut out);
+        assert_eq!(Heartbeat::read(out.clone().into()), Ok(sent.clone()));
+        // As an older release sends it.
+        out.pop();
+        assert_eq!(
+            Heartbeat::read(out.clone().into()),
+            Ok(Heartbeat { inbound_silence_ms: 0, ..sent })
+        );
+        for len in 0..out.len() {
+            assert!(Heartbeat::read(out[..len].to_vec().into()).is_err(), "{len}");
+        }
+    }
+}

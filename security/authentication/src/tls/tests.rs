@@ -1,0 +1,234 @@
+//! Tests TLS handshakes with certificates created by `openssl` and `keytool`.
+
+use std::io::ErrorKind;
+
+use ottla_config::Secret;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::*;
+
+fn file(name: &str) -> PathBuf {
+    let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/stores/files");
+    Path::new(stores).join(name)
+}
+
+fn store(path: PathBuf, password: Option<&str>) -> Option<KeyStoreConfig> {
+    let format = if password.is_some() { KeyStoreFormat::Java } else { KeyStoreFormat::Pem };
+    Some(KeyStoreConfig::File { path, format, password: password.map(Secret::new) })
+}
+
+/// Presents the `CN=broker` certificate for localhost, and trusts its CA.
+fn config() -> TlsConfig {
+    TlsConfig {
+        key_store: store(file("java.p12"), Some("geheim")),
+        key_password: None,
+        trust_store: store(file("trust.jks"), Some("geheim")),
+        client_auth: ClientAuth::None,
+        protocols: vec!["TLSv1.2".to_owned(), "TLSv1.3".to_owned()],
+        cipher_suites: Vec::new(),
+        trusts_chain: false,
+        mapping_rules: "RULE:^CN=(.*?),.*$/$1/".to_owned(),
+    }
+}
+
+fn without_certificate() -> TlsConfig {
+    TlsConfig { key_store: None, ..config() }
+}
+
+/// Returns the client's principal as the server sees it, after one round trip.
+async fn handshake(
+    server: &TlsConfig,
+    client: &TlsConfig,
+    target: (&str, HostCheck),
+) -> io::Result<Option<Principal>> {
+    let (principal, client_result) = handshake_results(server, client, target).await;
+    client_result?;
+    principal
+}
+
+/// Returns the server's and the client's results.
+async fn handshake_results(
+    server: &TlsConfig,
+    client: &TlsConfig,
+    (host, check): (&str, HostCheck),
+) -> (io::Result<Option<Principal>>, io::Result<()>) {
+    let (near, far) = tokio::io::duplex(4096);
+    let (near, far) = (Stream::Custom(Box::new(near)), Stream::Custom(Box::new(far)));
+    let listening = TlsServer::new(server, MonoTime::default()).map_err(io::Error::other);
+    let connecting = TlsClient::new(client, check).map_err(io::Error::other);
+    let (listening, connecting) = match (listening, connecting) {
+        (Ok(listening), Ok(connecting)) => (listening, connecting),
+        (listening, connecting) => {
+            return (listening.map(|_| None), connecting.map(|_| ()));
+        }
+    };
+    let serve = async {
+        let (mut stream, principal) = listening.accept(server, MonoTime::default(), near).await?;
+        let mut buffer = [0; 4];
+        stream.read_exact(&mut buffer).await?;
+        stream.write_all(&buffer).await?;
+        stream.flush().await?;
+        Ok(principal)
+    };
+    let ping = async {
+        let mut stream = connecting.connect(host, far).await?;
+        stream.write_all(b"ping").await?;
+        stream.flush().await?;
+        let mut buffer = [0; 4];
+        stream.read_exact(&mut buffer).await?;
+        assert_eq!(&buffer, b"ping");
+        io::Result::Ok(())
+    };
+    tokio::join!(serve, ping)
+}
+
+#[tokio::test]
+async fn a_requested_client_certificate_sets_the_principal() {
+    let here = ("localhost", HostCheck::Strict);
+    assert_eq!(handshake(&config(), &config(), here).await.unwrap(), None, "nobody asked");
+    for client_auth in [ClientAuth::Requested, ClientAuth::Required] {
+        let server = TlsConfig { client_auth, ..config() };
+        let principal = handshake(&server, &config(), here).await.unwrap();
+        assert_eq!(principal, Some(Principal::user("broker")));
+        let anonymous = handshake(&server, &without_certificate(), here).await;
+        assert_eq!(anonymous.is_ok(), client_auth == ClientAuth::Requested);
+    }
+    let server = TlsConfig {
+        client_auth: ClientAuth::Required,
+        mapping_rules: "RULE:x/y/".into(),
+        ..config()
+    };
+    assert!(handshake(&server, &config(), here).await.is_err(), "no rule names it");
+}
+
+/// A file used as both key store and trust store trusts one certificate, not all that its CA has signed.
+#[tokio::test]
+async fn a_key_entry_in_a_trust_store_trusts_only_its_own_certificate() {
+    let here = ("localhost", HostCheck::Strict);
+    let one = store(file("one.p12"), Some("geheim"));
+    let both = TlsConfig {
+        key_store: one.clone(),
+        trust_store: one,
+        client_auth: ClientAuth::Required,
+        mapping_rules: "DEFAULT".to_owned(),
+        ..config()
+    };
+    assert!(handshake(&both, &both, here).await.is_ok(), "the same certificate");
+    let neighbour = signed_by_ca("neighbour.pem");
+    assert!(handshake(&both, &neighbour, here).await.is_err());
+    let among_brokers = TlsConfig { trusts_chain: true, ..both.clone() };
+    assert!(handshake(&among_brokers, &neighbour, here).await.is_ok());
+    let named = TlsConfig { trust_store: neighbour.trust_store.clone(), ..both };
+    assert!(handshake(&named, &neighbour, here).await.is_ok(), "the authority itself is trusted");
+}
+
+/// A config with a certificate signed by `authority.pem`. The files were created by `openssl` with `-subj
+/// /O=Example/CN=NAME` and are valid for 100 years. `one.p12` also contains the CA certificate, added with
+/// `-certfile`.
+fn signed_by_ca(name: &str) -> TlsConfig {
+    let trust_store = store(file("authority.pem"), None);
+    TlsConfig { key_store: store(file(name), None), trust_store, ..config() }
+}
+
+/// The certificate comes from `openssl x509 -req` without `-extfile`, as in Kafka's old documentation.
+#[test]
+fn a_certificate_of_version_1_is_served_with_its_own_key_only() {
+    TlsServer::new(&signed_by_ca("version1.pem"), MonoTime::default()).unwrap();
+    TlsClient::new(&signed_by_ca("version1.pem"), HostCheck::Strict).unwrap();
+    let other = signed_by_ca("version1-other-key.pem");
+    let error = TlsServer::new(&other, MonoTime::default()).unwrap_err();
+    assert!(error.to_string().contains("KeyMismatch"), "{error}");
+}
+
+#[tokio::test]
+async fn a_version_1_certificate_is_rejected_with_a_hint() {
+    let server = TlsConfig { client_auth: ClientAuth::Required, ..signed_by_ca("neighbour.pem") };
+    let old = signed_by_ca("version1.pem");
+    let (server_result, _) =
+        handshake_results(&server, &old, ("localhost", HostCheck::Strict)).await;
+    let message = crate::authenticator::explain_tls_error(server_result.unwrap_err()).to_string();
+    assert!(message.contains("-extfile"), "{message}");
+    // For a version 1 server certificate, the client reports the hint.
+    let (server, client) = (signed_by_ca("version1.pem"), signed_by_ca("neighbour.pem"));
+    let (_, client_result) =
+        handshake_results(&server, &client, ("localhost", HostCheck::Strict)).await;
+    let problem = SecurityProblem::from_io_error(&client_result.unwrap_err()).unwrap();
+    assert!(problem.hint.contains("-extfile"), "{problem:?}");
+}
+
+#[tokio::test]
+async fn the_server_host_name_is_verified() {
+    assert!(
+        handshake(&config(), &without_certificate(), ("elsewhere", HostCheck::Strict))
+            .await
+            .is_err()
+    );
+    assert!(
+        handshake(&config(), &without_certificate(), ("elsewhere", HostCheck::Off)).await.is_ok()
+    );
+    // A certificate that is trusted directly, without its CA.
+    let own = TlsConfig { trust_store: store(file("plain.pem"), None), ..without_certificate() };
+    assert!(handshake(&config(), &own, ("localhost", HostCheck::Strict)).await.is_ok());
+    assert!(handshake(&config(), &own, ("elsewhere", HostCheck::Strict)).await.is_err());
+}
+
+#[tokio::test]
+async fn protocols_and_suites_are_those_of_the_settings() {
+    let here = ("localhost", HostCheck::Strict);
+    let only = |version: &str, suite: &str| TlsConfig {
+        protocols: vec![version.to_owned()],
+        cipher_suites: vec![suite.to_owned(), "TLS_RSA_WITH_AES_128_CBC_SHA".to_owned()],
+        ..config()
+    };
+    let (old, new) = (
+        only("TLSv1.2", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"),
+        only("TLSv1.3", "TLS_AES_256_GCM_SHA384"),
+    );
+    assert!(
+        handshake(&old, &old, here).await.is_ok() && handshake(&new, &config(), here).await.is_ok()
+    );
+    assert!(handshake(&old, &new, here).await.is_err());
+    assert_eq!(protocols::config_warnings(&old).len(), 1);
+    let old = only("SSLv3", "TLS_AES_256_GCM_SHA384");
+    let none = TlsServer::new(&old, MonoTime::default()).unwrap_err().to_string();
+    assert!(none.contains("TLSv1.3,TLSv1.2"), "{none}");
+}
+
+#[test]
+fn certificates_are_read_again_when_their_file_changes() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("key.pem");
+    std::fs::copy(file("plain.pem"), &path).unwrap();
+    let config = TlsConfig { key_store: store(path.clone(), None), ..config() };
+    let server = TlsServer::new(&config, MonoTime::default()).unwrap();
+    let at = |seconds| server.current(&config, MonoTime::from_start(Duration::from_secs(seconds)));
+    let first = at(0).server;
+    assert!(Arc::ptr_eq(&first, &at(2).server));
+    std::fs::copy(file("sec1.pem"), &path).unwrap();
+    let second = at(4).server;
+    assert!(!Arc::ptr_eq(&first, &second));
+    std::fs::write(&path, "half a file").unwrap();
+    assert!(Arc::ptr_eq(&second, &at(6).server), "what was in force stays");
+}
+
+#[test]
+fn setup_errors_name_the_missing_setting_or_file() {
+    let error =
+        |config: TlsConfig| TlsServer::new(&config, MonoTime::default()).unwrap_err().to_string();
+    assert!(error(without_certificate()).contains("set ssl.keystore.location"));
+    let trust = TlsConfig { key_store: store(file("trust.p12"), Some("geheim")), ..config() };
+    assert!(error(trust).contains("trust.p12 has no key"));
+    let wrong = TlsConfig { key_store: store(file("java.p12"), Some("falsch")), ..config() };
+    let message = error(wrong);
+    assert!(message.contains("password is wrong") && !message.contains("falsch"), "{message}");
+    let gone = TlsConfig { key_store: store(file("gone"), None), ..config() };
+    assert!(error(gone).contains("cannot be read"));
+    let auth = TlsConfig { client_auth: ClientAuth::Required, trust_store: None, ..config() };
+    assert!(error(auth).contains("ssl.truststore.location"));
+    let not_found = TlsClient::new(
+        &TlsConfig { trust_store: store(file("gone"), None), ..without_certificate() },
+        HostCheck::Off,
+    );
+    let Err(TlsError::File { error, .. }) = not_found else { panic!("it is not there") };
+    assert_eq!(error.kind(), ErrorKind::NotFound);
+}

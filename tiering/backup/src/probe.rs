@@ -1,0 +1,113 @@
+//! Probes the object store by writing, reading, listing and deleting one object, and reads the store's clock
+//! from it.
+//!
+//! Each probe touches only its own object, so any number can run concurrently. Invariant: the store's time is
+//! never overestimated, so a heartbeat is at least as old as it is measured to be.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_object_store::{ObjectStore, StoreError};
+use ottla_platform::clock::Clock;
+use ottla_platform::random::RandomSource;
+use ottla_protocol::model::{MonoTime, Timestamp};
+
+use crate::error::RestoreError;
+use crate::paths::{self, BackupObject};
+
+/// One reading of the store's clock. The brokers' clocks may be off by hours.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StoreTime {
+    read: Timestamp,
+    at: MonoTime,
+}
+
+impl StoreTime {
+    /// Probes the store, and takes the time from the probe object.
+    ///
+    /// # Errors
+    /// A store request fails, or the store does not return the written object.
+    pub(crate) async fn read(
+        store: &dyn ObjectStore,
+        sources: (&Clock, &RandomSource),
+        cluster: &str,
+    ) -> Result<Self, RestoreError> {
+        Self::probe(store, sources, cluster).await.map(|(time, _)| time)
+    }
+
+    /// As [`Self::read`], and also returns the error if the store rejects the delete: a restore deletes
+    /// nothing.
+    pub(crate) async fn probe(
+        store: &dyn ObjectStore,
+        (clock, random): (&Clock, &RandomSource),
+        cluster: &str,
+    ) -> Result<(Self, Option<StoreError>), RestoreError> {
+        let name = paths::name(cluster, BackupObject::Probe(random.next_u64()));
+        let text = Bytes::from(format!("{{\"at\":{}}}\n", clock.now().wall));
+        store.put_small(&name, text.clone()).await?;
+        let at = clock.now().mono;
+        let read = store.get_small(&name).await;
+        let found = store.list(&name, None).await;
+        // Delete the probe object whatever the results are.
+        let delete_error = match store.delete(&name).await {
+            Err(error) if !error.is_rejected() => return Err(error.into()),
+            deleted => deleted.err(),
+        };
+        let found = found?.into_iter().find(|found| found.name == name);
+        match found {
+            Some(found) if read? == text => Ok((Self { read: found.written, at }, delete_error)),
+            _ => {
+                let hint = "use a store that shows an object as soon as it is written";
+                Err(RestoreError::new("the object store does not give back what was written", hint))
+            }
+        }
+    }
+
+    /// The age at `now` of an object with the store timestamp `written`.
+    #[must_use]
+    pub(crate) fn since(&self, written: Timestamp, now: MonoTime) -> Duration {
+        let since_read = i64::try_from(now.since(self.at).as_millis()).unwrap_or(i64::MAX);
+        let millis = self.read.millis_since(written).saturating_add(since_read);
+        Duration::from_millis(millis.max(0).unsigned_abs())
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::sync::Arc;
+
+    use ottla_object_store::memory::{Faults, MemoryStore};
+    use ottla_platform::clock::ManualClock;
+
+    use super::*;
+
+    /// Returns a store and a broker clock. The store's clock is an hour ahead.
+    pub(crate) fn store_with_clock_ahead() -> (MemoryStore, Clock) {
+        let store_clock = Arc::new(ManualClock::default());
+        store_clock.advance(Duration::from_secs(3_600));
+        (MemoryStore::new(store_clock, 1), Arc::new(ManualClock::default()))
+    }
+
+    #[tokio::test]
+    async fn an_age_is_measured_by_the_store_clock() {
+        let (store, clock) = store_with_clock_ahead();
+        store.put_small("x", "x".into()).await.unwrap();
+        let written = store.list("x", None).await.unwrap()[0].written;
+        let random = RandomSource::seeded(1);
+        let time = StoreTime::read(&store, (&clock, &random), "me").await.unwrap();
+        assert_eq!(time.since(written, clock.now().mono), Duration::ZERO);
+        let later = clock.now().mono.plus(Duration::from_secs(7));
+        assert_eq!(time.since(written, later), Duration::from_secs(7));
+        assert_eq!(store.names(), ["x"], "nothing of it stays");
+        let after = Timestamp(written.0 + 5_000);
+        assert_eq!(time.since(after, later), Duration::from_secs(2), "of one that is younger");
+
+        store.set_faults(Faults { write_once: true, ..Faults::default() });
+        let (_, delete_error) = StoreTime::probe(&store, (&clock, &random), "me").await.unwrap();
+        assert!(delete_error.is_some(), "a store that refuses to delete still tells the time");
+
+        store.set_faults(Faults { visibility_delay: Duration::from_secs(1), ..Faults::default() });
+        let refused = StoreTime::read(&store, (&clock, &random), "me").await.unwrap_err();
+        assert!(refused.cause.contains("does not give back"), "{}", refused.cause);
+    }
+}

@@ -1,0 +1,541 @@
+//! The background task that keeps the cluster's backup in the object store up to date.
+//!
+//! The lease renewer writes the metadata soon after each change. Every broker writes the offsets of its
+//! groups and partitions. The task blocks no other work, and retries while the store is unavailable.
+//! Invariant: a cluster that has been replaced by a successor writes nothing more.
+
+use std::collections::BTreeSet;
+use std::collections::hash_map::DefaultHasher;
+use std::hash::{Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_broker_cluster::controller_client::ControllerClient;
+use ottla_broker_coordinators::groups::{GroupService, OFFSETS_TOPIC};
+use ottla_broker_metadata::service::MetadataService;
+use ottla_broker_metadata::topics::Topics;
+use ottla_coordinator::metadata::{Backup, MetadataImage, topic_name};
+use ottla_object_store::{LeasedStore, ObjectStore as _, StoreError, StoreErrorKind};
+use ottla_platform::clock::Clock;
+use ottla_platform::host::Host;
+use ottla_platform::random::RandomSource;
+use ottla_platform::stop::StopSignal;
+use ottla_protocol::model::{MonoTime, NodeId, Now, Offset, PartitionId, Uuid};
+use ottla_tiering::Tiering;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use crate::compression;
+use crate::lease_renewer::{self, HEARTBEAT_INTERVAL, RenewerElection};
+use crate::node_backup::{NodeBackup, OffsetKey, PartitionPosition, SavedOffset};
+use crate::paths::{self, BackupObject};
+use crate::plan::is_tiered;
+use crate::renewal::{self, Renewal};
+use crate::status::BackupStatus;
+use crate::store_marker::{self, StoreMarker};
+use crate::versions::{self, SPARE_VERSIONS};
+
+/// How often the task checks whether a write is due.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Uploads wait for the lease, so the first retries come sooner.
+const FIRST_RETRY_AFTER: Duration = Duration::from_millis(100);
+/// Changes within this time go into one backup.
+const DEBOUNCE: Duration = Duration::from_secs(10);
+/// How often offsets are backed up. After a restore, groups read again what they committed since.
+const OFFSETS_INTERVAL: Duration = Duration::from_secs(300);
+/// An unchanged backup is rewritten this often, so that the object's age shows how current it is.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The number of metadata backups kept: an operator notices a mistake within a few changes.
+const BACKUPS_KEPT: usize = 24;
+/// How long broker shutdown waits for the store.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Writes this broker's part of the backup, and renews its store lease.
+#[derive(Debug)]
+pub struct BackupWriter {
+    pub store: Arc<LeasedStore>,
+    pub commands: Arc<ControllerClient>,
+    pub random: Arc<RandomSource>,
+    pub me: NodeId,
+    pub metadata: Arc<MetadataService>,
+    pub groups: Arc<GroupService>,
+    pub topics: Arc<Topics>,
+    /// Paused until it is certain that this cluster owns the objects.
+    pub tiering: Arc<Tiering>,
+    pub clock: Clock,
+    pub host: Host,
+    pub backup_state: Arc<BackupState>,
+}
+
+/// This broker's backup and lease state, shared with other tasks.
+#[derive(Debug, Default)]
+pub struct BackupState {
+    state: Mutex<State>,
+    is_renewer: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Why the last attempt failed. It is logged once, and shutdown does not wait for a failing store.
+    failure: Option<StoreError>,
+    /// The successor that has replaced this cluster.
+    replaced_by: Option<String>,
+    /// When the store last had the current metadata, or this broker was last not responsible for writing it.
+    metadata_saved: MonoTime,
+    /// When the store last had this broker's current offsets.
+    offsets_saved: MonoTime,
+}
+
+impl BackupState {
+    fn is_failing(&self) -> bool {
+        self.state.lock().failure.is_some()
+    }
+
+    /// Whether this broker is the lease renewer, which does the cluster-wide work in the store. Two renewers
+    /// for a moment do no harm.
+    #[must_use]
+    pub fn is_renewer(&self) -> bool {
+        self.is_renewer.load(Ordering::Relaxed)
+    }
+}
+
+/// The time and hash of the last write of a backup object.
+#[derive(Clone, Copy, Debug, Default)]
+struct LastWrite {
+    at: Option<MonoTime>,
+    /// The hash of the text without its first line, which contains the time.
+    hash: u64,
+}
+
+/// The state that the task keeps between ticks.
+#[derive(Debug, Default)]
+struct WriterProgress {
+    /// When the heartbeat and the successor were last checked.
+    renewed_at: Option<MonoTime>,
+    election: RenewerElection,
+    marker: StoreMarker,
+    /// The marker that the metadata named at the last renewal.
+    marker_id: Option<u64>,
+    backup: LastWrite,
+    /// The end offset of the last metadata image that was considered for a backup.
+    image_end: Offset,
+    node: LastWrite,
+    /// When group and partition offsets are collected next.
+    node_due: MonoTime,
+    /// The `__consumer_offsets` partitions that this broker led at the last tick.
+    offsets_partitions: BTreeSet<PartitionId>,
+    /// The tiered topics at the last tick.
+    tiered: BTreeSet<Uuid>,
+}
+
+impl WriterProgress {
+    /// Brings the backup of offsets forward when a tiered topic appears. A restored one comes with offsets of
+    /// groups, and the next restore looks for them in this cluster's backup only.
+    fn track_tiered_topics(&mut self, tiered: BTreeSet<Uuid>, now: MonoTime) {
+        if !tiered.is_subset(&self.tiered) {
+            self.node_due = self.node_due.min(now.plus(DEBOUNCE));
+        }
+        self.tiered = tiered;
+    }
+}
+
+impl LastWrite {
+    fn is_due(&self, now: MonoTime, after: Duration) -> bool {
+        self.at.is_none_or(|at| now.since(at) >= after)
+    }
+
+    /// Returns the state after writing this text, or `None` if it is unchanged and no refresh is due.
+    fn next_if_needed(&self, text: &[u8], now: MonoTime) -> Option<Self> {
+        let body = text.iter().position(|byte| *byte == b'\n').map_or(text, |at| &text[at..]);
+        let mut hasher = DefaultHasher::new();
+        body.hash(&mut hasher);
+        let hash = hasher.finish();
+        (self.is_due(now, REFRESH_INTERVAL) || hash != self.hash)
+            .then_some(Self { at: Some(now), hash })
+    }
+}
+
+impl BackupWriter {
+    /// Keeps the backup up to date until the broker stops.
+    pub async fn run(self: Arc<Self>, mut stopping: StopSignal) {
+        let (mut progress, mut retry_after) = (WriterProgress::default(), FIRST_RETRY_AFTER);
+        self.mark_saved(self.clock.now().mono);
+        loop {
+            let result = self.tick(&mut progress).await;
+            let failure = result.clone().err();
+            let was_failing =
+                std::mem::replace(&mut self.backup_state.state.lock().failure, failure).is_some();
+            let pause = if result.is_ok() { POLL_INTERVAL } else { retry_after };
+            retry_after =
+                if result.is_ok() { FIRST_RETRY_AFTER } else { POLL_INTERVAL.min(2 * pause) };
+            match result {
+                Ok(()) if was_failing => {
+                    tracing::info!("the cluster's backup in the object store goes on");
+                }
+                Ok(()) => {}
+                Err(error) if was_failing => {
+                    tracing::debug!(%error, "the cluster's backup is still not written");
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "the cluster's backup in the object store is not written");
+                }
+            }
+            if stopping.pause(&self.clock, pause).await.is_break() {
+                break;
+            }
+        }
+        if !self.backup_state.is_failing()
+            && let Ok(Err(error)) =
+                timeout(SHUTDOWN_TIMEOUT, self.write_final_backup(&mut progress)).await
+        {
+            tracing::debug!(%error, "the backup is as old as it was before the stop");
+        }
+    }
+
+    /// The state of the backup and of the lease, as this broker sees it.
+    #[must_use]
+    pub fn status(&self) -> BackupStatus {
+        let (now, has_lease) = (self.clock.now().mono, self.store.lease().is_ok());
+        let state = self.backup_state.state.lock();
+        let failure = state.failure.as_ref();
+        BackupStatus {
+            backup_age_seconds: now.since(state.metadata_saved.min(state.offsets_saved)).as_secs(),
+            has_lease,
+            replaced_by: state.replaced_by.clone(),
+            failure: failure.map(|error| (error.cause.clone(), error.hint.clone())),
+            is_wrong_store: failure.is_some_and(|error| error.kind == StoreErrorKind::WrongStore),
+        }
+    }
+
+    /// There is nothing to back up as of `now`.
+    fn mark_saved(&self, now: MonoTime) {
+        let mut state = self.backup_state.state.lock();
+        (state.metadata_saved, state.offsets_saved) = (now, now);
+    }
+
+    /// Backs up this broker's offsets before it transfers leadership of its groups. If too few brokers remain
+    /// to take over, none can back them up later.
+    pub async fn save_before_transfer(&self) {
+        let (image, now, mut progress) =
+            (self.metadata.image(), self.clock.now(), WriterProgress::default());
+        let may_write = self.store.lease().is_ok() && !self.backup_state.is_failing();
+        if may_write && has_topics(&image, &progress) {
+            let writing = self.write_node_backup(&image, now, &mut progress, NodeBackup::default());
+            if let Ok(Err(error)) = timeout(SHUTDOWN_TIMEOUT, writing).await {
+                tracing::debug!(%error, "the offsets of groups are as old as they were before the stop");
+            }
+        }
+    }
+
+    /// Writes the last backup at shutdown, so that a restore of a stopped cluster is complete and need not
+    /// wait.
+    async fn write_final_backup(&self, progress: &mut WriterProgress) -> Result<(), StoreError> {
+        let (image, now) = (self.metadata.image(), self.clock.now());
+        self.store.lease()?;
+        let (cluster, needs_backup) = (&*paths::backup_name(&image), has_topics(&image, progress));
+        if needs_backup {
+            // Other brokers coordinate its groups by now, but may not have backed them up yet.
+            let before = self.read_node_backup(cluster).await;
+            self.write_node_backup(&image, now, progress, before).await?;
+        }
+        let is_last =
+            !image.brokers().any(|broker| broker.is_active() && broker.registration.id != self.me);
+        if !is_last && !self.backup_state.is_renewer() {
+            return Ok(());
+        }
+        if needs_backup {
+            self.write_metadata(&image, now, progress).await?;
+        }
+        self.store.verify().await?;
+        // Without a heartbeat a restore starts at once, so no request of this broker may follow.
+        self.store.revoke(StoreError::new(
+            StoreErrorKind::Unavailable,
+            "the broker is stopping",
+            "start it again",
+        ));
+        let store = self.store.unchecked();
+        match is_last {
+            true => store.delete(&paths::name(cluster, BackupObject::Heartbeat)).await,
+            // The next broker that reads the heartbeat becomes the lease renewer.
+            false => lease_renewer::write_unowned_heartbeat(store, cluster, now.wall).await,
+        }
+    }
+
+    /// Reads this broker's last node backup, which may be from before it started.
+    async fn read_node_backup(&self, cluster: &str) -> NodeBackup {
+        let Ok(Some(name)) = versions::newest_node(&*self.store, (cluster, self.me)).await else {
+            return NodeBackup::default();
+        };
+        let Ok(compressed) = self.store.get_small(&name).await else {
+            return NodeBackup::default();
+        };
+        let read = self.host.run_blocking(move || {
+            let mut before = NodeBackup::default();
+            let text = compression::decompress(&compressed).map_err(|error| error.to_string());
+            let added =
+                text.and_then(|text| before.merge(&text).map_err(|error| error.to_string()));
+            added.map(|_| before)
+        });
+        let read = read.await.unwrap_or_else(|error| Err(error.to_string()));
+        read.unwrap_or_else(|error| {
+            tracing::debug!(name, error, "what this broker wrote last is left out");
+            NodeBackup::default()
+        })
+    }
+
+    /// Renews the lease and writes the backups that are due.
+    async fn tick(&self, progress: &mut WriterProgress) -> Result<(), StoreError> {
+        let (image, now) = (self.metadata.image(), self.clock.now());
+        let cluster = paths::backup_name(&image);
+        let is_replaced = || self.backup_state.state.lock().replaced_by.is_some();
+        let is_urgent = (self.store.lease().is_err() && !is_replaced())
+            || image.store_marker() != progress.marker_id;
+        if is_urgent
+            || progress.renewed_at.is_none_or(|at| now.mono.since(at) >= HEARTBEAT_INTERVAL)
+        {
+            self.renew_lease(&cluster, progress).await?;
+        }
+        if is_replaced() {
+            return Ok(());
+        }
+        // The renewal may have taken long.
+        let (image, now) = (self.metadata.image(), self.clock.now());
+        if !has_topics(&image, progress) {
+            self.mark_saved(now.mono);
+            return Ok(());
+        }
+        if self.backup_state.is_renewer() {
+            let has_changed = image.end() != progress.image_end;
+            if progress
+                .backup
+                .is_due(now.mono, if has_changed { DEBOUNCE } else { REFRESH_INTERVAL })
+            {
+                self.write_metadata(&image, now, progress).await?;
+            }
+        }
+        if !self.backup_state.is_renewer() || image.end() == progress.image_end {
+            self.backup_state.state.lock().metadata_saved = now.mono;
+        }
+        let offsets_partitions = led_offsets_partitions(&image, self.me);
+        if !offsets_partitions.is_subset(&progress.offsets_partitions) {
+            // The previous coordinator omits these groups from its backup from now on.
+            progress.node_due = progress.node_due.min(now.mono.plus(DEBOUNCE));
+        }
+        progress.offsets_partitions = offsets_partitions;
+        progress.track_tiered_topics(tiered_topics(&image), now.mono);
+        if now.mono >= progress.node_due {
+            // Right after startup the broker may not have loaded its groups yet.
+            let before = match progress.node.at {
+                None => self.read_node_backup(&cluster).await,
+                Some(_) => NodeBackup::default(),
+            };
+            self.write_node_backup(&image, now, progress, before).await?;
+        }
+        Ok(())
+    }
+
+    /// Renews the lease, also where there is no topic yet: the cluster may be about to restore some.
+    async fn renew_lease(
+        &self,
+        cluster: &str,
+        progress: &mut WriterProgress,
+    ) -> Result<(), StoreError> {
+        let context = store_marker::MarkerContext {
+            store: self.store.unchecked(),
+            metadata: &self.metadata,
+            topics: &self.topics,
+            commands: &self.commands,
+            random: &self.random,
+        };
+        let marker = progress.marker.find(&context).await.inspect_err(|error| {
+            if error.kind == StoreErrorKind::WrongStore {
+                self.store.revoke(error.clone());
+            }
+        })?;
+        let (marker_id, now) = (self.metadata.image().store_marker(), self.clock.now());
+        let renewal =
+            renewal::renew((&self.store, marker), &mut progress.election, (cluster, self.me), now)
+                .await?;
+        (progress.renewed_at, progress.marker_id) = (Some(now.mono), marker_id);
+        let (is_renewer, by) = match renewal {
+            Renewal::Granted { is_renewer } => (is_renewer, None),
+            Renewal::Replaced { by } => (false, Some(by)),
+        };
+        self.backup_state.is_renewer.store(is_renewer, Ordering::Relaxed);
+        let before = std::mem::replace(&mut self.backup_state.state.lock().replaced_by, by.clone());
+        let Some(by) = by else {
+            self.tiering.resume();
+            return Ok(());
+        };
+        self.tiering.suspend();
+        if before.is_none() {
+            tracing::error!(
+                cluster = by,
+                "another cluster was restored from this one's object store and has taken its place: \
+                 nothing is copied there or deleted any more. Stop these brokers"
+            );
+        }
+        Ok(())
+    }
+
+    async fn write_metadata(
+        &self,
+        image: &Arc<MetadataImage>,
+        now: Now,
+        progress: &mut WriterProgress,
+    ) -> Result<(), StoreError> {
+        let (snapshot, before) = (Arc::clone(image), progress.backup);
+        let result = self.run_blocking(move || {
+            let text = Backup::encode(&snapshot, now.wall, env!("CARGO_PKG_VERSION"));
+            let text = text.map_err(std::io::Error::other)?;
+            compress_if_needed(before, &text, now.mono)
+        });
+        if let Some((written, compressed)) = result.await? {
+            let (cluster, kind) = (paths::backup_name(image), BackupObject::Backup(now.wall));
+            let name = paths::name(&cluster, kind);
+            self.store.put_small(&name, compressed).await?;
+            progress.backup = written;
+            tracing::debug!(name, "the cluster's metadata are in the object store");
+            versions::prune(&*self.store, &cluster, kind, BACKUPS_KEPT).await;
+            if progress.election.heartbeat.is_numbered() {
+                versions::prune(
+                    &*self.store,
+                    &cluster,
+                    BackupObject::NumberedHeartbeat(0),
+                    SPARE_VERSIONS,
+                )
+                .await;
+            }
+        }
+        progress.image_end = image.end();
+        Ok(())
+    }
+
+    /// Runs expensive work on a disk thread, so that it does not block other tasks.
+    async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let result =
+            self.host.run_blocking(work).await.map_err(|_| encode_error(&"making it panicked"))?;
+        result.map_err(|error| encode_error(&error))
+    }
+
+    async fn write_node_backup(
+        &self,
+        image: &Arc<MetadataImage>,
+        now: Now,
+        progress: &mut WriterProgress,
+        mut backup: NodeBackup,
+    ) -> Result<(), StoreError> {
+        let (groups, topics) = (Arc::clone(&self.groups), Arc::clone(&self.topics));
+        let (cluster, me) = (image.cluster_id().to_owned(), self.me);
+        let before = progress.node;
+        let result = self.run_blocking(move || {
+            collect_local_state(&mut backup, &groups, &topics);
+            compress_if_needed(before, &backup.encode(&cluster, me, now.wall)?, now.mono)
+        });
+        if let Some((written, compressed)) = result.await? {
+            let cluster = paths::backup_name(image);
+            versions::write_node(&*self.store, (&cluster, self.me), compressed, now.wall).await?;
+            progress.node = written;
+        }
+        progress.node_due = now.mono.plus(OFFSETS_INTERVAL);
+        self.backup_state.state.lock().offsets_saved = now.mono;
+        Ok(())
+    }
+}
+
+/// Compresses a text for the store, if it needs to be written.
+fn compress_if_needed(
+    before: LastWrite,
+    text: &[u8],
+    now: MonoTime,
+) -> std::io::Result<Option<(LastWrite, Bytes)>> {
+    before
+        .next_if_needed(text, now)
+        .map(|next| Ok((next, compression::compress(text)?)))
+        .transpose()
+}
+
+/// The `__consumer_offsets` partitions that a broker leads.
+fn led_offsets_partitions(image: &MetadataImage, me: NodeId) -> BTreeSet<PartitionId> {
+    let topic = image.topic(OFFSETS_TOPIC).into_iter();
+    let led = topic.flat_map(|topic| topic.iter()).filter(|(_, state)| state.leader == me);
+    led.map(|(partition, _)| partition).collect()
+}
+
+fn tiered_topics(image: &MetadataImage) -> BTreeSet<Uuid> {
+    image.topics().filter(|topic| is_tiered(image, topic)).map(|topic| topic.id).collect()
+}
+
+/// Adds the offsets of this broker's groups and of the partitions that it leads.
+fn collect_local_state(backup: &mut NodeBackup, groups: &GroupService, topics: &Topics) {
+    for entry in groups.stored_offsets() {
+        let key = OffsetKey {
+            group: entry.group.to_string(),
+            topic: entry.topic.to_string(),
+            partition: entry.partition,
+        };
+        let committed = SavedOffset {
+            offset: Offset(entry.value.offset),
+            epoch: entry.value.leader_epoch.into(),
+            metadata: entry.value.metadata.to_string(),
+            at: entry.value.commit_timestamp,
+        };
+        backup.offsets.insert(key, committed);
+    }
+    for topic in topics.all().iter().filter(|topic| !topic.is_internal()) {
+        for (index, partition) in topic.partitions().filter(|(_, of)| of.is_leader()) {
+            let (marks, epoch) = (partition.watermarks(), partition.leader_epoch());
+            let end = PartitionPosition {
+                start: marks.log_start,
+                high_watermark: marks.high_watermark,
+                epoch,
+            };
+            backup.merge_position((topic.id, PartitionId(index)), end);
+        }
+    }
+}
+
+/// A cluster that has no topics yet writes no backup, which would make the choice of a cluster to restore
+/// ambiguous.
+fn has_topics(image: &MetadataImage, progress: &WriterProgress) -> bool {
+    progress.backup.at.is_some()
+        || image.topics().any(|topic| !topic_name::is_internal(&topic.name))
+}
+
+fn encode_error(cause: &dyn std::fmt::Display) -> StoreError {
+    StoreError::new(
+        StoreErrorKind::Source,
+        format!("the backup cannot be made: {cause}"),
+        "report this as a bug",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unchanged_backup_is_rarely_rewritten() {
+        let at = |seconds| MonoTime::default().plus(Duration::from_secs(seconds));
+        let first = LastWrite::default().next_if_needed(b"head 1\nbody", at(0)).unwrap();
+        assert!(first.next_if_needed(b"head 2\nbody", at(600)).is_none());
+        assert!(first.next_if_needed(b"head 2\nbody!", at(600)).is_some());
+        assert!(first.next_if_needed(b"head 3\nbody", at(3_600)).is_some());
+    }
+
+    #[test]
+    fn offsets_are_backed_up_soon_after_a_topic_is_restored() {
+        let (now, mut progress) = (MonoTime::default(), WriterProgress::default());
+        // The second time the topic is not new.
+        for due_after in [DEBOUNCE, OFFSETS_INTERVAL] {
+            progress.node_due = now.plus(OFFSETS_INTERVAL);
+            progress.track_tiered_topics(BTreeSet::from([Uuid::from_u128(7)]), now);
+            assert_eq!(progress.node_due, now.plus(due_after));
+        }
+    }
+}

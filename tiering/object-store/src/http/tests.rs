@@ -1,0 +1,233 @@
+//! Tests of the HTTP transport against a scripted server, for failures that a real server does not produce.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use ottla_config::Secret;
+use ottla_authentication::Machine;
+use ottla_platform::clock::{Clock, ManualClock, SystemClock};
+use ottla_platform::host::Host;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::{ObjectStore, StoreError, StoreErrorKind, StoreOptions, UploadSource, open};
+
+const OBJECT: &str = "HTTP/1.1 206 Partial Content\r\nLast-Modified: Tue, 22 Dec 2026 06:00:00 GMT\r\n\
+                      ETag: \"1\"\r\nContent-Range: bytes 0-3/4\r\nContent-Length: 4\r\n\r\n";
+
+/// Sends scripted responses in order, and then repeats the last one. An empty response closes the connection.
+struct MockServer {
+    store: Arc<dyn ObjectStore>,
+    connections: Arc<AtomicUsize>,
+}
+
+impl MockServer {
+    async fn start(responses: &[String]) -> Self {
+        Self::start_at(responses, SystemClock::shared()).await
+    }
+
+    async fn start_at(responses: &[String], clock: Clock) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = listener.local_addr().unwrap();
+        let connections = Arc::new(AtomicUsize::new(0));
+        let (counted, requests) = (Arc::clone(&connections), Arc::new(AtomicUsize::new(0)));
+        let responses: Arc<[String]> = responses.into();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                counted.fetch_add(1, Ordering::Relaxed);
+                tokio::spawn(serve(stream, Arc::clone(&responses), Arc::clone(&requests)));
+            }
+        });
+        let address = format!("s3://logs?endpoint=http://{endpoint}");
+        let credentials = [
+            ("aws_access_key_id", Secret::new("me")),
+            ("aws_secret_access_key", Secret::new("geheim")),
+        ];
+        let retry_timeout = Duration::from_secs(5);
+        let access = StoreOptions {
+            credentials: &credentials,
+            retry_timeout,
+            ..StoreOptions::new(&address)
+        };
+        let machine = Machine { clock, host: Host::System };
+        Self { store: open(access, &machine).unwrap(), connections }
+    }
+}
+
+async fn serve(mut stream: TcpStream, responses: Arc<[String]>, requests: Arc<AtomicUsize>) {
+    loop {
+        let mut request = Vec::new();
+        while !is_complete(&request) {
+            if stream.read_buf(&mut request).await.unwrap_or(0) == 0 {
+                return;
+            }
+        }
+        let number = requests.fetch_add(1, Ordering::Relaxed);
+        let response = &responses[number.min(responses.len() - 1)];
+        if response.is_empty() || stream.write_all(response.as_bytes()).await.is_err() {
+            return;
+        }
+        if response.contains("Connection: close") {
+            return;
+        }
+    }
+}
+
+/// Whether a request's headers and body have fully arrived.
+fn is_complete(request: &[u8]) -> bool {
+    let Some(end) = request.windows(4).take(4_096).position(|four| four == b"\r\n\r\n") else {
+        return false;
+    };
+    let head = String::from_utf8_lossy(&request[..end]).to_ascii_lowercase();
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+    request.len() >= end + 4 + length.map_or(0, |length| length.parse().unwrap())
+}
+
+/// Some zeros, in two parts.
+struct Zeros(usize);
+
+const LONG: usize = (8 << 20) + 4;
+
+#[async_trait]
+impl UploadSource for Zeros {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        let bytes = std::mem::take(&mut self.0);
+        Ok((bytes > 0).then(|| vec![0; bytes].into()))
+    }
+
+    fn bytes(&self) -> u64 {
+        LONG as u64
+    }
+}
+
+/// Runs a multipart upload whose final response is lost, while the stored object is filled with `stored`.
+async fn complete(stored: &str) -> Result<(), StoreError> {
+    let response = |status: &str, body: &str| {
+        format!("HTTP/1.1 {status}\r\nETag: \"1\"\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+    };
+    let begun =
+        "<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>";
+    let date = "Last-Modified: Tue, 22 Dec 2026 06:00:00 GMT\r\n";
+    let part = |from: usize, to: usize| {
+        let (range, body) = (format!("{from}-{}/{LONG}", to - 1), stored.repeat(to - from));
+        let head = format!("206 Partial Content\r\n{date}Content-Range: bytes {range}");
+        response(&head, &body)
+    };
+    let responses = [
+        response("200 OK", begun),
+        response("200 OK", ""),
+        response("200 OK", ""),
+        response("400 What", ""),
+        response("404 No such upload", ""),
+        format!("HTTP/1.1 200 OK\r\n{date}Content-Length: {LONG}\r\n\r\n"),
+        part(0, 8 << 20),
+        part(8 << 20, LONG),
+    ];
+    MockServer::start(&responses).await.store.put("a", &mut Zeros(LONG)).await
+}
+
+#[tokio::test]
+async fn an_upload_with_unknown_outcome_is_verified() {
+    assert_eq!(complete("\0").await, Ok(()));
+    assert!(complete("1").await.is_err(), "an older object is as long");
+}
+
+#[tokio::test]
+async fn a_long_idle_connection_is_not_reused() {
+    let clock = Arc::new(ManualClock::default());
+    let server =
+        MockServer::start_at(&[format!("{OBJECT}data")], Arc::clone(&clock) as Clock).await;
+    let get = || server.store.get("a", 0..4);
+    get().await.unwrap();
+    clock.advance(Duration::from_secs(10));
+    get().await.unwrap();
+    assert_eq!(server.connections.load(Ordering::Relaxed), 1);
+    clock.advance(Duration::from_secs(20));
+    get().await.unwrap();
+    assert_eq!(server.connections.load(Ordering::Relaxed), 2);
+}
+
+#[tokio::test]
+async fn a_connection_is_reused() {
+    let server = MockServer::start(&[format!("{OBJECT}data")]).await;
+    for _ in 0..3 {
+        assert_eq!(server.store.get("a", 0..4).await.as_deref(), Ok(&b"data"[..]));
+    }
+    assert_eq!(server.connections.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
+async fn truncated_and_busy_responses_are_retried() {
+    let busy = "HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\n\r\n".to_owned();
+    let cut = OBJECT.replace("Content-Length", "Connection: close\r\nContent-Length") + "da";
+    let responses = [busy, String::new(), cut, format!("{OBJECT}data")];
+    let server = MockServer::start(&responses).await;
+    assert_eq!(server.store.get("a", 0..4).await.as_deref(), Ok(&b"data"[..]));
+}
+
+#[tokio::test]
+async fn a_stream_yields_early_and_resumes_after_truncation() {
+    let cut = OBJECT.replace("Content-Length", "Connection: close\r\nContent-Length") + "da";
+    let rest = OBJECT.replace("0-3", "2-3").replace("Length: 4", "Length: 2") + "ta";
+    let absent = "HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n".to_owned();
+    let server = MockServer::start(&[cut, rest, format!("{OBJECT}data"), absent]).await;
+    let portions = async || server.store.get_stream("a", 0..4).await?.try_collect::<Vec<_>>().await;
+    assert_eq!(portions().await.unwrap(), ["da", "ta"]);
+    assert_eq!(portions().await.unwrap(), ["data"]);
+    assert!(portions().await.unwrap_err().is_not_found());
+    assert_eq!(server.connections.load(Ordering::Relaxed), 2, "a whole answer frees its own");
+}
+
+#[tokio::test]
+async fn a_stream_may_exceed_the_buffered_response_limit() {
+    const BYTES: u64 = 40 << 20;
+    let head = OBJECT.replace("0-3/4", &format!("0-{}/{BYTES}", BYTES - 1));
+    let head = head.replace("Length: 4", &format!("Length: {BYTES}"));
+    let server = MockServer::start(&[head + &"x".repeat(BYTES as usize)]).await;
+    let flow = server.store.get_stream("a", 0..BYTES).await.unwrap();
+    let came = flow.try_fold(0, async |came, portion| Ok(came + portion.len() as u64));
+    assert_eq!(came.await, Ok(BYTES));
+    let unasked = server.store.get_stream("a", 0..4).await.err().unwrap();
+    assert!(unasked.to_string().contains("longer than any that was asked for"), "{unasked}");
+}
+
+async fn error_for(response: &str) -> StoreError {
+    let server = MockServer::start(&[response.to_owned()]).await;
+    server.store.get("a", 0..4).await.unwrap_err()
+}
+
+#[tokio::test]
+async fn error_responses_have_hints() {
+    let body = "<Error><Code>InvalidAccessKeyId</Code></Error>";
+    let length = body.len();
+    let error =
+        error_for(&format!("HTTP/1.1 403 No\r\nContent-Length: {length}\r\n\r\n{body}")).await;
+    assert_eq!(error.kind, StoreErrorKind::Credentials, "{error}");
+    assert!(!error.to_string().contains("geheim"), "{error}");
+    let error =
+        error_for("HTTP/1.1 301 No\r\nx-amz-bucket-region: eu-west-1\r\nContent-Length: 0\r\n\r\n");
+    assert_eq!(error.await.kind, StoreErrorKind::WrongRegion);
+    assert!(error_for("HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n").await.is_not_found());
+    assert_eq!(error_for("SSH-2.0\r\n\r\n").await.kind, StoreErrorKind::BadResponse);
+    let long = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", u32::MAX);
+    assert_eq!(error_for(&long).await.kind, StoreErrorKind::InvalidConfig);
+}
+
+#[tokio::test]
+async fn the_machine_role_is_not_used_by_default() {
+    let machine = Machine { clock: SystemClock::shared(), host: Host::System };
+    let credentials = [("google_service_account", Secret::new("/nowhere"))];
+    let access = StoreOptions { credentials: &credentials, ..StoreOptions::new("gs://logs") };
+    assert_eq!(open(access, &machine).unwrap_err().kind, StoreErrorKind::InvalidConfig);
+    // Without credentials, no request is sent to the store or to any other host.
+    let credentials = [("azure_storage_account_name", Secret::new("me"))];
+    let access = StoreOptions { credentials: &credentials, ..StoreOptions::new("az://logs") };
+    let error = open(access, &machine).unwrap().size("a").await.unwrap_err();
+    assert_eq!(error.kind, StoreErrorKind::Credentials, "{error}");
+    assert!(error.hint.contains("role=machine"), "{error}");
+}
