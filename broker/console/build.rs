@@ -14,7 +14,7 @@ use flate2::write::GzEncoder;
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-changed=page");
-    let out = PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo sets it"));
+    let out = PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
     let mut files = Vec::new();
     collect_files(Path::new("page"), &mut files);
     files.sort();
@@ -22,14 +22,16 @@ fn main() {
     for (index, file) in files.iter().enumerate() {
         let name = file.strip_prefix("page").expect("found there").display().to_string();
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
-        encoder.write_all(&fs::read(file).expect("a file of the page")).expect("memory");
+        encoder
+            .write_all(&fs::read(file).expect("the files in page/ are readable"))
+            .expect("memory");
         let target = out.join(format!("{index}.gz"));
-        fs::write(&target, encoder.finish().expect("memory")).expect("cargo's folder is writable");
+        fs::write(&target, encoder.finish().expect("memory")).expect("OUT_DIR is writable");
         writeln!(table, "    ({name:?}, include_bytes!({:?})),", target.display().to_string())
             .expect("memory");
     }
     table.push(']');
-    fs::write(out.join("files.rs"), table).expect("cargo's folder is writable");
+    fs::write(out.join("files.rs"), table).expect("OUT_DIR is writable");
 }
 
 fn collect_files(directory: &Path, files: &mut Vec<PathBuf>) {

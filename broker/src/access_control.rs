@@ -13,11 +13,11 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use ottla_authentication::{AuthSetupError, Authenticator, Credentials, Machine};
+use ottla_authorization::{Audit, Permissions};
 use ottla_config::BrokerConfig;
 use ottla_config::security::AuthorizerConfig;
-use ottla_authentication::{AuthSetupError, Authenticator, Credentials, Machine};
 use ottla_protocol::model::NodeId;
-use ottla_authorization::{Audit, Permissions};
 use ottla_security::Principal;
 use ottla_security::acl::{AclSet, Authorizer};
 use ottla_security::sasl::TokenCredential;
@@ -39,7 +39,8 @@ pub enum AccessError {
     #[error(transparent)]
     Authenticator(#[from] AuthSetupError),
     #[error(
-        "super.users has {0:?}: write principals such as User:ann, with semicolons between them"
+        "invalid entry {0:?} in super.users: write principals such as User:ann, separated by \
+         semicolons"
     )]
     SuperUsers(String),
     #[error(transparent)]

@@ -16,9 +16,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ottla_authorization::{Audit, AuditEvent};
 use ottla_config::audit::AuditConfig;
 use ottla_protocol::model::NodeId;
-use ottla_authorization::{Audit, AuditEvent};
 use ottla_security::Principal;
 use ottla_security::acl::AccessRequest;
 use tokio::sync::mpsc;

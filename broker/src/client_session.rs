@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_authentication::AuthSession;
-use ottla_protocol::model::MonoTime;
 use ottla_authorization::{Audit, Permissions};
+use ottla_protocol::model::MonoTime;
 use ottla_security::Principal;
 use ottla_security::acl::{AclSet, Authorizer};
 use parking_lot::Mutex;

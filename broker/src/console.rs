@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
+use ottla_authentication::{AuthError, AuthSession};
 use ottla_config::ConsoleMode;
 use ottla_config::security::{ClientAuth, ListenerSecurity, SaslConfig};
 use ottla_console::{
     Caller, Console, ConsoleRequest, ConsoleSettings, Host, HostInfo, LoginMode, Visibility,
 };
-use ottla_authentication::{AuthError, AuthSession};
 use ottla_protocol::frame;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
@@ -165,11 +165,11 @@ impl Host for LocalBroker {
         let (chosen, local) = (self.console_listener(), self.bootstrap.parse().unwrap_or(peer));
         Box::pin(async move {
             let Some((listener, security)) = chosen else {
-                return Err("nobody may come in".to_owned());
+                return Err("no listener allows console logins".to_owned());
             };
             let authenticator = services.access.authenticator(&listener);
             let Some(authenticator) = authenticator else {
-                return Err("nobody may come in".to_owned());
+                return Err("no listener allows console logins".to_owned());
             };
             let delay = services.configuration().broker.security.failure_delay;
             let result = authenticator.authenticate_user(&security, delay, (name, secret)).await;

@@ -26,10 +26,10 @@ use hyper::header::{
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use ottla_authentication::{ApiVersionsFn, Authenticator, Stream};
 use ottla_config::BrokerConfig;
 use ottla_config::security::{HTTP, ListenerSecurity};
 use ottla_console::{Body, Console, HttpPeer};
-use ottla_authentication::{ApiVersionsFn, Authenticator, Stream};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
@@ -114,7 +114,7 @@ pub(crate) async fn serve(
                     tasks.spawn(async move {
                         tokio::select! {
                             () = served => {}
-                            Ok(()) = ended => tracing::debug!(%peer, "another one needs the place"),
+                            Ok(()) = ended => tracing::debug!(%peer, "evicted an idle HTTP connection"),
                         }
                     });
                 }
@@ -307,7 +307,7 @@ fn boxed(response: Response<Full<Bytes>>) -> Response<Body> {
 }
 
 fn busy() -> Response<Body> {
-    let message = "too many ask at once: try it again in a moment\n";
+    let message = "too many concurrent requests: retry in a moment\n";
     let mut response = boxed(text(StatusCode::SERVICE_UNAVAILABLE, message.into()));
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
     response

@@ -70,7 +70,7 @@ impl Scraper {
         let now = services.clock.now().mono;
         let busy = self.busy.rate(now, busy(&self.runtime).as_secs_f64());
         let idle = (1.0 - busy / self.runtime.num_workers() as f64).clamp(0.0, 1.0);
-        let help = "Share of time in which the threads that serve clients had nothing to do";
+        let help = "Fraction of time that the threads serving clients were idle";
         for name in [
             "kafka_network_socketserver_networkprocessoravgidle_percent",
             "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
@@ -98,14 +98,14 @@ fn encode_broker(out: &mut Exposition, services: &Services) {
         let endpoint = broker.registration.endpoints.first();
         let address = endpoint.map(|end| format!("{}:{}", end.host, end.port)).unwrap_or_default();
         let labels = Labels::new(&[("id", &services.node_id), ("address", &address)]);
-        let help = "This broker, by its id and the address that clients are told";
+        let help = "The id and advertised address of this broker";
         out.family("kafka_broker_info", MetricType::Gauge, help).series(&labels, 1);
     }
     let connections = services.connections.open();
     let name = "kafka_server_socket_server_metrics_connection_count";
     let labels = Labels::new(&[("listener", &"all")]);
     out.family(name, MetricType::Gauge, "Open client connections").series(&labels, connections);
-    let help = "When a listener's certificate ends, in seconds since 1970";
+    let help = "When a listener's certificate expires, in seconds since 1970";
     let mut expiries = out.family("ottla_certificate_end_seconds", MetricType::Gauge, help);
     for (listener, seconds) in services.access.certificate_expiries() {
         expiries.series(&Labels::new(&[("listener", &listener)]), seconds);
@@ -134,8 +134,8 @@ fn encode_broker(out: &mut Exposition, services: &Services) {
 }
 
 fn encode_disks(out: &mut Exposition, services: &Services) {
-    let help =
-        "0 with enough free space, 1 when the disk is nearly full, 2 when producers are refused";
+    let help = "0 with enough free space, 1 when the disk is nearly full, 2 when produce requests are \
+         rejected";
     let mut levels = out.family("ottla_log_directory_space_level", MetricType::Gauge, help);
     for (path, level) in services.replicas.space_levels() {
         levels.series(&Labels::new(&[("directory", &path.display())]), level as u8);
@@ -158,7 +158,7 @@ fn encode_disks(out: &mut Exposition, services: &Services) {
     }
     for (of, help, value) in [
         ("total", "Size of a log directory's disk", (|space| space.total) as fn(&DiskSpace) -> u64),
-        ("usable", "What is free of it for logs", |space| space.available),
+        ("usable", "Free space for logs on a log directory's disk", |space| space.available),
     ] {
         let mut family =
             out.family(&format!("ottla_log_directory_{of}_bytes"), MetricType::Gauge, help);

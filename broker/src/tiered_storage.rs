@@ -77,7 +77,7 @@ impl TieredStorage {
             Err(_) => counters.errors.inc(),
         };
         let found = found.map_err(|error| {
-            tracing::debug!(partition = %name, offset = %plan.from, %error, "not read in the second tier");
+            tracing::debug!(partition = %name, offset = %plan.from, %error, "cannot read from tiered storage");
             error.code()
         })?;
         if found.is_timed_out {
@@ -102,7 +102,7 @@ impl TieredStorage {
             if matches!(error, RemoteReadError::Timeout) {
                 self.metrics.tiers.expired_lookups.inc();
             }
-            tracing::debug!(partition = %partition.name(), %time, %error, "no time is looked up in the second tier");
+            tracing::debug!(partition = %partition.name(), %time, %error, "cannot look up a timestamp in tiered storage");
             error.code()
         })
     }

@@ -22,11 +22,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use ottla_authentication::Machine;
 use ottla_config::security::HTTP;
 use ottla_config::{BrokerConfig, ByteSize, ConfigError, ConfigLayers, ignored};
 use ottla_coordinator::metadata::MetadataImage;
 use ottla_faults::Faults;
-use ottla_authentication::Machine;
 use ottla_object_store::{ObjectStore, StoreError};
 use ottla_protocol::model::NodeId;
 use ottla_replication::movable::movable;
@@ -120,12 +120,12 @@ pub enum StartError {
     #[error("cannot listen on {listener} {address}: {error}. {hint}")]
     Bind { listener: String, address: String, error: io::Error, hint: &'static str },
     #[error(
-        "brokers and clients share listener {0}, which asks for a proof: add a listener for brokers, and \
-         name it in controller.listener.names"
+        "brokers and clients share listener {0}, which requires TLS or SASL: add a listener for \
+         brokers, and name it in controller.listener.names"
     )]
     SharedPeerListener(String),
     #[error(
-        "listener {0} lets in whoever speaks TLS, and other brokers come by it: set \
+        "listener {0} is used by other brokers but accepts any TLS client: set \
          listener.name.{name}.ssl.client.auth=required, or map it to SASL_SSL", name = .0.to_lowercase()
     )]
     UnauthenticatedPeers(String),
@@ -152,7 +152,7 @@ pub enum StartError {
     #[error("ottla.remote.store: {0}")]
     RemoteStore(#[from] StoreError),
     #[error(
-        "the folder {} for what is read of the second tier cannot be made: {error}; set ottla.remote.cache.dir", .folder.display()
+        "cannot create the tiered storage cache directory {}: {error}; set ottla.remote.cache.dir", .folder.display()
     )]
     RemoteCache { folder: PathBuf, error: io::Error },
     /// A log directory that the broker requires has failed.

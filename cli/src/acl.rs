@@ -168,7 +168,7 @@ fn parse_resource(text: &str) -> Result<(ResourceKind, String), Failure> {
         }
         Some(("user", name)) => (ResourceKind::User, name),
         Some((other, _)) => {
-            let failure = Failure::usage(format!("{text}: there is no kind of resource {other}"));
+            let failure = Failure::usage(format!("{text}: unknown resource type {other}"));
             return Err(
                 failure.fix("a TOPIC, cluster, group:NAME, txn:NAME, user:NAME or token:ID")
             );
@@ -221,8 +221,10 @@ impl RuleArgs {
             all.push((kind, name, parse_operation(of)?));
         }
         if all.is_empty() {
-            return Err(Failure::usage("nothing is named that the user may do")
-                .fix("such as --produce TOPIC, --consume TOPIC --group GROUP, or `read TOPIC`"));
+            return Err(Failure::usage("no permission is specified").fix(
+                "add --produce TOPIC, --consume TOPIC --group GROUP, or an operation such \
+                     as `read TOPIC`",
+            ));
         }
         Ok(all
             .into_iter()
@@ -316,8 +318,10 @@ async fn revoke(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
                 result.error_message.as_deref(),
             ));
         } else if result.matching_acls.is_empty() {
-            let message =
-                format!("there was no such rule for {}", acl.operation.name().to_lowercase());
+            let message = format!(
+                "no matching ACL for the operation {}",
+                acl.operation.name().to_lowercase()
+            );
             errors.push(Failure::item(resource_text(acl), "RESOURCE_NOT_FOUND", message));
         } else {
             deleted.push(row(acl));
@@ -412,9 +416,9 @@ async fn fetch_authorizer(client: &Client) -> Result<Authorizer, Failure> {
         let failure = Failure::item(
             "cluster",
             "SECURITY_DISABLED",
-            "no authorizer is configured: everybody may do everything",
+            "no authorizer is configured, so every operation is allowed",
         );
-        return Err(failure.fix("set authorizer.class.name, as docs/security.md says"));
+        return Err(failure.fix("set authorizer.class.name; see docs/security.md"));
     }
     let users = Principal::parse_all(&value("super.users")).unwrap_or_default();
     let allow_without_acl = value("allow.everyone.if.no.acl.found").eq_ignore_ascii_case("true");

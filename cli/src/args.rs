@@ -315,7 +315,8 @@ pub(crate) fn isolation_parser() -> impl TypedValueParser<Value = Isolation> {
 
 /// The value parser of options that take a duration.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    units::parse_duration(text).ok_or_else(|| "write a span such as 500ms, 30s or 2m".to_owned())
+    units::parse_duration(text)
+        .ok_or_else(|| "write a duration such as 500ms, 30s or 2m".to_owned())
 }
 
 #[cfg(test)]

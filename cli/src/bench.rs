@@ -166,9 +166,9 @@ impl BenchCommand {
         }
         let counted = units::duration(common.duration);
         let from = match load {
-            Workload::Transactions(_) => "the call of a commit, and a request is a transaction",
-            load if load.is_rate_limited() => "when they were due",
-            _ => "the writing of a request",
+            Workload::Transactions(_) => "the commit call; a request is one transaction",
+            load if load.is_rate_limited() => "each request's scheduled time",
+            _ => "when each request was sent",
         };
         let note = format!(
             "{counted} after {} of warm-up; latencies count from {from}",
@@ -242,8 +242,8 @@ async fn run_round(
     }
     let stats = measured?;
     stats.summarize(common.duration).ok_or_else(|| {
-        Failure::item(name, "NOTHING_MEASURED", "no request was answered while it was measured")
-            .fix("give it more time with --duration")
+        Failure::item(name, "NOTHING_MEASURED", "no response arrived during the measurement")
+            .fix("increase --duration")
     })
 }
 

@@ -179,8 +179,8 @@ async fn drain(context: &Context, args: &DrainArgs) -> Result<Report, Failure> {
         failures.push(timed_out.fix("`ottla partition list --broker` shows them"));
     }
     let note = format!(
-        "broker {} hands over the leadership of {}; later `ottla partition rebalance --apply` and `ottla partition elect` give \
-         it its share again",
+        "broker {} transfers the leadership of {}; to undo this later, run `ottla partition \
+         rebalance --apply` and `ottla partition elect`",
         args.id,
         units::count(led.len(), "partition")
     );
@@ -197,9 +197,9 @@ fn check_live_replicas(view: &ClusterView, id: i32, plan: &[Reassignment]) -> Op
         .map(|Reassignment { partition: (topic, index), .. }| format!("{topic}-{index}"))
         .collect();
     let message =
-        format!("broker {id} is away, and nobody else who is there has {}", lost.join(", "));
+        format!("broker {id} is down, and no live broker has a replica of {}", lost.join(", "));
     let failure = Failure::new("NO_COPY", message, Exit::ItemFailed);
-    let fix = "start it with its disk first, or delete what is lost";
+    let fix = "start the broker with its disk first, or delete these topics";
     (!lost.is_empty()).then(|| failure.fix(fix))
 }
 
@@ -245,7 +245,7 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<Report, Failure>
     if let Some(failure) = check_live_replicas(&view, args.id, &plan) {
         return Ok(report.with_errors(vec![failure]));
     }
-    let prompt = format!("Take broker {} out of the cluster", args.id);
+    let prompt = format!("Remove broker {} from the cluster", args.id);
     let report = match context.confirm(report, args.danger, &prompt) {
         Confirmation::Stop(result) => return Ok(*result),
         Confirmation::Proceed => moves_report("broker remove", &plan),
@@ -257,23 +257,23 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<Report, Failure>
             return Ok(report.with_errors(failures));
         }
         if !args.wait {
-            let note =
-                "its replicas move; repeat this once they are there and the broker is stopped";
+            let note = "the replicas are moving; when they have moved, stop the broker and repeat this \
+                 command";
             return Ok(report.note(note));
         }
     }
     if alive {
-        return Ok(report.note("it holds nothing any more; stop it and repeat this"));
+        return Ok(report.note("the broker has no replicas left; stop it and repeat this command"));
     }
     let (code, error_message) = replicas::unregister(&client, args.id).await?;
     if code.is_none() {
-        let report = report.note(format!("broker {} is no part of the cluster any more", args.id));
+        let report = report.note(format!("broker {} was removed from the cluster", args.id));
         // Unregistering a broker does not remove its vote. Without this note it would remain as a missing
         // voter.
         let quorum = quorum::describe(&client).await;
         let is_voter = |of: Quorum| of.voter(args.id).is_some();
         let voter_note = format!(
-            "it still votes on the metadata; `ottla cluster quorum remove {}` ends that",
+            "the node is still a metadata voter; remove it with `ottla cluster quorum remove {}`",
             args.id
         );
         return Ok(if quorum.is_ok_and(is_voter) { report.note(voter_note) } else { report });

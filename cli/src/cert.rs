@@ -111,10 +111,10 @@ impl CertCommand {
 fn parse_user(text: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if text.is_empty() || text.starts_with('.') || !text.chars().all(is_allowed) {
-        return Err("a user is of letters, digits, `.`, `_` and `-`".to_owned());
+        return Err("a user name may contain only letters, digits, `.`, `_` and `-`".to_owned());
     }
     if ["broker", "ca", "ca-key"].contains(&text) {
-        return Err("another file has this name: choose another user".to_owned());
+        return Err("this name is reserved for another file: choose another user name".to_owned());
     }
     Ok(text.to_owned())
 }

@@ -264,7 +264,7 @@ fn metadata_findings(view: &ClusterView, controller: i32) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut add = |subject: String, finding: String| found.push(Finding::error(subject, finding));
     if controller < 0 {
-        add("controller".to_owned(), "nobody leads the cluster's metadata".to_owned());
+        add("controller".to_owned(), "there is no active controller".to_owned());
     }
     for topic in &view.topics {
         let listed = |wanted: fn(&ottla_client::metadata::PartitionView) -> bool| {
@@ -283,8 +283,9 @@ fn metadata_findings(view: &ClusterView, controller: i32) -> Vec<Finding> {
         let stuck = listed(|partition| partition.leader >= 0 && partition.lacks_majority());
         if !stuck.is_empty() {
             let text = format!(
-                "no majority of replicas for partitions {}: nothing is acknowledged until one is back, or \
-                 `ottla partition elect --unclean` lets those that are left go on alone",
+                "no majority of replicas for partitions {}: writes are not acknowledged until a \
+                 replica returns, or `ottla partition elect --unclean` continues with the \
+                 remaining ones",
                 format_ranges(&stuck)
             );
             add(format!("topic {}", topic.name), text);

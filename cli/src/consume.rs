@@ -103,7 +103,9 @@ pub(crate) async fn run(context: &Context, args: &ConsumeArgs) -> Result<Report,
     let mut skipped = UnavailablePartitions::default();
     let (sink, outcome) = if let Some(group) = group {
         if wanted.iter().any(|wanted| !wanted.partitions.is_empty()) {
-            return Err(Failure::usage("a group divides the partitions itself: drop :PARTITIONS"));
+            return Err(Failure::usage(
+                "a consumer group assigns the partitions itself: remove :PARTITIONS",
+            ));
         }
         let topics: Vec<String> = selection.topics.iter().map(|topic| topic.name.clone()).collect();
         let settings = group_consumer::settings(&context.settings, group, topics)?;

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use ottla_authentication::ClientSecurity;
 use ottla_client::Client;
 use ottla_client::connection::Connection;
 use ottla_client::fetcher::{Event, FetchRange, FetchSettings, Fetcher, OutOfRange};
@@ -24,7 +25,6 @@ use ottla_client::offsets::Isolation;
 use ottla_client::producer::{Producer, ProducerSettings, Target};
 use ottla_client::quorum;
 use ottla_client::records::Step as Visit;
-use ottla_authentication::ClientSecurity;
 use serde::Serialize;
 use serde_json::json;
 
@@ -167,7 +167,7 @@ fn clock_skew_step(timer: StepTimer, ahead_ms: i64) -> Step {
     }
     let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
     let detail = format!("this machine's clock is {skew} {side} the cluster's");
-    let fix = "have both set by NTP: certificates, tokens and retention go by them";
+    let fix = "synchronize both clocks with NTP: certificates, tokens and retention depend on them";
     timer.finish(Outcome::Warning, detail).fix(fix)
 }
 
@@ -269,7 +269,11 @@ async fn write_and_read(client: &Arc<Client>, topic: &str) -> Result<String, Fai
         }
     }
     if !same {
-        return Err(Failure::item(topic, "NOT_READ", "the record did not come back as written"));
+        return Err(Failure::item(
+            topic,
+            "NOT_READ",
+            "the record that was written could not be read back",
+        ));
     }
     Ok(format!("{topic}-{partition} at offset {}", sent.first_offset))
 }

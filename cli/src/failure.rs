@@ -125,18 +125,18 @@ impl From<ClientError> for Failure {
         }
         match error {
             ClientError::Unreachable(_) => failure.fix(
-                "check that a broker runs there and that -b names it; `ottla doctor` follows the \
-                 whole path",
+                "check that a broker is running at the address in -b; `ottla doctor` tests each \
+                 connection step",
             ),
             ClientError::NotKafka { .. } => {
-                failure.fix("check the port: an HTTP or TLS port answers like this")
+                failure.fix("check the port: it may be an HTTP or TLS port")
             }
             ClientError::NoMajority { .. } => {
                 failure.fix("start them; until then nothing can be created, moved or set. If their disks are lost for \
                  good, run `ottla cluster recover` on a surviving node")
             }
             ClientError::TimedOut { .. } => {
-                failure.fix("raise --timeout, or ask `ottla doctor` which step hangs")
+                failure.fix("raise --timeout, or run `ottla doctor` to see which step hangs")
             }
             _ => failure,
         }
@@ -160,10 +160,11 @@ impl From<ProduceError> for Failure {
             }
             ProduceError::NoPartition { topic, .. } => {
                 Self::item(topic, "UNKNOWN_TOPIC_OR_PARTITION", text)
-                    .fix("choose another with -p, or let keys choose with --repartition")
+                    .fix("choose another partition with -p, or partition by key with --repartition")
             }
             ProduceError::Fenced(id) => Self::item(id, "PRODUCER_FENCED", text)
-                .fix("two producers with one id end each other: give each its own"),
+                .fix("producers with the same transactional id fence each other: give each its \
+                     own id"),
             ProduceError::TransactionTimedOut { id, .. } => Self::item(id, "PRODUCER_FENCED", text).fix(
                 "commit sooner with --commit-every, or allow more with -X transaction.timeout.ms; give each \
                  producer an id of its own",

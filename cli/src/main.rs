@@ -49,11 +49,11 @@ mod values;
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
+use crate::values::{glob, position, units};
 use args::{Cli, Color, Command, GlobalArgs, ServerCommand};
 use context::{Context, warn};
 use exit::Exit;
 use failure::Failure;
-use crate::values::{glob, position, units};
 use output::{Format, Report, TableStyle};
 use settings::{SettingSources, Settings};
 use signals::OutputLock;
@@ -146,12 +146,14 @@ fn run(cli: &Cli, context: &Context) -> Exit {
             }
         };
         if let Err(error) = signals::exit_on_ctrl_c(output_lock.clone(), on_interrupt) {
-            warn(&format!("Ctrl-C is not heard: {error}"));
+            warn(&format!("cannot install the Ctrl-C handler: {error}"));
         }
     }
     if let Some(period) = cli.global.watch {
         if !cli.command.is_read_only() {
-            let failure = Failure::usage(format!("--watch repeats reading commands, not {name}"));
+            let failure = Failure::usage(format!(
+                "--watch works only with read-only commands, not with {name}"
+            ));
             return print_report(&Report::failed(name, failure), context.format, context.style);
         }
         return runtime.block_on(watch(cli, context, period, &output_lock));

@@ -315,7 +315,7 @@ pub(crate) async fn execute_plan(
     if failures.is_empty() && !wait.until(is_complete).await? {
         let timed_out =
             Failure::new("TIMED_OUT", "replicas are still moving", Exit::ConditionNotMet);
-        failures.push(timed_out.fix("`ottla partition moves` shows how far they are"));
+        failures.push(timed_out.fix("`ottla partition moves` shows the progress"));
     }
     Ok(failures)
 }
@@ -337,7 +337,7 @@ async fn move_to(context: &Context, args: &MoveArgs) -> Result<Report, Failure> 
         let mut report =
             Report::table("partition move", PLAN_COLUMNS, Vec::new()).with_errors(failures);
         report.dry_run = args.dry_run.dry_run;
-        let note = format!("{} is there already; nothing to do", args.topic);
+        let note = format!("{} already has these replicas; nothing to do", args.topic);
         return Ok(if report.errors.is_empty() { report.note(note) } else { report });
     }
     let view = client.metadata(None).await?;
@@ -348,7 +348,8 @@ async fn move_to(context: &Context, args: &MoveArgs) -> Result<Report, Failure> 
         return Ok(report.with_errors(failures));
     }
     failures.extend(execute_plan(&client, &steps, context.wait(args.wait)).await?);
-    let note = if args.wait { "the replicas are there" } else { "see `ottla partition moves`" };
+    let note =
+        if args.wait { "the reassignment is complete" } else { "see `ottla partition moves`" };
     let done = failures.is_empty();
     let report = report.with_errors(failures);
     Ok(if done { report.note(note) } else { report })
@@ -362,12 +363,14 @@ async fn rebalance(context: &Context, args: &RebalanceArgs) -> Result<Report, Fa
     let steps = plan::rebalance(&view, &sizes, &args.exclude_broker, max_moves);
     let mut report = plan_report("partition rebalance", &steps, &sizes);
     if steps.is_empty() {
-        return Ok(report.note("the brokers hold and lead about the same; nothing to do"));
+        return Ok(
+            report.note("replicas and preferred leaders are already balanced; nothing to do")
+        );
     }
     for (id, (before, after)) in plan::broker_usage(&view, &sizes, &steps) {
         let share = |usage: plan::BrokerUsage| {
             format!(
-                "{} and is first of {}",
+                "{} and is the preferred leader of {}",
                 units::bytes(usage.bytes),
                 units::count(usage.preferred_leaders, "partition")
             )
@@ -376,15 +379,17 @@ async fn rebalance(context: &Context, args: &RebalanceArgs) -> Result<Report, Fa
     }
     if !args.apply {
         report.dry_run = true;
-        return Ok(report.note("repeat it with --apply to carry it out"));
+        return Ok(report.note("add --apply to execute this plan"));
     }
     let failures = execute_plan(&client, &steps, context.wait(args.wait)).await?;
     // A single replica becomes the leader without an election request.
     let changes_leader =
         |step: &Reassignment| step.to.len() > 1 && step.from.first() != step.to.first();
     if failures.is_empty() && steps.iter().any(changes_leader) {
-        report =
-            report.note("`ottla partition elect` lets first replicas lead once they are there");
+        report = report.note(
+            "once the replicas have moved, `ottla partition elect` elects the new preferred \
+                 leaders",
+        );
     }
     Ok(report.with_errors(failures))
 }
@@ -445,7 +450,7 @@ async fn elect_unclean(context: &Context, args: &ElectArgs) -> Result<Report, Fa
     }
     let plan = wanted.iter().map(|of| row(of, "whatever the replica that is left lacks")).collect();
     let count = units::count(wanted.len(), "partition");
-    let prompt = format!("Give up what is lost of {count}");
+    let prompt = format!("Run an unclean election for {count} and accept the data loss");
     if let Confirmation::Stop(report) = context.confirm(report(plan), args.danger, &prompt) {
         return Ok(*report);
     }

@@ -5,7 +5,7 @@
 
 /// # Safety
 /// It has the signature and behaviour of the C library's function, and no other symbol has this name.
-#[allow(unsafe_code, reason = "a symbol of the C library is given another body")]
+#[allow(unsafe_code, reason = "overrides a symbol of the C library")]
 #[unsafe(no_mangle)]
 extern "C" fn pow(base: f64, exponent: f64) -> f64 {
     libm::pow(base, exponent)

@@ -425,7 +425,7 @@ impl LineReader {
         }
         let input = args.input.unwrap_or(implied);
         if args.topic.is_none() && input != InputFormat::Json {
-            return Err(Failure::usage("name a topic: only JSON records have their own"));
+            return Err(Failure::usage("name a topic: it is optional only for JSON records"));
         }
         Ok(Self {
             topic: args.topic.clone(),
@@ -496,7 +496,7 @@ impl LineReader {
         let new = NewRecord { timestamp, key, value: record.value.as_deref(), headers: &headers };
         let topic = self.topic.as_deref().or(record.topic.as_deref()).ok_or_else(|| {
             Failure::usage(format!("line {number} of stdin names no topic"))
-                .fix("name one for all: `ottla produce TOPIC`")
+                .fix("name a topic for all records: `ottla produce TOPIC`")
         })?;
         writer.retention.warn_if_expired(&writer.client, topic, timestamp.0, now.0).await;
         writer.push(topic, target, new).await

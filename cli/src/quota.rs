@@ -122,7 +122,7 @@ impl QuotaCommand {
                 });
                 let report = Report::table(self.name(), COLUMNS, found.collect());
                 Ok(if report.items.is_empty() {
-                    report.note("nothing limits them")
+                    report.note("no quota applies to this user and client id")
                 } else {
                     report
                 })
@@ -174,7 +174,7 @@ fn parse_limit(text: &str) -> Result<(QuotaKind, f64), Failure> {
         QuotaKind::Produce | QuotaKind::Fetch => bytes(),
         _ => None,
     });
-    let invalid = || Failure::usage(format!("{text}: {value} is no limit"));
+    let invalid = || Failure::usage(format!("{text}: {value} is not a valid limit"));
     number.map(|number| (kind, number)).ok_or_else(invalid)
 }
 

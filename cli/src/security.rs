@@ -6,12 +6,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_authentication::tls::{HostCheck, TlsClient};
+use ottla_authentication::{ClientSecurity, SecurityProblem, Stream};
 use ottla_client::handshake::{AsyncStream, Diagnosis, Handshake, HandshakeFuture};
 use ottla_config::Secret;
 use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
 use ottla_config::value::split_list;
-use ottla_authentication::tls::{HostCheck, TlsClient};
-use ottla_authentication::{ClientSecurity, SecurityProblem, Stream};
 use ottla_security::jaas::LoginModule;
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Login;
@@ -154,7 +154,7 @@ fn key_store(settings: &Settings) -> Result<Option<KeyStoreConfig>, Failure> {
 fn sasl_login(settings: &Settings) -> Result<Login, Failure> {
     let name = settings.get("sasl.mechanism").unwrap_or("GSSAPI");
     let mechanism = Mechanism::from_name(name).ok_or_else(|| {
-        Failure::usage(format!("sasl.mechanism={name} is not spoken here"))
+        Failure::usage(format!("sasl.mechanism={name} is not supported"))
             .fix("-X sasl.mechanism=SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER")
     })?;
     let line = settings.get("sasl.jaas.config").map(LoginModule::parse).transpose();
@@ -175,7 +175,8 @@ fn sasl_login(settings: &Settings) -> Result<Login, Failure> {
             Ok(Login { mechanism, user, secret, is_delegated })
         }
         _ => Err(Failure::usage(format!("{name} needs sasl.username and sasl.password")).fix(
-            "in a file for --command-config, or as OTTLA_SASL_USERNAME and OTTLA_SASL_PASSWORD",
+            "set them in the --command-config file, or as OTTLA_SASL_USERNAME and \
+             OTTLA_SASL_PASSWORD",
         )),
     }
 }

@@ -67,7 +67,7 @@ pub(crate) fn no_such_topic(name: &str, view: &ClusterView) -> Failure {
     let names = view.topics.iter().filter(|topic| topic.error.is_none());
     match suggest::did_you_mean(name, names.map(|topic| topic.name.as_str())) {
         Some(hint) => failure.fix(hint),
-        None => failure.fix("`ottla topic list` shows what there is"),
+        None => failure.fix("`ottla topic list` shows the existing topics"),
     }
 }
 
@@ -147,7 +147,8 @@ pub(crate) fn no_such_partition(topic: &TopicView, index: i32) -> Failure {
 
 /// Parses a list such as `0,2,5-7`.
 pub(crate) fn parse_partition_list(text: &str) -> Result<Vec<i32>, Failure> {
-    let invalid = || Failure::usage(format!("\"{text}\" is no list of partitions: write 0,2,5-7"));
+    let invalid =
+        || Failure::usage(format!("\"{text}\" is not a valid partition list: write 0,2,5-7"));
     let mut partitions = BTreeSet::new();
     for part in text.split(',') {
         let (from, to) = part.split_once('-').unwrap_or((part, part));
@@ -166,7 +167,7 @@ pub(crate) fn no_such_group<'a>(name: &str, names: impl IntoIterator<Item = &'a 
     let failure = Failure::item(name, "GROUP_ID_NOT_FOUND", "there is no such group");
     match suggest::did_you_mean(name, names) {
         Some(hint) => failure.fix(hint),
-        None => failure.fix("`ottla group list` shows what there is"),
+        None => failure.fix("`ottla group list` shows the existing groups"),
     }
 }
 

@@ -237,8 +237,8 @@ fn start_failure(error: &StartError) -> Failure {
         StartError::Open(
             OpenError::Directory(LogDirError::Io { .. }) | OpenError::NoDirectory(_),
         ) => failure.fix(
-            "the folder must be one that this user can make and write: choose it with --data (dev) \
-             or log.dirs",
+            "this user must be able to create and write the directory: choose another with \
+             --data (dev) or log.dirs",
         ),
         _ => failure,
     }

@@ -83,7 +83,7 @@ async fn find_transaction(client: &Arc<Client>, id: &str) -> Result<TransactionV
             );
             Err(match suggest::did_you_mean(id, known.iter().map(|known| known.id.as_str())) {
                 Some(hint) => failure.fix(hint),
-                None => failure.fix("`ottla txn list` shows what there is"),
+                None => failure.fix("`ottla txn list` shows the existing ids"),
             })
         }
         Err(error) => Err(select::item_failure(id, error)),

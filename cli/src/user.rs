@@ -155,7 +155,7 @@ async fn set(client: &Client, args: &SetArgs) -> Result<Report, Failure> {
     Ok(if is_generated {
         let row = json!({ "user": user, "mechanism": mechanism, "password": password });
         Report::table("user set", GENERATED_COLUMNS, vec![row])
-            .note("the password is shown this once")
+            .note("the password is shown only once")
     } else {
         let row = json!({ "user": user, "mechanism": mechanism, "iterations": args.iterations });
         Report::table("user set", COLUMNS, vec![row])
@@ -193,8 +193,8 @@ async fn delete(context: &Context, client: &Client, args: &DeleteArgs) -> Result
     }
     let report = Report::table("user delete", COLUMNS, to_delete).with_errors(failed);
     Ok(report.note(
-        "whoever has a password in the brokers' own settings, too (user_NAME in a sasl.jaas.config), can come in \
-         by that one again: take it out there as well",
+        "a user who also has a password in the brokers' configuration (user_NAME in \
+         sasl.jaas.config) can now log in with that one: remove it there too",
     ))
 }
 
@@ -242,7 +242,7 @@ fn read_password(file: Option<&Path>) -> Result<Option<String>, Failure> {
     let password = line.trim_start_matches('\u{feff}').lines().next().unwrap_or_default();
     if password.is_empty() {
         return Err(Failure::usage("the password is empty").fix(
-            "write it to stdin, name its file with --password-file, or have one made on a terminal",
+            "write it to stdin, use --password-file, or run this on a terminal to generate one",
         ));
     }
     Ok(Some(password.to_owned()))
@@ -267,7 +267,7 @@ pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], Failure> {
     let mut bytes = [0; N];
     let filled = SystemRandom::new().fill(&mut bytes);
     let failure =
-        |_| Failure::new("RANDOM", "the system gives no random numbers", Exit::ItemFailed);
+        |_| Failure::new("RANDOM", "the system's random number generator failed", Exit::ItemFailed);
     filled.map_err(failure)?;
     Ok(bytes)
 }

@@ -60,7 +60,7 @@ impl Connection {
     pub async fn open(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
         let time_limit = options.connect_timeout;
         let stream = timeout(time_limit, connect_tcp(address)).await.unwrap_or_else(|_| {
-            Err(unreachable(address, format!("no answer within {}", span(time_limit)), None))
+            Err(unreachable(address, format!("no response within {}", span(time_limit)), None))
         })?;
         // A failure to switch Nagle's algorithm off costs latency only.
         stream.set_nodelay(true).ok();
@@ -71,7 +71,8 @@ impl Connection {
                 let host = host.trim_start_matches('[').trim_end_matches(']');
                 let secured = timeout(time_limit, handshake.perform(host, stream)).await;
                 let secured = secured.map_err(|_| {
-                    let cause = format!("does not let this client in within {}", span(time_limit));
+                    let cause =
+                        format!("did not complete the handshake within {}", span(time_limit));
                     unreachable(address, cause, None)
                 })?;
                 let secured = secured.map_err(|error| {
@@ -82,7 +83,7 @@ impl Connection {
                             ConnectFailure { address, cause, hint, is_login_rejected: true };
                         return ClientError::Unreachable(vec![attempt]);
                     }
-                    let cause = format!("does not let this client in: {cause}");
+                    let cause = format!("handshake failed: {cause}");
                     unreachable(address, cause, hint)
                 })?;
                 Transport::Secured(secured)
@@ -136,7 +137,7 @@ impl Connection {
         let version = ours.max.min(theirs.max);
         if version < ours.min.max(theirs.min) {
             return Err(unsupported(format!(
-                " in a version known here: versions {} to {}, not {} to {}",
+                " in a supported version: the broker has versions {} to {}, this client {} to {}",
                 theirs.min, theirs.max, ours.min, ours.max
             )));
         }
@@ -182,7 +183,7 @@ impl Connection {
         let header = ResponseHeader::decode(&mut response, header_version)
             .map_err(|error| self.malformed(key, &error))?;
         if header.correlation_id != self.next_correlation {
-            return Err(self.malformed(key, &"it belongs to another request"));
+            return Err(self.malformed(key, &"the correlation id does not match"));
         }
         Ok(response)
     }
@@ -228,7 +229,7 @@ impl Connection {
     /// Returns the bare socket, for a caller that uses blocking I/O and keeps many requests in flight.
     pub fn into_std(self) -> std::io::Result<std::net::TcpStream> {
         let Transport::Plain(stream) = self.stream else {
-            let reason = "this command speaks plain text only";
+            let reason = "this command supports only plaintext connections";
             return Err(std::io::Error::new(std::io::ErrorKind::Unsupported, reason));
         };
         let stream = stream.into_std()?;
@@ -301,13 +302,15 @@ impl Connection {
             }
         };
         if response.get_i32() != self.next_correlation {
-            return Err(self.not_kafka("its first answer carries another request's number"));
+            return Err(self.not_kafka("its first response has the wrong correlation id"));
         }
         let is_unsupported = response.len() >= 2
             && i16::from_be_bytes([response[0], response[1]])
                 == ErrorCode::UnsupportedVersion.code();
         ApiVersionsResponse::decode(&mut response, if is_unsupported { 0 } else { version })
-            .map_err(|error| self.not_kafka(&format!("ApiVersions cannot be read, {error}")))
+            .map_err(|error| {
+                self.not_kafka(&format!("cannot decode its ApiVersions response: {error}"))
+            })
     }
 
     fn not_kafka(&self, cause: &str) -> ClientError {
@@ -332,7 +335,7 @@ impl Connection {
             let (cause, hint) = ("it speaks TLS".to_owned(), Some(hint.to_owned()));
             return ClientError::NotKafka { address, cause, hint };
         }
-        let cause = format!("its answer begins with {begun:?}");
+        let cause = format!("its response begins with {begun:?}");
         ClientError::NotKafka { address, cause, hint: None }
     }
 
@@ -407,8 +410,8 @@ pub fn cause_text(error: &std::io::Error) -> String {
         K::ConnectionRefused => "refuses connections".to_owned(),
         K::ConnectionReset => "reset the connection".to_owned(),
         K::UnexpectedEof => "the connection ended".to_owned(),
-        K::TimedOut => "did not answer".to_owned(),
-        K::HostUnreachable | K::NetworkUnreachable => "has no route to it".to_owned(),
+        K::TimedOut => "did not respond".to_owned(),
+        K::HostUnreachable | K::NetworkUnreachable => "no route to host".to_owned(),
         _ => error.to_string(),
     }
 }

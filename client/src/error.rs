@@ -24,13 +24,13 @@ pub struct ConnectFailure {
 pub enum ClientError {
     #[error("{}", attempts_text(.0))]
     Unreachable(Vec<ConnectFailure>),
-    #[error("{address} closed the connection while {api} was under way: {cause}")]
+    #[error("{address} closed the connection while {api} was in progress: {cause}")]
     Closed { address: String, api: String, cause: String, hint: Option<String> },
-    #[error("no answer to {what} within {}", span(*after))]
+    #[error("no response to {what} within {}", span(*after))]
     TimedOut { what: String, after: Duration },
     #[error("{partition} has {outage} (waited {})", span(*after))]
     Unavailable { partition: String, outage: Outage, after: Duration },
-    #[error("{address} does not serve {api}{offered}")]
+    #[error("{address} does not support {api}{offered}")]
     Unsupported {
         address: String,
         api: String,
@@ -39,12 +39,12 @@ pub enum ClientError {
     },
     #[error("{address} does not speak Kafka's protocol: {cause}")]
     NotKafka { address: String, cause: String, hint: Option<String> },
-    #[error("the answer of {address} to {api} cannot be read: {cause}")]
+    #[error("cannot decode the {api} response from {address}: {cause}")]
     Malformed { address: String, api: String, cause: String },
     #[error("broker {0} is not in the cluster's metadata")]
     NoSuchBroker(i32),
     #[error(
-        "no majority of the {voters} voters on the cluster's metadata answers: nothing is heard of {}",
+        "no majority of the {voters} metadata quorum voters is available: no response from {}",
         nodes(.silent)
     )]
     NoMajority { silent: Vec<i32>, voters: usize },

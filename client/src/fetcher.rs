@@ -381,7 +381,8 @@ impl FetchLoop {
                 let state = self.states.get_mut(partition);
                 if let Some(lost) = state.and_then(|state| state.validate_position(epoch_end)) {
                     events.push(Event::Warning(format!(
-                        "{}-{}: the records {} to {} were lost with a leader; reading goes on at {}",
+                        "{}-{}: the records {} to {} were lost with a leader change; resuming \
+                         at offset {}",
                         partition.0,
                         partition.1,
                         lost.start,
@@ -529,9 +530,7 @@ impl FetchLoop {
                 self.states.remove(partition);
             }
         }
-        Ok(format!(
-            "{name}: offset {from} is not in the log; reading goes on at its {where_to}, {found}"
-        ))
+        Ok(format!("{name}: offset {from} is not in the log; resuming at its {where_to}, {found}"))
     }
 }
 

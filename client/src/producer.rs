@@ -95,19 +95,19 @@ pub enum ProduceError {
     Client(#[from] ClientError),
     #[error("{topic}-{partition}: {}", .words.as_deref().unwrap_or_else(|| .code.message()))]
     Rejected { topic: String, partition: i32, code: ErrorCode, words: Option<String> },
-    #[error("a record cannot be put into a batch: {0}")]
+    #[error("cannot add a record to a batch: {0}")]
     Build(#[from] BuildError),
     #[error("there is no partition {partition}: partitions count from 0, and there are {count}")]
     NoPartition { topic: String, partition: i32, count: i32 },
-    #[error("another producer has taken the transactional id {0} over")]
+    #[error("fenced: another producer has taken over the transactional id {0}")]
     Fenced(String),
     #[error(
-        "a transaction of {id} was open for longer than its {}, so the cluster has aborted it; or another \
-         producer has taken the id over",
+        "a transaction of {id} was open for longer than its {} timeout and was aborted, or \
+         another producer has taken over the transactional id",
         crate::error::span(*.timeout)
     )]
     TransactionTimedOut { id: String, timeout: Duration },
-    #[error("the sender ended unexpectedly: {0}")]
+    #[error("the producer's send task ended unexpectedly: {0}")]
     SenderFailed(String),
 }
 

@@ -290,7 +290,7 @@ impl BrokerConfig {
 impl Default for BrokerConfig {
     fn default() -> Self {
         Self::from_layers(&ConfigLayers::default())
-            .expect("the defaults of the catalog are valid, a test says so")
+            .expect("the catalog's defaults are valid; a test checks this")
     }
 }
 
@@ -343,7 +343,7 @@ impl ReplicaSelector {
             Some(class) => Err(ConfigError::invalid(
                 "replica.selector.class",
                 class.to_owned(),
-                "Ottla runs no Java classes; built in are LeaderSelector and \
+                "Ottla runs no Java classes; use the built-in LeaderSelector or \
                  RackAwareReplicaSelector of org.apache.kafka.common.replica"
                     .to_owned(),
             )),

@@ -212,7 +212,7 @@ fn parse(key: &str, text: &str) -> Result<Endpoint, ConfigError> {
     };
     let known = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
     if name.is_empty() || !name.chars().all(known) {
-        return reject("the name of the listener may hold letters, digits, `_`, `-` and `.`");
+        return reject("a listener name may contain only letters, digits, `_`, `-` and `.`");
     }
     let Some((host, port)) = address.rsplit_once(':') else { return reject("the port is missing") };
     let Ok(port) = port.parse::<u16>() else { return reject("the port is not from 0 to 65535") };
@@ -223,7 +223,7 @@ fn parse(key: &str, text: &str) -> Result<Endpoint, ConfigError> {
     };
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '%' | '.' | '_' | ':');
     if !host.chars().all(allowed) {
-        return reject("the host holds a character that no host name has");
+        return reject("the host name contains an invalid character");
     }
     let host = (!host.is_empty()).then(|| host.to_owned());
     Ok(Endpoint { name: name.to_uppercase(), host, port })

@@ -60,16 +60,16 @@ impl fmt::Display for ValueMistake {
         match self {
             Self::Comment(comment) => write!(
                 f,
-                "values have no comments, and `{comment}` would be a part of this one: put it on a \
-                 line of its own"
+                "trailing comments are not supported, so `{comment}` would be part of the \
+                 value: put it on a line of its own"
             ),
             Self::Quotes => {
                 write!(f, "the quotes would be a part of the value: leave them out")
             }
             Self::Latin1 => write!(
                 f,
-                "the file is not UTF-8, so its letters were read as Latin-1, as Java does; save it as \
-                 UTF-8 if they are others"
+                "the file is not UTF-8, so it was read as Latin-1, as in Java; if it has \
+                 another encoding, save it as UTF-8"
             ),
         }
     }

@@ -217,9 +217,8 @@ impl Providers<'_> {
 
     fn check_allowlist(self, alias: &str, variable: &str) -> Result<(), String> {
         let Some(pattern) = self.setting(alias, ALLOWLIST) else { return Ok(()) };
-        let allowed =
-            ottla_regex::compile(pattern, Syntax::Java, Charset::Any, PATTERN_BYTES_MAX)
-                .map_err(|error| format!("{KEY}.{alias}.{ALLOWLIST} is invalid: {error}"))?;
+        let allowed = ottla_regex::compile(pattern, Syntax::Java, Charset::Any, PATTERN_BYTES_MAX)
+            .map_err(|error| format!("{KEY}.{alias}.{ALLOWLIST} is invalid: {error}"))?;
         if allowed.is_match(variable) {
             return Ok(());
         }

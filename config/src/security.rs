@@ -270,7 +270,8 @@ impl AuthorizerConfig {
         }
         if class != STANDARD_AUTHORIZER {
             let reason = format!(
-                "Ottla runs no Java classes; built in is {STANDARD_AUTHORIZER}, or nothing"
+                "Ottla runs no Java classes; use the built-in {STANDARD_AUTHORIZER}, or leave \
+                 the value empty"
             );
             return Err(ConfigError::invalid(CLASS, class, reason));
         }
@@ -394,14 +395,14 @@ impl SaslConfig {
             enabled.iter().find(|name| !SUPPORTED_MECHANISMS.contains(&name.as_str()));
         if let Some(name) = unsupported {
             return Err(ConfigError::Rejected(format!(
-                "{ENABLED} of listener {listener} has {name}, which Ottla does not serve: set it to \
-                 some of {}",
+                "{ENABLED} of listener {listener} has {name}, which Ottla does not support: set \
+                 it to one or more of {}",
                 SUPPORTED_MECHANISMS.join(", ")
             )));
         }
         if enabled.is_empty() {
             return Err(ConfigError::Rejected(format!(
-                "listener {listener} speaks SASL, and {ENABLED} has no mechanism for it"
+                "listener {listener} uses SASL, but {ENABLED} has no mechanism for it"
             )));
         }
         let mechanisms =
@@ -420,8 +421,8 @@ impl SaslConfig {
             .any(|name| settings.for_mechanism(name).is_overridden(ACCOUNTS))
         {
             return reject(format!(
-                "listener {listener} has accounts in {ACCOUNTS}, and {CLUSTER_SECRET} takes their place: \
-                 keep one of both"
+                "listener {listener} has accounts in {ACCOUNTS}, but {CLUSTER_SECRET} replaces \
+                 them: keep one of the two settings"
             ));
         }
         let (name, jaas, session_max) = (SECRET_MECHANISM.to_owned(), None, None);
@@ -567,7 +568,9 @@ impl<'a> ListenerSettings<'a> {
             ));
         }
         if !is_pem && !["JKS", "PKCS12"].iter().any(|known| kind.eq_ignore_ascii_case(known)) {
-            return reject(format!("{name}.type is {kind}: JKS, PKCS12 and PEM are read"));
+            return reject(format!(
+                "{name}.type is {kind}: only JKS, PKCS12 and PEM are supported"
+            ));
         }
         let format = if is_pem { KeyStoreFormat::Pem } else { KeyStoreFormat::Java };
         Ok(Some(KeyStoreConfig::File { path: path.into(), format, password }))

@@ -163,9 +163,9 @@ impl StoreConfig {
     fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let store = Self::from_address_or_plugin(typed)?;
         if has_user_info(&store.address) {
-            let reason = "an address holds no password, nor does an endpoint, because both are logged and \
-                          shown to clients: set the variables of the environment that the store's own tools \
-                          read, or the keys for credentials under rsm.config.storage.";
+            let reason = "the address and endpoint must not contain a password, because both are logged \
+                 and shown to clients: set the cloud provider's environment variables, or the \
+                 credential keys under rsm.config.storage.";
             return Err(ConfigError::invalid(STORE, "[hidden]", reason));
         }
         Ok(store)

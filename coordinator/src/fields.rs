@@ -11,9 +11,9 @@ use thiserror::Error;
 /// Why a record of a coordinator cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum RecordError {
-    #[error("a coordinator's record ends within {field}")]
+    #[error("a coordinator record is truncated in {field}")]
     Truncated { field: &'static str },
-    #[error("the length {length} of {field} in a coordinator's record is impossible")]
+    #[error("invalid length {length} of {field} in a coordinator record")]
     Length { field: &'static str, length: i64 },
     #[error("{field} in a coordinator's record is not UTF-8")]
     NotText { field: &'static str },
@@ -24,7 +24,7 @@ pub enum RecordError {
     Version { kind: &'static str, version: i16 },
     #[error("{field} in a coordinator's record is null")]
     Null { field: &'static str },
-    #[error("{value} is no {field}")]
+    #[error("{value} is not a valid {field}")]
     Unknown { field: &'static str, value: i64 },
 }
 

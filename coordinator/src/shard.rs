@@ -119,19 +119,19 @@ pub struct TransactionMarker {
 /// The reason why the runtime did not execute a request, or cannot confirm that it did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum CoordinatorError {
-    #[error("this broker does not coordinate it")]
+    #[error("this broker is not the coordinator")]
     NotCoordinator,
-    #[error("the coordinator cannot answer now")]
+    #[error("the coordinator is not available")]
     NotAvailable,
-    #[error("the coordinator still reads its log")]
+    #[error("the coordinator is still loading")]
     Loading,
-    #[error("a record is larger than the internal topic takes")]
+    #[error("a record exceeds max.message.bytes of the internal topic")]
     RecordTooLarge,
     #[error("a newer instance of the transactional producer has taken over")]
     ProducerFenced,
     #[error("a newer transaction coordinator has taken over")]
     CoordinatorFenced,
-    #[error("the transaction ended while its coordinator was asked about it")]
+    #[error("the transaction ended while it was being verified")]
     TransactionEnded,
 }
 

@@ -51,15 +51,15 @@ pub enum GuardError {
     Truncated { at: usize },
     #[error("at byte {at}, a length or count of {len} does not fit the {left} bytes left")]
     TooLong { at: usize, len: u32, left: usize },
-    #[error("at byte {at}, {len} is no length")]
+    #[error("at byte {at}, {len} is not a valid length")]
     Negative { at: usize, len: i32 },
-    #[error("at byte {at}, a text of {len} bytes is longer than the {max} that one may have")]
+    #[error("at byte {at}, a string of {len} bytes exceeds the limit of {max}")]
     LongText { at: usize, len: usize, max: usize },
-    #[error("at byte {at}, null stands where it is not allowed")]
+    #[error("at byte {at}, a non-nullable field is null")]
     Null { at: usize },
-    #[error("at byte {at}, an integer has too many bytes")]
+    #[error("at byte {at}, a varint has too many bytes")]
     Overlong { at: usize },
-    #[error("at byte {at}, tag {tag} is not of this version")]
+    #[error("at byte {at}, tag {tag} is not valid in this version")]
     Tag { at: usize, tag: u32 },
     #[error("the body has more than {max} unknown tagged fields")]
     Tags { max: usize },

@@ -64,7 +64,7 @@ pub enum DecodeError {
     /// Usually a string with invalid UTF-8.
     #[error("the request cannot be decoded: {0}")]
     Message(String),
-    #[error("a request of key {admitted} was to be decoded as one of key {wanted}")]
+    #[error("cannot decode a request with API key {admitted} as API key {wanted}")]
     Key { admitted: i16, wanted: i16 },
 }
 

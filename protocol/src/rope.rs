@@ -16,7 +16,7 @@
 
 // SAFETY of the module: `BufMut` is an unsafe trait. Its two contracts (`chunk_mut` returns writable memory,
 // `advance_mut` counts initialized bytes) are delegated unchanged to a `BytesMut`, which upholds them.
-#![allow(unsafe_code, reason = "BufMut cannot be implemented without; both halves delegate")]
+#![allow(unsafe_code, reason = "BufMut is an unsafe trait; both methods delegate to BytesMut")]
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -67,8 +67,8 @@ pub enum EncodeError {
     TooLarge(usize),
     /// A bug in a handler. Sending the frame would deliver zeros or omit records.
     #[error(
-        "the message does not match its stored records: {unused} file ranges are not in it, \
-         and {unknown} placeholders stand for no file range"
+        "the message does not match its stored records: {unused} file ranges are unused, and \
+         {unknown} placeholders match no file range"
     )]
     Placeholders { unused: usize, unknown: usize },
 }

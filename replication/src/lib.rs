@@ -10,12 +10,12 @@
 //! ```
 
 pub mod dir_handle;
-pub mod partition;
 pub mod executor;
+pub mod partition;
 pub mod peer;
-pub mod wire;
 pub mod raft;
 pub mod replicas;
+pub mod wire;
 
-pub use ottla_leaders::{elections, leadership, liveness};
 pub use crate::executor::{inline_scope, lock, movable, wait, workers};
+pub use ottla_leaders::{elections, leadership, liveness};

@@ -26,6 +26,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
+use crate::executor::lock::{Mutex, MutexGuard};
 use ottla_config::topic::Durability;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, TopicPartition, Uuid};
 use ottla_protocol::records::HEADER;
@@ -35,7 +36,6 @@ use ottla_storage::{
     AbortedTxn, AppendError, AppendInfo, AppendOrigin, CloseStep, LeaderAppend, LeaderBatch,
     LogError, LogHealth, LogRead, LogSettings, LogSlice, MinOneBatch, PartitionLog, ReadError,
 };
-use crate::executor::lock::{Mutex, MutexGuard};
 use parking_lot::RwLock;
 
 pub use remote::{RemoteState, RemoteStateError, UploadLag, UploadRange, UploadSource};
@@ -45,9 +45,9 @@ pub use watches::WatchGuard;
 use self::flushing::{FlushRequest, LogFlush};
 use self::watches::{Wakeups, Watches};
 use crate::dir_handle::LogDirHandle;
+use crate::executor::wait::{Countdown, Watch};
 use crate::raft::{Group, Proposal};
 use group::CommitRule;
-use crate::executor::wait::{Countdown, Watch};
 
 /// The isolation level, which sets the upper bound of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

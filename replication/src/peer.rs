@@ -38,16 +38,19 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use ottla_protocol::model::{NodeId, Uuid};
 use crate::executor::task_group;
 use crate::wire::frame::{FrameKind, OutFrame};
 use crate::wire::handshake::PeerChannel;
 use crate::wire::primitives::WireWrite;
+use bytes::Bytes;
+use ottla_protocol::model::{NodeId, Uuid};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
+pub use crate::wire::error::{Fault, HandshakeRejection, LinkError, PeerError};
+pub use crate::wire::handshake::{MAGIC, PeerInfo};
+pub use crate::wire::primitives::CodecError;
 pub use control::{ControlError, ControlKind, ControlService};
 pub use dial::{AddressBook, Dial, PeerStream, TcpDial};
 pub use groups::{
@@ -56,9 +59,6 @@ pub use groups::{
 };
 pub use network::GroupNetwork;
 pub use ottla_leaders::throttle::{Throttle, ThrottleSettings, ThrottledReplicas};
-pub use crate::wire::error::{Fault, HandshakeRejection, LinkError, PeerError};
-pub use crate::wire::handshake::{MAGIC, PeerInfo};
-pub use crate::wire::primitives::CodecError;
 pub use raft_codec::SnapshotMeta;
 pub use settings::PeerSettings;
 pub use shared::{PeerProblem, WallClock};

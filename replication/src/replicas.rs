@@ -57,18 +57,19 @@ pub enum OpenError {
     #[error(transparent)]
     Directory(#[from] LogDirError),
     #[error(
-        "log directory {} is an Apache Kafka's, whose metadata cannot be taken over; choose an empty \
-         folder, and copy topics from broker to broker",
+        "log directory {} belongs to Apache Kafka, whose metadata cannot be taken over; choose \
+         an empty directory, and copy topics from broker to broker",
         path.display()
     )]
     KafkaDirectory { path: PathBuf },
     #[error("no log directory can be used: {0}")]
     NoDirectory(String),
-    #[error("{partition} is offline: {reason}. Mend or mount that disk and restart the broker")]
+    #[error("{partition} is offline: {reason}. Repair or mount that disk and restart the broker")]
     Offline { partition: TopicPartition, reason: String },
     #[error(
-        "{partition} lies in two log directories, {} and {}: a disk may have been away while it \
-         moved. Delete the folder in the directory that had failed, then start again",
+        "{partition} exists in two log directories, {} and {}: a disk may have been unavailable \
+         while it moved. Delete the partition's directory in the log directory that had failed, \
+         then restart",
         first.display(), second.display()
     )]
     DuplicatePartition { partition: TopicPartition, first: PathBuf, second: PathBuf },
@@ -390,7 +391,7 @@ impl Replicas {
         }
         let known = assigned.is_nil() || self.directories.by_id(assigned).is_some();
         let id = kafka_uuid_text(assigned);
-        (!known).then(|| format!("its log directory, of the id {id}, is none of log.dirs"))
+        (!known).then(|| format!("its log directory (id {id}) is not in log.dirs"))
     }
 
     fn open_log(
@@ -435,7 +436,7 @@ impl Replicas {
             }
             Err(LogError::TopicId { found, .. }) => {
                 tracing::warn!(partition = %new.name, %found, expected = %new.topic_id,
-                    "folder of an older topic of this name is put aside");
+                    "renaming the directory of an older topic with this name as stray");
                 self.rename_to_stage(directory, &new.name, DirStage::Stray)?;
                 directory.remove_partition(&new.name);
                 self.create_log(directory, new, now)
@@ -483,7 +484,8 @@ impl Replicas {
         let renamed = self.rename_to_stage(&hosted.directory, partition.name(), DirStage::Deleting);
         if let Err(error) = renamed {
             tracing::warn!(partition = %partition.name(), %error,
-                "the folder of a deleted partition stays until the next start");
+                "cannot rename the directory of a deleted partition; it stays until the next \
+                 start");
         }
     }
 
@@ -501,7 +503,7 @@ impl Replicas {
             return;
         };
         if let Err(error) = journal.remove_replica(id, removal, last) {
-            tracing::warn!(group = %id, %error, "the journal goes on to speak of a replica that left");
+            tracing::warn!(group = %id, %error, "cannot record the removal of a replica in the journal");
         }
     }
 
@@ -621,6 +623,6 @@ fn skip_to_uploaded(log: &mut PartitionLog, copied: Offset, now: Now) -> Result<
         return Ok(());
     }
     tracing::error!(dir = %log.dir().display(), end = %log.log_end(), %copied,
-        "a log lost its end, which is in the second tier, and goes on behind it");
+        "the log lost records that are in tiered storage; continuing at the uploaded offset");
     log.truncate_fully_and_start_at(copied, now)
 }

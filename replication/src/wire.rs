@@ -4,7 +4,7 @@
 
 #![allow(
     clippy::missing_errors_doc,
-    reason = "whatever reads fails alike: the bytes are none of its kind"
+    reason = "all decoders fail for the same reason: invalid bytes"
 )]
 
 pub mod error;

@@ -35,7 +35,7 @@ impl Network {
         let prefix_len: u32 = is_number
             .then(|| prefix_len.parse().ok())
             .flatten()
-            .ok_or("a number of bits ends it")?;
+            .ok_or("the prefix length is not a valid number")?;
         if prefix_len > width(base) {
             return Err("it has more bits than an address");
         }

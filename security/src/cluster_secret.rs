@@ -17,10 +17,11 @@ const SECRET_LEN_MIN: usize = 32;
 /// Why a secret file is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterSecretError {
-    #[error("it has no secret: `ottla cluster secret FILE` makes one")]
+    #[error("it contains no secret: create one with `ottla cluster secret FILE`")]
     Empty,
     #[error(
-        "line {0} is not NAME:SECRET with {SECRET_LEN_MIN} letters and more: `ottla cluster secret FILE` makes one"
+        "line {0} is not NAME:SECRET with a secret of at least {SECRET_LEN_MIN} characters: \
+         create one with `ottla cluster secret FILE`"
     )]
     Line(usize),
 }

@@ -40,10 +40,14 @@ enum Case {
 /// Why mapping rules are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MappingError {
-    #[error("Invalid rule: `{0}`; write DEFAULT or RULE:pattern/replacement/ with L or U behind")]
+    #[error(
+        "Invalid rule: `{0}`; write DEFAULT or RULE:pattern/replacement/, optionally followed \
+         by L or U"
+    )]
     Syntax(String),
     #[error(
-        "the pattern `{pattern}` is not understood ({cause}); look-around and back-references are not"
+        "cannot compile the pattern `{pattern}` ({cause}); look-around and back-references are \
+         not supported"
     )]
     Pattern { pattern: String, cause: String },
     #[error(
@@ -108,8 +112,7 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), MappingError> {
         _ => (Case::Same, rest),
     };
     let rest = skip_comma(rest).ok_or_else(invalid)?;
-    let compiled =
-        ottla_regex::compile(pattern, Syntax::Java, Charset::Any, PATTERN_BYTES_MAX);
+    let compiled = ottla_regex::compile(pattern, Syntax::Java, Charset::Any, PATTERN_BYTES_MAX);
     let pattern = compiled.map_err(|error| MappingError::Pattern {
         pattern: pattern.to_owned(),
         cause: error.to_string(),

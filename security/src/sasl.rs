@@ -118,7 +118,7 @@ pub enum SaslError {
     Proof(&'static str),
     #[error("Authentication failed: {0}")]
     Malformed(&'static str),
-    #[error("Authentication failed: the token is refused ({0})")]
+    #[error("Authentication failed: the token was rejected ({0})")]
     Token(oauth::TokenError),
 }
 
@@ -169,7 +169,9 @@ impl Exchange {
                 let step = server.step(message, accounts, now_ms)?;
                 (State::Token(server), step)
             }
-            State::Finished => return Err(SaslError::Malformed("the exchange is over")),
+            State::Finished => {
+                return Err(SaslError::Malformed("the SASL exchange has already ended"));
+            }
         };
         if matches!(step, Step::Continue(_)) {
             self.0 = next;

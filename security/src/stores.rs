@@ -64,9 +64,9 @@ pub enum StoreError {
     NoPassword,
     #[error("it is neither PEM nor PKCS12 nor JKS")]
     UnknownFormat,
-    #[error("it is damaged: {0}")]
+    #[error("it is corrupt: {0}")]
     Corrupt(&'static str),
-    #[error("it is encrypted in a way that is not read; `keytool -importkeystore` writes it anew")]
+    #[error("its encryption scheme is not supported; convert it with `keytool -importkeystore`")]
     UnsupportedCipher,
 }
 

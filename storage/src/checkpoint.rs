@@ -65,9 +65,9 @@ pub type PartitionOffsets = BTreeMap<TopicPartition, Offset>;
 pub enum CheckpointError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
-    #[error("{path} line {line}: {reason}; restore it from a copy")]
+    #[error("{path} line {line}: {reason}; restore it from a backup")]
     Malformed { path: PathBuf, line: usize, reason: &'static str },
-    #[error("{path} is of version {found}, and this version of Ottla reads version {known}")]
+    #[error("{path} has version {found}, but this version of Ottla reads version {known}")]
     Version { path: PathBuf, found: String, known: u32 },
 }
 
@@ -128,7 +128,7 @@ pub fn parse_offsets(text: &str) -> Result<PartitionOffsets, TextError> {
     for (index, line) in lines.enumerate() {
         let words: Vec<&str> = line.split_whitespace().collect();
         let [topic, partition, offset] = words[..] else {
-            return fail(index + 3, "not a topic, a partition and an offset");
+            return fail(index + 3, "expected a topic, a partition and an offset");
         };
         let (Ok(partition), Ok(offset)) = (partition.parse::<i32>(), offset.parse::<i64>()) else {
             return fail(index + 3, "the partition or the offset is not a number");
@@ -145,7 +145,7 @@ pub fn parse_offsets(text: &str) -> Result<PartitionOffsets, TextError> {
     }
     // A last line without its newline may have lost digits.
     if found != count || !text.ends_with('\n') {
-        return fail(2, "the count does not match the lines, or the last is cut");
+        return fail(2, "wrong entry count, or the last line is truncated");
     }
     Ok(offsets)
 }
@@ -194,12 +194,12 @@ pub(crate) fn read_text(
     };
     let malformed = |reason| TextError::Malformed { line: 1, reason }.with_path(path);
     if file.len().map_err(io)? > FILE_BYTES_MAX {
-        return Err(malformed("the file is far larger than it can be"));
+        return Err(malformed("the file exceeds the size limit"));
     }
     let bytes = file.read_bytes_at(0, FILE_BYTES_MAX as usize).map_err(io)?;
     match String::from_utf8(bytes.into()) {
         Ok(text) => Ok(Some(text)),
-        Err(_) => Err(malformed("the file is not text")),
+        Err(_) => Err(malformed("the file is not valid UTF-8")),
     }
 }
 

@@ -189,11 +189,11 @@ pub enum BatchFault {
     Record(#[from] MalformedRecord),
     #[error(transparent)]
     Control(#[from] MalformedControl),
-    #[error("the records cannot be expanded: {0}")]
+    #[error("cannot decompress the records: {0}")]
     Compression(#[from] DecompressError),
     #[error(transparent)]
     Build(#[from] BuildError),
-    #[error("the batch needs {needed} bytes and the segment ends before")]
+    #[error("the segment ends inside a batch of {needed} bytes")]
     Cut { needed: usize },
     #[error("offset {found} is out of order")]
     OffsetOrder { found: Offset },
@@ -202,7 +202,7 @@ pub enum BatchFault {
 /// Why a cleaning failed. The log is unchanged, except for groups that were already swapped in.
 #[derive(Debug, Error)]
 pub enum CleanError {
-    #[error("cleaning the segment at {base}: {source}")]
+    #[error("cannot clean the segment at offset {base}: {source}")]
     Io { base: Offset, source: io::Error },
     #[error(
         "the segment at {base} is damaged at byte {position}: {fault}; this log is not compacted \

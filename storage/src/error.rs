@@ -52,8 +52,8 @@ pub enum DamageFault {
     EndsEarly { synced: Offset, found: Offset },
     /// No data is lost: other programs can read this message format.
     #[error(
-        "its messages are of format {0}, from before Apache Kafka 0.11; copy the topic from a running Kafka, or \
-         read the folder with `ottla log export`"
+        "its messages are of format {0}, from before Apache Kafka 0.11; copy the topic from a \
+         running Kafka, or read the directory with `ottla log export`"
     )]
     OldFormat(i8),
 }
@@ -72,7 +72,7 @@ pub enum LogError {
     Offline { dir: PathBuf, reason: Arc<str> },
     /// `INCONSISTENT_TOPIC_ID` (103).
     #[error(
-        "{} belongs to topic id {found} and {expected} was expected: move the folder away",
+        "{} belongs to topic id {found}, expected {expected}: move it out of the log directory",
         dir.display()
     )]
     TopicId { dir: PathBuf, found: Uuid, expected: Uuid },
@@ -155,10 +155,10 @@ impl AppendError {
 #[derive(Debug, Error)]
 pub enum ReadError {
     /// `OFFSET_OUT_OF_RANGE` (1).
-    #[error("offset {offset} is not in the log, which has {start} up to {end}")]
+    #[error("offset {offset} is out of range: the log has offsets {start} to {end}")]
     OutOfRange { offset: Offset, start: Offset, end: Offset },
     /// `OFFSET_MOVED_TO_TIERED_STORAGE` (109) for callers that read only the local log.
-    #[error("offset {from} is in the second tier; this disk has the log from {local_start} on")]
+    #[error("offset {from} is in tiered storage; the local log starts at {local_start}")]
     Remote { from: Offset, local_start: Offset },
     #[error(transparent)]
     Log(#[from] LogError),

@@ -145,7 +145,9 @@ impl LeaderEpochCache {
                     start: Offset(start.trim_end().parse().ok()?),
                 })
             });
-            let Some(entry) = parsed else { return fail(index + 3, "not an epoch and an offset") };
+            let Some(entry) = parsed else {
+                return fail(index + 3, "expected an epoch and an offset");
+            };
             let ascends = entries
                 .last()
                 .is_none_or(|last| last.epoch < entry.epoch && last.start < entry.start);
@@ -159,7 +161,7 @@ impl LeaderEpochCache {
         }
         // A last line without its newline may have lost digits.
         if !text.ends_with('\n') {
-            return fail(entries.len() + 2, "the last line is cut");
+            return fail(entries.len() + 2, "the last line is truncated");
         }
         Ok(Self { entries })
     }

@@ -363,11 +363,11 @@ impl PartitionLog {
     /// A description of the violated invariant.
     pub fn validate(&self) -> Result<(), String> {
         let check = |holds: bool, invariant: &str| {
-            if holds { Ok(()) } else { Err(format!("not true that {invariant}: {self:?}")) }
+            if holds { Ok(()) } else { Err(format!("invariant violated ({invariant}): {self:?}")) }
         };
         let first = self.segments.first().map(Segment::base);
         check(first.is_some(), "there is a segment")?;
-        check(self.log_start >= Offset::ZERO, "the log start is an offset")?;
+        check(self.log_start >= Offset::ZERO, "log start >= 0")?;
         check(first <= Some(self.log_start), "the first segment begins at or before log start")?;
         check(self.log_start <= self.log_end, "log start <= log end")?;
         check(self.flushed() <= self.log_end, "flushed <= log end")?;
@@ -436,7 +436,7 @@ impl PartitionLog {
             self.go_offline(reason);
         } else if !self.health.needs_reopen() {
             tracing::warn!(dir = %self.dir.root.display(), %reason,
-                "too many open files; the log is reopened once there are descriptors");
+                "too many open files; the log will reopen when descriptors are available");
             self.health = LogHealth::Full;
             self.tail.clear();
         }

@@ -62,8 +62,8 @@ pub enum LogDirError {
     )]
     InUse { path: PathBuf },
     #[error(
-        "log directory {path} belongs to cluster {found}, and this node is of cluster {wanted}; \
-         set log.dirs to this cluster's folder"
+        "log directory {path} belongs to cluster {found}, but this node is in cluster {wanted}; \
+         set log.dirs to this cluster's directory"
     )]
     OtherCluster { path: PathBuf, found: String, wanted: String },
     #[error(
@@ -72,8 +72,9 @@ pub enum LogDirError {
     )]
     OtherNode { path: PathBuf, found: NodeId, wanted: NodeId },
     #[error(
-        "log directory {path} holds partitions ({example}) but no meta.properties, so nobody \
-         knows whose they are; restore that file from a copy or choose an empty folder"
+        "log directory {path} holds partitions ({example}) but no meta.properties, so their \
+         cluster and node are unknown; restore that file from a backup or choose an empty \
+         directory"
     )]
     NoIdentity { path: PathBuf, example: String },
     #[error(transparent)]
@@ -270,7 +271,7 @@ impl LogDir {
             true => Ok(()),
             false => Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                format!("{META_PROPERTIES_FILE} is gone from the directory"),
+                format!("{META_PROPERTIES_FILE} is missing from the directory"),
             )),
         }
     }

@@ -185,7 +185,8 @@ pub enum ProducerError {
     InvalidEpoch { producer_id: ProducerId, epoch: ProducerEpoch, current: ProducerEpoch },
     /// `TRANSACTION_COORDINATOR_FENCED` (52).
     #[error(
-        "a marker for producer {producer_id} has coordinator epoch {epoch} and {current} was seen"
+        "a marker for producer {producer_id} has coordinator epoch {epoch}, below the current \
+         {current}"
     )]
     CoordinatorFenced { producer_id: ProducerId, epoch: i32, current: i32 },
     /// `INVALID_TXN_STATE` (48).

@@ -201,7 +201,7 @@ impl Segment {
         indexes.update_timestamps(self.base, self.size, header);
         if self.since_index > u64::from(index_interval) {
             if let Err(error) = indexes.push(dir, self.base, self.size, header) {
-                tracing::debug!(%error, base = %self.base, "index entries wait to be written");
+                tracing::debug!(%error, base = %self.base, "cannot write index entries yet");
             }
             self.since_index = 0;
         }
@@ -287,7 +287,7 @@ impl Segment {
         // an entry as committed. If the write fails, the entry stays in memory.
         let pushed = transactions.push(dir, entry).and_then(|()| transactions.write(dir));
         if let Err(error) = pushed {
-            tracing::debug!(%error, base = %self.base, "a transaction index entry waits");
+            tracing::debug!(%error, base = %self.base, "cannot write a transaction index entry yet");
         }
     }
 

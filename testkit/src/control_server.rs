@@ -46,7 +46,9 @@ impl ControlServer {
     /// No port is free, or the random number generator fails.
     pub async fn bind() -> io::Result<Self> {
         let mut random = [0; KEY_BYTES];
-        SystemRandom::new().fill(&mut random).map_err(|_| io::Error::other("no random numbers"))?;
+        SystemRandom::new()
+            .fill(&mut random)
+            .map_err(|_| io::Error::other("cannot generate a random key"))?;
         let key = random.iter().map(|byte| format!("{byte:02x}")).collect();
         Ok(Self { socket: TcpListener::bind("127.0.0.1:0").await?, key })
     }
@@ -66,7 +68,7 @@ impl ControlServer {
             let stream = match self.socket.accept().await {
                 Ok((stream, _)) => stream,
                 Err(error) => {
-                    tracing::warn!(%error, "accept failed on the channel of the test");
+                    tracing::warn!(%error, "the test control server cannot accept a connection");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                     continue;
                 }
@@ -82,7 +84,7 @@ impl ControlServer {
                 let connection = hyper::server::conn::http1::Builder::new()
                     .serve_connection(TokioIo::new(stream), service);
                 if let Err(error) = connection.await {
-                    tracing::debug!(%error, "a test hung up");
+                    tracing::debug!(%error, "a test control connection failed");
                 }
             });
         }
@@ -109,7 +111,7 @@ async fn handle_request(
         return json_response(StatusCode::OK, &json!({ "controls": json_api::NAMES }));
     }
     if request.method() != Method::POST {
-        let body = json!({ "error": format!("POST its parameters to {name} as JSON") });
+        let body = json!({ "error": format!("{name} needs a POST request with JSON parameters") });
         return json_response(StatusCode::METHOD_NOT_ALLOWED, &body);
     }
     let params = match read_params(request).await {
@@ -129,7 +131,7 @@ async fn handle_request(
         Ok(Err(error)) => {
             json_response(StatusCode::BAD_REQUEST, &json!({ "error": error.to_string() }))
         }
-        Err(_) => failed("the control ended in the midst: stderr says why"),
+        Err(_) => failed("the control ended unexpectedly: see stderr"),
     }
 }
 

@@ -78,7 +78,7 @@ pub async fn move_leader(
     let client = connect(bootstrap).await?;
     let view = client.metadata(Some(&[topic])).await?;
     if !view.brokers.iter().any(|of| of.id == broker) {
-        return Err(rejected(format!("broker {broker} is not in the cluster, or does not run")));
+        return Err(rejected(format!("broker {broker} is not in the cluster, or is not running")));
     }
     let found = view.topic(topic).and_then(|of| of.partition(partition));
     let Some(found) = found else {
@@ -103,7 +103,7 @@ pub async fn move_leader(
     while !is_leader_everywhere(&client, &of, broker).await? {
         if Instant::now() >= deadline {
             return Err(rejected(format!(
-                "{topic}-{partition}: broker {broker} did not take over"
+                "{topic}-{partition}: broker {broker} did not become leader in time"
             )));
         }
         let ignored = [ErrorCode::ElectionNotNeeded, ErrorCode::PreferredLeaderNotAvailable];
@@ -167,7 +167,7 @@ pub async fn expire_transaction(
     if i64::try_from(now.as_millis()).unwrap_or(i64::MAX) < due {
         let timeout = Duration::from_millis(u64::try_from(found.timeout_ms).unwrap_or(0));
         return Err(rejected(format!(
-            "transaction {id} may take {timeout:?}, longer than {elapsed:?}"
+            "transaction {id} has a timeout of {timeout:?}, longer than {elapsed:?}"
         )));
     }
     Ok(transactions::fence(&client, id).await?)

@@ -111,7 +111,7 @@ fn inject_write_fault(health: &AtomicU8) -> io::Result<()> {
 fn inject_io_fault(health: &AtomicU8) -> io::Result<()> {
     match health.load(Ordering::Relaxed) {
         current if current == Health::Failing as u8 => {
-            Err(io::Error::other("the test has this disk fail"))
+            Err(io::Error::other("disk failure injected by the test"))
         }
         current if current == Health::Slow as u8 => {
             std::thread::sleep(SLOW_DELAY);

@@ -34,9 +34,9 @@ impl<'de> Deserialize<'de> for JsonDuration {
         }
         match Written::deserialize(deserializer)? {
             Written::Millis(millis) => Ok(Self(Duration::from_millis(millis))),
-            Written::Text(text) => parse(&text)
-                .map(Self)
-                .ok_or_else(|| de::Error::custom(format!("{text:?}: write 250ms, 30s or 8d"))),
+            Written::Text(text) => parse(&text).map(Self).ok_or_else(|| {
+                de::Error::custom(format!("invalid duration {text:?}: write 250ms, 30s or 8d"))
+            }),
         }
     }
 }

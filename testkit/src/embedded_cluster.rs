@@ -185,7 +185,7 @@ impl EmbeddedCluster {
         // Release the lock, so that other brokers can be started or stopped during the wait.
         drop(nodes);
         let timed_out =
-            |_| rejected(format!("broker {broker} does not serve after {CONTROL_TIMEOUT:?}"));
+            |_| rejected(format!("broker {broker} is not ready after {CONTROL_TIMEOUT:?}"));
         tokio::time::timeout(CONTROL_TIMEOUT, ready)
             .await
             .map_err(timed_out)?

@@ -95,7 +95,7 @@ pub async fn run(
             cluster.faults().end_test();
             Ok(json!({ "never_hit": never_hit }))
         }
-        _ => Err(rejected(format!("there is no control {name}, but {}", NAMES.join(", ")))),
+        _ => Err(rejected(format!("unknown control {name}; expected one of {}", NAMES.join(", ")))),
     }
 }
 
@@ -233,7 +233,7 @@ fn take_request_filter(params: &mut Map<String, Value>) -> Result<Which, Control
     let mut text = |key: &str| match params.remove(key) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),
-        Some(other) => Err(rejected(format!("{key} is a text, not {other}"))),
+        Some(other) => Err(rejected(format!("{key} must be a string, not {other}"))),
     };
     let (api, topic, group) = (text("api")?, text("topic")?, text("group")?);
     let (transaction, client) = (text("transaction")?, text("client")?);
@@ -241,7 +241,7 @@ fn take_request_filter(params: &mut Map<String, Value>) -> Result<Which, Control
         None | Some(Value::Null) => Ok(None),
         Some(other) => match other.as_i64().and_then(|number| i32::try_from(number).ok()) {
             Some(number) => Ok(Some(number)),
-            None => Err(rejected(format!("{key} is a number, not {other}"))),
+            None => Err(rejected(format!("{key} must be an integer, not {other}"))),
         },
     };
     let (partition, broker) = (number("partition")?, number("broker")?);
@@ -257,7 +257,7 @@ fn fault(cluster: &EmbeddedCluster, mut params: Map<String, Value>) -> ControlRe
         Some(Times::Counted(times)) => Some(times),
         Some(Times::Named(word)) if word == "any" => None,
         Some(Times::Named(word)) => {
-            return Err(rejected(format!("times is a number or \"any\", not {word:?}")));
+            return Err(rejected(format!("times must be a number or \"any\", not {word:?}")));
         }
     };
     let code = |name: String| {
@@ -270,7 +270,7 @@ fn fault(cluster: &EmbeddedCluster, mut params: Map<String, Value>) -> ControlRe
     let end = match ends[..] {
         [] => End::Served,
         [one] => one,
-        _ => return Err(rejected("say one of error, disconnect and silence")),
+        _ => return Err(rejected("set at most one of error, disconnect and silence")),
     };
     let delay = delay.map_or(Duration::ZERO, |span| span.0);
     let handle = cluster.faults().add(Fault { which, skip, times, delay, hold, end, after });
@@ -393,7 +393,7 @@ async fn later(cluster: &EmbeddedCluster, params: LaterParams) -> Result<(), Con
             members::expire_client(bootstrap, cluster.faults(), &client, span).await
         }
         (None, None, Some(id)) => controls::expire_transaction(bootstrap, &id, span).await,
-        _ => Err(rejected("later is for one topic, one client or one transaction")),
+        _ => Err(rejected("later needs exactly one topic, one client or one transaction")),
     }
 }
 

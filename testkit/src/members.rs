@@ -49,7 +49,7 @@ pub async fn rebalance(bootstrap: &str, faults: &Faults, group: &str) -> Result<
     }
     let topology = match view.kind.as_str() {
         "share" => {
-            let why = "have partitions together: there is no rebalance";
+            let why = "share their partitions, so there is no rebalance";
             return Err(rejected(format!("the members of share group {group} {why}")));
         }
         "streams" => Some(recorded_topology(faults, group)?),
@@ -66,7 +66,12 @@ pub async fn rebalance(bootstrap: &str, faults: &Faults, group: &str) -> Result<
 fn recorded_topology(faults: &Faults, group: &str) -> Result<Arc<StreamsTopology>, ControlError> {
     let joins = Which { group: Some(group.to_owned()), ..Which::default() };
     let last = faults.latest(&joins, |seen| seen.topology.clone());
-    last.ok_or_else(|| rejected(format!("streams group {group} was there before this test looked")))
+    last.ok_or_else(|| {
+        rejected(format!(
+            "the topology of streams group {group} is unknown: its members joined before this test \
+         recorded requests"
+        ))
+    })
 }
 
 fn assigned_topics(view: &GroupView) -> Vec<TopicName> {
@@ -143,10 +148,12 @@ impl TemporaryMember {
         }
         let spawned = spawn_detached(async move || {
             if let Err(error) = self.wait_and_leave().await {
-                tracing::debug!(%error, "the group is gone before its visitor");
+                tracing::debug!(%error, "the temporary member cannot leave its group");
             }
         });
-        spawned.map(drop).map_err(|error| rejected(format!("no thread for a rebalance: {error}")))
+        spawned
+            .map(drop)
+            .map_err(|error| rejected(format!("cannot start a thread for the rebalance: {error}")))
     }
 
     async fn wait_and_leave(mut self) -> Result<(), ControlError> {

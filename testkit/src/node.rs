@@ -30,7 +30,7 @@ pub struct StartedBroker {
 pub enum NodeError {
     #[error(transparent)]
     Start(#[from] StartError),
-    #[error("no thread for a broker: {0}")]
+    #[error("cannot start a broker thread: {0}")]
     Thread(#[from] std::io::Error),
     /// The broker's thread exited, which is a broker bug. Its panic message is on stderr.
     #[error("the broker's thread ended unexpectedly")]

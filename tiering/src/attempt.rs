@@ -235,8 +235,8 @@ pub(crate) fn next_upload(
             let (lost, copied) = (from.since(current.uploaded), current.uploaded);
             tracing::error!(
                 %partition, %copied, %from,
-                "{lost} offsets are neither in the store nor on this disk; what lies before them cannot be \
-                 read any more"
+                "{lost} offsets are neither in the store nor on this disk; earlier records can \
+                 no longer be read"
             );
         }
         current.start = current.start.max(from);

@@ -190,7 +190,7 @@ impl SegmentDeleter {
             self.retry_at = context.clock.now().mono.plus(REJECTION_BACKOFF);
             tracing::warn!(
                 partition = %current.leader.name(), %error,
-                "the store does not let go of records that are over; all else goes on"
+                "the object store rejects deleting expired segments; uploads and reads continue"
             );
             break;
         }

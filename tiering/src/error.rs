@@ -4,9 +4,9 @@
 
 use ottla_object_store::{StoreError, StoreErrorKind};
 use ottla_platform::host::BlockingTaskFailed;
+use ottla_replication::partition::{PartitionError, RemoteStateError};
 use ottla_tiering_model::segment_list::OutOfOrder;
 use ottla_tiering_model::{FormatError, ManifestError};
-use ottla_replication::partition::{PartitionError, RemoteStateError};
 
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
@@ -19,17 +19,18 @@ pub enum TieringError {
     RemoteState(#[from] RemoteStateError),
     #[error("the object {name} cannot be used: {error}")]
     Object { name: String, error: FormatError },
-    #[error("what the replicas know of the second tier cannot be used: {0}")]
+    #[error("cannot decode the partition's upload state: {0}")]
     UploadState(FormatError),
     #[error(transparent)]
     Manifest(#[from] ManifestError),
     #[error(
-        "{name} has {found} bytes in the store, and {expected} were written; it is tried again"
+        "{name} has {found} bytes in the store, but {expected} were written; the broker will \
+         retry"
     )]
     Length { name: String, expected: u64, found: u64 },
     #[error("{0} was written and is no longer in the store; the records are uploaded again")]
     Vanished(String),
-    #[error("the list in the store and the partition's mark do not agree: {0}")]
+    #[error("the segment list does not match the partition's remote state: {0}")]
     Order(#[from] OutOfOrder),
     #[error("the segment is too large for an index: {0}")]
     Size(#[from] std::num::TryFromIntError),

@@ -104,7 +104,7 @@ async fn delete(
             Err(error) if !error.is_rejected() => {
                 return Err(error.into());
             }
-            Err(error) => tracing::warn!(%name, %error, "an object that nobody needs stays"),
+            Err(error) => tracing::warn!(%name, %error, "cannot delete an orphaned object"),
             Ok(()) => {}
         }
     }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use ottla_platform::host::Host;
 use ottla_protocol::model::{Offset, PartitionId, Uuid};
+use ottla_replication::partition::{RemoteState, UploadSource};
 use ottla_tiering_model::UploadState;
 use ottla_tiering_model::names;
-use ottla_replication::partition::{RemoteState, UploadSource};
 
 use crate::context::TieringContext;
 use crate::error::TieringError;

@@ -156,17 +156,17 @@ async fn purge_due(
         match purge(&*context.store, &topic).await {
             Ok(0) if since.is_some() => done.push(topic.id),
             Ok(deleted) => {
-                tracing::info!(topic = %topic.name, deleted, "deleted the objects of a topic that is gone");
+                tracing::info!(topic = %topic.name, deleted, "purged the objects of a deleted topic");
                 empty.insert(topic.id, now);
             }
             Err(error) => {
-                tracing::warn!(topic = %topic.name, %error, "the objects of a topic that is gone stay for now");
+                tracing::warn!(topic = %topic.name, %error, "cannot purge the objects of a deleted topic; will retry");
             }
         }
     }
     if !done.is_empty()
         && let Err(error) = queue.mark_purged(done).await
     {
-        tracing::debug!(?error, "topics that are gone are forgotten later");
+        tracing::debug!(?error, "cannot record that deleted topics were purged; will retry");
     }
 }

@@ -35,10 +35,10 @@ use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_protocol::model::{MonoTime, Offset, Timestamp, Uuid};
-use ottla_tiering_model::Segment;
 use ottla_replication::partition::{Isolation, Partition, ReadPlan};
 use ottla_storage::fs::FileSystem;
 use ottla_storage::{AbortedTxn, LogRead, LogSlice, MinOneBatch, TimestampedOffset};
+use ottla_tiering_model::Segment;
 
 use crate::stats::ThrottleStats;
 use block_cache::{Block, BlockCache, BlockId};
@@ -378,7 +378,7 @@ impl ReaderInner {
     /// Starts fetching the blocks that a reader needs now and next, also from later segments.
     async fn prefetch(self: Arc<Self>, remote: RemoteLog, from: Offset, plan: PrefetchPlan) {
         if let Err(error) = self.try_prefetch(&remote, from, plan).await {
-            tracing::debug!(%error, "nothing is read ahead of a reader of the second tier");
+            tracing::debug!(%error, "cannot prefetch from tiered storage");
         }
     }
 

@@ -19,8 +19,8 @@ use ottla_platform::metrics::Metrics;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{MonoTime, NodeId, TopicPartition, Uuid};
-use ottla_tiering_model::UploadState;
 use ottla_replication::partition::Partition;
+use ottla_tiering_model::UploadState;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, Id, JoinSet};
 
@@ -420,9 +420,9 @@ impl Scheduler {
                 entry.not_before = now.plus(backoff(entry.failures));
                 let is_known = entry.failures > 1 && !error.is_source_error();
                 if error.is_expected() || error.is_store_outage() || is_known {
-                    tracing::debug!(partition = %key.name, %error, "tried again later");
+                    tracing::debug!(partition = %key.name, %error, "a tiered storage round failed; will retry");
                 } else {
-                    tracing::warn!(partition = %key.name, %error, "the second tier stands still");
+                    tracing::warn!(partition = %key.name, %error, "tiered storage is stalled for this partition");
                 }
                 RoundKind::Check
             }
@@ -443,14 +443,14 @@ impl Scheduler {
                 if self.outage.on_failure(id, now, backoff) {
                     tracing::warn!(
                         partition = %key.name, %error,
-                        "the object store fails; records stay on the disks meanwhile"
+                        "the object store is failing; records stay on local disks meanwhile"
                     );
                 }
             }
             Ok(RoundOutcome::Next(_)) if kind != RoundKind::Check => match self.outage.on_success()
             {
                 0 => {}
-                failures => tracing::info!(failures, "the object store answers again"),
+                failures => tracing::info!(failures, "the object store is available again"),
             },
             _ => self.outage.on_inconclusive(id, now),
         }

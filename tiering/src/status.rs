@@ -3,8 +3,8 @@
 //! The values come from the partition and its remote state, without store requests. Completed work is counted
 //! elsewhere.
 
-use ottla_tiering_model::UploadState;
 use ottla_replication::partition::{Partition, PartitionError};
+use ottla_tiering_model::UploadState;
 
 /// The tiered storage status of one partition, as its leader sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -11,14 +11,14 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_object_store::{StoreError, StoreErrorKind, UploadSource};
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
+use ottla_replication::partition::UploadRange;
+use ottla_storage::LogSlice;
+use ottla_storage::leader_epoch::{EpochEntry, LeaderEpochCache};
 use ottla_tiering_model::indexes::{AbortedEntry, Indexer, SegmentIndexes, concat_indexes};
 use ottla_tiering_model::manifest::{IndexSpans, RemoteSegmentMetadata};
 use ottla_tiering_model::segment_list::Segment;
 use ottla_tiering_model::upload_state::{Step, StepKind};
 use ottla_tiering_model::{ChunkIndex, Manifest, ManifestError, ObjectKind};
-use ottla_replication::partition::UploadRange;
-use ottla_storage::LogSlice;
-use ottla_storage::leader_epoch::{EpochEntry, LeaderEpochCache};
 
 use crate::context::TieringContext;
 use crate::encryption::{CHUNK_BYTES, EncryptedSource, SegmentEncryptor};

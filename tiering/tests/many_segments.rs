@@ -15,7 +15,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_allocations::CountingAllocator;
 use ottla_config::topic::Durability;
-use ottla_object_store::{KeyRing, ObjectInfo, ObjectStore, StoreError, StoreErrorKind, UploadSource};
+use ottla_object_store::{
+    KeyRing, ObjectInfo, ObjectStore, StoreError, StoreErrorKind, UploadSource,
+};
 use ottla_platform::clock::{Clock, ManualClock};
 use ottla_platform::host::Host;
 use ottla_platform::live_config::{Configuration, LiveConfig};
@@ -23,10 +25,6 @@ use ottla_protocol::model::{
     LeaderEpoch, MonoTime, NodeId, Now, Offset, PartitionId, Timestamp, TopicPartition, Uuid,
 };
 use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
-use ottla_tiering_model::indexes::{Indexer, concat_indexes};
-use ottla_tiering_model::names::{self, SegmentName};
-use ottla_tiering_model::segment_list::{Page, SEGMENTS_PER_PAGE};
-use ottla_tiering_model::{ListId, ObjectKind, PageRef, Segment, SegmentList, UploadState};
 use ottla_replication::dir_handle::LogDirHandle;
 use ottla_replication::partition::{
     Isolation, Partition, PartitionParts, ReadPlan, RemoteState, ReplicationMode,
@@ -36,6 +34,10 @@ use ottla_storage::fs::{FileSystem, MemoryFileSystem};
 use ottla_storage::log_dir::DirHealth;
 use ottla_storage::{LogResources, LogSettings, MinOneBatch, OpenContext, PartitionLog};
 use ottla_tiering::{RemoteReader, RemoteReaderParts};
+use ottla_tiering_model::indexes::{Indexer, concat_indexes};
+use ottla_tiering_model::names::{self, SegmentName};
+use ottla_tiering_model::segment_list::{Page, SEGMENTS_PER_PAGE};
+use ottla_tiering_model::{ListId, ObjectKind, PageRef, Segment, SegmentList, UploadState};
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;

@@ -26,14 +26,14 @@ use crate::{BROKER_REQUEST, Cluster};
 #[derive(Clone, Debug, Error)]
 pub enum BrokerRequestError {
     /// The request may have been executed.
-    #[error("node {node} does not answer: {reason}")]
+    #[error("node {node} does not respond: {reason}")]
     Link { node: NodeId, reason: PeerError },
     /// The request may have been executed.
-    #[error("this broker did not answer itself within {0:?}")]
+    #[error("a request to this broker itself timed out after {0:?}")]
     Timeout(Duration),
     #[error("node {node} runs a version that does not know the request: {reason}; upgrade it")]
     Outdated { node: NodeId, reason: String },
-    #[error("{name} between brokers is not understood: {reason}")]
+    #[error("invalid inter-broker message for {name}: {reason}")]
     Invalid { name: &'static str, reason: String },
 }
 
@@ -116,12 +116,12 @@ impl BrokerClient {
         };
         // Skips the frame length; the peer link does its own framing.
         if response.len() < 4 {
-            return Err(invalid("the answer is empty".to_owned()));
+            return Err(invalid("the response is empty".to_owned()));
         }
         response.advance(4);
         let read = ResponseHeader::decode(&mut response, Q::Response::header_version(version))
             .and_then(|_| Q::Response::decode(&mut response, version));
-        read.map_err(|error| invalid(format!("the answer does not decode: {error}")))
+        read.map_err(|error| invalid(format!("cannot decode the response: {error}")))
     }
 }
 

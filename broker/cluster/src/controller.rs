@@ -111,7 +111,7 @@ impl ControllerService {
         }
         let cluster_id = Some(self.cluster_id.clone());
         if let Err(code) = self.metadata.submit(FormCluster { cluster_id }).await {
-            tracing::warn!(%code, "the new controller cannot write");
+            tracing::warn!(%code, "the new controller cannot write to the metadata log");
             return;
         }
         if let Some(recovery) = self.pending_recovery() {
@@ -148,7 +148,7 @@ impl ControllerService {
         for change in expired.into_iter().filter(|change| change.id != me) {
             tracing::warn!(node = %change.id, "fencing a broker: no heartbeat within broker.session.timeout.ms");
             if let Err(code) = self.metadata.submit(change).await {
-                tracing::warn!(%code, "the broker is not fenced");
+                tracing::warn!(%code, "cannot fence the broker");
             }
         }
     }
@@ -240,7 +240,8 @@ impl ControllerService {
                 match self.metadata.submit(command).await? {
                     Ok(formation) => {
                         tracing::error!(topic = %command.topic_id, partition, leader,
-                            asked_by = %from, number = formation.number, "UNCLEAN ELECTION: a partition's group begins anew");
+                            asked_by = %from, number = formation.number, "UNCLEAN ELECTION: restarting a partition's Raft group from one \
+                                 replica");
                         CommandResponse::Accepted
                     }
                     Err(error) => error_response(&error),
@@ -294,7 +295,7 @@ impl ControllerService {
             if let Err(error) = self.metadata.submit(fence).await? {
                 // A new controller may have read an outdated registration above. The new registration is
                 // checked against the current image.
-                tracing::debug!(broker = %id, %error, "it has been registered since");
+                tracing::debug!(broker = %id, %error, "did not fence the broker: it has registered again");
             }
         }
         let BrokerRecord { incarnation, rack, endpoints, features, directories, .. } = record;
@@ -360,14 +361,14 @@ impl ControllerService {
         if membership.get_node(&replica).is_some() {
             return Ok(CommandResponse::Accepted);
         }
-        tracing::info!(%node, "a node follows the metadata log");
+        tracing::info!(%node, "adding a node as a learner of the metadata log");
         match cluster.metadata.add_learner(replica).await {
             Ok(()) => {
                 remove_stale_learners(&cluster.metadata, replica).await;
                 Ok(CommandResponse::Accepted)
             }
             Err(error) => {
-                tracing::warn!(%node, %error, "the node cannot follow yet");
+                tracing::warn!(%node, %error, "cannot add the node as a learner of the metadata log yet");
                 Err(ErrorCode::NotController)
             }
         }
@@ -413,7 +414,7 @@ async fn remove_stale_learners(group: &Group, current: ReplicaId) {
         return;
     }
     if let Err(error) = group.remove_learners(former).await {
-        tracing::debug!(%error, "a former replica of the metadata stays for now");
+        tracing::debug!(%error, "cannot remove a stale learner of the metadata log yet");
     }
 }
 

@@ -185,6 +185,6 @@ impl ControllerClient {
 }
 
 fn unreachable_error(node: NodeId, error: &PeerError) -> ErrorCode {
-    tracing::debug!(%node, %error, "the controller did not answer");
+    tracing::debug!(%node, %error, "the controller did not respond");
     ErrorCode::NotController
 }

@@ -79,7 +79,7 @@ impl DirectoryFailures {
                 () = stopping.stopped() => return,
                 () = self.replicas.wait_for_failure() => {}
                 reason = self.metadata_failed() => {
-                    tracing::error!(reason, "the broker ends");
+                    tracing::error!(reason, "the broker is halting");
                     halt.send_replace(Some(reason));
                     return;
                 }
@@ -93,7 +93,7 @@ impl DirectoryFailures {
                 None => self.report(failed).await,
             };
             if let Some(reason) = reason {
-                tracing::error!(reason, "the broker ends");
+                tracing::error!(reason, "the broker is halting");
                 halt.send_replace(Some(reason));
                 return;
             }
@@ -109,8 +109,9 @@ impl DirectoryFailures {
         loop {
             if let Some(reason) = cluster.metadata.failure() {
                 return format!(
-                    "this node's replica of {METADATA_TOPIC} has stopped ({reason}): without it nothing can \
-                     be decided. Mend that, e.g. make room on its disk, and start the broker again"
+                    "this node's replica of {METADATA_TOPIC} has stopped ({reason}), and the \
+                     broker cannot run without it. Fix the cause, e.g. free space on its disk, \
+                     and start the broker again"
                 );
             }
             let changed = tokio::select! {
@@ -131,8 +132,8 @@ impl DirectoryFailures {
             .find(|dir| dir.partitions.iter().any(|partition| *partition.topic == *METADATA_TOPIC));
         if let Some(FailedDirectory { path, reason, .. }) = metadata {
             return Some(format!(
-                "log directory {} failed ({reason}), which holds {METADATA_TOPIC}: without it nothing \
-                 can be decided. Mend that and start the broker again",
+                "log directory {} failed ({reason}), which holds {METADATA_TOPIC}: the broker \
+                 cannot run without it. Fix the directory and start the broker again",
                 path.display()
             ));
         }
@@ -143,7 +144,8 @@ impl DirectoryFailures {
         let all: Vec<String> = failed.iter().map(|dir| paths(&dir.path)).collect();
         let reason = failed.iter().map(|dir| dir.reason.as_str()).collect::<Vec<_>>().join("; ");
         Some(format!(
-            "all log directories have failed, {} last ({reason}). Mend that and start the broker again",
+            "all log directories have failed, most recently {} ({reason}). Fix them and start \
+             the broker again",
             all.join(" and ")
         ))
     }
@@ -152,23 +154,28 @@ impl DirectoryFailures {
     async fn report(&self, failed: Vec<FailedDirectory>) -> Option<String> {
         for FailedDirectory { path, reason, partitions, .. } in &failed {
             tracing::error!(path = %path.display(), reason, partitions = partitions.len(),
-                "log directory failed: its partitions are offline until it is mended and the broker \
-                 started again");
+                "log directory failed: its partitions are offline until it is fixed and the \
+                 broker is restarted");
         }
         self.coordinators.iter().for_each(|coordinator| coordinator.directories_failed());
         let directories = failed.iter().map(|dir| dir.id.as_u128()).collect();
         let command = ControllerCommand::DirectoriesFailed { directories };
         match self.controller_client.submit(&command, REPORT_TIMEOUT).await {
             Ok(CommandResponse::Refused { code, message }) => {
-                tracing::error!(code, message, "the failed directory is not noted");
+                tracing::error!(
+                    code,
+                    message,
+                    "the controller rejected the report of a failed log directory"
+                );
                 None
             }
             Ok(_) => None,
             // Requests for the lost replicas would keep coming to this broker (Kafka halts as well).
             Err(_) if self.stopping.is_triggered() => None,
             Err(code) => Some(format!(
-                "a log directory failed, and no controller could be told within {} s ({code}): mend the \
-                 directory, or the way to the controllers, and start the broker again",
+                "a log directory failed, and no controller could be notified within {} s \
+                 ({code}): fix the directory or the connection to the controllers, and start the \
+                 broker again",
                 REPORT_TIMEOUT.as_secs()
             )),
         }

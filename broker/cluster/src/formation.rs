@@ -206,7 +206,7 @@ impl Bootstrapper<'_> {
             };
             let response = match response {
                 Ok(info) => serde_json::from_slice::<FormationStatus>(&info.node_info)
-                    .map_err(|error| format!("its answer is not readable: {error}")),
+                    .map_err(|error| format!("cannot parse its response: {error}")),
                 Err(error) => Err(error.to_string()),
             };
             (address.clone(), response, duplicate)

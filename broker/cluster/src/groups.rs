@@ -229,7 +229,7 @@ impl LocalGroups {
                 notify_driver_of_changes(&group, &self.registry);
             }
             Err(error) => {
-                tracing::error!(group = %id, %error, "the replica does not take part");
+                tracing::error!(group = %id, %error, "cannot start the replica's Raft group");
                 self.registry.insert_stopped(id, &error.to_string());
             }
         }
@@ -239,9 +239,11 @@ impl LocalGroups {
         let id = spec.id;
         let rejected = |text: &str| GroupError::Rejected(id, text.to_owned());
         let (peers, replicas) =
-            self.parts.get().ok_or_else(|| rejected("the broker still starts"))?;
+            self.parts.get().ok_or_else(|| rejected("the broker is still starting"))?;
         let name = spec.partition.name();
-        let journal = replicas.journal_of(name).ok_or_else(|| rejected("it has no directory"))?;
+        let journal = replicas
+            .journal_of(name)
+            .ok_or_else(|| rejected("the replica has no log directory"))?;
         let journal = journal.map_err(|error| rejected(&error.to_string()))?;
         let directory = replicas.directory_of(name).unwrap_or_default();
         let partition = Arc::clone(&spec.partition);

@@ -27,14 +27,16 @@ pub enum IdentityError {
     #[error("{path}: {error}")]
     Io { path: PathBuf, error: io::Error },
     #[error(
-        "{path} is damaged ({cause}); restore it from a copy, or empty the log directory to join anew"
+        "{path} is damaged ({cause}); restore it from a backup, or empty the log directory to \
+         rejoin the cluster"
     )]
     Damaged { path: PathBuf, cause: String },
     #[error(
-        "the log directory {path} holds data of cluster {cluster}, which this node kept alone, and \
-         other controllers are listed: a node with data never forms a new cluster, nor joins another one. \
-         List only this node, so that it begins a cluster with its data, which the others then join; or \
-         empty its log.dirs to let it join theirs"
+        "the log directory {path} holds data of cluster {cluster}, which this node ran \
+         standalone, and other controllers are listed: a node with data never forms a new \
+         cluster, nor joins another one. List only this node, so that it starts a cluster with \
+         its data, which the others then join; or empty its log.dirs to let it join their \
+         cluster"
     )]
     StandaloneData { path: PathBuf, cluster: String },
 }

@@ -75,7 +75,7 @@ pub async fn await_new_leaders(
             biased;
             () = &mut timeout => {
                 let unknown = left.peek();
-                tracing::debug!(?unknown, of = partitions.len(), "a client goes on without its leader");
+                tracing::debug!(?unknown, of = partitions.len(), "responding to a client before the new leader is known");
                 return;
             }
             changed = claims.changed() => if changed.is_err() { return },

@@ -44,8 +44,8 @@ const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between log lines while waiting.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-const NO_MAJORITY: &str = "no majority of the controllers is there: waiting for them (if their disks are \
-    lost for good, see `ottla cluster recover --help`)";
+const NO_MAJORITY: &str = "no majority of the controllers is available: waiting for them (if their disks are \
+     permanently lost, see `ottla cluster recover --help`)";
 
 /// Why a broker cannot join the cluster.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,7 @@ pub enum RegistrationError {
          one another node.id"
     )]
     DuplicateNode { node: i32 },
-    #[error("the controller does not register this broker: {0}")]
+    #[error("the controller rejected this broker's registration: {0}")]
     Rejected(String),
 }
 
@@ -192,7 +192,7 @@ impl BrokerLifecycle {
             self.check_rejected(&mut rejected)?;
             self.log_waiting(
                 &mut last_logged,
-                "no controller lets this node follow the metadata yet",
+                "waiting for a controller to replicate the metadata log to this node",
             );
             self.pause().await;
         }
@@ -297,9 +297,13 @@ impl BrokerLifecycle {
                 _ => None,
             };
             if let Some((code, message)) = rejection {
-                tracing::warn!(code, message, "this broker registers again");
+                tracing::warn!(
+                    code,
+                    message,
+                    "the controller rejected a heartbeat; registering again"
+                );
                 if let Err(error) = self.register().await {
-                    tracing::error!(%error, "this broker is out of the cluster");
+                    tracing::error!(%error, "cannot register again: this broker is no longer in the cluster");
                 }
             }
         }

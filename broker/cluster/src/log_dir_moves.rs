@@ -106,7 +106,7 @@ impl LogDirMoves {
         let work = async {
             // From now on no log is created in this directory under the departing replica's id.
             if let Err(error) = journal.commit(&[Record::Moved(id, MoveStage::Begun)]).await {
-                tracing::warn!(partition = %name, %error, "a replica does not move yet");
+                tracing::warn!(partition = %name, %error, "cannot finish moving a replica yet: the journal write failed");
                 return MoveStep::Ready;
             }
             let (replicas, moving, now) =
@@ -123,7 +123,7 @@ impl LogDirMoves {
                 _ => MoveStage::Cancelled,
             };
             if let Err(error) = journal.commit(&[Record::Moved(id, departure)]).await {
-                tracing::debug!(partition = %name, %error, "the journal goes on to speak of a replica");
+                tracing::debug!(partition = %name, %error, "cannot record the end of a replica move in the journal");
             }
             step
         };

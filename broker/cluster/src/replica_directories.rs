@@ -80,12 +80,16 @@ impl ReplicaDirectories {
         loop {
             match self.controller_client.submit(&command, COMMAND_TIMEOUT).await {
                 Ok(CommandResponse::Refused { code, message }) => {
-                    tracing::error!(code, message, "the directories of replicas are not noted");
+                    tracing::error!(
+                        code,
+                        message,
+                        "the controller rejected the replicas' directory assignments"
+                    );
                     return Some(());
                 }
                 Ok(_) => return Some(()),
                 Err(code) => {
-                    tracing::debug!(%code, "the directories of replicas are not noted yet")
+                    tracing::debug!(%code, "cannot report the replicas' directory assignments yet")
                 }
             }
             if stopping.pause(&self.clock, RETRY_INTERVAL).await.is_break() {

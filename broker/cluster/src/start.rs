@@ -40,7 +40,7 @@ use crate::request_handler::RequestHandler;
 use crate::voters::controller_listeners;
 
 /// The arguments for joining a cluster.
-#[allow(missing_debug_implementations, reason = "how to dial is no value")]
+#[allow(missing_debug_implementations, reason = "the dialer has no Debug form")]
 pub struct JoinParts<'a> {
     pub config: &'a BrokerConfig,
     pub fs: Arc<dyn FileSystem>,
@@ -90,9 +90,9 @@ pub enum JoinClusterError {
     Metadata(#[from] MetadataError),
     #[error(transparent)]
     Config(#[from] ottla_config::ConfigError),
-    #[error("the metadata log cannot take part in its group: {0}")]
+    #[error("cannot start the metadata log's Raft group: {0}")]
     Group(#[from] ottla_replication::raft::GroupError),
-    #[error("the metadata log has no journal: its log directory is out of use")]
+    #[error("the metadata log has no journal: its log directory is offline")]
     NoJournal,
     #[error(transparent)]
     Journal(#[from] ottla_replication::raft::journal::JournalError),
@@ -212,9 +212,9 @@ fn sync_auth_requirement(auth: Option<&dyn PeerAuthenticator>, formation: &mut F
     let Some(auth) = auth else {
         if formation.closed {
             tracing::warn!(
-                "the brokers of this cluster prove to each other that they are some, and this node has \
-                 nothing to prove it with: give it the settings that they have, with the accounts of their \
-                 super users or with ottla.cluster.secret.file"
+                "this cluster requires inter-broker authentication, and this node has no \
+                 credentials: give it the same settings as the other brokers, with the accounts \
+                 of their super users or with ottla.cluster.secret.file"
             );
         }
         return false;

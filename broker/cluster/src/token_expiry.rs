@@ -39,8 +39,8 @@ impl TokenExpiry {
                 continue;
             }
             match self.metadata.submit(RemoveExpiredTokens { now }).await {
-                Ok(count) => tracing::info!(count, "delegation tokens have ended and are removed"),
-                Err(code) => tracing::warn!(%code, "ended delegation tokens are not removed yet"),
+                Ok(count) => tracing::info!(count, "removed expired delegation tokens"),
+                Err(code) => tracing::warn!(%code, "cannot remove expired delegation tokens yet"),
             }
         }
     }

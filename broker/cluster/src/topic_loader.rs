@@ -128,7 +128,7 @@ impl TopicLoader {
         let name = Arc::clone(&entry.name);
         self.topics.put(entry);
         for partition in removed {
-            tracing::info!(partition = %partition.name(), "the replica here is removed");
+            tracing::info!(partition = %partition.name(), "removing the local replica");
             self.replicas.delete_partition(&partition, RemovalKind::ReplicaOnly);
         }
         if self.cluster.is_some() {
@@ -146,7 +146,7 @@ impl TopicLoader {
         let values =
             |resource| image.configs(resource).map(|values| (**values).clone()).unwrap_or_default();
         if let Err(error) = self.config.set_dynamic(values(&default), values(&own)) {
-            tracing::error!(%error, "dynamic broker settings are not in force");
+            tracing::error!(%error, "cannot apply the dynamic broker configs");
         }
     }
 

@@ -238,8 +238,8 @@ fn choose(
         state.replicas.iter().copied().partition(|node| reports.contains_key(node));
     if let Some(alive) = absent.iter().find(|node| is_unfenced(node)) {
         return Err(format!(
-            "replica {alive} does not answer this broker and the controller hears of it, or did a moment ago: \
-             it may lead elsewhere. Ask again once it is fenced, or ask another broker"
+            "replica {alive} does not respond to this broker, but the controller has not fenced \
+             it: it may lead elsewhere. Retry once it is fenced, or use another broker"
         ));
     }
     let report = |node: NodeId| reports.get(&node)?.iter().find(|report| report.of == key);
@@ -255,8 +255,8 @@ fn choose(
     };
     let Some((leader, best)) = replicas.iter().max_by_key(order) else {
         return Err(format!(
-            "no replica of it runs: away are {}, and those that are here ({}) have none. Start one of them, \
-             or mend its disk",
+            "no replica of the partition is running: brokers {} are unavailable, and the \
+             available ones ({}) have no running replica. Start one of them, or fix its disk",
             format_nodes(&absent),
             format_nodes(&present)
         ));
@@ -265,14 +265,15 @@ fn choose(
     let (voting, needed) = (replicas.iter().filter(votes).count(), best.voters.len() / 2 + 1);
     if best.voters.is_empty() {
         return Err(format!(
-            "the replica that is here, of {leader}, never had the log: start one of {}, or delete the topic",
+            "the available replica on broker {leader} never had the log: start one of {}, or \
+             delete the topic",
             format_nodes(&absent)
         ));
     }
     if voting >= needed {
         return Err(format!(
-            "{voting} of its {} voters are here, which is enough for an ordinary election: nothing has to be \
-             lost. Ask again in a moment",
+            "{voting} of its {} voters are available, which is enough for an ordinary election \
+             without data loss. Retry in a moment",
             best.voters.len()
         ));
     }
@@ -304,9 +305,9 @@ fn loss_message(leader: NodeId, best: &ReplicaReport, committed: i64, absent: &[
         String::new()
     };
     message += &format!(
-        "whatever was acknowledged at offset {end} or behind it is LOST: how much that is is unknown, only \
-         {} can have had it, and what they have is discarded when they come back. Kept is the log of \
-         {leader}, up to offset {end}",
+        "any acknowledged records from offset {end} on are LOST: their number is unknown, only \
+         brokers {} can have had them, and their logs are discarded when they return. The log of \
+         broker {leader} is kept, up to offset {end}",
         format_nodes(absent)
     );
     if best.committed < end {

@@ -40,7 +40,7 @@ pub enum VoterChangeError {
     #[error(transparent)]
     Rejected(#[from] VoterError),
     /// This node is not, or no longer, the active controller.
-    #[error("this node does not lead the metadata")]
+    #[error("this node is not the active controller")]
     NotLeader,
 }
 
@@ -128,7 +128,7 @@ impl Voters {
         if !self.await_caught_up(cluster, key, deadline).await {
             return Err(VoterError::Lagging(key).into());
         }
-        tracing::info!(voter = %key, "a node comes to vote on the metadata");
+        tracing::info!(voter = %key, "adding a voter to the metadata quorum");
         let group = Arc::clone(&cluster.metadata);
         let change = async move {
             let changed = group.add_voters(BTreeSet::from([replica(key)])).await;
@@ -176,7 +176,7 @@ impl Voters {
         } else {
             RemovedVoters::Remove
         };
-        tracing::info!(voter = %key, ?then, "a node leaves the voters on the metadata");
+        tracing::info!(voter = %key, ?then, "removing a voter from the metadata quorum");
         let removed = BTreeSet::from([replica(key)]);
         await_commit(cluster.metadata.remove_voters(removed, then)).await
     }
@@ -250,15 +250,15 @@ pub(crate) fn finish_pending_change(
     let guard = Arc::clone(&cluster.voter_change).try_lock_owned().ok()?;
     Some(async move {
         if changing {
-            tracing::info!("a change of the voters on the metadata is ended");
+            tracing::info!("finishing an interrupted change of the metadata voters");
             // A removed voter may still need the log.
             if let Err(error) = group.finish_joint_change(RemovedVoters::KeepAsLearners).await {
-                tracing::debug!(%error, "the voters on the metadata go on changing");
+                tracing::debug!(%error, "cannot finish the change of the metadata voters yet");
             }
         } else if let Some(heir) = group.transfer_target(|_| true) {
-            tracing::info!(%heir, "this controller votes no more, and hands over");
+            tracing::info!(%heir, "this controller is no longer a voter; transferring leadership");
             if let Err(error) = group.transfer_leadership(heir).await {
-                tracing::debug!(%error, "the controller stays for now");
+                tracing::debug!(%error, "cannot transfer the controller's leadership yet");
             }
         }
         drop(guard);
@@ -336,7 +336,7 @@ async fn await_commit(
             Err(VoterError::Absent(missing.into_iter().map(|voter| voter.node).collect()).into())
         }
         Ok(Err(error)) => {
-            tracing::warn!(%error, "the voters are not changed");
+            tracing::warn!(%error, "cannot change the metadata voters");
             Err(VoterError::NotCommitted.into())
         }
         Err(_) => Err(VoterError::NotCommitted.into()),

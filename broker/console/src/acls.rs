@@ -44,7 +44,7 @@ pub(crate) fn parse_name<T: Copy>(
     name: &str,
 ) -> Result<T, ConsoleError> {
     let found = all.iter().copied().find(|value| name_of(*value) == name);
-    found.ok_or_else(|| ConsoleError::invalid(format!("there is no {name}")))
+    found.ok_or_else(|| ConsoleError::invalid(format!("unknown ACL value: {name}")))
 }
 
 impl AclArgs {
@@ -52,7 +52,9 @@ impl AclArgs {
         let resource = parse_name(ResourceKind::ALL, ResourceKind::name, &self.resource)?;
         let name = if resource == ResourceKind::Cluster { CLUSTER_NAME } else { &*self.name };
         if name.is_empty() || self.principal.is_empty() {
-            return Err(ConsoleError::invalid("say who it is for, and the name of what; * is all"));
+            return Err(ConsoleError::invalid(
+                "an ACL needs a principal and a resource name; * matches all",
+            ));
         }
         Ok(Acl {
             resource,
@@ -104,7 +106,7 @@ pub(crate) async fn revoke(context: &QueryContext, args: AclArgs) -> Result<Valu
     for result in context.user.send(3, &request).await?.filter_results {
         error::check(result.error_code, result.error_message.as_deref())?;
         if result.matching_acls.is_empty() {
-            return Err(ConsoleError::not_found("there is no such rule any more"));
+            return Err(ConsoleError::not_found("this ACL no longer exists"));
         }
     }
     Ok(json!({}))

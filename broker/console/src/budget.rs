@@ -63,7 +63,7 @@ impl RecordBudget {
         let blocks = u32::try_from(bytes.div_ceil(BLOCK_BYTES).min(BLOCKS)).unwrap_or(u32::MAX);
         let taken = Arc::clone(&self.blocks).try_acquire_many_owned(blocks);
         taken.map(|_blocks| MemoryPermit { _blocks }).map_err(|_| {
-            let message = "others are looking at large records: try it again in a moment";
+            let message = "the console's memory for large records is in use: retry in a moment";
             ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", message)
         })
     }

@@ -132,7 +132,7 @@ impl KafkaClient {
         tokio::select! {
             biased;
             response = self.caller.call(request) => response,
-            () = self.clock.sleep_until(deadline) => Err("it took too long".to_owned()),
+            () = self.clock.sleep_until(deadline) => Err("the request timed out".to_owned()),
         }
     }
 }

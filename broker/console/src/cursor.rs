@@ -79,7 +79,7 @@ impl TryFrom<&CursorText> for Cursor {
             let is_valid = (0..=span.next).contains(&low);
             is_valid.then_some(Self { span, rank, is_at_match: texts.len() > 4 })
         };
-        read().ok_or_else(|| ConsoleError::invalid(format!("{texts:?} is no range of offsets")))
+        read().ok_or_else(|| ConsoleError::invalid(format!("{texts:?} is not a valid cursor")))
     }
 }
 

@@ -40,8 +40,8 @@ pub(crate) async fn lines(
     let ExportArgs { topic, partition, offsets } = args;
     let offsets: Option<Vec<i64>> = offsets.iter().map(|text| text.parse().ok()).collect();
     let offsets = offsets.filter(|all| !all.is_empty() && all.is_sorted_by(|a, b| a < b));
-    let offsets =
-        offsets.ok_or_else(|| ConsoleError::invalid("name offsets in ascending order"))?;
+    let offsets = offsets
+        .ok_or_else(|| ConsoleError::invalid("give at least one offset, in ascending order"))?;
     let batches = fetch_at(context, (&topic, partition), offsets[0], FETCH_BYTES).await?;
     let budget = context.budget.clone();
     let exported = context.budget.run(move || {

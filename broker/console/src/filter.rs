@@ -143,7 +143,7 @@ impl SearchFilter {
 
     fn scan(&self, data: &PartitionData, sharing: usize) -> Result<ScanResult, String> {
         let partition = data.partition_index;
-        let span = self.spans.get(&partition).ok_or("it was not asked for")?;
+        let span = self.spans.get(&partition).ok_or("the partition was not requested")?;
         let (matcher, bytes) = (Matcher::new(&self.find), data.records.clone().unwrap_or_default());
         let mut aborted = AbortedTxns::new(data);
         let mut result = ScanResult { next: span.next, ..ScanResult::default() };

@@ -14,12 +14,12 @@ where
     A: Decodable + HeaderVersion,
 {
     if frame.len() < LENGTH_BYTES {
-        return Err("it is not answered".to_owned());
+        return Err("the broker sent no response".to_owned());
     }
     frame.advance(LENGTH_BYTES);
     ResponseHeader::decode(&mut frame, A::header_version(version))
         .and_then(|header| Ok((header, A::decode(&mut frame, version)?)))
-        .map_err(|error| format!("the answer is unreadable: {error}"))
+        .map_err(|error| format!("cannot decode the response: {error}"))
 }
 
 /// Encodes a response frame. Returns `None` if the response sets a field that this version lacks.

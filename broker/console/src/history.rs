@@ -169,7 +169,7 @@ async fn commits(
         let name = group.to_owned();
         let read = budget.run(move || decode_commits(&records, &name)).await;
         let (end, commits) =
-            read.ok_or_else(|| ConsoleError::unavailable("the group's commits are unreadable"))?;
+            read.ok_or_else(|| ConsoleError::unavailable("cannot read the group's commits"))?;
         for (place, commit) in commits {
             found.entry(place).or_default().push(commit);
         }

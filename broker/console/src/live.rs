@@ -78,11 +78,13 @@ impl LiveUpdates {
     ) -> Result<Self, ConsoleError> {
         let mut queries = args.questions;
         if queries.is_empty() || queries.len() > QUERIES_MAX {
-            return Err(ConsoleError::invalid(format!("ask from 1 to {QUERIES_MAX} questions")));
+            return Err(ConsoleError::invalid(format!(
+                "subscribe to between 1 and {QUERIES_MAX} queries"
+            )));
         }
         if let Some(query) = queries.iter().find(|query| !is_live(&query.name)) {
             return Err(ConsoleError::invalid(format!(
-                "nothing new is ever told of {}",
+                "the query {} has no live updates",
                 query.name
             )));
         }
@@ -93,7 +95,7 @@ impl LiveUpdates {
             }
         }
         let permit = context.connections.try_acquire(context.browser.clone()).ok_or_else(|| {
-            let message = "enough pages are open: this one has to ask by itself";
+            let message = "too many pages get live updates: this one has to poll";
             ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, "CROWD", message)
         })?;
         let (changes, last_sent) = (context.sampler.changes(), context.user.clock().now().mono);

@@ -75,14 +75,14 @@ impl Caller for MockCluster {
 
     fn call(&self, request: ConsoleRequest) -> BoxFuture<'static, Result<Bytes, String>> {
         if request.api_key != MetadataRequest::KEY {
-            return Box::pin(std::future::ready(Err("that is not there".to_owned())));
+            return Box::pin(std::future::ready(Err("the mock only supports Metadata".to_owned())));
         }
         self.metadata_requests.fetch_add(1, Ordering::Relaxed);
         let mut mode = self.mode.subscribe();
         Box::pin(async move {
             let mode = mode.wait_for(|mode| *mode != Mode::Hold).await;
             if mode.is_ok_and(|mode| *mode == Mode::Fail) {
-                return Err("nobody is there".to_owned());
+                return Err("the mock cluster is unavailable".to_owned());
             }
             Ok(response_frame(&MetadataResponse::default(), request.api_version))
         })

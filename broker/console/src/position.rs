@@ -100,7 +100,7 @@ async fn start_offsets(
             let offset: i64 = offset
                 .trim()
                 .parse()
-                .map_err(|_| ConsoleError::invalid(format!("{offset} is no offset")))?;
+                .map_err(|_| ConsoleError::invalid(format!("{offset} is not a valid offset")))?;
             Ok(partitions.iter().map(|partition| (*partition, offset)).collect())
         }
         StartAt::Time(time) => offsets_at(user, &args.topic, topic, partitions, *time).await,

@@ -90,7 +90,7 @@ pub(crate) async fn send(context: &QueryContext, args: ProduceArgs) -> Result<Va
     let formats = args.formats;
     let record = match &args.again {
         Some((partition, offset)) => {
-            let offset = offset.parse().map_err(|_| ConsoleError::invalid("that is no offset"))?;
+            let offset = offset.parse().map_err(|_| ConsoleError::invalid("invalid offset"))?;
             records::read_full(context, name, *partition, offset).await?
         }
         None => FullRecord {
@@ -139,7 +139,7 @@ pub(crate) async fn send(context: &QueryContext, args: ProduceArgs) -> Result<Va
     let response = context.user.send_to(leader, 9, &request).await?;
     let stored = response.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
     let stored =
-        stored.ok_or_else(|| ConsoleError::unavailable("the broker did not say where it is"))?;
+        stored.ok_or_else(|| ConsoleError::unavailable("the broker returned no offset"))?;
     error::check(stored.error_code, stored.error_message.as_deref())?;
     Ok(json!({ "partition": partition, "offset": stored.base_offset.to_string() }))
 }

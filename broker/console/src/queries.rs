@@ -65,7 +65,7 @@ async fn dispatch(context: &QueryContext, name: &str, body: &str) -> Result<Valu
         "brokers" => brokers::list(context).await,
         "access" => access::list(context).await,
         "may" => access::check_access(context, parse_args(body)?).await,
-        _ => Err(ConsoleError::not_found(format!("there is no {name} here"))),
+        _ => Err(ConsoleError::not_found(format!("unknown query: {name}"))),
     }
 }
 
@@ -92,7 +92,7 @@ pub(crate) async fn change(
         "grant" => acls::grant(context, parse_args(body)?).await,
         "revoke" => acls::revoke(context, parse_args(body)?).await,
         "limit" => quotas::set(context, parse_args(body)?).await,
-        _ => Err(ConsoleError::not_found(format!("{name} changes nothing here"))),
+        _ => Err(ConsoleError::not_found(format!("unknown change: {name}"))),
     }
 }
 

@@ -24,7 +24,9 @@ pub(crate) struct QuotaArgs {
 
 pub(crate) async fn set(context: &QueryContext, args: QuotaArgs) -> Result<Value, ConsoleError> {
     if args.entity.is_empty() {
-        return Err(ConsoleError::invalid("say whom it is for"));
+        return Err(ConsoleError::invalid(
+            "a quota needs an entity, such as a user or a client id",
+        ));
     }
     let entity = args.entity.iter().map(|(kind, name)| {
         let name = name.as_deref().map(text);

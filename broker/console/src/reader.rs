@@ -245,7 +245,7 @@ impl RecordReader<'_> {
             filtered.await.ok_or_else(|| ConsoleError::unavailable("reading failed"))?.map_err(
                 |error| {
                     ConsoleError::unavailable(format!(
-                        "partition {partition} is unreadable here: {error}"
+                        "cannot read the records of partition {partition}: {error}"
                     ))
                 },
             )?

@@ -184,7 +184,7 @@ pub(crate) async fn download(
     context: &QueryContext,
     args: DownloadArgs,
 ) -> Result<Bytes, ConsoleError> {
-    let offset = args.offset.parse().map_err(|_| ConsoleError::invalid("that is no offset"))?;
+    let offset = args.offset.parse().map_err(|_| ConsoleError::invalid("invalid offset"))?;
     let record = read_full(context, &args.topic, args.partition, offset).await?;
     let bytes = match args.part {
         RecordField::Key => record.key,

@@ -73,7 +73,10 @@ pub(crate) async fn plan(context: &QueryContext, wanted: ResetArgs) -> Result<Va
     let exact = match &wanted.to {
         ResetTo::Offset(text) => {
             let offset = text.trim().parse::<i64>();
-            Some(offset.map_err(|_| ConsoleError::invalid(format!("{text} is no offset")))?)
+            Some(
+                offset
+                    .map_err(|_| ConsoleError::invalid(format!("{text} is not a valid offset")))?,
+            )
         }
         _ => None,
     };
@@ -104,7 +107,7 @@ pub(crate) async fn execute(context: &QueryContext, plan: Plan) -> Result<Value,
     let coordinator = sample.group(&plan.group)?.coordinator;
     let mut topics: BTreeMap<String, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
     for (topic, partition, offset) in plan.offsets {
-        let offset = offset.parse().map_err(|_| ConsoleError::invalid("that is no offset"))?;
+        let offset = offset.parse().map_err(|_| ConsoleError::invalid("invalid offset"))?;
         let partition = OffsetCommitRequestPartition::default()
             .with_partition_index(partition)
             .with_committed_offset(offset)
@@ -128,7 +131,7 @@ pub(crate) async fn execute(context: &QueryContext, plan: Plan) -> Result<Value,
             ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::StaleMemberEpoch
         );
         let message = is_in_use.then_some(
-            "the group has members that read: stop the application, reset, and start it again",
+            "the group has active members: stop the application, reset, and start it again",
         );
         error::check(result.error_code, message)?;
     }

@@ -151,8 +151,8 @@ impl Console {
                 StatusCode::MISDIRECTED_REQUEST,
                 "FOREIGN_HOST",
                 format!(
-                    "this console is not known as {host}: open it by an address or localhost, or set \
-                     ottla.console.url to the address that people use"
+                    "the console does not accept the host {host}: open it by IP address or \
+                     localhost, or set ottla.console.url to its public URL"
                 ),
             ));
         }
@@ -169,8 +169,8 @@ impl Console {
             return Err(ConsoleError::new(
                 StatusCode::FORBIDDEN,
                 "FOREIGN_ORIGIN",
-                "only the console's own page may ask this; where a proxy stands before it, have it pass \
-                 on Host, or set ottla.console.url",
+                "cross-origin request rejected; if the console is behind a proxy, make the \
+                 proxy forward the Host header, or set ottla.console.url",
             ));
         }
         self.handle_api(name, (&head, body), (&origin, client)).await
@@ -186,7 +186,7 @@ impl Console {
             kind.as_bytes().to_ascii_lowercase().starts_with(b"application/json")
         });
         if head.method != Method::POST || !is_json {
-            return Err(ConsoleError::invalid("ask with POST and JSON"));
+            return Err(ConsoleError::invalid("use POST with a JSON body"));
         }
         // Identify the caller first, so that an unauthenticated client cannot send a large body.
         let caller = self.identify(origin, &head.headers, client);
@@ -235,7 +235,7 @@ impl Console {
             return Ok(raw_json_response(StatusCode::OK, response.to_string()));
         };
         if !self.host.settings().may_change {
-            let message = "this console changes nothing: ottla.console is set to read";
+            let message = "this console is read-only: ottla.console is set to read";
             return Err(ConsoleError::new(StatusCode::FORBIDDEN, "READ_ONLY", message));
         }
         if queries::has_password(name)
@@ -265,12 +265,12 @@ impl Console {
             body = Limited::new(body, bytes_max).collect() => match body {
                 Ok(body) => Ok(body.to_bytes()),
                 Err(_) => {
-                    let message = format!("a request of more than {bytes_max} bytes is not taken");
+                    let message = format!("the request body is incomplete or exceeds {bytes_max} bytes");
                     Err(ConsoleError::invalid(message))
                 }
             },
             () = clock.sleep_until(deadline) => {
-                Err(ConsoleError::invalid(format!("the request did not come within {BODY_TIMEOUT:?}")))
+                Err(ConsoleError::invalid(format!("the request body did not arrive within {BODY_TIMEOUT:?}")))
             }
         }
     }
@@ -361,7 +361,7 @@ impl Console {
                 self.host.anonymous_caller(client.peer)
             }
             (LoginMode::Open, None) | (LoginMode::Closed, _) => {
-                return Err(reject("there are no users here".to_owned()));
+                return Err(reject("this console has no password login".to_owned()));
             }
             (LoginMode::Users, _) => {
                 if !origin.is_confidential(self.host.settings().url.as_deref()) {
@@ -374,7 +374,7 @@ impl Console {
         };
         let now = self.host.clock().now().mono;
         let begun = self.sessions.begin(caller, now);
-        let (name, id) = begun.ok_or_else(|| reject("no random number is to be had".to_owned()))?;
+        let (name, id) = begun.ok_or_else(|| reject("cannot generate a session id".to_owned()))?;
         let secure = if origin.is_local() && !origin.is_tls { "" } else { "; Secure" };
         // Without `Path` the cookie applies to the directory of this URL, whatever prefix a proxy adds. A
         // login link may use plain HTTP, where browsers drop `Secure` cookies.
@@ -411,8 +411,8 @@ impl Console {
 
 /// The error for a password sent over plain HTTP. The password is not checked.
 fn plaintext_password_error() -> ConsoleError {
-    let message = "a password is not taken over plain HTTP: give the HTTP port TLS, or set \
-                    ottla.console.url to the https address of the proxy before it";
+    let message = "passwords are not accepted over plain HTTP: enable TLS on the HTTP port, or set \
+         ottla.console.url to the https address of the proxy";
     ConsoleError::new(StatusCode::FORBIDDEN, "REFUSED", message)
 }
 

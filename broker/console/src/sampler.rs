@@ -102,9 +102,9 @@ impl Sampler {
             (None, Some(sample)) => Arc::clone(sample),
             (problem, _) => {
                 let problem = problem.clone();
-                return Err(
-                    problem.unwrap_or_else(|| ConsoleError::unavailable("nothing is known yet"))
-                );
+                return Err(problem.unwrap_or_else(|| {
+                    ConsoleError::unavailable("the cluster's state is not known yet")
+                }));
             }
         };
         let Some(visibility) = user.visibility() else { return Ok(sample) };

@@ -164,7 +164,7 @@ pub(crate) async fn abort(
         .with_coordinator_keys(vec![text(&args.name)]);
     let found = context.user.send(4, &key).await?.coordinators.into_iter().next();
     let found =
-        found.ok_or_else(|| ConsoleError::unavailable("nobody coordinates this transaction"))?;
+        found.ok_or_else(|| ConsoleError::unavailable("the transaction has no coordinator"))?;
     error::check(found.error_code, found.error_message.as_deref())?;
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(text(&args.name).into()))

@@ -39,13 +39,13 @@ pub(crate) async fn set_password(
 ) -> Result<Value, ConsoleError> {
     let name = args.name;
     if name.is_empty() || args.password.is_empty() {
-        return Err(ConsoleError::invalid("a user has a name and a password"));
+        return Err(ConsoleError::invalid("a user needs a name and a password"));
     }
     // Hashing is slow by design.
     let hashed = tokio::task::spawn_blocking(move || hash_password(&name, &args.password)).await;
     let upsertions = hashed.ok().flatten();
     let upsertions =
-        upsertions.ok_or_else(|| ConsoleError::unavailable("no random number is to be had"))?;
+        upsertions.ok_or_else(|| ConsoleError::unavailable("cannot generate a random salt"))?;
     // Kafka accepts only one change per user in a request.
     for upsertion in upsertions {
         let request = AlterUserScramCredentialsRequest::default();

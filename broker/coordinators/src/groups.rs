@@ -254,7 +254,7 @@ fn consumer_settings(config: &BrokerConfig) -> ConsumerSettings {
         match Assignor::from_name(name) {
             Some(assignor) => assignors.push(assignor),
             None => {
-                tracing::warn!(%name, "group.consumer.assignors: there is no such assignor here")
+                tracing::warn!(%name, "ignoring an unknown assignor in group.consumer.assignors")
             }
         }
     }
@@ -280,7 +280,7 @@ fn streams_settings(config: &BrokerConfig) -> StreamsSettings {
         match TaskAssignor::from_name(name) {
             Some(assignor) => assignors.push(assignor),
             None => {
-                tracing::warn!(%name, "group.streams.assignors: there is no such assignor here")
+                tracing::warn!(%name, "ignoring an unknown assignor in group.streams.assignors")
             }
         }
     }

@@ -143,7 +143,10 @@ impl<S: Shard> Runtime<S> {
         });
         if loading.await.is_err() {
             let topic = self.parts.topic;
-            tracing::error!(topic, "loading a coordinator panicked; some of it is not served");
+            tracing::error!(
+                topic,
+                "loading a coordinator panicked; some of its partitions are unavailable"
+            );
         }
     }
 
@@ -508,7 +511,7 @@ impl<S: Shard> Runtime<S> {
             }
             Err(error) => {
                 tracing::error!(partition = %partition.name(), %error,
-                    "what is coordinated by this partition is not served");
+                    "cannot load a coordinator partition; its coordinator is unavailable");
                 None
             }
         };

@@ -120,7 +120,7 @@ impl ShareStateService {
             None => partition.delete_records(end).map_err(|error| error.to_string()),
         };
         if let Err(error) = deleted {
-            tracing::debug!(partition = %partition.name(), %error, "old records stay for now");
+            tracing::debug!(partition = %partition.name(), %error, "cannot prune old share state records; will retry");
         }
     }
 }

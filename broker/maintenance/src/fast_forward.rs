@@ -27,7 +27,7 @@ pub fn fast_forward(context: &Maintenance, topic: &str, by: Duration) -> bool {
             if compacts && is_old { log.roll(now) } else { Ok(()) }
         });
         if !matches!(rolled, Ok(Ok(()))) {
-            tracing::warn!(partition = %partition.name(), ?rolled, "a segment cannot be closed");
+            tracing::warn!(partition = %partition.name(), ?rolled, "cannot roll the active segment");
         }
         for _ in 0..ATTEMPTS_MAX {
             let deleted = partition.apply_retention(then);

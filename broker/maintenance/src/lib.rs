@@ -123,7 +123,7 @@ async fn periodic(context: Arc<Maintenance>, schedule: Schedule, step: Step) {
         let (host, hanging) = (context.host.clone(), context.replicas.hanging_directories());
         let mut run = Box::pin(async move {
             if host.run_blocking(move || step(&worker)).await.is_err() {
-                tracing::error!("a step of maintenance panicked; it runs again at its next turn");
+                tracing::error!("a maintenance task panicked; it runs again at its next interval");
             }
         });
         tokio::select! {

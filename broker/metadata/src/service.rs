@@ -63,8 +63,9 @@ pub enum MetadataError {
     #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error(
-        "the log directory's meta.properties names cluster {named}, and its metadata is of cluster {held}; \
-         restore that file from a copy, or set log.dirs to the folder that was meant"
+        "the log directory's meta.properties names cluster {named}, but its metadata belongs to \
+         cluster {held}; restore that file from a backup, or set log.dirs to the intended \
+         directory"
     )]
     OtherCluster { named: String, held: String },
     #[error("a batch of metadata records cannot be built: {0}")]
@@ -73,7 +74,7 @@ pub enum MetadataError {
     NotDurable,
     #[error("this node is not, or no longer, the active controller")]
     NotController,
-    #[error("no majority of the voters answers; nothing was written")]
+    #[error("no majority of the voters responds; nothing was written")]
     NoMajority,
     #[error("this broker cannot register: {0:?}")]
     Register(ControllerError),
@@ -250,7 +251,7 @@ impl MetadataService {
         }
         loop {
             if let Err(error) = self.catch_up().await {
-                tracing::error!(%error, "metadata is not applied");
+                tracing::error!(%error, "cannot apply the metadata log");
                 tokio::time::sleep(RETRY).await;
             }
             let seen = self.image().end();
@@ -368,7 +369,7 @@ impl MetadataService {
             }
             // Everything before this term is committed, and the decision must see all of it.
             if let Err(error) = self.catch_up().await {
-                tracing::error!(%error, "metadata is not applied");
+                tracing::error!(%error, "cannot apply the metadata log");
                 return Err(ErrorCode::KafkaStorageError);
             }
         }
@@ -433,7 +434,7 @@ impl MetadataService {
         }
         // A failure leaves the log unchanged: long, but correct.
         if let Err(error) = self.log.append(&image.snapshot(), now).await {
-            tracing::warn!(%error, "the metadata log is not shortened");
+            tracing::warn!(%error, "cannot write a snapshot to the metadata log");
         }
         self.catch_up().await
     }

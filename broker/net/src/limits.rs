@@ -97,7 +97,7 @@ pub enum LimitExceeded {
     Full(u32),
     #[error("max.connections.per.ip={allowed} is reached for {ip}")]
     PerIp { ip: IpAddr, allowed: usize },
-    #[error("connection_creation_rate of {ip} is reached: it is cut off after {wait:?}")]
+    #[error("connection_creation_rate of {ip} is reached: closing the connection after {wait:?}")]
     RateLimited { ip: IpAddr, wait: Duration },
 }
 

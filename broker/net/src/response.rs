@@ -149,7 +149,7 @@ impl ResponseFrame {
                         .zip((*position..).step_by(READ_MAX))
                         .try_for_each(|(chunk, from)| file.read_exact_at(chunk, from));
                     if let Err(error) = read {
-                        tracing::error!(%error, "an answer is cut short");
+                        tracing::error!(%error, "cannot read stored records; the response is truncated");
                         to.truncate(at);
                     }
                 }

@@ -91,7 +91,7 @@ impl BackgroundThread {
 }
 
 #[cfg(target_os = "linux")]
-#[allow(unsafe_code, reason = "no library of ours sets a thread's policy")]
+#[allow(unsafe_code, reason = "no dependency can set a thread's scheduling policy")]
 fn lower_priority(rank: ThreadPriority) {
     // SAFETY: both calls change how the calling thread is scheduled, and nothing else; the parameters are
     // numbers, for which zero is valid, and live longer than the call.
@@ -106,7 +106,7 @@ fn lower_priority(rank: ThreadPriority) {
         }
     };
     if done != 0 {
-        tracing::debug!(?rank, "a thread ranks as the others do");
+        tracing::debug!(?rank, "cannot lower the priority of a background thread");
     }
 }
 

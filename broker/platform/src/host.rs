@@ -78,7 +78,7 @@ pub struct Accepted {
 
 /// A blocking task panicked, or the runtime has shut down. The runtime has already reported any panic.
 #[derive(Debug, thiserror::Error)]
-#[error("work on a disk did not end")]
+#[error("a blocking disk task panicked or was cancelled")]
 pub struct BlockingTaskFailed;
 
 impl Host {

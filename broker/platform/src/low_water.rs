@@ -18,7 +18,7 @@ pub enum WakeThreshold {
 pub const LOW_WATER_BYTES: usize = 64 * 1024;
 
 #[cfg(target_os = "linux")]
-#[allow(unsafe_code, reason = "no library offers this option without")]
+#[allow(unsafe_code, reason = "no library has a safe wrapper for this option")]
 pub(crate) fn set(socket: &TcpStream, threshold: WakeThreshold) {
     use std::os::fd::AsRawFd as _;
     let bytes: libc::c_int = match threshold {
@@ -37,7 +37,7 @@ pub(crate) fn set(socket: &TcpStream, threshold: WakeThreshold) {
         )
     };
     if set != 0 {
-        tracing::debug!(error = %std::io::Error::last_os_error(), "SO_RCVLOWAT is not set");
+        tracing::debug!(error = %std::io::Error::last_os_error(), "cannot set SO_RCVLOWAT");
     }
 }
 

@@ -99,8 +99,8 @@ impl Metrics {
         let bytes_out = topic("bytesout", "Bytes of record batches that were fetched");
         let produce_requests = topic("totalproducerequests", "Produce requests");
         let fetch_requests = topic("totalfetchrequests", "Fetch requests");
-        let produce_failures = topic("failedproducerequests", "Produce requests refused");
-        let fetch_failures = topic("failedfetchrequests", "Fetch requests refused");
+        let produce_failures = topic("failedproducerequests", "Produce requests that failed");
+        let fetch_failures = topic("failedfetchrequests", "Fetch requests that failed");
         let by_api = Family::<ApiLabel, Counter>::default();
         registry.register(
             "kafka_network_requestmetrics_requests",
@@ -114,7 +114,7 @@ impl Metrics {
         let rejected_connections = Counter::default();
         registry.register(
             "ottla_connections_refused",
-            "Connections closed because of what they sent",
+            "Connections closed because their input was rejected",
             rejected_connections.clone(),
         );
         let transactions = TransactionMetrics::new(&mut registry);
@@ -123,7 +123,7 @@ impl Metrics {
         let rejected_batches = Family::<ErrorLabel, Counter>::default();
         registry.register(
             "ottla_produce_batches_refused",
-            "Record batches refused for what they are; the log names topic, client and reason",
+            "Record batches rejected as invalid; the log names topic, client and reason",
             rejected_batches.clone(),
         );
         Self {

@@ -15,13 +15,13 @@ use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, To
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicName,
 };
+use ottla_authorization::Permissions;
 use ottla_coordinator::group::{
     ConsumerHeartbeat, ConsumerReply, GroupError, GroupRejection, Input, Partitions,
     Reply as GroupReply, TopicIdPartition, TopicVisibility, by_topic,
 };
 use ottla_coordinator::metadata::GROUP_VERSION;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_authorization::Permissions;
 use ottla_security::acl::{Operation, ResourceKind};
 
 use super::error::KafkaError;

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_authorization::Permissions;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Now};
-use ottla_authorization::Permissions;
 
 use super::active_controller::ActiveController;
 use crate::client_session::ConnectionInfo;

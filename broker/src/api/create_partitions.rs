@@ -7,11 +7,11 @@
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse, TopicName};
+use ottla_authorization::Completion;
 use ottla_coordinator::metadata::{
     ControllerError, CreatePartitions as CreatePartitionsCommand, NewPartitions, Validation,
 };
 use ottla_protocol::error_code::ErrorCode;
-use ottla_authorization::Completion;
 
 use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
 use super::wire;

@@ -11,12 +11,12 @@ use kafka_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult,
 };
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
+use ottla_authorization::Completion;
 use ottla_coordinator::metadata::{
     ControllerError, CreateTopics as CreateTopicsCommand, CreatedTopic, NewTopic, Validation,
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::PartitionId;
-use ottla_authorization::Completion;
 
 use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
 use super::wire;

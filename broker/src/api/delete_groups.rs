@@ -53,7 +53,7 @@ async fn delete_share_state(
         if let Err(error) =
             check_state_deleted(delete_offsets(ctx, &wire::shared(&group.0), None).await)
         {
-            tracing::warn!(group = %&*group.0, %error, "what is kept of a share group cannot be deleted");
+            tracing::warn!(group = %&*group.0, %error, "cannot delete the state of a share group");
             blocked.insert(group.clone(), error);
         }
     }

@@ -151,7 +151,7 @@ async fn delete_unreplicated(host: &Host, partition: Arc<Partition>, to: Offset)
 
 async fn delete_replicated(partition: &Partition, group: &Group, to: Offset) -> Deleted {
     group.delete_records(to).await.map_err(|error| {
-        tracing::debug!(partition = %partition.name(), %error, "records are not deleted");
+        tracing::debug!(partition = %partition.name(), %error, "cannot delete records");
         if partition.is_offline() {
             ErrorCode::KafkaStorageError
         } else if partition.is_leader() {

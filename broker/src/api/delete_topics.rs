@@ -8,11 +8,11 @@
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
+use ottla_authorization::Completion;
 use ottla_coordinator::metadata::{
     ControllerError, DeleteTopics as DeleteTopicsCommand, DeletedTopic, TopicToDelete,
 };
 use ottla_protocol::error_code::ErrorCode;
-use ottla_authorization::Completion;
 
 use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
 use super::wire;

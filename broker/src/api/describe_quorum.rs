@@ -66,7 +66,7 @@ impl ApiHandler for DescribeQuorum {
             .collect();
         let (code, message) = match ctx.controller().services() {
             Ok(_) => (ErrorCode::None, ""),
-            Err(code) => (code, "Nobody leads the metadata"),
+            Err(code) => (code, "The metadata quorum has no leader"),
         };
         let mut response = DescribeQuorumResponse::default()
             .with_error_code(code.code())

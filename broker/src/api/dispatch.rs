@@ -80,7 +80,9 @@ pub(crate) fn client_request(
         "received a request"
     );
     if connection.client.session().is_expired(now.mono) && !SASL_APIS.contains(&entry.key) {
-        return disconnect("the client was to authenticate again by now".to_owned());
+        return disconnect(
+            "the SASL session expired and the client did not re-authenticate".to_owned(),
+        );
     }
     if !entry.versions.contains(&header.api_version) {
         if entry.key == API_VERSIONS {
@@ -109,7 +111,7 @@ pub(crate) fn forwarded_request(ctx: &RequestContext, key: i16, body: Bytes) -> 
     let known = entry
         .filter(|entry| entry.route == Route::Controller && entry.versions.contains(&ctx.version));
     let Some(entry) = known else {
-        return disconnect(format!("API key {key} v{} is not passed on", ctx.version));
+        return disconnect(format!("API key {key} v{} cannot be forwarded", ctx.version));
     };
     if let Err(error) = guard::check(key, ctx.version, &body) {
         return disconnect(format!("{} v{}: {error}", entry.name, ctx.version));
@@ -140,7 +142,7 @@ fn unknown_api_versions(header: &RequestHead) -> Dispatched {
     let response = api_versions::unsupported_version();
     match ResponseFrame::encode(&response, 0, header.correlation_id, StoredRecords::default()) {
         Ok(frame) => Dispatched::Now(Outcome::Write(frame)),
-        Err(error) => disconnect(format!("ApiVersions v0 does not encode: {error}")),
+        Err(error) => disconnect(format!("cannot encode the ApiVersions v0 response: {error}")),
     }
 }
 

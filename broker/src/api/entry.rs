@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, Request};
-use ottla_protocol::guard;
 use ottla_authorization::{Authorization, AuthzContext, Completion, TopicLookup};
+use ottla_protocol::guard;
 
 use super::handler::{
     ApiHandler, Dispatched, HandlerOutput, Outcome, QuotaAccounting, Reply, RequestContext,
@@ -74,7 +74,7 @@ where
             Some(Ok(request)) => request,
             _ => {
                 return Dispatched::Now(Outcome::Disconnect(format!(
-                    "{} v{} does not decode: {error}",
+                    "cannot decode {} v{}: {error}",
                     H::NAME,
                     ctx.version
                 )));
@@ -212,8 +212,8 @@ where
         // The broker built a response that is invalid in its version. This is a bug here, never the client's
         // fault.
         Err(error) => {
-            tracing::error!(api = name, version, %error, "response does not encode");
-            Outcome::Disconnect(format!("{name} v{version}: response does not encode: {error}"))
+            tracing::error!(api = name, version, %error, "cannot encode a response");
+            Outcome::Disconnect(format!("{name} v{version}: cannot encode the response: {error}"))
         }
     }
 }

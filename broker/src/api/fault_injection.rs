@@ -7,11 +7,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use ottla_authorization::TopicLookup;
 use ottla_faults::{
     End, FaultAction, Faults, Injection, RawRequest, TESTKIT_CLIENT_ID, inject_error, with_error,
     without_session,
 };
-use ottla_authorization::TopicLookup;
 
 use super::entry::ApiEntry;
 use super::handler::{Dispatched, Outcome, RequestContext};
@@ -188,7 +188,7 @@ impl InterceptedRequest {
 }
 
 fn disconnect() -> Outcome {
-    Outcome::Disconnect("the test has this connection end".to_owned())
+    Outcome::Disconnect("a test injected a disconnect".to_owned())
 }
 
 fn frame_bytes(frame: &ResponseFrame) -> Bytes {

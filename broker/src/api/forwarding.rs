@@ -187,7 +187,7 @@ async fn attempt(
                     Some(Outcome::Write(ResponseFrame::from_bytes(frame)))
                 }
                 Err(error) => {
-                    tracing::debug!(%node, %error, "the controller did not answer");
+                    tracing::debug!(%node, %error, "the controller did not respond to a forwarded request");
                     None
                 }
             }

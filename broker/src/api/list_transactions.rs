@@ -13,9 +13,9 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{
     Input, ListRequest, ListedTransaction, Reply as TransactionReply, TransactionError,
 };
-use ottla_regex::{Charset, Error, Regex, Syntax};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::ProducerId;
+use ottla_regex::{Charset, Error, Regex, Syntax};
 
 use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};

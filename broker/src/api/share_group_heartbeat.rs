@@ -110,7 +110,7 @@ async fn initialize_partitions(
             Err(code) => Some(code),
         };
         if let Some(code) = progress.err().or(failed) {
-            tracing::warn!(%group, %code, "a share group cannot begin everywhere yet");
+            tracing::warn!(%group, %code, "cannot initialize all partitions of a share group yet");
         }
     });
     if !matches!(progress, Ok(true)) {

@@ -76,7 +76,7 @@ async fn submit(services: Arc<Services>, missing: Vec<InternalTopic>) -> Option<
         };
         if !rejected.is_empty() {
             let failed = format_failures(&rejected);
-            tracing::warn!(%failed, "internal topics of an application cannot be created");
+            tracing::warn!(%failed, "cannot create the internal topics of a streams application");
             creations.record_failures(&rejected, services.clock.now().mono);
         }
         creations.end(&fresh);

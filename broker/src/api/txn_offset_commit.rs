@@ -160,7 +160,7 @@ async fn verify(ctx: &RequestContext, commit: &Commit) -> Result<VerificationTic
         if code != ErrorCode::CoordinatorLoadInProgress || now >= deadline {
             return Err(code);
         }
-        tracing::debug!(transactional_id = %*commit.transactional_id, "offsets wait for a coordinator");
+        tracing::debug!(transactional_id = %*commit.transactional_id, "an offset commit waits for the transaction coordinator");
         services.clock.sleep_until(now.plus(RETRY_BACKOFF)).await;
     }
 }

@@ -27,7 +27,7 @@ impl ApiHandler for UnregisterBroker {
     ) -> Reply<UnregisterBrokerResponse> {
         let id = NodeId(request.broker_id.0);
         if ctx.services.metadata.image().is_active(id) {
-            let text = format!("Broker {id} is alive: stop it before it is taken out");
+            let text = format!("Broker {id} is alive: stop it before unregistering it");
             return Reply::message(error_response(ErrorCode::InvalidRequest, Some(text)));
         }
         let (controller, services) = (ctx.controller(), ctx.services.clone());

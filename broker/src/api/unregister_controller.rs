@@ -31,8 +31,8 @@ impl ApiHandler for UnregisterController {
             Err(code) => error_response(code, None),
             Ok(services) if is_voter(services, id) => {
                 let text = format!(
-                    "Controller {id} votes on the metadata: take its vote away instead, with \
-                     `ottla cluster quorum remove` or RemoveRaftVoter"
+                    "Controller {id} is a metadata voter: remove it with `ottla cluster quorum \
+                     remove` or RemoveRaftVoter instead"
                 );
                 error_response(ErrorCode::InvalidRequest, Some(text))
             }

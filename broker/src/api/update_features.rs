@@ -76,8 +76,11 @@ fn restore(
     };
     let outcome = match (query, &services.restorer) {
         (Err(error), _) => {
-            let cause = format!("the question is not understood: {error}");
-            RestoreResponse::rejected(cause, "use the ottla of the release that the brokers run")
+            let cause = format!("cannot parse the restore request: {error}");
+            RestoreResponse::rejected(
+                cause,
+                "use an ottla binary of the same release as the brokers",
+            )
         }
         (Ok(query), Some(restorer)) => restorer.start_or_poll(query),
         (Ok(_), None) => RestoreResponse::NoStore,

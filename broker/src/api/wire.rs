@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use kafka_protocol::messages::{BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use ottla_authorization::Completion;
 use ottla_coordinator::metadata::ControllerError;
 use ottla_coordinator::shard::CoordinatorError;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
 use ottla_replication::partition::Isolation;
-use ottla_authorization::Completion;
 use ottla_security::Principal;
 use ottla_security::acl::{
     AclFilter, Operation, PatternFilter, PatternKind, Permission, ResourceKind,

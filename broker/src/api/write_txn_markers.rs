@@ -69,7 +69,7 @@ impl ApiHandler for WriteTxnMarkers {
         for marker in &request.markers {
             if ctx.from_broker.is_none() {
                 let (id, peer) = (marker.fields.producer_id.0, ctx.connection.peer);
-                tracing::info!(producer_id = id, client = %peer, "a client ends a transaction by hand");
+                tracing::info!(producer_id = id, client = %peer, "a client is ending a transaction manually");
             }
             for topic in &marker.fields.topics {
                 writes.extend(topic.partition_indexes.iter().map(|index| PendingMarker {
@@ -123,7 +123,7 @@ fn write(
     let kind = if fields.transaction_result { ControlType::Commit } else { ControlType::Abort };
     let control = EndTxnMarker { kind, coordinator_epoch };
     let bytes = control.batch(id, epoch, ctx.now.wall).map_err(|error| {
-        tracing::error!(%error, "a marker cannot be made");
+        tracing::error!(%error, "cannot build a transaction marker");
         ErrorCode::UnknownServerError
     })?;
     let header = BatchHeader::parse(&bytes).map_err(|_| ErrorCode::UnknownServerError)?;

@@ -148,7 +148,7 @@ impl AuditWriter {
             let written = LineBuilder { node: self.node.0, at: self.clock.now().wall };
             tracing::warn!(
                 lines = lost - self.lost_reported,
-                "the audit log lacks some: it is too slow"
+                "audit log lines were lost: the destination is too slow"
             );
             lines.push(written.lost(lost - self.lost_reported));
             self.lost_reported = lost;
@@ -170,7 +170,7 @@ impl AuditWriter {
         };
         if let Err(error) = written {
             let count = lines.len();
-            tracing::error!(error, lines = count, "the audit log cannot be written");
+            tracing::error!(error, lines = count, "cannot write the audit log");
             self.lost.fetch_add(count as u64, Ordering::Relaxed);
         }
         lines.clear();
@@ -216,7 +216,11 @@ impl Topic<'_> {
                 return Err(reason);
             }
             if !has_warned {
-                tracing::warn!(topic = self.name, reason, "the audit log waits for its topic");
+                tracing::warn!(
+                    topic = self.name,
+                    reason,
+                    "cannot produce to the audit log topic; retrying"
+                );
                 has_warned = true;
             }
         }
@@ -237,7 +241,7 @@ impl Topic<'_> {
         let leader = leaders.view(topic.id, index, partition).leader;
         let request = self.request(index, lines)?;
         let pending = requests.send(
-            leader.ok_or("nobody leads its partition")?,
+            leader.ok_or("the partition has no leader")?,
             PRODUCE_VERSION,
             &request,
             PRODUCE_TIMEOUT,

@@ -60,7 +60,7 @@ pub(crate) async fn authenticate(
         Err(reason) => {
             services.metrics.rejected_connections.inc();
             let (peer, listener) = (info.peer, &*info.listener);
-            tracing::warn!(%peer, listener, %reason, "connection closed: it was not let in");
+            tracing::warn!(%peer, listener, %reason, "connection closed: authentication failed");
             None
         }
     }
@@ -80,6 +80,6 @@ fn api_versions(
             Ok(bytes.freeze())
         }
         Dispatched::Now(Outcome::Disconnect(reason)) => Err(reason),
-        _ => Err("ApiVersions is not answered".to_owned()),
+        _ => Err("ApiVersions produced no response".to_owned()),
     }
 }

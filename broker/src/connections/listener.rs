@@ -233,7 +233,7 @@ fn log_close(info: &ConnectionInfo, end: CloseReason) {
     let (peer, listener) = (info.peer, &*info.listener);
     match end {
         CloseReason::Rejected(reason) => {
-            tracing::warn!(%peer, listener, reason, "connection closed: request refused");
+            tracing::warn!(%peer, listener, reason, "connection closed: request rejected");
         }
         CloseReason::Io(error) => tracing::debug!(%peer, listener, %error, "connection broke"),
         CloseReason::PeerClosed => {

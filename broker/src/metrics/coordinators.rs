@@ -26,11 +26,11 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
 fn encode_shares(out: &mut Exposition, services: &Services) {
     let (sessions, partitions) = services.share_partitions.sessions.counts();
     let name = |of: &str| format!("kafka_server_sharesessioncache_{of}count");
-    out.gauge(&name("sharesessions"), "Members of share groups that read from here", sessions);
-    out.gauge(&name("sharepartitions"), "Partitions that they read, added up", partitions);
+    out.gauge(&name("sharesessions"), "Share sessions on this broker", sessions);
+    out.gauge(&name("sharepartitions"), "Total partitions in share sessions", partitions);
     let shares = services.share_partitions.stats();
-    let help = "Records that a share group is not done with: locked by a member, waiting for another try, \
-                or on the way to the dead letter topic";
+    let help = "In-flight records of a share group: locked by a member, waiting for redelivery, or \
+         being moved to the dead letter topic";
     let mut family = out.family("ottla_share_group_records", MetricType::Gauge, help);
     for share in &shares {
         let counts = &share.counts;
@@ -40,7 +40,7 @@ fn encode_shares(out: &mut Exposition, services: &Services) {
             family.series(&labels(share, Some(state)), count);
         }
     }
-    let help = "The most deliveries of a record that a share group is not done with";
+    let help = "Highest delivery count among a share group's in-flight records";
     let mut family = out.family("ottla_share_group_deliveries_max", MetricType::Gauge, help);
     for share in &shares {
         family.series(&labels(share, None), share.counts.deliveries);
@@ -121,7 +121,7 @@ fn encode_streams(out: &mut Exposition, services: &Services) {
 fn encode_rebalances(out: &mut Exposition, services: &Services) {
     for (kind, count) in services.groups.rebalances().counts() {
         let name = format!("kafka_server_group_coordinator_metrics_{kind}_rebalance_count");
-        let help = "How often groups coordinated here shared their partitions or tasks anew";
+        let help = "Rebalances of the groups that this broker coordinates";
         out.family(&name, MetricType::Unknown, help).value(count);
     }
 }
@@ -129,7 +129,7 @@ fn encode_rebalances(out: &mut Exposition, services: &Services) {
 /// Encodes the internal topic partitions that this broker coordinates.
 fn encode_shards(out: &mut Exposition, kind: &str, counts: &ShardCounts) {
     let name = |of: &str| format!("kafka_server_{kind}_coordinator_metrics_{of}");
-    let help = "Partitions of the coordinator's topic here, by state";
+    let help = "Partitions of the coordinator's topic on this broker, by state";
     let mut family = out.family(&name("num_partitions"), MetricType::Gauge, help);
     for (state, count) in
         [("active", counts.active), ("loading", counts.loading), ("failed", counts.failed)]
@@ -137,31 +137,31 @@ fn encode_shards(out: &mut Exposition, kind: &str, counts: &ShardCounts) {
         family.series(&Labels::new(&[("state", &state)]), count);
     }
     let millis = |time: std::time::Duration| time.as_secs_f64() * 1_000.0;
-    let help = "Milliseconds that reading a partition took, the longest since the start";
+    let help = "Longest time to load a partition since startup, in milliseconds";
     out.gauge(&name("partition_load_time_max"), help, millis(counts.load_time_max));
     let average = counts.load_time.checked_div(counts.loads).unwrap_or_default();
-    let help = "Milliseconds that reading a partition took, on average since the start";
+    let help = "Average time to load a partition since startup, in milliseconds";
     out.gauge(&name("partition_load_time_avg"), help, millis(average));
 }
 
 fn encode_transactions(out: &mut Exposition, services: &Services, shards: &ShardCounts) {
     let (open, unaddressed) = services.transactions.counts();
-    let help = "Transactions coordinated here that have not ended";
+    let help = "Open transactions that this broker coordinates";
     out.gauge("ottla_transactions_open", help, open);
     let name = |of: &str| {
         format!("kafka_coordinator_transaction_transactionmarkerchannelmanager_{of}queuesize")
     };
-    let help = "Markers for partitions whose leader is not known, or did not answer";
+    let help = "Transaction markers for partitions whose leader is unknown or did not respond";
     out.gauge(&name("unknowndestination"), help, unaddressed);
-    let help = "Partitions of __transaction_state to which a write failed, and that are yet to be read again";
+    let help = "Partitions of __transaction_state that must be reloaded after a failed write";
     out.gauge(&name("logappendretry"), help, shards.interrupted);
     let timeout_max = services.configuration().broker.transactions.timeout_max;
     let late = late_transactions::all(&services.topics, timeout_max, services.clock.now().wall);
-    let help = "Led partitions with a transaction that should have ended by itself";
+    let help = "Partitions led by this broker with a transaction that should have timed out";
     let name = "kafka_server_replicamanager_partitionswithlatetransactionscount";
     out.gauge(name, help, late.count());
     // Kafka's failure rate is reported as a count, under the name that JMX exporters use.
-    let help = "Partitions that were written to and did not belong to their transaction";
+    let help = "Transactional writes to partitions that were not in the transaction";
     let name = "kafka_server_addpartitionstotxnmanager_verificationfailurerate_count";
     out.family(name, MetricType::Unknown, help).value(services.metrics.transactions.failures());
 }

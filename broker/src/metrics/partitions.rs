@@ -50,7 +50,9 @@ const LEADER_METRICS: &[(&str, &str, Value)] = &[
         of.high_watermark
     }),
     ("kafka_topic_partition_oldest_offset", "Log start offset of a partition", |of| of.log_start),
-    ("kafka_topic_partition_leader", "The broker that leads", |of| i64::from(of.leader)),
+    ("kafka_topic_partition_leader", "Broker id of the partition's leader", |of| {
+        i64::from(of.leader)
+    }),
     ("kafka_topic_partition_replicas", "Replicas", |of| count(of.replicas)),
     ("kafka_cluster_partition_replicascount", "Replicas", |of| count(of.replicas)),
     ("kafka_topic_partition_in_sync_replica", "Replicas in sync", |of| count(of.in_sync)),
@@ -65,7 +67,7 @@ const LEADER_METRICS: &[(&str, &str, Value)] = &[
     ("kafka_cluster_partition_underminisr", "1 below min.insync.replicas", |of| {
         i64::from(of.is_under_min_isr())
     }),
-    ("kafka_cluster_partition_atminisr", "1 where no replica may be lost any more", |of| {
+    ("kafka_cluster_partition_atminisr", "1 where the ISR size equals min.insync.replicas", |of| {
         i64::from(of.in_sync == of.min_in_sync)
     }),
 ];
@@ -89,7 +91,7 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
         encode_topics(out, services);
     }
     let offline = if is_active_controller(services) { offline_count(services, &topics) } else { 0 };
-    let help = "Partitions that nobody leads, on the active controller";
+    let help = "Partitions without a leader, on the active controller";
     out.gauge("kafka_controller_kafkacontroller_offlinepartitionscount", help, offline);
 }
 
@@ -128,12 +130,12 @@ fn encode_counts(out: &mut Exposition, topics: &[Arc<TopicEntry>], local: &[Repl
         ("leadercount", "Partitions that this broker leads", led().count()),
         (
             "underreplicatedpartitions",
-            "Led partitions with replicas that are not in sync",
+            "Partitions led by this broker with replicas that are not in sync",
             led().filter(|stats| stats.is_under_replicated()).count(),
         ),
         (
             "underminisrpartitioncount",
-            "Led partitions below min.insync.replicas",
+            "Partitions led by this broker that are below min.insync.replicas",
             led().filter(|stats| stats.is_under_min_isr()).count(),
         ),
     ] {
@@ -145,7 +147,7 @@ fn encode_counts(out: &mut Exposition, topics: &[Arc<TopicEntry>], local: &[Repl
 fn encode_topics(out: &mut Exposition, services: &Services) {
     let image = services.metadata.image();
     let brokers = image.brokers().filter(|broker| !broker.fenced).count();
-    out.gauge("kafka_brokers", "Brokers that take part, on the active controller", brokers);
+    out.gauge("kafka_brokers", "Unfenced brokers, on the active controller", brokers);
     let help = "Partitions of a topic, on the active controller";
     let mut family = out.family("kafka_topic_partitions", MetricType::Gauge, help);
     for topic in image.topics() {
@@ -154,7 +156,7 @@ fn encode_topics(out: &mut Exposition, services: &Services) {
     let states = image.topics().flat_map(|topic| topic.iter());
     out.counter(
         "kafka_controller_controllerstats_uncleanleaderelections",
-        "Elections by which acknowledged records may have been lost, of the topics that there are",
+        "Unclean leader elections in existing topics, which may have lost acknowledged records",
         states.map(|(_, state)| u64::from(state.unclean_elections())).sum::<u64>(),
     );
 }

@@ -28,7 +28,7 @@ fn cpu_seconds(stat: &str) -> Option<f64> {
 pub(super) fn encode(out: &mut Exposition) {
     let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
     if let Some(seconds) = cpu_seconds(&read("stat")) {
-        out.counter("process_cpu_seconds", "Processor time that was used", seconds);
+        out.counter("process_cpu_seconds", "Total user and system CPU time", seconds);
     }
     let status = read("status");
     for (name, key, help) in [
@@ -44,7 +44,7 @@ pub(super) fn encode(out: &mut Exposition) {
         out.gauge("process_open_fds", "Open files and sockets", open.count().saturating_sub(1));
     }
     if let Some(limit) = getrlimit(Resource::Nofile).current {
-        out.gauge("process_max_fds", "Most files and sockets that may be open", limit);
+        out.gauge("process_max_fds", "Maximum number of open files and sockets", limit);
     }
     let disk = read("io");
     for (name, key, help) in [

@@ -54,20 +54,20 @@ impl Rates {
         out.gauge("kafka_controller_kafkacontroller_activecontrollercount", help, active);
         let QuorumStatus { state, leader, epoch, vote } = quorum_status(services);
         let name = |of: &str| format!("kafka_server_raftmetrics_{of}");
-        let help = "1, with this node's part in the metadata quorum as label";
+        let help = "1, labelled with this node's role in the metadata quorum";
         let labels = Labels::new(&[("current_state", &state)]);
         out.family(&name("current_state"), MetricType::Gauge, help).series(&labels, 1);
         let log = services.metadata.partition();
         for (of, help, value) in [
             ("current_leader", "The active controller, -1 where none is known", i64::from(leader)),
             ("current_epoch", "The epoch of the active controller", i64::from(epoch)),
-            ("current_vote", "Whom this node voted for, -1 for nobody", i64::from(vote)),
-            ("high_watermark", "What is committed of the metadata log", log.high_watermark().get()),
-            ("log_end_offset", "The end of the metadata log here", log.log_end().get()),
+            ("current_vote", "The node that this node voted for, -1 for none", i64::from(vote)),
+            ("high_watermark", "High watermark of the metadata log", log.high_watermark().get()),
+            ("log_end_offset", "End offset of this node's metadata log", log.log_end().get()),
         ] {
             out.gauge(&name(of), help, value);
         }
-        let help = "Metadata voters that this node does not hear, or whose disk is gone";
+        let help = "Metadata voters that are unreachable from this node or have lost their disk";
         let missing = services
             .cluster()
             .map_or(0, |cluster| crate::cluster::voters::unavailable_count(cluster));
@@ -81,16 +81,16 @@ impl Rates {
         let end = services.metadata.partition().log_end().get();
         let records = self.records.rate(now, end as f64);
         let (appended, fetched) = if leads { (records, 0.0) } else { (0.0, records) };
-        let help = "Records a second that this node appends to the metadata log as its leader";
+        let help = "Records per second that this node appends to the metadata log as its leader";
         out.gauge("kafka_server_raftmetrics_append_records_rate", help, appended);
-        let help = "Records a second that this node gets of the metadata log from its leader";
+        let help = "Metadata records per second that this node receives from the leader";
         out.gauge("kafka_server_raftmetrics_fetch_records_rate", help, fetched);
         let (count, took) = services.metadata.commit_times();
         let commits = self.commits.rate(now, count as f64);
         let seconds = self.commit_seconds.rate(now, took.as_secs_f64());
         let latency = if commits > 0.0 { seconds / commits * 1_000.0 } else { f64::NAN };
-        let help =
-            "Milliseconds from a change of metadata to its commit, NaN where there was none lately";
+        let help = "Average commit latency of metadata changes in milliseconds, NaN without recent \
+             changes";
         out.gauge("kafka_server_raftmetrics_commit_latency_avg", help, latency);
     }
 }
@@ -100,9 +100,9 @@ fn encode_links(out: &mut Exposition, services: &Services) {
     let traffic = cluster.map(|cluster| cluster.peers.traffic()).unwrap_or_default();
     for (of, help, value) in [
         ("request", "Requests to other nodes", traffic.requests),
-        ("response", "Answers of other nodes", traffic.responses),
+        ("response", "Responses from other nodes", traffic.responses),
         ("outgoing_byte", "Bytes of requests to other nodes", traffic.bytes_out),
-        ("incoming_byte", "Bytes of answers of other nodes", traffic.bytes_in),
+        ("incoming_byte", "Bytes of responses from other nodes", traffic.bytes_in),
     ] {
         out.counter(&format!("kafka_server_raftchannelmetrics_{of}"), help, value);
     }
@@ -113,12 +113,12 @@ fn encode_links(out: &mut Exposition, services: &Services) {
     let all: [(&str, &str, &AtomicU64); 3] = [
         (
             "kafka_server_replicamanager_isrshrinks",
-            "In-sync sets of led partitions that lost a replica",
+            "ISR shrinks of partitions led by this broker",
             &counts.shrunk,
         ),
         (
             "kafka_server_replicamanager_isrexpands",
-            "In-sync sets of led partitions that got a replica back",
+            "ISR expansions of partitions led by this broker",
             &counts.expanded,
         ),
         ("ottla_elections_won", "Elections of partitions that this broker won", &counts.elected),
@@ -126,7 +126,7 @@ fn encode_links(out: &mut Exposition, services: &Services) {
     for (name, help, counter) in all {
         out.counter(name, help, counter.load(Ordering::Relaxed));
     }
-    let help = "From a heartbeat to its answer, the last one";
+    let help = "Round-trip time of the latest heartbeat to a peer";
     let mut family = out.family("ottla_peer_round_trip_seconds", MetricType::Gauge, help);
     for (node, took) in cluster.peers.round_trips() {
         family.series(&Labels::new(&[("node", &node)]), took.as_secs_f64());

@@ -23,20 +23,20 @@ struct TopicTotals {
 type Value = fn(&TopicTotals) -> u64;
 
 const LEADER_METRICS: &[(&str, &str, Value)] = &[
-    ("remotecopylagbytes", "Bytes of closed segments that are yet to be copied", |of| {
+    ("remotecopylagbytes", "Bytes of closed segments that are not uploaded yet", |of| {
         of.status.copy_lag_bytes
     }),
-    ("remotecopylagsegments", "Closed segments that are yet to be copied", |of| {
+    ("remotecopylagsegments", "Closed segments that are not uploaded yet", |of| {
         of.status.copy_lag_segments
     }),
-    ("remotedeletelagbytes", "Bytes in the second tier that are yet to be deleted", |of| {
+    ("remotedeletelagbytes", "Bytes in tiered storage that wait for deletion", |of| {
         of.deletions.bytes
     }),
-    ("remotedeletelagsegments", "Segments in the second tier that are yet to be deleted", |of| {
+    ("remotedeletelagsegments", "Segments in tiered storage that wait for deletion", |of| {
         of.deletions.segments
     }),
-    ("remotelogsizebytes", "Bytes in the second tier", |of| of.status.bytes),
-    ("remotelogmetadatacount", "Segments in the second tier", |of| of.status.segments),
+    ("remotelogsizebytes", "Bytes in tiered storage", |of| of.status.bytes),
+    ("remotelogmetadatacount", "Segments in tiered storage", |of| of.status.segments),
 ];
 
 pub(super) fn encode(out: &mut Exposition, services: &Services) {
@@ -52,9 +52,9 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
     }
     encode_concurrency(out, services, storage);
     upload_lag::encode(out, services);
-    let help = "Requests to the object store that are under way or wait for their turn";
+    let help = "Object store requests that are running or queued";
     out.gauge("ottla_remote_requests", help, storage.reader.requests());
-    let help = "Seconds for which transfers waited for a limit on bytes";
+    let help = "Seconds that transfers waited for a bandwidth limit";
     let mut family = out.family("ottla_remote_throttled_seconds", MetricType::Counter, help);
     for (what, throttled) in
         [("copy", storage.tiering.throttled()), ("fetch", storage.reader.throttled())]
@@ -72,17 +72,17 @@ fn encode_concurrency(out: &mut Exposition, services: &Services, storage: &Tieri
     let (uploads, reads) = (storage.tiering.uploads(), storage.reader.requests());
     out.gauge(
         "kafka_log_remote_remotelogmanager_remotelogmanagertasksavgidle_percent",
-        "Share of the partitions that may be copied at once for which there is nothing to copy now",
+        "Fraction of upload slots that are idle",
         idle(uploads, remote.uploads_max),
     );
     out.gauge(
         "kafka_log_remote_remotestoragethreadpool_remotelogreaderavgidle_percent",
-        "Share of the reads of the object store that may run at once for which there is none now",
+        "Fraction of object store read slots that are idle",
         idle(reads, remote.reads_max),
     );
     out.gauge(
         "kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize",
-        "Reads of the object store that wait for their turn",
+        "Queued object store reads",
         reads.saturating_sub(remote.reads_max as usize),
     );
 }

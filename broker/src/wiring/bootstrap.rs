@@ -226,7 +226,8 @@ fn warn_of_ignored_cluster_id(layers: &Layers) {
     let cluster = layers.replicas.cluster_id();
     if let Some(told) = config.broker.node.cluster_id.as_deref().filter(|told| *told != cluster) {
         tracing::warn!(
-            "this node belongs to cluster {cluster}: ottla.cluster.id={told} names a new one only"
+            "this node belongs to cluster {cluster}: ottla.cluster.id={told} applies only to a \
+             new cluster"
         );
     }
 }

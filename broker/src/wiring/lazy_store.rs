@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_config::tiered_storage::StoreConfig;
 use ottla_authentication::Machine;
+use ottla_config::tiered_storage::StoreConfig;
 use ottla_object_store::{
     KeyRing, ObjectInfo, ObjectStore, ObjectStream, StoreError, StoreErrorKind, StoreOptions,
     UploadSource,
@@ -27,8 +27,7 @@ pub(super) fn open(
         Err(error) if is_transient(&error) => {
             tracing::warn!(
                 %error,
-                "the object store is away: records that are there alone cannot be read, and nothing is copied, \
-                 until it is back"
+                "the object store is unavailable: remote reads and uploads fail until it is back"
             );
             let keys = config.encryption.as_ref().map(KeyRing::read).transpose()?;
             Ok(Arc::new(LazyStore {
@@ -74,10 +73,10 @@ impl LazyStore {
         let (config, machine) = (self.config.clone(), self.machine.clone());
         let opened = self.machine.host.run_blocking(move || open_now(&config, &machine)).await;
         let store = opened.map_err(|error| {
-            StoreError::new(StoreErrorKind::Unavailable, error.to_string(), "it is tried again")
+            StoreError::new(StoreErrorKind::Unavailable, error.to_string(), "the broker will retry")
         })??;
         Ok(&**self.opened.get_or_init(|| {
-            tracing::info!("the object store is there");
+            tracing::info!("the object store is available");
             store
         }))
     }

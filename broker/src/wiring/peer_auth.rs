@@ -10,10 +10,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use ottla_authentication::PeerSecurity;
 use ottla_config::listener::ListenerRole;
 use ottla_config::security::{ClusterSecretConfig, ListenerSecurity};
 use ottla_config::{BrokerConfig, Secret};
-use ottla_authentication::PeerSecurity;
 use ottla_replication::peer::{Dial, PeerStream};
 use ottla_security::{Principal, cluster_secret};
 
@@ -294,8 +294,8 @@ impl Dial for AuthenticatingDial {
                 {
                     tracing::warn!(
                         address, %error,
-                        "another broker does not let this one in: they have no secret in common, or no \
-                         super user with the same password in their settings"
+                        "cannot authenticate to another broker: both need the same cluster \
+                         secret, or a super user with the same password in their settings"
                     );
                 }
                 if !allows_plain {

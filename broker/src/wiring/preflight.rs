@@ -8,8 +8,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_config::BrokerConfig;
 use ottla_authentication::Machine;
+use ottla_config::BrokerConfig;
 use ottla_object_store::ObjectStore;
 use ottla_protocol::model::NodeId;
 use ottla_replication::replicas::OpenError;

@@ -5,8 +5,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_config::BrokerConfig;
 use ottla_authentication::Machine;
+use ottla_config::BrokerConfig;
 use ottla_object_store::{LeasedStore, ObjectStore, StoreError};
 use ottla_replication::replicas::Replicas;
 use ottla_storage::fs::FileSystem;

@@ -47,12 +47,13 @@ pub enum OfflineError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{path} is no file of a log; name a segment, an index, a snapshot, a checkpoint, a \
-         partition's folder or a data directory"
+        "{path} is not part of a log; specify a segment, an index, a snapshot, a checkpoint, a \
+         partition directory or a data directory"
     )]
     Unknown { path: PathBuf },
     #[error(
-        "{path} holds no records; name a segment (.log), a partition's folder or a data directory"
+        "{path} holds no records; specify a segment (.log), a partition directory or a data \
+         directory"
     )]
     NoRecords { path: PathBuf },
     /// The caller stopped the scan.
@@ -113,59 +114,69 @@ pub enum FindingKind {
         to: Option<Offset>,
     },
     #[error(
-        "{bytes} bytes behind the last whole batch, at byte {position}: {}",
-        if *lost { "what is left of lost records" } else { "a write that a crash cut short" }
+        "{bytes} bytes after the last complete batch, at byte {position}: {}",
+        if *lost { "the remains of lost records" } else { "a write interrupted by a crash" }
     )]
     TornTail { position: u64, bytes: u64, lost: bool },
     #[error("the batch at byte {position}, offset {offset}, does not match its CRC")]
     Crc { position: u64, offset: Offset },
-    #[error("the batch at byte {position}, offset {offset}, cannot be expanded: {fault}")]
+    #[error("the batch at byte {position}, offset {offset}, cannot be decompressed: {fault}")]
     Compression { position: u64, offset: Offset, fault: DecompressError },
     #[error("the batch at byte {position}, offset {offset}, has damaged records: {fault}")]
     Records { position: u64, offset: Offset, fault: RecordFault },
     #[error(
-        "it has messages of format {magic}, from before Apache Kafka 0.11: they are read here, and no broker \
-         of Ottla opens this log"
+        "the segment has messages of format {magic}, from before Apache Kafka 0.11: this tool \
+         can read them, but an Ottla broker cannot open this log"
     )]
     OldFormat { magic: i8 },
     #[error("the message at byte {position}, offset {offset}, cannot be read: {reason}")]
     OldMessage { position: u64, offset: Offset, reason: String },
-    #[error("leader epoch {found} at offset {offset} follows {before}")]
+    #[error("the leader epoch decreases from {before} to {found} at offset {offset}")]
     EpochOrder { offset: Offset, found: i32, before: i32 },
     #[error("offsets from {from} up to {to} are in no segment")]
     SegmentGap { from: Offset, to: Offset },
     #[error("offsets from {from} up to {to} are in no segment; they are lost on this disk")]
     SegmentsLost { from: Offset, to: Offset },
-    #[error("the segments end at {found} and were synced up to {synced}")]
+    #[error("the log ends at offset {found}, but was synced up to offset {synced}")]
     EndsEarly { synced: Offset, found: Offset },
-    #[error("it is missing, and its indexes are there: its records are lost on this disk")]
+    #[error(
+        "the segment file is missing, but its indexes exist: its records are lost on this disk"
+    )]
     LogLost,
-    #[error("it begins at {base} and the segment before ends at {end}")]
+    #[error(
+        "the segment starts at offset {base} and overlaps the previous one, which ends at {end}"
+    )]
     SegmentOverlap { base: Offset, end: Offset },
-    #[error("entry {entry} (offset {offset}) does not lead to its batch")]
+    #[error("entry {entry} (offset {offset}) does not point to its batch")]
     IndexEntry { entry: u64, offset: Offset },
-    #[error("entry {entry} (offset {offset}) lies behind the log's end, as after a power cut")]
+    #[error("entry {entry} (offset {offset}) is past the end of the log, as after a power loss")]
     IndexPastEnd { entry: u64, offset: Offset },
-    #[error("entry {entry} claims {claimed} ms, and offset {offset} has {found} ms already")]
+    #[error(
+        "entry {entry} has timestamp {claimed}, but the log reaches timestamp {found} by offset \
+         {offset}"
+    )]
     TimeEntry { entry: u64, claimed: i64, offset: Offset, found: i64 },
-    #[error("entries do not ascend at entry {entry}")]
+    #[error("entry {entry} is out of order")]
     IndexOrder { entry: u64 },
-    #[error("entry {entry} names no abort marker of producer {producer} at offset {offset}")]
+    #[error(
+        "entry {entry} does not match an abort marker of producer {producer} at offset {offset}"
+    )]
     TransactionEntry { entry: u64, producer: i64, offset: Offset },
     #[error(
-        "no entry for what producer {producer} aborted at offset {offset}: Apache Kafka would show it \
-         as committed; Ottla rebuilds the file at the first read_committed fetch there"
+        "no entry for the transaction that producer {producer} aborted at offset {offset}: \
+         Apache Kafka would show it as committed; Ottla rebuilds the index at the first \
+         read_committed fetch there"
     )]
     TransactionUnindexed { producer: i64, offset: Offset },
-    #[error("{bytes} bytes behind the last whole entry")]
+    #[error("{bytes} bytes after the last complete entry")]
     IndexTail { bytes: u64 },
-    #[error("it is missing")]
+    #[error("the file is missing")]
     Missing,
     #[error("{0}")]
     Snapshot(SnapshotError),
     #[error("{0}")]
     Epochs(EpochFileError),
-    #[error("it cannot be read as text")]
+    #[error("the file is not valid UTF-8 text")]
     NotText,
     #[error("the topic id cannot be read")]
     TopicId,
@@ -173,9 +184,11 @@ pub enum FindingKind {
     Checkpoint(CheckpointError),
     #[error("left over from an interrupted deletion, cleaning, swap or replacement")]
     LeftOver,
-    #[error("no file that a broker writes")]
+    #[error("not a file that a broker writes")]
     UnknownFile,
-    #[error("what recovery cut off this log; `ottla log dump` and `export` read it")]
+    #[error(
+        "data that recovery truncated from this log; read it with `ottla log dump` or `export`"
+    )]
     CutOff,
     #[error("{0}")]
     Unreadable(io::Error),

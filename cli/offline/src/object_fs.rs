@@ -15,11 +15,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use ottla_protocol::model::{Offset, TopicPartition, Uuid, kafka_uuid_text};
-use ottla_tiering_model::encryption::ENCRYPTION_OVERHEAD;
-use ottla_tiering_model::manifest::Span;
-use ottla_tiering_model::names::SegmentName;
-pub use ottla_tiering_model::{DataKey, Encryption};
-use ottla_tiering_model::{Manifest, ObjectKind, chunks};
 use ottla_storage::file_name::{
     FileKind, FileStage, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, SegmentFileName,
 };
@@ -28,6 +23,11 @@ use ottla_storage::fs::{
 };
 use ottla_storage::log_dir::PartitionDirName;
 use ottla_storage::partition_metadata;
+use ottla_tiering_model::encryption::ENCRYPTION_OVERHEAD;
+use ottla_tiering_model::manifest::Span;
+use ottla_tiering_model::names::SegmentName;
+pub use ottla_tiering_model::{DataKey, Encryption};
+use ottla_tiering_model::{Manifest, ObjectKind, chunks};
 
 /// The read size for objects that are neither compressed nor encrypted.
 const BLOCK_BYTES: u64 = 4 << 20;
@@ -204,7 +204,7 @@ impl ObjectFileSystem {
         }
         let root = address.root();
         if partitions.is_empty() {
-            let text = format!("no records of a second tier are in {}", root.display());
+            let text = format!("no tiered storage segments found in {}", root.display());
             return Err(io::Error::new(io::ErrorKind::NotFound, text));
         }
         let path = root.join(&address.relative_path);

@@ -38,8 +38,8 @@ struct ParsedMessage<'a> {
 /// # Errors
 /// Returns the reason why the message cannot be decoded.
 pub(crate) fn convert(message: &OldMessage) -> Result<Bytes, String> {
-    let outer = parse_message(&message.bytes).ok_or("its fields do not fit into it")?;
-    let codec = outer.attributes.codec().ok_or("it names a codec that does not exist")?;
+    let outer = parse_message(&message.bytes).ok_or("its fields exceed the message size")?;
+    let codec = outer.attributes.codec().ok_or("its compression codec is unknown")?;
     if codec == Codec::None {
         return build_batch(&[outer.record]);
     }
@@ -49,11 +49,11 @@ pub(crate) fn convert(message: &OldMessage) -> Result<Bytes, String> {
     let mut records = Vec::new();
     let mut rest = &inner[..];
     while !rest.is_empty() {
-        let parsed = parse_message(rest).ok_or("a message within it is damaged")?;
+        let parsed = parse_message(rest).ok_or("an inner message is corrupt")?;
         records.push(parsed.record);
         rest = parsed.rest;
     }
-    let last = records.last().ok_or("it is compressed and holds nothing")?.offset;
+    let last = records.last().ok_or("it is compressed but has no inner messages")?.offset;
     let shift = outer.record.offset.saturating_sub(last);
     let is_log_append_time = outer.attributes.timestamp_type() == TimestampType::LogAppendTime;
     for record in &mut records {

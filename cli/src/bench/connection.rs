@@ -60,14 +60,14 @@ impl BlockingConnection {
         let mut response =
             self.read_frame().map_err(|error| connection_lost(&self.address, &error))?;
         let malformed = |cause: String| {
-            let message = format!("its answer to {} cannot be read: {cause}", api_name(R::KEY));
+            let message = format!("cannot decode the {} response: {cause}", api_name(R::KEY));
             Failure::item(&*self.address, "MALFORMED", message)
         };
         let header =
             ResponseHeader::decode(&mut response, R::Response::header_version(self.version))
                 .map_err(|error| malformed(error.to_string()))?;
         if header.correlation_id != CORRELATION_ID {
-            return Err(malformed("it belongs to another request".to_owned()));
+            return Err(malformed("unexpected correlation id".to_owned()));
         }
         R::Response::decode(&mut response, self.version)
             .map_err(|error| malformed(error.to_string()))
@@ -128,7 +128,7 @@ impl BlockingConnection {
                 self.stream.shutdown(Shutdown::Both).ok();
             }
             let written = writer.join().unwrap_or_else(|_| {
-                Err(Failure::item(&*self.address, "INTERNAL", "the writer of requests panicked"))
+                Err(Failure::item(&*self.address, "INTERNAL", "the request writer thread panicked"))
             });
             read.and(written)
         })

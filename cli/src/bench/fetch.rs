@@ -56,7 +56,7 @@ pub(super) async fn run(
     }
     let (starts, ends) = (target.offsets(EARLIEST).await?, target.offsets(LATEST).await?);
     if starts == ends {
-        return Err(Failure::item(target.name(), "EMPTY", "there is nothing in it to read")
+        return Err(Failure::item(target.name(), "EMPTY", "the topic has no records to read")
             .fix("fill it with `ottla bench produce --topic`, or leave --topic out"));
     }
     let mut connections = Vec::new();

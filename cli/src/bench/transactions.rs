@@ -59,7 +59,7 @@ pub(super) async fn run(
     }
     if i64::from(args.spread) > i64::from(partitions) {
         let message = format!("--spread {}: the topic has {partitions} partitions", args.spread);
-        return Err(Failure::usage(message).fix("give it more with --partitions"));
+        return Err(Failure::usage(message).fix("increase --partitions"));
     }
     let mut workers = JoinSet::new();
     for number in 0..args.clients {

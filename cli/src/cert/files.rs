@@ -37,11 +37,12 @@ impl Identity {
         let Some(text) = file::read(path)? else { return Ok(None) };
         let unusable = |reason: String| {
             let failure = Failure::usage(reason).with_target(path.display().to_string());
-            failure.fix("move it away, and a new one is made")
+            failure.fix("move the file away and run this command again to create a new one")
         };
         let store = KeyStore::read(text.as_bytes(), Passwords::default());
         let store = store.map_err(|error| unusable(error.to_string()))?;
-        let identity = store.identity.ok_or_else(|| unusable("it has no key".to_owned()))?;
+        let identity =
+            store.identity.ok_or_else(|| unusable("the file has no private key".to_owned()))?;
         let der = identity.chain.first().map(Vec::as_slice).unwrap_or_default();
         Self::new(&identity.key.der, der).map(Some).map_err(|error| unusable(error.message))
     }
@@ -80,7 +81,8 @@ impl ConfigFiles<'_> {
         // Reject characters that are special in a .properties file. Real paths do not contain them.
         let plain = |text: &&str| !text.contains(['\\', '\n', '\r']);
         let directory = self.directory.to_str().filter(plain).ok_or_else(|| {
-            let message = "settings cannot name this folder: choose another with --dir";
+            let message = "this path cannot be used in a properties file: choose another directory with \
+                 --dir";
             Failure::usage(message).with_target(self.directory.display().to_string())
         })?;
         let client = self.client;

@@ -94,5 +94,5 @@ fn with_validity(mut params: CertificateParams, now: i64, days: u64) -> Certific
 }
 
 fn certificate_failure(error: Error) -> Failure {
-    Failure::new("CERTIFICATE", format!("no certificate can be made: {error}"), Exit::ItemFailed)
+    Failure::new("CERTIFICATE", format!("cannot create a certificate: {error}"), Exit::ItemFailed)
 }

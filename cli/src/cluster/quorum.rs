@@ -147,13 +147,17 @@ async fn add(client: &Client, quorum: &Quorum, args: &AddArgs) -> Result<Report,
     let Some(state) = found else {
         let target = format!("node {}", args.node);
         let failure = match quorum.voter(args.node).is_some() {
-            true => Failure::item(target, "DUPLICATE_VOTER", "it votes already")
-                .fix("nothing is to be done"),
-            false => Failure::item(target, "VOTER_NOT_FOUND", "it does not follow the metadata")
-                .fix(
-                    "start it with controller.quorum.bootstrap.servers naming the controllers, and \
-                 repeat this",
-                ),
+            true => Failure::item(target, "DUPLICATE_VOTER", "the node is already a voter")
+                .fix("nothing to do"),
+            false => Failure::item(
+                target,
+                "VOTER_NOT_FOUND",
+                "the node is not an observer of the metadata log",
+            )
+            .fix(
+                "start the node with the controllers in \
+                     controller.quorum.bootstrap.servers, then retry",
+            ),
         };
         return Err(failure);
     };
@@ -165,7 +169,8 @@ async fn add(client: &Client, quorum: &Quorum, args: &AddArgs) -> Result<Report,
     if !code.is_none() {
         return Err(Failure::rejected(target, code, error_message.as_deref()));
     }
-    let note = "it votes; name it in controller.quorum.bootstrap.servers of every node, too";
+    let note = "the node is now a voter; also add it to controller.quorum.bootstrap.servers on every \
+         node";
     Ok(change_report("cluster quorum add", "voter", state).note(note))
 }
 
@@ -187,28 +192,30 @@ async fn remove(
 ) -> Result<Report, Failure> {
     let target = format!("node {}", args.node);
     let Some(state) = quorum.voter(args.node) else {
-        return Err(Failure::item(target, "VOTER_NOT_FOUND", "it does not vote"));
+        return Err(Failure::item(target, "VOTER_NOT_FOUND", "the node is not a voter"));
     };
     let voters = quorum.partition.current_voters.iter();
     let remaining: Vec<&ReplicaState> = voters.filter(|of| of.replica_id.0 != args.node).collect();
     let plan = || change_report("cluster quorum remove", "observer", state);
     if !quorum.has_majority(&remaining) {
         let message = format!(
-            "of the {} voters that would be left no majority is in step: nothing could be decided",
+            "no majority of the {} remaining voters is caught up, so metadata changes could not \
+             be committed",
             remaining.len()
         );
         let failure = Failure::item(target, "NO_MAJORITY", message);
-        let failure = failure.fix("add a voter, or bring the others back, first");
+        let failure = failure.fix("first add a voter, or restart the missing ones");
         return Ok(plan().with_errors(vec![failure]));
     }
-    let prompt = format!("Take the vote of node {}, which leaves {}", args.node, remaining.len());
+    let prompt =
+        format!("Remove node {} from the voters, which leaves {}", args.node, remaining.len());
     match context.confirm(plan(), args.danger, &prompt) {
         Confirmation::Stop(report) => return Ok(*report),
         Confirmation::Proceed => {}
     }
     let (code, error_message) = replicas::remove_voter(client, voter(state)).await?;
     if code.is_none() {
-        return Ok(plan().note(format!("node {} does not vote any more", args.node)));
+        return Ok(plan().note(format!("node {} is no longer a voter", args.node)));
     }
     Ok(plan().with_errors(vec![Failure::rejected(target, code, error_message.as_deref())]))
 }

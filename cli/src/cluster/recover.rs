@@ -90,7 +90,7 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
     survivor.recover(&lost).map_err(failed)?;
     Ok(plan()
         .note("start this node, then the others or their replacements, and run `ottla cluster quorum add ID` for each controller")
-        .note("producers with acks=all are refused until a partition has min.insync.replicas again")
+        .note("producers with acks=all are rejected until a partition has min.insync.replicas again")
         .note("committed offsets and transactions may have gone back: check `ottla group lag` and `ottla txn hanging`"))
 }
 

@@ -111,8 +111,8 @@ async fn poll_until_done(
                 let text = "these brokers have no object store";
                 let failure = Failure::new("NOT_RESTORED", text, Exit::ItemFailed);
                 return Err(failure.fix(format!(
-                    "start them with remote.log.storage.system.enable=true and ottla.remote.store={store}, and \
-                     say this again"
+                    "start them with remote.log.storage.system.enable=true and \
+                     ottla.remote.store={store}, then retry"
                 )));
             }
             Some(RestoreResponse::Running(progress)) => printer.print(&progress),
@@ -166,7 +166,7 @@ fn row(topic: &TopicReport) -> Value {
 fn notes(restored: &Restored) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(at) = restored.taken {
-        notes.push(format!("topics, users and rights as of {}", units::time(at)));
+        notes.push(format!("topics, users and ACLs as of {}", units::time(at)));
     }
     let count = |count, noun| units::count(count, noun);
     notes.push(format!(
@@ -180,17 +180,18 @@ fn notes(restored: &Restored) -> Vec<String> {
     let lost: i64 = restored.topics.iter().map(|topic| topic.gone).sum();
     if lost > 0 {
         notes.push(format!(
-            "gone: {lost} offsets at least, which no broker had copied to the store when it was heard of last"
+            "gone: {lost} offsets at least, which had not been uploaded when the lost cluster \
+             last reported"
         ));
     }
     let empty: Vec<&str> =
         restored.topics.iter().filter(|of| !of.tiered).map(|of| &*of.topic).collect();
     if !empty.is_empty() {
-        notes.push(format!("empty, as they had no second tier: {}", empty.join(", ")));
+        notes.push(format!("empty, because they did not use tiered storage: {}", empty.join(", ")));
     }
     if restored.offsets_cut > 0 {
         let cut = units::count(restored.offsets_cut, "offset");
-        notes.push(format!("{cut} of groups cut to what is there"));
+        notes.push(format!("{cut} of groups lowered to the end of the restored data"));
     }
     if restored.offset_gap > 0 {
         let gap = restored.offset_gap;

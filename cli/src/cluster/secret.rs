@@ -41,8 +41,8 @@ pub(super) fn run(args: &SecretArgs) -> Result<Report, Failure> {
         (None, _) => ("new", HEADER.to_owned()),
         (Some(text), true) => ("added", text.trim_end().to_owned() + "\n"),
         (Some(_), false) => {
-            return Err(file_error("the file is there already".to_owned())
-                .fix("brokers may be using it; --add puts a new secret behind those that it has"));
+            return Err(file_error("the file already exists".to_owned())
+                .fix("brokers may be using it; use --add to append a new secret"));
         }
     };
     text.push_str(&cluster_secret::format_line(random_bytes()?, &random_bytes()?));

@@ -5,11 +5,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use ottla_authentication::ClientSecurity;
 use ottla_client::ClientOptions;
 use ottla_client::connection::{Connection, cause_text};
 use ottla_client::error::ClientError;
 use ottla_client::metadata::BrokerView;
-use ottla_authentication::ClientSecurity;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
@@ -41,14 +41,14 @@ pub(super) async fn connect(
                 && handshake::fetch_certificate(address, time_limit).await.is_some();
             let fix = match (&error, error.hint()) {
                 _ if is_tls => {
-                    "set security.protocol=SSL, or SASL_SSL where it asks for a password"
+                    "set security.protocol=SSL, or SASL_SSL if the listener requires a password"
                 }
                 (_, Some(hint)) => hint,
                 (ClientError::Closed { .. } | ClientError::TimedOut { .. }, None) => {
-                    "a TLS or SASL listener ends plain connections like this: set security.protocol"
+                    "the listener may require TLS or SASL: set security.protocol"
                 }
                 (ClientError::NotKafka { .. }, None) => {
-                    "this port serves something else: check the number"
+                    "this port does not serve the Kafka protocol: check the port number"
                 }
                 _ => "the broker is too old or too new for this client",
             };
@@ -94,14 +94,15 @@ async fn check_tcp(
             }
             Ok(Err(error)) => last_error = format!("{target} {}", cause_text(&error)),
             Err(_) => {
-                last_error = format!("{target} did not answer in {}", units::duration(time_limit))
+                last_error =
+                    format!("{target} did not respond within {}", units::duration(time_limit))
             }
         }
     }
     let fix = if last_error.contains("refuses") {
         "nothing listens there: start the broker, or check host and port in `listeners`"
     } else {
-        "a firewall or a wrong address: check the way from here to there"
+        "check the address, and any firewall between this machine and the broker"
     };
     steps.push(timer.finish(Outcome::Failed, last_error).fix(fix));
     None
@@ -115,11 +116,14 @@ pub(super) fn advertised_fix(broker: &BrokerView, bootstrap: &str) -> String {
         .parse::<IpAddr>()
         .map_or_else(|_| broker.host == "localhost", |ip| ip.is_loopback() || ip.is_unspecified());
     let cause = if local {
-        format!("broker {} tells clients to come to {}, their own machine", broker.id, broker.host)
+        format!(
+            "broker {} tells clients to connect to {}, their own machine",
+            broker.id, broker.host
+        )
     } else {
-        format!("broker {} tells clients to come to {}", broker.id, broker.address())
+        format!("broker {} tells clients to connect to {}", broker.id, broker.address())
     };
-    format!("{cause}; set on it: advertised.listeners=PLAINTEXT://{host}:{}", broker.port)
+    format!("{cause}; set on that broker: advertised.listeners=PLAINTEXT://{host}:{}", broker.port)
 }
 
 #[cfg(test)]

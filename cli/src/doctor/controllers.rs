@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use kafka_protocol::messages::DescribeAclsRequest;
+use ottla_authentication::ClientSecurity;
 use ottla_client::connection::Connection;
 use ottla_client::error::ClientError;
 use ottla_client::{Client, ClientOptions, quorum};
-use ottla_authentication::ClientSecurity;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::{Outcome, Step, StepTimer};
@@ -45,11 +45,12 @@ async fn probe(node: i32, address: &str) -> Option<Step> {
     (options.connect_timeout, options.request_timeout) = (PROBE_TIMEOUT, PROBE_TIMEOUT);
     match Connection::open(address, &options).await {
         Ok(_) => {
-            let detail = "whoever reaches it can join as a broker, and do everything";
+            let detail = "no authentication: any client that reaches it can join as a broker, with full \
+                 access";
             Some(timer.finish(Outcome::Warning, detail))
         }
         Err(ClientError::Closed { .. }) => {
-            Some(timer.finish(Outcome::Ok, "closed to whoever proves nothing"))
+            Some(timer.finish(Outcome::Ok, "rejects unauthenticated connections"))
         }
         Err(_) => None,
     }

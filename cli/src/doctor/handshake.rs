@@ -67,7 +67,7 @@ async fn with_timeout<T>(
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
     let timed_out =
-        || io::Error::other(format!("no answer within {}", units::duration(time_limit)));
+        || io::Error::other(format!("no response within {}", units::duration(time_limit)));
     timeout(time_limit, work).await.unwrap_or_else(|_| Err(timed_out()))
 }
 
@@ -90,7 +90,7 @@ fn certificate_step(timer: StepTimer, certificate: Option<&Certificate>, now: i6
     if remaining > EXPIRY_WARNING_SECS {
         return timer.finish(Outcome::Ok, detail);
     }
-    timer.finish(Outcome::Warning, detail).fix("renew the broker's certificate before it ends")
+    timer.finish(Outcome::Warning, detail).fix("renew the broker's certificate before it expires")
 }
 
 fn describe(certificate: &Certificate) -> String {
@@ -125,7 +125,7 @@ pub(super) async fn detect_sasl(
     let protocol = if security.is_some() { "SASL_SSL" } else { "SASL_PLAINTEXT" };
     let mechanism = offered.first()?;
     Some((
-        format!("the listener asks who you are, by {}", offered.join(", ")),
+        format!("the listener requires SASL authentication, by {}", offered.join(", ")),
         format!(
             "set security.protocol={protocol}, sasl.mechanism={mechanism}, sasl.username and \
              sasl.password"

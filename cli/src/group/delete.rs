@@ -162,7 +162,8 @@ async fn delete_share_offsets(
         offsets.committed.keys().find(|of| topics.contains(&of.0) && !partitions.contains(of));
     if let Some((topic, _)) = omitted {
         return Err(Failure::usage(format!(
-            "{group} is a share group, which forgets whole topics: write {topic} without partitions"
+            "{group} is a share group, whose offsets can be deleted only for whole topics: \
+             write {topic} without partitions"
         )));
     }
     let codes = share_groups::delete_offsets(client, group, &topics).await?;
@@ -190,7 +191,7 @@ fn plan(
             state: "would be deleted",
         }));
         if items.len() == before {
-            let message = format!("group {group} has committed nothing there");
+            let message = format!("group {group} has no committed offset for these partitions");
             failures.push(Failure::item(&selector.topic, "NO_OFFSET", message));
         }
     }

@@ -133,9 +133,9 @@ fn parse_limit(text: &str) -> Result<LagLimit, Failure> {
     if let Ok(records) = text.parse() {
         return Ok(LagLimit::Records(records));
     }
-    units::parse_duration(text)
-        .map(LagLimit::Time)
-        .ok_or_else(|| Failure::usage(format!("--max {text}: write records (100) or a span (30s)")))
+    units::parse_duration(text).map(LagLimit::Time).ok_or_else(|| {
+        Failure::usage(format!("--max {text}: write a record count (100) or a duration (30s)"))
+    })
 }
 
 fn exceeds(item: &Item, limit: LagLimit) -> bool {

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use ottla_authentication::Machine;
 use ottla_broker::clock::SystemClock;
 use ottla_broker::host::Host;
 use ottla_config::tiered_storage::{EncryptionConfig, KeyPairConfig};
-use ottla_authentication::Machine;
 use ottla_object_store::{ObjectStore, StoreError, StoreErrorKind, StoreOptions};
 use ottla_offline::object_fs::{DataKey, Encryption, ObjectFileSystem, ObjectSource, StoreAddress};
 use ottla_storage::fs::{FileSystem, OsFileSystem};

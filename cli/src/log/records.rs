@@ -244,7 +244,7 @@ impl UncommittedCounts {
         let effect = match isolation {
             Isolation::ReadCommitted => "left out (--isolation read-uncommitted writes them)",
             Isolation::ReadUncommitted => {
-                "among them, which a reader of committed ones does not get"
+                "are included; a read_committed consumer does not receive them"
             }
         };
         warn(&format!("{aborted} records of aborted and {open} of open transactions {effect}"));
@@ -276,7 +276,9 @@ fn parse_query(span: Option<&str>) -> Result<Query, Failure> {
     let Some(text) = span else { return Ok(query) };
     let span = position::PositionRange::parse(text, &Context::clock()).map_err(Failure::usage)?;
     let relative = || {
-        Failure::usage(format!("{text}: without a broker only offsets and @TIME have a meaning"))
+        Failure::usage(format!(
+            "{text}: without a broker, only absolute offsets and @TIME are supported"
+        ))
     };
     match span.from {
         None | Some(Position::Start) => {}

@@ -87,12 +87,16 @@ fn summary(path: &str, report: &VerifyReport) -> String {
     let verdict = match report.max_severity() {
         // Repairable findings do not matter if a broker cannot open the log.
         Some(Severity::Notice | Severity::Repairable) if report.findings.iter().any(is_old) => {
-            "whole, and no broker of Ottla opens it: `ottla log export` gives its records"
+            "intact, but in an old format that Ottla cannot open: `ottla log export` extracts \
+             its records"
         }
         None => "good",
         Some(Severity::Notice) => "good, with notices",
         Some(Severity::Repairable) => "a broker repairs it when it starts",
-        Some(Severity::BitRot) => "damaged beside its records; a broker repairs it when it starts",
+        Some(Severity::BitRot) => {
+            "auxiliary data is damaged, but the records are intact; a broker repairs it when it \
+             starts"
+        }
         Some(Severity::DataLoss) => "damaged",
     };
     format!(

@@ -41,7 +41,9 @@ impl Chunk {
 
 /// Dropping this stops the reader, after the input that was written to stdin until then.
 #[derive(Debug)]
-pub(super) struct StopGuard(#[expect(dead_code, reason = "closing it is what counts")] PipeWriter);
+pub(super) struct StopGuard(
+    #[expect(dead_code, reason = "the pipe is only held to be closed on drop")] PipeWriter,
+);
 
 /// Starts reading; the channel closes at the end of the input.
 pub(super) fn start() -> io::Result<(mpsc::Receiver<io::Result<Chunk>>, StopGuard)> {

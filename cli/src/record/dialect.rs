@@ -42,7 +42,7 @@ impl Dialect {
             (Self::Rpk, "value_size") => {
                 "this record has no value: run `rpk topic consume` without --meta-only".to_owned()
             }
-            _ => format!("\"{name}\" is no field of a record"),
+            _ => format!("\"{name}\" is not a record field"),
         }
     }
 }

@@ -20,7 +20,7 @@ impl RecordFilter {
     pub(crate) fn parse_header(text: &str) -> Result<(String, Glob), String> {
         match text.split_once('=') {
             Some((name, glob)) if !name.is_empty() => Ok((name.to_owned(), Glob::new(glob))),
-            _ => Err(format!("\"{text}\" is no header filter: write NAME=GLOB")),
+            _ => Err(format!("\"{text}\" is not a valid header filter: write NAME=GLOB")),
         }
     }
 

@@ -135,7 +135,7 @@ impl RecordFormat {
 fn parse_token(rest: &mut &str) -> Result<Token, String> {
     let letter = rest.chars().next();
     let unknown = || match letter {
-        Some(letter) => format!("%{letter} is no token of -f: {TOKENS}"),
+        Some(letter) => format!("%{letter} is not a token of -f: {TOKENS}"),
         None => "the format ends in %; write %% for a percent sign".to_owned(),
     };
     let letter = letter.ok_or_else(unknown)?;
@@ -152,7 +152,7 @@ fn parse_token(rest: &mut &str) -> Result<Token, String> {
         Some("hex") => Ok(Encoding::Hex),
         Some("base64") => Ok(Encoding::Base64),
         Some("json") => Ok(Encoding::Json),
-        Some(other) => Err(format!("{{{other}}} is no modifier of %{letter}: {TOKENS}")),
+        Some(other) => Err(format!("{{{other}}} is not a modifier of %{letter}: {TOKENS}")),
     };
     Ok(match letter {
         't' => Token::Topic,
@@ -167,7 +167,7 @@ fn parse_token(rest: &mut &str) -> Result<Token, String> {
         'd' => match modifier {
             None => Token::EpochMillis,
             Some("iso") => Token::IsoTime,
-            Some(other) => return Err(format!("{{{other}}} is no modifier of %d: {TOKENS}")),
+            Some(other) => return Err(format!("{{{other}}} is not a modifier of %d: {TOKENS}")),
         },
         's' | 'V' => Token::ValueSize,
         'K' => Token::KeySize,
@@ -202,7 +202,7 @@ fn parse_escape(rest: &mut &str, literal: &mut Vec<u8>) -> Result<(), String> {
             literal.push(byte);
             *rest = &rest[2..];
         }
-        other => return Err(format!("\\{other} is no escape of -f: {TOKENS}")),
+        other => return Err(format!("\\{other} is not an escape of -f: {TOKENS}")),
     }
     Ok(())
 }

@@ -97,7 +97,8 @@ pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, String> {
         return Err("this is the error report of the command that wrote the input".to_owned());
     }
     if is_latin1 && dialect != Dialect::Kcat {
-        return Err("not UTF-8: save it so, or write binary data as {\"base64\": …}".to_owned());
+        return Err("not UTF-8: save the input as UTF-8, or write binary data as {\"base64\": …}"
+            .to_owned());
     }
     if dialect == Dialect::Rpk && dialect::rpk_lost_bytes(text) {
         return Err("rpk has replaced binary data in this record by \\ufffd: export it with \
@@ -112,7 +113,9 @@ fn explain_error(line: &str, error: &serde_json::Error) -> String {
     match serde_json::from_str::<IgnoredAny>(line) {
         Ok(_) if line.trim_start().starts_with('{') => format!("not JSON: {error}"),
         Err(_) if line.contains('\0') => {
-            "this is UTF-16, and JSON is UTF-8: save it so, or convert it with iconv".to_owned()
+            "the input is UTF-16, but JSON must be UTF-8: save it as UTF-8, or convert it with \
+             iconv"
+                .to_owned()
         }
         _ if line.starts_with('[') => {
             "write one record a line, as an object, without [ ] around them".to_owned()
@@ -178,7 +181,7 @@ impl Reader {
                 let key = entry.take("key").ok_or("a header needs a \"key\"")?;
                 let header = self.header(read(key), entry.take("value"))?;
                 match entry.0.first() {
-                    Some((other, _)) => Err(format!("\"{other}\" is no field of a header")),
+                    Some((other, _)) => Err(format!("\"{other}\" is not a header field")),
                     None => Ok(header),
                 }
             });
@@ -226,7 +229,7 @@ impl Reader {
             && let [(name, text)] = &fields.0[..]
             && let Some(text) = read::<String>(text)
         {
-            let invalid = || format!("the {name} of \"{field}\" is damaged");
+            let invalid = || format!("the {name} of \"{field}\" is invalid");
             match (name.as_str(), self.dialect) {
                 ("base64", _) => return base64::decode(&text).map(Some).ok_or_else(invalid),
                 ("hex", Dialect::Console) => {

@@ -41,7 +41,7 @@ pub(super) struct ServerConfig {
     /// The client config file next to the server's, as `cert dev` creates it.
     pub(super) client_config: Option<PathBuf>,
     /// Reserves the controller's port until the broker binds it.
-    #[expect(dead_code, reason = "it is there as long as this is")]
+    #[expect(dead_code, reason = "only held to keep the socket open")]
     pub(super) port_reservation: Option<Arc<OwnedFd>>,
 }
 
@@ -94,7 +94,7 @@ pub(super) fn serve(
     let mut loaded = load(Sources { file, environment, settings, ..Sources::default() })?;
     if !loaded.values.contains_key("log.dirs") && !loaded.values.contains_key("log.dir") {
         return Err(vec![
-            Failure::usage("no place for data is configured").fix(
+            Failure::usage("no data directory is configured").fix(
                 "set log.dirs, in the file or with --set log.dirs=DIR; `ottla dev` needs none",
             ),
         ]);

@@ -34,7 +34,7 @@ const DEFAULT_REPLICAS: u16 = 3;
 pub(super) fn parse_count(text: &str) -> Result<u16, Failure> {
     text.parse().ok().filter(|count| (1..=BROKERS_MAX).contains(count)).ok_or_else(|| {
         Failure::usage(format!(
-            "--brokers {text}: write how many brokers there shall be, up to {BROKERS_MAX}"
+            "--brokers {text}: write the number of brokers, up to {BROKERS_MAX}"
         ))
     })
 }
@@ -103,13 +103,14 @@ fn check_conflicts(base: &ServerConfig, args: &DevArgs, brokers: u16) -> Result<
     }
     if args.data.is_none() && (is_set("log.dirs") || is_set("log.dir")) {
         return Err(Failure::usage(format!(
-            "--brokers {brokers} needs a folder for every broker: name one for all with --data DIR \
-             instead of log.dirs"
+            "--brokers {brokers} needs a directory for every broker: give a parent directory \
+             with --data DIR instead of log.dirs"
         )));
     }
     if args.port.checked_add(brokers - 1).is_none() {
         return Err(Failure::usage(format!(
-            "--port {}: {brokers} brokers take {brokers} ports from there on, and 65535 is the last",
+            "--port {}: {brokers} brokers need {brokers} consecutive ports, and the highest \
+             port is 65535",
             args.port
         )));
     }

@@ -17,7 +17,7 @@ fn find_code_mapping(address: usize, maps: &str) -> Option<(usize, usize)> {
 
 /// Releases the code pages. A failure only costs memory.
 #[cfg(target_os = "linux")]
-#[allow(unsafe_code, reason = "no library offers it without")]
+#[allow(unsafe_code, reason = "there is no safe wrapper for madvise")]
 pub(crate) fn release_startup_pages() {
     let address = release_startup_pages as fn() as usize;
     let Ok(maps) = std::fs::read_to_string("/proc/self/maps") else { return };
@@ -28,7 +28,7 @@ pub(crate) fn release_startup_pages() {
     let result =
         unsafe { rustix::mm::madvise(program, to - from, rustix::mm::Advice::LinuxDontNeed) };
     if let Err(error) = result {
-        tracing::debug!(%error, "pages of the program stay mapped");
+        tracing::debug!(%error, "cannot release the code pages used at startup");
     }
 }
 

@@ -175,7 +175,7 @@ pub(super) fn notify_service_manager() {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let sent = UnixDatagram::unbound().and_then(|from| from.send_to(b"READY=1", &socket));
     if let Err(error) = sent {
-        tracing::warn!(%error, "the service manager does not hear that this node is ready");
+        tracing::warn!(%error, "cannot notify the service manager that this node is ready");
     }
 }
 

@@ -88,7 +88,9 @@ pub(super) async fn run(context: &Context, args: &CreateArgs) -> Result<Report, 
 fn create_failure(topic: &NewTopic, code: ErrorCode, message: Option<&str>) -> Failure {
     let failure = Failure::rejected(&topic.name, code, message);
     match code {
-        ErrorCode::TopicAlreadyExists => failure.fix("--if-not-exists makes this no failure"),
+        ErrorCode::TopicAlreadyExists => {
+            failure.fix("use --if-not-exists to ignore existing topics")
+        }
         ErrorCode::InvalidConfig => {
             match topic.configs.iter().find_map(|(key, _)| suggest_key(key)) {
                 Some(hint) => failure.fix(hint),
@@ -156,13 +158,13 @@ fn parse_number<T: std::str::FromStr>(
 }
 
 fn invalid_topic(text: &str) -> Failure {
-    Failure::usage(format!("\"{text}\" is no topic to create: write NAME[:PARTITIONS[:REPLICAS]]"))
+    Failure::usage(format!("\"{text}\" is not a valid topic: write NAME[:PARTITIONS[:REPLICAS]]"))
 }
 
 fn parse_assignment(text: &str) -> Result<Vec<Vec<i32>>, Failure> {
     let ids = |part: &str| -> Result<Vec<i32>, _> { part.split(',').map(str::parse).collect() };
     let all: Result<Vec<_>, std::num::ParseIntError> = text.split(':').map(ids).collect();
-    all.map_err(|_| Failure::usage(format!("\"{text}\" is no assignment: write 1,2:2,3")))
+    all.map_err(|_| Failure::usage(format!("\"{text}\" is not a valid assignment: write 1,2:2,3")))
 }
 
 #[cfg(test)]

@@ -59,14 +59,17 @@ pub(super) async fn run(context: &Context, args: &GrowArgs) -> Result<Report, Fa
         Report::table("topic grow", COLUMNS, rows::from_items(&items)).with_errors(failures);
     report.dry_run = args.dry_run.dry_run;
     if !report.items.is_empty() {
-        report = report.note("records stay where they are; new records of a key may go elsewhere");
+        report = report.note(
+            "existing records are not moved; new records with the same key may go to another \
+             partition",
+        );
     }
     Ok(report)
 }
 
 fn parse_count(text: &str, before: i32) -> Result<i32, Failure> {
     let invalid =
-        || Failure::usage(format!("\"{text}\" is no number of partitions: write N or +N"));
+        || Failure::usage(format!("\"{text}\" is not a valid partition count: write N or +N"));
     if let Some(more) = text.strip_prefix('+') {
         let more: i32 = more.parse().map_err(|_| invalid())?;
         return before.checked_add(more).ok_or_else(invalid);

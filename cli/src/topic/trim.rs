@@ -64,7 +64,7 @@ pub(super) async fn run(context: &Context, args: &TrimArgs) -> Result<Report, Fa
     };
     let affected: Vec<&Item> = items.iter().filter(|item| item.deleted > 0).collect();
     if affected.is_empty() {
-        let note = "no record lies before that place; nothing to do";
+        let note = "there are no records before that position; nothing to do";
         let empty = report(&items).with_errors(failures);
         return Ok(if empty.errors.is_empty() { empty.note(note) } else { empty });
     }

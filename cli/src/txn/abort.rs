@@ -134,7 +134,8 @@ async fn abort_by_marker(
         }
         several => {
             let ids: Vec<String> = several.iter().map(|one| one.producer.to_string()).collect();
-            let message = format!("producers {} have one open there", ids.join(", "));
+            let message =
+                format!("producers {} have open transactions on this partition", ids.join(", "));
             let failure = Failure::item(target, "SEVERAL_TRANSACTIONS", message);
             return Err(failure.fix("choose one with --producer"));
         }
@@ -149,7 +150,7 @@ async fn abort_by_marker(
         state: "would be aborted",
     };
     let plan = report(std::slice::from_ref(&item));
-    let prompt = format!("Abort what producer {} has open on {target}", state.producer);
+    let prompt = format!("Abort the open transaction of producer {} on {target}", state.producer);
     match context.confirm(plan, args.danger, &prompt) {
         Confirmation::Stop(preview) => return Ok(*preview),
         Confirmation::Proceed => {}
@@ -168,6 +169,8 @@ async fn select_partition(client: &Arc<Client>, text: &str) -> Result<Partition,
     let found = select::partitions(&selection.topics, std::slice::from_ref(&wanted))?;
     match <[Partition; 1]>::try_from(found) {
         Ok([partition]) => Ok(partition),
-        Err(_) => Err(Failure::usage(format!("--partition {text}: write TOPIC:PARTITION, of one"))),
+        Err(_) => {
+            Err(Failure::usage(format!("--partition {text}: write exactly one TOPIC:PARTITION")))
+        }
     }
 }

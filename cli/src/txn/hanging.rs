@@ -106,7 +106,8 @@ pub(super) async fn run(context: &Context, args: &HangingArgs) -> Result<Report,
     report.condition_failed = !items.is_empty();
     if let Some(first) = items.first() {
         report.notes.push(format!(
-            "readers of committed records wait there; `ottla txn abort --partition {}:{}` ends the first",
+            "these transactions block read_committed consumers; `ottla txn abort --partition \
+             {}:{}` aborts the first",
             first.topic, first.partition
         ));
     }

@@ -65,13 +65,13 @@ pub(crate) fn parse_timestamp(text: &str, clock: &Clock) -> Result<i64, String> 
     parse_time(text, clock.now_ms, &clock.zone).ok_or_else(|| {
         if parse_time(text, clock.now_ms, &TimeZone::UTC).is_some() {
             return format!(
-                "\"{text}\": the time zone in TZ is not known here; write an offset, as in \
+                "\"{text}\": the time zone in TZ is unknown; add a UTC offset, as in \
                  2026-12-20T09:00+01:00"
             );
         }
         format!(
-            "\"{text}\" is no time: use RFC 3339, a date, epoch seconds or milliseconds, or a span \
-             such as -1h"
+            "\"{text}\" is not a valid time: use RFC 3339, a date, epoch seconds or \
+             milliseconds, or a relative time such as -1h"
         )
     })
 }
@@ -84,8 +84,8 @@ impl Position {
     pub(crate) fn parse(text: &str, clock: &Clock) -> Result<Self, String> {
         let invalid = || {
             format!(
-                "\"{text}\" is no place in a log: use start, end, an offset, +N (after the start), \
-                 -N (before the end) or @TIME"
+                "\"{text}\" is not a valid log position: use start, end, an offset, +N (after \
+                 the start), -N (before the end) or @TIME"
             )
         };
         let number = |digits: &str| digits.parse::<i64>().ok().filter(|n| *n >= 0);

@@ -13,14 +13,16 @@ const fn rate(name: &'static str, doc: &'static str) -> ConfigKey {
 pub(super) const KEYS: &[ConfigKey] = &[
     rate(
         "follower.replication.throttled.rate",
-        "Bytes per second that the throttled follower replicas on this broker may receive.",
+        "Replication throttle: maximum bytes per second that the throttled follower replicas on \
+         this broker receive.",
     ),
     rate(
         "leader.replication.throttled.rate",
-        "Bytes per second that the throttled leader replicas on this broker may send.",
+        "Replication throttle: maximum bytes per second that the throttled leader replicas on \
+         this broker send.",
     ),
     rate(
         "replica.alter.log.dirs.io.max.bytes.per.second",
-        "Bytes per second for moving replicas between the log directories of this broker.",
+        "Maximum bytes per second for moving replicas between this broker's log directories.",
     ),
 ];

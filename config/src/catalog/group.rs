@@ -10,7 +10,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     group("consumer.assignment.interval.ms", Int)
         .default("1000")
         .at_least(0)
-        .used("How much time lies between two assignments, at least."),
+        .used("Minimum interval between assignment updates of this streams group."),
     group("consumer.assignor.offload.enable", Boolean)
         .default("true")
         .internal()
@@ -18,21 +18,23 @@ pub(super) const KEYS: &[ConfigKey] = &[
     group("consumer.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
-        .used("How often members are to say that they live."),
+        .used("Heartbeat interval for members of this streams group."),
     group("consumer.session.timeout.ms", Int)
         .default("45000")
         .at_least(1)
-        .used("How long a member may be silent."),
-    group("errors.deadletterqueue.copy.record.enable", Boolean)
-        .default("false")
-        .used("Whether dead letters carry the record itself, not only what became of it."),
-    group("errors.deadletterqueue.topic.name", String)
-        .default("")
-        .used("The topic for records that no member accepts; empty lets go of them."),
+        .used("Session timeout: a member without a heartbeat for this long is removed."),
+    group("errors.deadletterqueue.copy.record.enable", Boolean).default("false").used(
+        "Whether dead letter queue (DLQ) records include the original record, not only \
+             details of the failure.",
+    ),
+    group("errors.deadletterqueue.topic.name", String).default("").used(
+        "Dead letter queue (DLQ) topic for records that no member accepts; if empty, the \
+             group skips them.",
+    ),
     group("share.assignment.interval.ms", Int)
         .default("1000")
         .at_least(0)
-        .used("How much time lies between two assignments, at least."),
+        .used("Minimum interval between assignment updates of this streams group."),
     group("share.assignor.offload.enable", Boolean)
         .default("true")
         .internal()
@@ -40,44 +42,45 @@ pub(super) const KEYS: &[ConfigKey] = &[
     group("share.auto.offset.reset", String)
         .default("latest")
         .offset_reset()
-        .used("Where the group begins in a topic that it has not read."),
+        .used("Where this share group starts in a topic that it has not read before."),
     group("share.delivery.count.limit", Int)
         .default("5")
         .at_least(2)
-        .used("How often a record is given out before it is given up."),
+        .used("Maximum number of delivery attempts for a record."),
     group("share.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
-        .used("How often members are to say that they live."),
+        .used("Heartbeat interval for members of this streams group."),
     group("share.isolation.level", String)
         .default("read_uncommitted")
         .one_of(&["read_committed", "read_uncommitted"])
-        .used("Whether records of open and aborted transactions are given out."),
+        .used("Whether this share group receives records of open and aborted transactions."),
     group("share.partition.max.record.locks", Int)
         .default("2000")
         .at_least(100)
-        .used("How many records of a partition may be under way."),
+        .used("Maximum number of in-flight records per partition."),
     group("share.record.lock.duration.ms", Int)
         .default("30000")
         .at_least(1_000)
-        .used("How long a record is one member's alone."),
+        .used("How long a member holds the acquisition lock on a record."),
     group("share.renew.acknowledge.enable", Boolean)
         .default("true")
-        .used("Whether members may keep a record for longer."),
+        .used("Whether members may renew the acquisition lock on a record."),
     group("share.session.timeout.ms", Int)
         .default("45000")
         .at_least(1)
-        .used("How long a member may be silent."),
+        .used("Session timeout: a member without a heartbeat for this long is removed."),
     group("streams.acceptable.recovery.lag", Long)
         .default("10000")
         .at_least(0)
         .internal()
-        .used("How many records the copy of a task's state may lack to count as caught up."),
+        .used("Maximum lag, in records, at which a replica of a task's state counts as caught up."),
     group("streams.assignment.interval.ms", Int)
         .default("1000")
         .at_least(0)
-        .used("How much time lies between two assignments, at least."),
-    group("streams.assignor.name", String).used("Who gets which tasks; there is `sticky`."),
+        .used("Minimum interval between assignment updates of this streams group."),
+    group("streams.assignor.name", String)
+        .used("Task assignor of this streams group; only `sticky` is available."),
     group("streams.assignor.offload.enable", Boolean)
         .default("true")
         .internal()
@@ -85,15 +88,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
     group("streams.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
-        .used("How often members are to say that they live."),
+        .used("Heartbeat interval for members of this streams group."),
     group("streams.initial.rebalance.delay.ms", Int)
         .default("3000")
         .at_least(0)
-        .used("How long the first assignment waits for more members."),
+        .used("How long the first assignment waits for more members to join."),
     group("streams.num.standby.replicas", Int)
         .default("0")
         .at_least(0)
-        .used("How many copies of each task's state other processes keep."),
+        .used("Number of standby replicas of each task's state, kept by other processes."),
     group("streams.num.warmup.replicas", Int)
         .default("2")
         .at_least(0)
@@ -103,14 +106,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("")
         .distinct()
         .low()
-        .used("Client tags that members have to have; those without are told so."),
+        .used("Client tags that members must set; a member that lacks one is notified."),
     group("streams.session.timeout.ms", Int)
         .default("45000")
         .at_least(1)
-        .used("How long a member may be silent."),
+        .used("Session timeout: a member without a heartbeat for this long is removed."),
     group("streams.task.offset.interval.ms", Int)
         .default("60000")
         .at_least(1)
         .internal()
-        .used("How often members tell how far they have copied the state of tasks."),
+        .used("Interval at which members report the changelog offsets of their tasks."),
 ];

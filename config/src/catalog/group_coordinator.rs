@@ -11,61 +11,66 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("1000")
         .at_least(0)
         .cluster_wide()
-        .used("How much time lies between two assignments of a group of the consumer protocol, at least."),
+        .used(
+            "Minimum interval between assignment updates of a consumer protocol (KIP-848) group.",
+        ),
     broker("group.consumer.assignor.offload.enable", Boolean)
         .default("true")
         .internal()
         .cluster_wide()
         .ignored(reason::THREADS),
-    broker("group.consumer.assignors", List)
-        .default("uniform,range")
-        .distinct()
-        .used("Who gets which partitions where members do not say: the first of `uniform` and `range`."),
+    broker("group.consumer.assignors", List).default("uniform,range").distinct().used(
+        "Server-side partition assignors, out of `uniform` and `range`; the first is used \
+             if members choose none.",
+    ),
     broker("group.consumer.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
-        .used("How often members of the consumer protocol are to say that they live."),
+        .used("Heartbeat interval for members of consumer protocol (KIP-848) groups."),
     broker("group.consumer.max.assignment.interval.ms", Int)
         .default("15000")
         .at_least(0)
-        .used("Longest assignment interval that a group may be given."),
+        .used("Upper bound for a group's `consumer.assignment.interval.ms`."),
     broker("group.consumer.max.heartbeat.interval.ms", Int)
         .default("15000")
         .at_least(1)
-        .used("Longest heartbeat interval that a group may be given."),
+        .used("Upper bound for a group's `consumer.heartbeat.interval.ms`."),
     broker("group.consumer.max.session.timeout.ms", Int)
         .default("60000")
         .at_least(1)
-        .used("Longest session timeout that a group may be given."),
+        .used("Upper bound for a group's `consumer.session.timeout.ms`."),
     broker("group.consumer.max.size", Int)
         .default("2147483647")
         .at_least(1)
-        .used("Most members of a group of the consumer protocol."),
+        .used("Maximum number of members in a consumer protocol (KIP-848) group."),
     broker("group.consumer.migration.policy", String)
         .default("bidirectional")
         .one_of_ignore_case(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"])
-        .used("Whether groups with members may go from the classic protocol to the consumer protocol, and back."),
+        .used(
+            "Whether a non-empty group may upgrade from the classic protocol to the consumer \
+             protocol, and downgrade again.",
+        ),
     broker("group.consumer.min.assignment.interval.ms", Int)
         .default("0")
         .at_least(0)
-        .used("Shortest assignment interval that a group may be given."),
+        .used("Lower bound for a group's `consumer.assignment.interval.ms`."),
     broker("group.consumer.min.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
-        .used("Shortest heartbeat interval that a group may be given."),
+        .used("Lower bound for a group's `consumer.heartbeat.interval.ms`."),
     broker("group.consumer.min.session.timeout.ms", Int)
         .default("45000")
         .at_least(1)
-        .used("Shortest session timeout that a group may be given."),
+        .used("Lower bound for a group's `consumer.session.timeout.ms`."),
     broker("group.consumer.regex.refresh.interval.ms", Int)
         .default("600000")
         .at_least(10_000)
         .internal()
         .ignored(reason::REGEX_REFRESH),
-    broker("group.consumer.session.timeout.ms", Int)
-        .default("45000")
-        .at_least(1)
-        .used("How long a member of the consumer protocol may be silent."),
+    broker("group.consumer.session.timeout.ms", Int).default("45000").at_least(1).used(
+        "Session timeout in consumer protocol (KIP-848) groups: a member without a \
+             heartbeat for this long is removed.",
+    ),
     broker("group.coordinator.append.linger.ms", Int)
         .default("-1")
         .at_least(-1)
@@ -83,7 +88,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("group.coordinator.rebalance.protocols", List)
         .default("classic,consumer,streams")
         .each_of(&["consumer", "classic", "share", "streams"])
-        .used("Which protocols groups may use; the classic one is always served."),
+        .used("Enabled group rebalance protocols; `classic` is always enabled."),
     broker("group.coordinator.threads", Int)
         .default("4")
         .at_least(1)
@@ -94,23 +99,23 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .used("How long a new group waits for more members before its first rebalance."),
     broker("group.max.session.timeout.ms", Int)
         .default("1800000")
-        .used("Longest session timeout a classic group member may ask for."),
+        .used("Maximum session timeout that a classic group member may request."),
     broker("group.max.size", Int)
         .default("2147483647")
         .at_least(1)
-        .used("Most members of a classic group."),
+        .used("Maximum number of members in a classic group."),
     broker("group.min.session.timeout.ms", Int)
         .default("6000")
-        .used("Shortest session timeout a classic group member may ask for."),
+        .used("Minimum session timeout that a classic group member may request."),
     broker("offset.metadata.max.bytes", Int)
         .default("4096")
         .high()
-        .used("Largest metadata string of a committed offset."),
+        .used("Maximum size of the metadata string in an offset commit."),
     broker("offsets.commit.timeout.ms", Int)
         .default("5000")
         .at_least(1)
         .high()
-        .used("How long a group's record may take to be committed."),
+        .used("Timeout for offset commits and other writes to `__consumer_offsets`."),
     broker("offsets.load.buffer.size", Int)
         .default("5242880")
         .at_least(1)
@@ -120,12 +125,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("600000")
         .at_least(1)
         .high()
-        .used("How often expired offsets are looked for."),
-    broker("offsets.retention.minutes", Int)
-        .default("10080")
-        .at_least(1)
-        .high()
-        .used("How long offsets stay after their group is empty or no longer subscribed."),
+        .used("Interval between checks for expired committed offsets."),
+    broker("offsets.retention.minutes", Int).default("10080").at_least(1).high().used(
+        "How long committed offsets are kept after their group becomes empty or \
+             unsubscribes from the topic.",
+    ),
     broker("offsets.topic.compression.codec", Int)
         .default("0")
         .high()
@@ -134,10 +138,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("50")
         .at_least(1)
         .high()
-        .used("Partitions of `__consumer_offsets`, when it is created."),
+        .used("Number of partitions that `__consumer_offsets` is created with."),
     broker("offsets.topic.replication.factor", Short).default("3").at_least(1).high().used(
-        "Replicas of `__consumer_offsets`, when it is created; fewer while there are fewer \
-         brokers.",
+        "Replication factor that `__consumer_offsets` is created with; lower while the cluster \
+         has fewer brokers.",
     ),
     broker("offsets.topic.segment.bytes", Int)
         .default("104857600")

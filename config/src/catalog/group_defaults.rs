@@ -11,12 +11,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("false")
         .internal()
         .cluster_wide()
-        .used("Whether dead letters carry the record's key, value and headers."),
+        .used(
+            "Whether dead letter queue (DLQ) records include the original key, value and headers.",
+        ),
     broker("group.errors.deadletterqueue.topic.name", String)
         .default("")
         .internal()
         .cluster_wide()
-        .used("The dead letter topic of share groups that do not set one; empty for none."),
+        .used("Default dead letter queue (DLQ) topic of share groups; empty means none."),
     broker("group.share.auto.offset.reset", String)
         .default("latest")
         .offset_reset()

@@ -8,8 +8,8 @@ use crate::value::Kind::{Int, List, Long, String};
 
 pub(super) const KEYS: &[ConfigKey] = &[
     broker("advertised.listeners", List).distinct().high().used(
-        "Addresses that clients are told to connect to; unset means those of `listeners`, \
-         `auto` answers each connection by where it comes from.",
+        "Addresses that the broker advertises to clients. If unset, `listeners` is used; `auto` \
+         picks an address for each connection, based on where the client connects from.",
     ),
     broker("background.threads", Int)
         .default("10")
@@ -19,7 +19,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .ignored(reason::THREADS),
     broker("connections.max.idle.ms", Long)
         .default("600000")
-        .used("A connection that carried nothing for this long is closed."),
+        .used("Idle timeout: a connection without traffic for this long is closed."),
     broker("controller.listener.names", List).distinct().high().used(
         "Names of the listeners that serve the controller quorum; they are never advertised \
          to clients.",
@@ -31,20 +31,22 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("fetch.max.bytes", Int)
         .default("57671680")
         .at_least(1_024)
-        .used("Most bytes that one fetch answers with, whatever the client asked for."),
+        .used("Maximum size of a fetch response, even if the client requests more."),
     broker("fetch.purgatory.purge.interval.requests", Int)
         .default("1000")
         .ignored(reason::PURGATORY),
-    broker("inter.broker.listener.name", String)
-        .used("Name of the listener that brokers use among themselves."),
+    broker("inter.broker.listener.name", String).used(
+        "Name of the inter-broker listener. Unlike Kafka, Ottla replicates over the \
+             controller listener.",
+    ),
     broker("listener.security.protocol.map", String)
         .default("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT")
         .low()
         .per_broker()
-        .used("Which security protocol each listener name speaks, as `NAME:PROTOCOL` pairs."),
+        .used("Maps listener names to security protocols, as `NAME:PROTOCOL` pairs."),
     broker("listeners", List).default("PLAINTEXT://:9092").distinct().high().per_broker().used(
-        "Addresses to listen on, as `NAME://host:port` separated by commas; an empty host is \
-         every interface, port 0 any free port.",
+        "Comma-separated addresses to listen on, as `NAME://host:port`. An empty host binds all \
+         interfaces; port 0 picks a free port.",
     ),
     broker("log.cleaner.threads", Int)
         .default("1")
@@ -56,30 +58,30 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(0)
         .cluster_wide()
         .used(
-            "Most connections accepted in one second, taken over the quota windows. With \
-             `listener.name.X.` before it, of one listener.",
+            "Maximum number of new connections per second, averaged over the quota windows. \
+             Prefix the key with `listener.name.X.` to limit one listener.",
         ),
     broker("max.connections", Int).default("2147483647").at_least(0).cluster_wide().used(
-        "Most connections that this broker keeps open at once. With `listener.name.X.` before \
-             it, of one listener.",
+        "Maximum number of open connections on this broker. Prefix the key with \
+         `listener.name.X.` to limit one listener.",
     ),
     broker("max.connections.per.ip", Int)
         .default("2147483647")
         .at_least(0)
         .cluster_wide()
-        .used("Most connections from one address at once."),
+        .used("Maximum number of open connections from one IP address."),
     broker("max.connections.per.ip.overrides", String)
         .default("")
         .cluster_wide()
-        .used("Exceptions to `max.connections.per.ip`, as `host:count` pairs."),
+        .used("Per-host overrides of `max.connections.per.ip`, as `host:count` pairs."),
     broker("max.incremental.fetch.session.cache.slots", Int)
         .default("1000")
         .at_least(0)
-        .used("Incremental fetch sessions kept at once."),
+        .used("Maximum number of cached incremental fetch sessions."),
     broker("max.request.partition.size.limit", Int)
         .default("2000")
         .at_least(1)
-        .used("Most partitions that one DescribeTopicPartitions answer holds."),
+        .used("Maximum number of partitions in a DescribeTopicPartitions response."),
     broker("num.io.threads", Int)
         .default("8")
         .at_least(1)
@@ -97,8 +99,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("1000")
         .ignored(reason::PURGATORY),
     broker("queued.max.request.bytes", Long).default("-1").used(
-        "Memory that requests may take between the socket and their answer; -1 lets the \
-         broker choose.",
+        "Memory limit for in-flight requests, from reading a request until its response; -1 \
+         lets the broker choose.",
     ),
     broker("queued.max.requests", Int).default("500").at_least(1).high().ignored(reason::THREADS),
     broker("request.timeout.ms", Int).default("30000").high().ignored(reason::PEERS),
@@ -106,26 +108,26 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("PLAINTEXT")
         .one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
         .used(
-            "Security protocol among brokers; the listener of that name is used when \
-         `inter.broker.listener.name` is unset.",
+            "Inter-broker security protocol; selects the listener of that name if \
+             `inter.broker.listener.name` is unset.",
         ),
     broker("socket.connection.setup.timeout.max.ms", Long).default("30000").ignored(reason::PEERS),
     broker("socket.connection.setup.timeout.ms", Long).default("10000").ignored(reason::PEERS),
-    broker("socket.listen.backlog.size", Int)
-        .default("50")
-        .at_least(1)
-        .used("Connections that may wait to be accepted; 1024 unless it is set."),
-    broker("socket.receive.buffer.bytes", Int)
-        .default("102400")
-        .high()
-        .used("Receive buffer of client sockets; left to the operating system unless it is set."),
+    broker("socket.listen.backlog.size", Int).default("50").at_least(1).used(
+        "TCP listen backlog: how many connections may wait to be accepted. If unset, Ottla \
+             uses 1024.",
+    ),
+    broker("socket.receive.buffer.bytes", Int).default("102400").high().used(
+        "Receive buffer size (SO_RCVBUF) of client sockets. If unset, the operating system \
+             chooses it.",
+    ),
     broker("socket.request.max.bytes", Int)
         .default("104857600")
         .at_least(1)
         .high()
-        .used("Largest request frame that is read; a larger one closes the connection."),
-    broker("socket.send.buffer.bytes", Int)
-        .default("102400")
-        .high()
-        .used("Send buffer of client sockets; left to the operating system unless it is set."),
+        .used("Maximum size of a request; a larger request closes the connection."),
+    broker("socket.send.buffer.bytes", Int).default("102400").high().used(
+        "Send buffer size (SO_SNDBUF) of client sockets. If unset, the operating system \
+             chooses it.",
+    ),
 ];

@@ -9,15 +9,16 @@ use crate::value::Kind::{Boolean, Int, List, Long, String};
 pub(super) const KEYS: &[ConfigKey] = &[
     broker("broker.heartbeat.interval.ms", Int)
         .default("2000")
-        .used("Time between two heartbeats of a broker; at most half a second is waited."),
+        .used("Interval between broker heartbeats; Ottla caps it at 500 ms."),
     broker("broker.id", Int).default("-1").high().used("Older name of `node.id`."),
     broker("broker.rack", String).used(
-        "Where this broker stands; replicas are spread over racks, and clients may read from \
-         their own.",
+        "Rack or availability zone of this broker. Replicas are spread across racks, and \
+         consumers can fetch from a replica in their own rack.",
     ),
-    broker("broker.session.timeout.ms", Int)
-        .default("9000")
-        .used("A broker that was silent for this long is fenced: clients are not sent to it."),
+    broker("broker.session.timeout.ms", Int).default("9000").used(
+        "A broker that sends no heartbeat for this long is fenced, and clients are no \
+             longer directed to it.",
+    ),
     broker("controller.performance.always.log.threshold.ms", Long)
         .default("2000")
         .at_least(0)
@@ -40,7 +41,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("")
         .non_empty_list()
         .high()
-        .used("Where nodes that vote on the cluster metadata are, as `host:port`."),
+        .used("Addresses of the controllers in the metadata quorum, as `host:port`."),
     broker("controller.quorum.election.backoff.max.ms", Int)
         .default("1000")
         .at_least(0)
@@ -79,7 +80,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("")
         .non_empty_list()
         .high()
-        .used("Nodes that vote on the cluster metadata, as `id@host:port`."),
+        .used("Voters of the metadata quorum, as `id@host:port`."),
     broker("controller.socket.timeout.ms", Int).default("30000").ignored(reason::PEERS),
     broker("initial.broker.registration.timeout.ms", Int).default("60000").ignored(reason::STARTUP),
     broker("internal.metadata.delete.delay.millis", Long)
@@ -133,7 +134,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("1")
         .at_least(0)
         .high()
-        .used("Number of this node, unique in its cluster; Ottla uses 1 when it is not set."),
+        .used("Id of this node, unique in its cluster. If unset, Ottla uses 1."),
     broker("num.recovery.threads.per.data.dir", Int)
         .default("2")
         .at_least(1)
@@ -150,7 +151,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("broker,controller")
         .each_of(&["broker", "controller"])
         .high()
-        .used("What this process is: `broker`, `controller` or both; unset means both."),
+        .used("Roles of this node: `broker`, `controller` or both (the default)."),
     broker("server.max.startup.time.ms", Long)
         .default("9223372036854775807")
         .at_least(0)

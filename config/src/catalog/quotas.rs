@@ -55,12 +55,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("11")
         .at_least(1)
         .low()
-        .used("Windows over which clients' quotas are counted."),
+        .used("Number of sample windows over which client quotas are measured."),
     broker("quota.window.size.seconds", Int)
         .default("1")
         .at_least(1)
         .low()
-        .used("Length of each of these windows."),
+        .used("Length of each sample window for client quotas."),
     broker("replication.quota.window.num", Int)
         .default("11")
         .at_least(1)

@@ -7,37 +7,29 @@ use crate::key::{ConfigKey, broker};
 use crate::value::Kind::{Boolean, Int, Long, String};
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    broker("auto.create.topics.enable", Boolean)
-        .default("true")
-        .high()
-        .used("Whether a metadata or produce request for an unknown topic creates it."),
+    broker("auto.create.topics.enable", Boolean).default("true").high().used(
+        "Whether an unknown topic is created automatically when a client, such as a \
+             producer, requests its metadata.",
+    ),
     broker("auto.leader.rebalance.enable", Boolean)
         .default("true")
         .high()
-        .used("Whether leadership goes back to preferred replicas by itself."),
+        .used("Whether leadership moves back to preferred replicas automatically."),
     broker("controlled.shutdown.enable", Boolean)
         .default("true")
-        .used("Whether leadership is moved to other brokers before this one stops."),
+        .used("Whether this broker transfers leadership to other brokers before it shuts down."),
     broker("default.replication.factor", Int)
         .default("1")
-        .used("Replicas of a topic that is created without a number."),
+        .used("Default replication factor for new topics."),
     broker("delete.topic.enable", Boolean)
         .default("true")
         .high()
         .used("Whether topics may be deleted."),
-    broker("leader.imbalance.check.interval.seconds", Long)
-        .default("300")
-        .at_least(1)
-        .high()
-        .used("Time between two looks whether preferred replicas lead."),
-    broker("replica.fetch.backoff.ms", Int)
-        .default("1000")
-        .at_least(0)
-        .ignored(reason::PEERS),
-    broker("replica.fetch.max.bytes", Int)
-        .default("1048576")
-        .at_least(0)
-        .ignored(reason::PEERS),
+    broker("leader.imbalance.check.interval.seconds", Long).default("300").at_least(1).high().used(
+        "Interval between checks for partitions that are not led by their preferred replica.",
+    ),
+    broker("replica.fetch.backoff.ms", Int).default("1000").at_least(0).ignored(reason::PEERS),
+    broker("replica.fetch.max.bytes", Int).default("1048576").at_least(0).ignored(reason::PEERS),
     broker("replica.fetch.min.bytes", Int).default("1").high().ignored(reason::PEERS),
     broker("replica.fetch.response.max.bytes", Int)
         .default("10485760")
@@ -48,15 +40,16 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("5000")
         .high()
         .ignored(reason::PEERS),
-    broker("replica.lag.time.max.ms", Long)
-        .default("30000")
-        .high()
-        .used("A replica that did not have everything for this long is not in sync."),
-    broker("replica.selector.class", String)
-        .used(
-            "Which replica a consumer with a `client.rack` is sent to (KIP-392): the leader, which null \
-             means, too, or with Kafka's RackAwareReplicaSelector one in its rack. Both are built in.",
-        ),
+    broker("replica.lag.time.max.ms", Long).default("30000").high().used(
+        "A follower that has not caught up for this long is removed from the in-sync \
+             replicas (ISR).",
+    ),
+    broker("replica.selector.class", String).used(
+        "Selects the replica that a consumer with `client.rack` fetches from (follower \
+             fetching, KIP-392). Kafka's LeaderSelector, also used if unset, picks the leader; \
+             RackAwareReplicaSelector picks a replica in the consumer's rack. Both are built \
+             in.",
+    ),
     broker("replica.socket.receive.buffer.bytes", Int)
         .default("65536")
         .high()

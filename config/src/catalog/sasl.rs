@@ -8,12 +8,15 @@ use crate::value::Kind::{Boolean, Class, Double, Int, List, Long, Password, Shor
 
 pub(super) const KEYS: &[ConfigKey] = &[
     broker("sasl.client.callback.handler.class", Class).ignored(reason::LOGIN),
-    broker("sasl.enabled.mechanisms", List)
-        .default("GSSAPI")
-        .distinct()
-        .per_broker()
-        .used("How clients authenticate: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. The default, Kerberos, is not served."),
-    broker("sasl.jaas.config", Password).per_broker().used("Accounts of a mechanism, as `MODULE required user_NAME=\"PASSWORD\";`, under `listener.name.X.MECHANISM.sasl.jaas.config`."),
+    broker("sasl.enabled.mechanisms", List).default("GSSAPI").distinct().per_broker().used(
+        "SASL mechanisms for client authentication: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, \
+             OAUTHBEARER. The default, GSSAPI (Kerberos), is not supported.",
+    ),
+    broker("sasl.jaas.config", Password).per_broker().used(
+        "JAAS configuration with the users and passwords of a SASL mechanism, as `MODULE \
+         required user_NAME=\"PASSWORD\";`. Set it as \
+         `listener.name.X.MECHANISM.sasl.jaas.config`.",
+    ),
     broker("sasl.kerberos.kinit.cmd", String)
         .default("/usr/bin/kinit")
         .per_broker()
@@ -56,25 +59,24 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("0.05")
         .per_broker()
         .ignored(reason::LOGIN),
-    broker("sasl.login.retry.backoff.max.ms", Long)
-        .default("10000")
-        .low()
-        .ignored(reason::LOGIN),
+    broker("sasl.login.retry.backoff.max.ms", Long).default("10000").low().ignored(reason::LOGIN),
     broker("sasl.login.retry.backoff.ms", Long).default("100").low().ignored(reason::LOGIN),
-    broker("sasl.mechanism.controller.protocol", String)
-        .default("GSSAPI")
-        .high()
-        .used("How brokers authenticate to each other; the controller listener's first mechanism where it does not have this one."),
+    broker("sasl.mechanism.controller.protocol", String).default("GSSAPI").high().used(
+        "SASL mechanism for authentication between brokers. If the controller listener does \
+             not enable it, that listener's first mechanism is used.",
+    ),
     broker("sasl.mechanism.inter.broker.protocol", String)
         .default("GSSAPI")
         .per_broker()
         .ignored(reason::LOGIN),
-    broker("sasl.oauthbearer.allow.unverified.audience", Boolean)
-        .default("false")
-        .used("Whether tokens are taken that were made for others. Otherwise `sasl.oauthbearer.expected.audience` names who is meant."),
-    broker("sasl.oauthbearer.allow.unverified.issuer", Boolean)
-        .default("false")
-        .used("Whether it does not matter who has issued a token. Otherwise the log asks for `sasl.oauthbearer.expected.issuer`."),
+    broker("sasl.oauthbearer.allow.unverified.audience", Boolean).default("false").used(
+        "Whether OAuth tokens are accepted for any audience. If false, set \
+             `sasl.oauthbearer.expected.audience`.",
+    ),
+    broker("sasl.oauthbearer.allow.unverified.issuer", Boolean).default("false").used(
+        "Confirms that OAuth tokens from any issuer are acceptable. If false, the broker \
+             logs a warning when `sasl.oauthbearer.expected.issuer` is unset.",
+    ),
     broker("sasl.oauthbearer.assertion.algorithm", String)
         .default("RS256")
         .one_of_ignore_case(&["ES256", "RS256"])
@@ -97,35 +99,38 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("sasl.oauthbearer.assertion.claim.sub", String).ignored(reason::LOGIN),
     broker("sasl.oauthbearer.assertion.file", String).ignored(reason::LOGIN),
     broker("sasl.oauthbearer.assertion.private.key.file", String).ignored(reason::LOGIN),
-    broker("sasl.oauthbearer.assertion.private.key.passphrase", Password)
-        .ignored(reason::LOGIN),
+    broker("sasl.oauthbearer.assertion.private.key.passphrase", Password).ignored(reason::LOGIN),
     broker("sasl.oauthbearer.assertion.template.file", String).ignored(reason::LOGIN),
     broker("sasl.oauthbearer.client.credentials.client.id", String).ignored(reason::LOGIN),
-    broker("sasl.oauthbearer.client.credentials.client.secret", Password)
-        .ignored(reason::LOGIN),
+    broker("sasl.oauthbearer.client.credentials.client.secret", Password).ignored(reason::LOGIN),
     broker("sasl.oauthbearer.clock.skew.seconds", Int)
         .default("30")
         .low()
-        .used("How far the clocks of broker and issuer may be apart."),
-    broker("sasl.oauthbearer.expected.audience", List)
-        .default("")
-        .distinct()
-        .high()
-        .used("One of these has to be the audience of a token; where it is empty, tokens that have one are refused."),
-    broker("sasl.oauthbearer.expected.issuer", String).high().used("Who has to have issued a token; unset takes those of everybody whose key is known."),
-    broker("sasl.oauthbearer.jwks.endpoint.refresh.ms", Long)
-        .default("3600000")
-        .low()
-        .used("How often a server is asked for the keys that sign tokens; a token with an unknown key has it asked at once."),
+        .used("Allowed clock skew between the broker and the OAuth token issuer."),
+    broker("sasl.oauthbearer.expected.audience", List).default("").distinct().high().used(
+        "Accepted audiences (`aud` claim); an OAuth token must have one of them. If empty, \
+             tokens with an audience are rejected.",
+    ),
+    broker("sasl.oauthbearer.expected.issuer", String).high().used(
+        "Required issuer (`iss` claim) of OAuth tokens. If unset, any issuer with a known \
+         signing key is accepted.",
+    ),
+    broker("sasl.oauthbearer.jwks.endpoint.refresh.ms", Long).default("3600000").low().used(
+        "Interval between refreshes of the signing keys from the JWKS endpoint; a token \
+             with an unknown key triggers an immediate refresh.",
+    ),
     broker("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Long)
         .default("10000")
         .low()
-        .used("How long a server of keys is left alone at most after it was asked in vain."),
-    broker("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Long)
-        .default("100")
-        .low()
-        .used("How long a server of keys is left alone at first after it was asked in vain; each time twice as long."),
-    broker("sasl.oauthbearer.jwks.endpoint.url", String).used("The keys that sign tokens: `https://…` or `http://…`, or `file:///PATH`, read again when the file changes; without them no token is taken."),
+        .used("Maximum retry backoff after a failed request to the JWKS endpoint."),
+    broker("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Long).default("100").low().used(
+        "Initial retry backoff after a failed request to the JWKS endpoint; it doubles with \
+             each failure.",
+    ),
+    broker("sasl.oauthbearer.jwks.endpoint.url", String).used(
+        "URL of the JWKS with the signing keys of OAuth tokens: `https://…`, `http://…` or \
+         `file:///PATH`. A file is reloaded when it changes. If unset, all tokens are rejected.",
+    ),
     broker("sasl.oauthbearer.jwt.retriever.class", Class)
         .default("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever")
         .ignored(reason::LOGIN),
@@ -140,8 +145,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("sasl.oauthbearer.sub.claim.name", String)
         .default("sub")
         .low()
-        .used("The claim of a token that is the user's name."),
+        .used("The OAuth token claim that contains the user name (principal)."),
     broker("sasl.oauthbearer.token.endpoint.url", String).ignored(reason::LOGIN),
     broker("sasl.server.callback.handler.class", Class).ignored(reason::SERVER_CALLBACK),
-    broker("sasl.server.max.receive.size", Int).default("524288").used("Longest message of a client that is not authenticated yet."),
+    broker("sasl.server.max.receive.size", Int)
+        .default("524288")
+        .used("Maximum size of a message from a client that has not yet authenticated."),
 ];

@@ -11,17 +11,18 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("false")
         .cluster_wide()
         .used(
-            "Whether the dead letter topic that a share group names is created when it is needed.",
+            "Whether a share group's dead letter queue (DLQ) topic is created automatically \
+             when it is needed.",
         ),
     broker("errors.deadletterqueue.topic.name.prefix", String)
         .default("dlq.")
         .cluster_wide()
-        .used("What names of dead letter topics begin with; any name will do if it is empty."),
+        .used("Required name prefix of dead letter queue (DLQ) topics; empty allows any name."),
     broker("group.share.assignment.interval.ms", Int)
         .default("1000")
         .at_least(0)
         .cluster_wide()
-        .used("How much time lies between two assignments of a share group, at least."),
+        .used("Minimum interval between assignment updates of a share group."),
     broker("group.share.assignor.offload.enable", Boolean)
         .default("true")
         .internal()
@@ -34,7 +35,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("group.share.delivery.count.limit", Int)
         .default("5")
         .between(2, 10)
-        .used("How often a record is given to members of a share group before it is given up."),
+        .used("Maximum number of delivery attempts for a record in a share group."),
     broker("group.share.dlq.manager.class.name", String)
         .default("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager")
         .internal()
@@ -42,73 +43,73 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("group.share.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
-        .used("How often members of share groups are to say that they live."),
+        .used("Heartbeat interval for members of share groups."),
     broker("group.share.initialize.retry.interval.ms", Int)
         .default("30000")
         .at_least(1)
         .low()
         .internal()
-        .used("When a share group asks again for a partition that it could not begin to read."),
+        .used("Interval at which a share group retries initializing a share partition."),
     broker("group.share.max.assignment.interval.ms", Int)
         .default("15000")
         .at_least(0)
-        .used("Longest assignment interval that a share group may be given."),
+        .used("Upper bound for a group's `share.assignment.interval.ms`."),
     broker("group.share.max.delivery.count.limit", Int)
         .default("10")
         .between(5, 25)
-        .used("Most deliveries that a share group may be given."),
+        .used("Upper bound for a group's `share.delivery.count.limit`."),
     broker("group.share.max.heartbeat.interval.ms", Int)
         .default("15000")
         .at_least(1)
-        .used("Longest heartbeat interval that a share group may be given."),
+        .used("Upper bound for a group's `share.heartbeat.interval.ms`."),
     broker("group.share.max.partition.max.record.locks", Int)
         .default("4000")
         .between(2_000, 10_000)
-        .used("Most records under way that a share group may be given."),
+        .used("Upper bound for a group's `share.partition.max.record.locks`."),
     broker("group.share.max.record.lock.duration.ms", Int)
         .default("60000")
         .between(30_000, 3_600_000)
-        .used("Longest lock that a share group may be given."),
+        .used("Upper bound for a group's `share.record.lock.duration.ms`."),
     broker("group.share.max.session.timeout.ms", Int)
         .default("60000")
         .at_least(1)
-        .used("Longest session timeout that a share group may be given."),
-    broker("group.share.max.share.sessions", Int)
-        .default("2000")
-        .at_least(1)
-        .used("Most members of share groups that read from this broker."),
+        .used("Upper bound for a group's `share.session.timeout.ms`."),
+    broker("group.share.max.share.sessions", Int).default("2000").at_least(1).used(
+        "Maximum number of share sessions on this broker, one per member that fetches from \
+             it.",
+    ),
     broker("group.share.max.size", Int)
         .default("200")
         .between(1, 1_000)
-        .used("Most members of a share group."),
+        .used("Maximum number of members in a share group."),
     broker("group.share.min.assignment.interval.ms", Int)
         .default("0")
         .at_least(0)
-        .used("Shortest assignment interval that a share group may be given."),
+        .used("Lower bound for a group's `share.assignment.interval.ms`."),
     broker("group.share.min.delivery.count.limit", Int)
         .default("2")
         .between(2, 5)
-        .used("Fewest deliveries that a share group may be given."),
+        .used("Lower bound for a group's `share.delivery.count.limit`."),
     broker("group.share.min.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
-        .used("Shortest heartbeat interval that a share group may be given."),
+        .used("Lower bound for a group's `share.heartbeat.interval.ms`."),
     broker("group.share.min.partition.max.record.locks", Int)
         .default("100")
         .between(100, 2_000)
-        .used("Fewest records under way that a share group may be given."),
+        .used("Lower bound for a group's `share.partition.max.record.locks`."),
     broker("group.share.min.record.lock.duration.ms", Int)
         .default("15000")
         .between(1_000, 30_000)
-        .used("Shortest lock that a share group may be given."),
+        .used("Lower bound for a group's `share.record.lock.duration.ms`."),
     broker("group.share.min.session.timeout.ms", Int)
         .default("45000")
         .at_least(1)
-        .used("Shortest session timeout that a share group may be given."),
+        .used("Lower bound for a group's `share.session.timeout.ms`."),
     broker("group.share.partition.max.record.locks", Int)
         .default("2000")
         .between(100, 10_000)
-        .used("How many records of a partition may be under way in a share group."),
+        .used("Maximum number of in-flight records per partition in a share group."),
     broker("group.share.persister.class.name", String)
         .default("org.apache.kafka.server.share.persister.DefaultStatePersister")
         .internal()
@@ -116,11 +117,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("group.share.record.lock.duration.ms", Int)
         .default("30000")
         .between(1_000, 3_600_000)
-        .used("How long a record is a member of a share group's alone."),
-    broker("group.share.session.timeout.ms", Int)
-        .default("45000")
-        .at_least(1)
-        .used("How long a member of a share group may be silent."),
+        .used("How long a share group member holds the acquisition lock on a record."),
+    broker("group.share.session.timeout.ms", Int).default("45000").at_least(1).used(
+        "Session timeout in share groups: a member without a heartbeat for this long is \
+             removed.",
+    ),
     broker("share.coordinator.append.linger.ms", Int)
         .default("-1")
         .at_least(-1)
@@ -144,7 +145,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("share.coordinator.snapshot.update.records.per.snapshot", Int)
         .default("500")
         .between(0, 500)
-        .used("After how many changes the whole state of a partition is written again."),
+        .used("Number of update records between two snapshots of a share partition's state."),
     broker("share.coordinator.state.topic.compression.codec", Int)
         .default("0")
         .high()
@@ -153,25 +154,25 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("2")
         .at_least(1)
         .high()
-        .used("`min.insync.replicas` of `__share_group_state`; at most its replicas."),
+        .used("`min.insync.replicas` of `__share_group_state`, capped at its replication factor."),
     broker("share.coordinator.state.topic.num.partitions", Int)
         .default("50")
         .at_least(1)
         .high()
-        .used("Partitions of `__share_group_state`, when it is created."),
+        .used("Number of partitions that `__share_group_state` is created with."),
     broker("share.coordinator.state.topic.prune.interval.ms", Int)
         .default("300000")
         .at_least(1)
         .low()
         .internal()
-        .used("How often old records of `__share_group_state` are let go of."),
+        .used("Interval at which old records are deleted from `__share_group_state`."),
     broker("share.coordinator.state.topic.replication.factor", Short)
         .default("3")
         .at_least(1)
         .high()
         .used(
-            "Replicas of `__share_group_state`, when it is created; fewer while there are \
-             fewer brokers.",
+            "Replication factor that `__share_group_state` is created with; lower while the \
+             cluster has fewer brokers.",
         ),
     broker("share.coordinator.state.topic.segment.bytes", Int)
         .default("104857600")
@@ -183,7 +184,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("5000")
         .at_least(1)
         .high()
-        .used("How long the state of a share group may take to be committed."),
+        .used("Timeout for committing a write of share group state."),
     broker("share.fetch.purgatory.purge.interval.requests", Int)
         .default("1000")
         .ignored(reason::PURGATORY),

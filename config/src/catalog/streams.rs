@@ -11,12 +11,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("10000")
         .at_least(0)
         .internal()
-        .used("How many records the copy of a task's state may lack to count as caught up."),
+        .used("Maximum lag, in records, at which a replica of a task's state counts as caught up."),
     broker("group.streams.assignment.interval.ms", Int)
         .default("1000")
         .at_least(0)
         .cluster_wide()
-        .used("How much time lies between two assignments of a streams group, at least."),
+        .used("Minimum interval between assignment updates of a streams group."),
     broker("group.streams.assignor.offload.enable", Boolean)
         .default("true")
         .internal()
@@ -25,11 +25,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("group.streams.assignors", List)
         .default("sticky")
         .distinct()
-        .used("Who gets which tasks; there is `sticky`."),
+        .used("Task assignors for streams groups; only `sticky` is available."),
     broker("group.streams.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
-        .used("How often members of streams groups are to say that they live."),
+        .used("Heartbeat interval for members of streams groups."),
     broker("group.streams.initial.rebalance.delay.ms", Int)
         .default("3000")
         .at_least(0)
@@ -37,23 +37,23 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("group.streams.max.assignment.interval.ms", Int)
         .default("15000")
         .at_least(0)
-        .used("Longest assignment interval that a streams group may be given."),
+        .used("Upper bound for a group's `streams.assignment.interval.ms`."),
     broker("group.streams.max.heartbeat.interval.ms", Int)
         .default("15000")
         .at_least(1)
-        .used("Longest heartbeat interval that a streams group may be given."),
+        .used("Upper bound for a group's `streams.heartbeat.interval.ms`."),
     broker("group.streams.max.session.timeout.ms", Int)
         .default("60000")
         .at_least(1)
-        .used("Longest session timeout that a streams group may be given."),
+        .used("Upper bound for a group's `streams.session.timeout.ms`."),
     broker("group.streams.max.size", Int)
         .default("2147483647")
         .at_least(1)
-        .used("Most members of a streams group."),
+        .used("Maximum number of members in a streams group."),
     broker("group.streams.max.standby.replicas", Int)
         .default("2")
         .at_least(0)
-        .used("Most copies of each task's state that a streams group may be given."),
+        .used("Upper bound for a group's `streams.num.standby.replicas`."),
     broker("group.streams.max.warmup.replicas", Int)
         .default("20")
         .at_least(0)
@@ -62,41 +62,41 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("group.streams.min.assignment.interval.ms", Int)
         .default("0")
         .at_least(0)
-        .used("Shortest assignment interval that a streams group may be given."),
+        .used("Lower bound for a group's `streams.assignment.interval.ms`."),
     broker("group.streams.min.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
-        .used("Shortest heartbeat interval that a streams group may be given."),
+        .used("Lower bound for a group's `streams.heartbeat.interval.ms`."),
     broker("group.streams.min.session.timeout.ms", Int)
         .default("45000")
         .at_least(1)
-        .used("Shortest session timeout that a streams group may be given."),
+        .used("Lower bound for a group's `streams.session.timeout.ms`."),
     broker("group.streams.min.task.offset.interval.ms", Int)
         .default("15000")
         .at_least(1)
         .internal()
-        .used("Shortest task offset interval that a streams group may be given."),
+        .used("Lower bound for a group's `streams.task.offset.interval.ms`."),
     broker("group.streams.num.standby.replicas", Int)
         .default("0")
         .at_least(0)
-        .used("How many copies of each task's state other processes keep."),
+        .used("Number of standby replicas of each task's state, kept by other processes."),
     broker("group.streams.num.warmup.replicas", Int)
         .default("2")
         .at_least(0)
         .internal()
         .ignored(reason::WARMUP),
     broker("group.streams.rack.aware.assignment.tags", List).default("").distinct().low().used(
-        "Client tags that members of streams groups have to have; those without are told so.",
+        "Client tags that streams group members must set; a member that lacks one is notified.",
     ),
-    broker("group.streams.session.timeout.ms", Int)
-        .default("45000")
-        .at_least(1)
-        .used("How long a member of a streams group may be silent."),
+    broker("group.streams.session.timeout.ms", Int).default("45000").at_least(1).used(
+        "Session timeout in streams groups: a member without a heartbeat for this long is \
+             removed.",
+    ),
     broker("group.streams.task.offset.interval.ms", Int)
         .default("60000")
         .at_least(1)
         .internal()
-        .used("How often members tell how far they have copied the state of tasks."),
+        .used("Interval at which members report the changelog offsets of their tasks."),
     broker("group.streams.topology.description.plugin.class", Class)
         .ignored(reason::TOPOLOGY_PLUGIN),
 ];

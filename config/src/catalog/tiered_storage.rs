@@ -15,20 +15,20 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("false")
         .cluster_wide()
         .used(
-            "Whether a new replica gets only what the second tier lacks, and not all that the others \
-             have on their disks.",
+            "Whether a new replica copies only the records that are not yet in tiered storage, \
+             instead of the whole local log.",
         ),
     broker("remote.fetch.max.wait.ms", Int).default("500").at_least(1).cluster_wide().used(
-        "How long a fetch waits for the store before it is answered without records; \
-             the read goes on for the next one.",
+        "How long a fetch waits for the object store before it returns without records; the \
+         read continues for the next fetch.",
     ),
     broker("remote.list.offsets.request.timeout.ms", Long)
         .default("30000")
         .at_least(1)
         .cluster_wide()
         .used(
-            "How long a lookup by time waits for the store where the client names no time \
-             of its own.",
+            "Timeout of a ListOffsets timestamp lookup in tiered storage, if the request sets \
+             none.",
         ),
     broker("remote.log.index.file.cache.total.size.bytes", Long)
         .default("1073741824")
@@ -46,38 +46,38 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("10")
         .at_least(1)
         .cluster_wide()
-        .used("Partitions that are copied to the store at once."),
+        .used("Maximum number of partitions that upload to tiered storage concurrently."),
     broker("remote.log.manager.copy.max.bytes.per.second", Long)
         .default("9223372036854775807")
         .at_least(1)
         .cluster_wide()
-        .used("Most bytes that are copied to the store in a second."),
-    broker("remote.log.manager.copy.quota.window.num", Int)
-        .default("11")
-        .at_least(1)
-        .used("Windows over which that is measured, the current one included."),
+        .used("Maximum bytes per second uploaded to tiered storage."),
+    broker("remote.log.manager.copy.quota.window.num", Int).default("11").at_least(1).used(
+        "Number of sample windows for the tiered storage read quota, including the current \
+             one.",
+    ),
     broker("remote.log.manager.copy.quota.window.size.seconds", Int)
         .default("1")
         .at_least(1)
-        .used("Length of each of them."),
+        .used("Length of each sample window for the tiered storage read quota."),
     broker("remote.log.manager.expiration.thread.pool.size", Int)
         .default("10")
         .at_least(1)
         .cluster_wide()
-        .used("Partitions whose objects are deleted at once."),
+        .used("Maximum number of partitions that delete from tiered storage concurrently."),
     broker("remote.log.manager.fetch.max.bytes.per.second", Long)
         .default("9223372036854775807")
         .at_least(1)
         .cluster_wide()
-        .used("Most bytes that are read from the store in a second."),
-    broker("remote.log.manager.fetch.quota.window.num", Int)
-        .default("11")
-        .at_least(1)
-        .used("Windows over which that is measured, the current one included."),
+        .used("Maximum bytes per second read from tiered storage."),
+    broker("remote.log.manager.fetch.quota.window.num", Int).default("11").at_least(1).used(
+        "Number of sample windows for the tiered storage read quota, including the current \
+             one.",
+    ),
     broker("remote.log.manager.fetch.quota.window.size.seconds", Int)
         .default("1")
         .at_least(1)
-        .used("Length of each of them."),
+        .used("Length of each sample window for the tiered storage read quota."),
     broker("remote.log.manager.follower.thread.pool.size", Int)
         .default("2")
         .at_least(1)
@@ -87,25 +87,25 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("30000")
         .at_least(1)
         .low()
-        .used("How often it is looked for what is to be copied or deleted."),
+        .used("Interval between checks for segments to upload to or delete from tiered storage."),
     broker("remote.log.manager.task.retry.backoff.max.ms", Long)
         .default("30000")
         .at_least(1)
         .low()
         .internal()
-        .used("Longest pause after a failure of the store."),
+        .used("Maximum retry backoff after an object store failure."),
     broker("remote.log.manager.task.retry.backoff.ms", Long)
         .default("500")
         .at_least(1)
         .low()
         .internal()
-        .used("First pause after a failure of the store; it doubles with each."),
+        .used("Initial retry backoff after an object store failure; it doubles with each failure."),
     broker("remote.log.manager.task.retry.jitter", Double)
         .default("0.2")
         .fraction_up_to_half()
         .low()
         .internal()
-        .used("Share by which such a pause may be longer or shorter."),
+        .used("Fraction by which the object store retry backoff varies at random."),
     broker("remote.log.manager.thread.pool.size", Int)
         .default("2")
         .at_least(1)
@@ -130,12 +130,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("remote.log.reader.max.pending.tasks", Int)
         .default("100")
         .at_least(1)
-        .used("Reads that may wait for their turn at the store; more are refused."),
+        .used("Maximum number of queued tiered storage reads; further reads are rejected."),
     broker("remote.log.reader.threads", Int)
         .default("10")
         .at_least(1)
         .cluster_wide()
-        .used("Reads of the store at once."),
+        .used("Maximum number of concurrent reads from tiered storage."),
     broker("remote.log.storage.manager.class.name", String)
         .non_empty()
         .ignored(reason::TIER_PLUGIN_CLASS),
@@ -145,7 +145,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .non_empty()
         .ignored(reason::TIER_PLUGIN_PREFIX),
     broker("remote.log.storage.system.enable", Boolean).default("false").used(
-        "Whether topics may have a second tier in an object store, which \
-             `ottla.remote.store` names.",
+        "Enables tiered storage, so that topics can use the object store set in \
+         `ottla.remote.store`.",
     ),
 ];

@@ -7,43 +7,43 @@ use crate::key::{ConfigKey, topic};
 use crate::value::Kind::{Boolean, Double, Int, List, Long, String};
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    topic("cleanup.policy", List)
-        .default("delete")
-        .each_of(&["compact", "delete"])
-        .used("What happens to old segments: `delete`, `compact`, both, or nothing when empty."),
+    topic("cleanup.policy", List).default("delete").each_of(&["compact", "delete"]).used(
+        "Cleanup policy for old segments: `delete`, `compact` or both; empty keeps all \
+             segments.",
+    ),
     topic("compression.gzip.level", Int)
         .default("-1")
         .gzip_level()
-        .used("Level used when the broker itself compresses with gzip."),
+        .used("Compression level used when the broker compresses with gzip."),
     topic("compression.lz4.level", Int)
         .default("9")
         .between(1, 17)
-        .used("Level used when the broker itself compresses with lz4."),
+        .used("Compression level used when the broker compresses with lz4."),
     topic("compression.type", String)
         .default("producer")
         .one_of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])
-        .used("Codec of stored batches; `producer` keeps what the producer chose."),
+        .used("Compression codec of stored batches; `producer` keeps the producer's codec."),
     topic("compression.zstd.level", Int)
         .default("3")
         .between(-131_072, 22)
-        .used("Level used when the broker itself compresses with zstd."),
+        .used("Compression level used when the broker compresses with zstd."),
     topic("delete.retention.ms", Long)
         .default("86400000")
         .at_least(0)
-        .used("How long a tombstone stays in a compacted topic."),
+        .used("How long tombstones are retained in a compacted topic."),
     topic("errors.deadletterqueue.group.enable", Boolean)
         .default("false")
-        .used("Whether share groups may send records here that no member accepts."),
+        .used("Whether share groups may use this topic as a dead letter queue (DLQ)."),
     topic("file.delete.delay.ms", Long)
         .default("60000")
         .at_least(0)
-        .used("How long the file of a deleted segment stays."),
+        .used("Delay before a deleted segment's file is removed from disk."),
     topic("flush.messages", Long).default("9223372036854775807").at_least(1).used(
-        "Records after which a partition is flushed; only matters with \
-         `ottla.durability=page-cache`.",
+        "Number of records after which a partition is flushed to disk (fsync); only matters \
+         with `ottla.durability=page-cache`.",
     ),
     topic("flush.ms", Long).default("9223372036854775807").at_least(0).used(
-        "Longest time a record stays unflushed; only matters with \
+        "Maximum time until a record is flushed to disk (fsync); only matters with \
          `ottla.durability=page-cache`.",
     ),
     topic("follower.replication.throttled.replicas", List).default("").throttled_replicas().used(
@@ -52,20 +52,21 @@ pub(super) const KEYS: &[ConfigKey] = &[
     topic("index.interval.bytes", Int)
         .default("4096")
         .at_least(0)
-        .used("Bytes of log between two entries of the offset index."),
+        .used("Number of log bytes between two offset index entries."),
     topic("internal.segment.bytes", Int)
         .internal()
         .used("Segment size without the lower bound of `segment.bytes`, for tests."),
     topic("leader.replication.throttled.replicas", List).default("").throttled_replicas().used(
-        "Replicas to which `leader.replication.throttled.rate` applies while others catch up.",
+        "Replicas to which `leader.replication.throttled.rate` applies while their followers \
+         catch up.",
     ),
     topic("local.retention.bytes", Long).default("-2").at_least(-2).used(
-        "Bytes kept on the brokers' disks of a partition with a second tier; -2 is as \
-             `retention.bytes`.",
+        "With tiered storage, the retention size per partition on local disk; -2 uses \
+         `retention.bytes`.",
     ),
     topic("local.retention.ms", Long).default("-2").at_least(-2).used(
-        "How long records stay on the brokers' disks once they are in the second tier, \
-             too; -2 is as `retention.ms`.",
+        "With tiered storage, the retention time on local disk for records that have been \
+         uploaded; -2 uses `retention.ms`.",
     ),
     topic("max.compaction.lag.ms", Long)
         .default("9223372036854775807")
@@ -74,81 +75,81 @@ pub(super) const KEYS: &[ConfigKey] = &[
     topic("max.decompressed.message.bytes", Int)
         .default("2147483639")
         .between(1, 2_147_483_639)
-        .used("Largest record that a compressed batch of a producer may expand to."),
+        .used("Maximum decompressed size of a record in a producer's compressed batch."),
     topic("max.message.bytes", Int)
         .default("1048588")
         .at_least(0)
-        .used("Largest record batch that this topic accepts."),
+        .used("Maximum message (record batch) size that this topic accepts."),
     topic("message.timestamp.after.max.ms", Long)
         .default("3600000")
         .at_least(0)
-        .used("How far a record's time may lie in the future."),
+        .used("How far in the future a record's timestamp may be."),
     topic("message.timestamp.before.max.ms", Long)
         .default("9223372036854775807")
         .at_least(0)
-        .used("How far a record's time may lie in the past."),
+        .used("How far in the past a record's timestamp may be."),
     topic("message.timestamp.type", String)
         .default("CreateTime")
         .one_of(&["CreateTime", "LogAppendTime"])
         .used(
-            "Whose time a record carries: the producer's (`CreateTime`) or the broker's \
-         (`LogAppendTime`).",
+            "Whether record timestamps are set by the producer (`CreateTime`) or the broker \
+             (`LogAppendTime`).",
         ),
     topic("min.cleanable.dirty.ratio", Double)
         .default("0.5")
         .between(0, 1)
-        .used("Share of a log that must be new since the last compaction before the next one."),
+        .used("Minimum uncompacted (dirty) fraction that makes a log eligible for compaction."),
     topic("min.compaction.lag.ms", Long)
         .default("0")
         .at_least(0)
         .used("A record younger than this is not compacted."),
-    topic("min.insync.replicas", Int)
-        .default("1")
-        .at_least(1)
-        .used("Replicas that must hold a write with acks=all before it is acknowledged."),
+    topic("min.insync.replicas", Int).default("1").at_least(1).used(
+        "Minimum number of in-sync replicas (ISR) that must have an acks=all write before \
+             it is acknowledged.",
+    ),
     topic("preallocate", Boolean).default("false").ignored(reason::PREALLOCATE),
     topic("remote.copy.lag.bytes", Long).default("-1").at_least(-1).used(
-        "A closed segment is copied once so many bytes follow it; 0 is at once, -1 as \
-             `local.retention.bytes`.",
+        "A closed segment is uploaded to tiered storage once this many bytes follow it; 0 \
+         uploads immediately, -1 uses `local.retention.bytes`.",
     ),
     topic("remote.copy.lag.ms", Long).default("0").at_least(-1).used(
-        "A closed segment is copied once its newest record is this old; 0 is at once, \
-             -1 as `local.retention.ms`.",
+        "A closed segment is uploaded to tiered storage once its newest record is this old; 0 \
+         uploads immediately, -1 uses `local.retention.ms`.",
     ),
     topic("remote.log.copy.disable", Boolean)
         .default("false")
-        .used("Whether nothing more is copied to the second tier; what is there is read."),
+        .used("Stops uploads to tiered storage; records already uploaded remain readable."),
     topic("remote.log.delete.on.disable", Boolean).default("false").used(
-        "Whether the second tier's records go when `remote.storage.enable` becomes \
-             false; it must be true then.",
+        "Whether records in tiered storage are deleted when `remote.storage.enable` is set to \
+         false; it must be true for that change.",
     ),
     topic("remote.storage.enable", Boolean).default("false").used(
-        "Whether closed segments are copied to the object store, so that the brokers' \
-             disks need not keep them.",
+        "Enables tiered storage for this topic: closed segments are uploaded to the object \
+         store, so they can be deleted from local disks.",
     ),
     topic("retention.bytes", Long)
         .default("-1")
-        .used("Bytes kept of each partition; -1 keeps all."),
+        .used("Retention size per partition; -1 means no limit."),
     topic("retention.ms", Long)
         .default("604800000")
         .at_least(-1)
-        .used("How long records are kept; -1 keeps them for ever."),
+        .used("Retention time: how long records are kept; -1 means no limit."),
     topic("segment.bytes", Int)
         .default("1073741824")
         .at_least(1_048_576)
-        .used("Size at which a new segment is started."),
+        .used("Segment size at which a new segment is rolled."),
     topic("segment.index.bytes", Int)
         .default("10485760")
         .at_least(4)
-        .used("Largest offset index of one segment."),
-    topic("segment.jitter.ms", Long)
-        .default("0")
-        .at_least(0)
-        .used("Random time taken off `segment.ms`, so that partitions do not all roll at once."),
+        .used("Maximum size of a segment's offset index."),
+    topic("segment.jitter.ms", Long).default("0").at_least(0).used(
+        "Maximum random jitter subtracted from `segment.ms`, so that partitions do not all \
+             roll at once.",
+    ),
     topic("segment.ms", Long)
         .default("604800000")
         .at_least(1)
-        .used("Longest record time that one segment spans."),
+        .used("Maximum span of record timestamps in a segment before a new segment is rolled."),
     topic("unclean.leader.election.enable", Boolean)
         .default("false")
         .ignored(reason::UNCLEAN_ELECTION),

@@ -11,47 +11,46 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("100")
         .at_least(0)
         .high()
-        .used("How long a write waits for the end of its producer's last transaction."),
-    broker("add.partitions.to.txn.retry.backoff.ms", Int)
-        .default("20")
-        .at_least(1)
-        .high()
-        .used("The longest pause until it is looked again whether that transaction has ended."),
+        .used("How long a write waits for the producer's previous transaction to complete."),
+    broker("add.partitions.to.txn.retry.backoff.ms", Int).default("20").at_least(1).high().used(
+        "Maximum backoff between checks whether the producer's previous transaction has \
+             completed.",
+    ),
     broker("producer.id.expiration.check.interval.ms", Int)
         .default("600000")
         .at_least(1)
         .low()
         .internal()
-        .used("How often expired producers are looked for."),
+        .used("Interval between checks for expired producer ids."),
     broker("producer.id.expiration.ms", Int)
         .default("86400000")
         .at_least(1)
         .low()
         .cluster_wide()
-        .used("How long the state of a silent idempotent producer is kept."),
+        .used("How long the state of an inactive idempotent producer is kept."),
     broker("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int)
         .default("10000")
         .at_least(1)
         .low()
-        .used(
-            "How often transactions that ran longer than their timeout are looked for, \
-             and aborted.",
-        ),
+        .used("Interval between checks that abort timed-out transactions."),
     broker("transaction.max.timeout.ms", Int)
         .default("900000")
         .at_least(1)
         .high()
-        .used("The longest time that a transaction may be open."),
+        .used("Maximum transaction timeout that a producer may request."),
     broker("transaction.partition.verification.enable", Boolean)
         .default("true")
         .low()
         .cluster_wide()
-        .used("Whether leaders ask the coordinator about partitions that older clients add to transactions themselves."),
+        .used(
+            "Whether a leader verifies with the transaction coordinator that a partition is in \
+             the transaction; applies to older clients, which add partitions themselves.",
+        ),
     broker("transaction.remove.expired.transaction.cleanup.interval.ms", Int)
         .default("3600000")
         .at_least(1)
         .low()
-        .used("How often expired transactional ids are looked for."),
+        .used("Interval between checks for expired transactional ids."),
     broker("transaction.state.log.load.buffer.size", Int)
         .default("5242880")
         .at_least(1)
@@ -61,15 +60,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("2")
         .at_least(1)
         .high()
-        .used("`min.insync.replicas` of `__transaction_state`; at most its replicas."),
+        .used("`min.insync.replicas` of `__transaction_state`, capped at its replication factor."),
     broker("transaction.state.log.num.partitions", Int)
         .default("50")
         .at_least(1)
         .high()
-        .used("Partitions of `__transaction_state`, when it is created."),
+        .used("Number of partitions that `__transaction_state` is created with."),
     broker("transaction.state.log.replication.factor", Short).default("3").at_least(1).high().used(
-        "Replicas of `__transaction_state`, when it is created; fewer while there \
-             are fewer brokers.",
+        "Replication factor that `__transaction_state` is created with; lower while the cluster \
+         has fewer brokers.",
     ),
     broker("transaction.state.log.segment.bytes", Int)
         .default("104857600")
@@ -84,5 +83,5 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("604800000")
         .at_least(1)
         .high()
-        .used("How long a transactional id is known that nobody uses."),
+        .used("How long an unused transactional id is kept before it expires."),
 ];

@@ -86,7 +86,7 @@ impl Environment {
     pub(super) fn note(&self) -> Option<String> {
         (!self.foreign_variables.is_empty()).then(|| {
             format!(
-                "environment: ignored, as no settings of a broker: {}",
+                "environment: ignored variables that are not broker settings: {}",
                 self.foreign_variables.join(", ")
             )
         })

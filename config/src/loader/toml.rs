@@ -27,7 +27,10 @@ pub(super) fn read(file: &SourceFile) -> Result<Vec<Setting>, LoadProblem> {
         if let Some(c) = written.chars().find(|c| encoding::is_invisible(*c)) {
             return problem(
                 line,
-                format!("{} is there, which nobody sees: type the line anew", c.escape_unicode()),
+                format!(
+                    "the line contains the invisible character {}: retype the line",
+                    c.escape_unicode()
+                ),
             );
         }
         problem(line, syntax_error_message(error.message()))
@@ -40,8 +43,8 @@ pub(super) fn read(file: &SourceFile) -> Result<Vec<Setting>, LoadProblem> {
 /// `a = 1` and `a.b = 2` are valid together in Kafka but not in TOML, so this adds a hint to quote the key.
 fn syntax_error_message(message: &str) -> String {
     let hint = if message.contains("duplicate") || message.contains("extend") {
-        "; a key that is also the beginning of another one must be quoted, as in \
-         \"max.connections\" = 10"
+        "; a key that is also a prefix of another key must be quoted, as in \"max.connections\" \
+         = 10"
     } else {
         ""
     };

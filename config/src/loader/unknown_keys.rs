@@ -37,8 +37,8 @@ pub(super) fn rejection_reason(name: &str, origin: &Origin) -> Option<String> {
         Origin::CommandLine => Some(error_message(name)),
         Origin::Environment { .. } => typo_message(name),
         Origin::File { .. } if name == "zookeeper.connect" => Some(
-            "zookeeper.connect went with Kafka 4: nodes of a cluster find each other by \
-             controller.quorum.bootstrap.servers; remove it"
+            "zookeeper.connect was removed in Kafka 4: nodes find each other through \
+             controller.quorum.bootstrap.servers; remove the setting"
                 .to_owned(),
         ),
         Origin::File { .. } if is_removed(name) => None,
@@ -78,11 +78,11 @@ pub(super) fn did_you_mean(name: &str, meant: &str) -> String {
 /// The error message for an unknown name that was meant for Ottla.
 pub(super) fn error_message(name: &str) -> String {
     if is_removed(name) {
-        return format!("{name} went with Kafka 4, and nothing here needs it: remove it");
+        return format!("{name} was removed in Kafka 4, and Ottla does not need it: remove it");
     }
     if let Some(broker_name) = catalog::broker_default_of_topic_key(name) {
         return format!(
-            "{name} is a key of topics; its default for all topics is the broker key {broker_name}"
+            "{name} is a topic key; its default for all topics is the broker key {broker_name}"
         );
     }
     match key_with_suffix(name).or_else(|| catalog::nearest_name(Scope::Broker, name)) {

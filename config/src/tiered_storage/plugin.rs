@@ -152,7 +152,7 @@ pub(super) fn encryption(typed: TypedValues<'_>) -> Result<Option<EncryptionConf
     let pairs = names.map(pair).collect::<Result<Vec<_>, ConfigError>>()?;
     let active = if is_enabled { Some(required(ACTIVE)?.to_owned()) } else { None };
     if let Some(active) = active.as_ref().filter(|name| pairs.iter().all(|it| it.name != **name)) {
-        return reject(format!("{PREFIX}{ACTIVE}={active} is none of {PREFIX}{PAIRS}"));
+        return reject(format!("{PREFIX}{ACTIVE}={active} is not listed in {PREFIX}{PAIRS}"));
     }
     Ok(Some(EncryptionConfig { active, pairs }))
 }
@@ -174,7 +174,7 @@ impl AzureConnection {
         let (mut scheme, mut suffix) = ("https", None);
         for part in text.split(';').map(str::trim).filter(|part| !part.is_empty()) {
             let Some((name, value)) = part.split_once('=') else {
-                let reason = "it is made of NAME=VALUE with ; between them";
+                let reason = "expected NAME=VALUE pairs separated by semicolons";
                 return Err(ConfigError::invalid(format!("{PREFIX}{KEY}"), "[hidden]", reason));
             };
             let owned = || Some(value.to_owned());
@@ -209,8 +209,8 @@ pub(super) fn store(typed: TypedValues<'_>) -> Result<Option<StoreConfig>, Confi
     let Some(backend) = text(typed, BACKEND) else {
         return match typed.optional_text(CLASS)? {
             Some(class) if class != AIVEN_CLASS => reject(format!(
-                "{CLASS}: Ottla runs no Java classes, and {class} is none whose settings it knows: set \
-                 {} instead",
+                "{CLASS}: Ottla runs no Java classes and cannot read the settings of {class}: \
+                 set {} instead",
                 super::STORE
             )),
             _ => Ok(None),
@@ -268,7 +268,8 @@ fn require_absolute(root: &str) -> Result<&str, ConfigError> {
         return Ok(root);
     }
     reject(format!(
-        "{PREFIX}storage.root={root}: this folder is where Kafka was started; write the whole path, from / on"
+        "{PREFIX}storage.root={root} is relative to Kafka's working directory; use an absolute \
+         path"
     ))
 }
 

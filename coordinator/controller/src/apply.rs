@@ -34,7 +34,7 @@ pub enum ApplyError {
     PartitionOutOfOrder { topic: TopicName, partition: PartitionId, partitions: usize },
     #[error("the metadata log creates topic '{0}' twice: the log is damaged")]
     DuplicateTopic(TopicName),
-    #[error("the metadata log takes away {0} that is not there: the log is damaged")]
+    #[error("the metadata log removes {0} that does not exist: the log is damaged")]
     NothingToRemove(&'static str),
 }
 

@@ -44,14 +44,14 @@ struct Header {
 /// Why a backup cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    #[error("it is no backup of a cluster")]
+    #[error("it is not a cluster backup")]
     NotABackup,
     #[error(
         "the backup has version {found} and this program reads up to {BACKUP_VERSION}: use the version of \
          ottla that wrote it ({release}), or a newer one"
     )]
     Newer { found: u32, release: String },
-    #[error("it has {found} records of {said}: the rest is missing")]
+    #[error("the backup is truncated: it has {found} of {said} records")]
     Truncated { found: usize, said: usize },
     #[error("line {line}: {error}")]
     Record { line: usize, error: RecordError },

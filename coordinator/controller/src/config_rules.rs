@@ -64,7 +64,7 @@ pub(super) fn check_lengths<'a>(
     match values.into_iter().find(|(_, value)| value.len() > VALUE_BYTES_MAX) {
         None => Ok(()),
         Some((key, value)) => Err(ControllerError::InvalidConfig(format!(
-            "The value of {key} has {} bytes, and the most is {VALUE_BYTES_MAX}",
+            "The value of {key} has {} bytes, and the maximum is {VALUE_BYTES_MAX}",
             value.len()
         ))),
     }

@@ -68,11 +68,11 @@ pub enum TokenError {
     Disabled,
     #[error("metadata.version is below {TOKENS_FROM}")]
     OldMetadata,
-    #[error("nobody made this token, or it is gone")]
+    #[error("the token does not exist")]
     NotFound,
-    #[error("the token has ended")]
+    #[error("the token has expired")]
     Expired,
-    #[error("the token is neither the requester's nor for them to renew")]
+    #[error("the requester is neither the token's owner nor a renewer")]
     OwnerMismatch,
 }
 

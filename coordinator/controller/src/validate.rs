@@ -15,7 +15,7 @@ use super::topic_name;
 pub enum InvalidImage {
     #[error("topic '{name}' is indexed by another id than its own {id}")]
     NameAndIdDisagree { name: TopicName, id: Uuid },
-    #[error("{names} topic ids stand for {topics} topics")]
+    #[error("there are {names} topic ids for {topics} topics")]
     IndexesDiffer { names: usize, topics: usize },
     #[error("topic name '{0}' is not valid")]
     InvalidName(TopicName),
@@ -75,7 +75,7 @@ impl PartitionImage {
             return Err("it has no replicas");
         }
         if replicas.len() != self.replicas.len() {
-            return Err("a replica stands twice");
+            return Err("a replica is listed twice");
         }
         if self.directories.len() != self.replicas.len() {
             return Err("directories and replicas differ in number");
@@ -96,7 +96,7 @@ impl PartitionImage {
             return Err("the leader is not in sync");
         }
         if self.leader_epoch.0 < 0 || self.partition_epoch < self.leader_epoch.0 {
-            return Err("the leader epoch is not within the partition epoch");
+            return Err("the leader epoch is negative or above the partition epoch");
         }
         Ok(())
     }

@@ -73,8 +73,8 @@ pub enum VoterError {
     #[error("Request timed out waiting for leader to handle previous voter change request")]
     Pending,
     #[error(
-        "The voters stay as they are, since nothing could be decided after the change: no answer from {}. \
-         Start what does not answer first, or let others vote", nodes(.0)
+        "The voters are unchanged, because the quorum would have no live majority after the \
+         change: no response from {}. Start these nodes first, or add other voters", nodes(.0)
     )]
     Absent(BTreeSet<NodeId>),
     #[error("Request timed out waiting for voters to commit the latest voter change")]

@@ -32,7 +32,7 @@ impl PlantedBug {
     }
 
     #[cfg(not(any(test, feature = "defects")))]
-    #[expect(clippy::unused_self, reason = "the switch that tests have")]
+    #[expect(clippy::unused_self, reason = "same signature as in test builds")]
     pub(crate) const fn is_active(self) -> bool {
         false
     }

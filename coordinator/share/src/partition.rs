@@ -528,11 +528,15 @@ impl SharePartition {
         let mut next = self.start;
         for (first, last, _) in self.states.iter() {
             if first != next {
-                return Err(format!("nothing is known of {next} to {}", first - 1));
+                return Err(format!("offsets {next} to {} have no state", first - 1));
             }
             next = last + 1;
         }
-        if next == self.end { Ok(()) } else { Err(format!("{next} is not the end {}", self.end)) }
+        if next == self.end {
+            Ok(())
+        } else {
+            Err(format!("the states end at {next}, but the end offset is {}", self.end))
+        }
     }
 }
 

@@ -163,11 +163,11 @@ pub enum Reply {
 pub enum StateError {
     #[error("another leader has taken over the partition")]
     FencedLeaderEpoch,
-    #[error("the group has begun anew elsewhere in the partition")]
+    #[error("the share partition was reinitialized with another state epoch")]
     FencedStateEpoch,
-    #[error("the group does not read the partition, or no longer")]
+    #[error("the share partition is not initialized, or was deleted")]
     Uninitialized,
-    #[error("a partition has no negative number")]
+    #[error("the partition index must not be negative")]
     InvalidRequest,
 }
 

@@ -358,7 +358,7 @@ impl ClassicGroup {
         if self.state != GroupState::CompletingRebalance
             && self.members.values().any(|member| member.awaiting_sync.is_some())
         {
-            return fail("a member waits for an assignment that nobody owes");
+            return fail("a member awaits an assignment outside CompletingRebalance");
         }
         self.validate_timers(timers).or_else(|what| fail(&what))
     }
@@ -403,7 +403,7 @@ impl ClassicGroup {
             return Err("the join phase and its deadline disagree".to_owned());
         }
         if timers.is_set(&self.id, TimerKind::Sync) && self.pending_sync.is_empty() {
-            return Err("a sync deadline with nobody to wait for".to_owned());
+            return Err("a sync deadline is set without pending members".to_owned());
         }
         if !self.pending_sync.is_empty() && !timers.is_set(&self.id, TimerKind::Sync) {
             return Err("a sync is expected without a deadline".to_owned());

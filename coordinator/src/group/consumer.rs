@@ -286,14 +286,14 @@ impl ConsumerGroup {
             return fail("static members do not match the members".to_owned());
         }
         if let Some(id) = self.targets.keys().find(|id| !self.members.contains_key(*id)) {
-            return fail(format!("{id} has a target and is not there"));
+            return fail(format!("{id} has a target assignment but is not a member"));
         }
         let mut subscriptions = Subscriptions::default();
         for member in self.members.values() {
             subscriptions.replace(&MemberMetadata::default(), &member.metadata);
         }
         if subscriptions != self.subscriptions {
-            return fail("its subscriptions are not its members'".to_owned());
+            return fail("the subscription counts do not match the members".to_owned());
         }
         if self.target.epoch > self.epoch {
             return fail("the target is ahead of the group".to_owned());

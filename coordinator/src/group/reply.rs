@@ -27,7 +27,7 @@ pub enum GroupError {
     FencedInstanceId,
     #[error("the generation is not the group's current one; the member must rejoin")]
     IllegalGeneration,
-    #[error("the group rebalances; the member must rejoin")]
+    #[error("the group is rebalancing; the member must rejoin")]
     RebalanceInProgress,
     #[error("the member shares no protocol type and name with the rest of the group")]
     InconsistentGroupProtocol,
@@ -47,27 +47,27 @@ pub enum GroupError {
     OffsetMetadataTooLarge,
     #[error("a transaction that is still open is about to change the offset")]
     UnstableOffsetCommit,
-    #[error("the request contradicts itself, or a name in it is too long to be stored")]
+    #[error("the request is inconsistent, or a name in it is too long to be stored")]
     InvalidRequest,
     #[error("the coordinator does not have this assignor")]
     UnsupportedAssignor,
-    #[error("the member's epoch is not the one that the group knows; it must join anew")]
+    #[error("the member epoch is fenced; the member must rejoin")]
     FencedMemberEpoch,
     #[error("another member has this group.instance.id, and has not left")]
     UnreleasedInstanceId,
-    #[error("the member's epoch is not the current one; its next heartbeat tells it")]
+    #[error("the member epoch is stale; retry after the next heartbeat")]
     StaleMemberEpoch,
-    #[error("the regular expression cannot be read")]
+    #[error("the regular expression is invalid")]
     InvalidRegularExpression,
-    #[error("no topics could make the application's topology work")]
+    #[error("the application's topology is invalid")]
     StreamsInvalidTopology,
     #[error("members of the consumer protocol need a newer version of this request")]
     UnsupportedVersion,
     #[error("this broker does not coordinate the group")]
     NotCoordinator,
-    #[error("the coordinator cannot answer now")]
+    #[error("the coordinator is not available")]
     CoordinatorNotAvailable,
-    #[error("the coordinator still reads the group from the log")]
+    #[error("the coordinator is still loading the group")]
     CoordinatorLoadInProgress,
     #[error("a newer instance of the transactional producer has taken over")]
     ProducerFenced,

@@ -187,7 +187,7 @@ impl ShareGroup {
     pub(crate) fn validate(&self) -> Result<(), String> {
         let fail = |what: String| Err(format!("group {}: {what}", self.id));
         if let Some(id) = self.targets.keys().find(|id| !self.members.contains_key(*id)) {
-            return fail(format!("{id} has a target and is not there"));
+            return fail(format!("{id} has a target assignment but is not a member"));
         }
         if self.target.epoch > self.epoch {
             return fail("the target is ahead of the group".to_owned());
@@ -198,7 +198,7 @@ impl ShareGroup {
         };
         match self.targets.values().flatten().find(|partition| !is_initialized(partition)) {
             Some(partition) if self.target.epoch == self.epoch && self.topics_seen.is_some() => {
-                fail(format!("{partition:?} is assigned, and its state is not kept"))
+                fail(format!("{partition:?} is assigned but not initialized"))
             }
             _ => Ok(()),
         }

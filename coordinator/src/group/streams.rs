@@ -264,7 +264,7 @@ impl StreamsGroup {
             }
         }
         if holders != self.holders {
-            return fail("who holds what is not what the members hold".to_owned());
+            return fail("the holder index does not match the members' assignments".to_owned());
         }
         let instances: BTreeMap<Arc<str>, Arc<str>> = self
             .members
@@ -275,7 +275,7 @@ impl StreamsGroup {
             return fail("static members do not match the members".to_owned());
         }
         if let Some(id) = self.targets.keys().find(|id| !self.members.contains_key(*id)) {
-            return fail(format!("{id} has a target and is not there"));
+            return fail(format!("{id} has a target assignment but is not a member"));
         }
         if self.target.epoch > self.epoch.epoch {
             return fail("the target is ahead of the group".to_owned());

@@ -14,7 +14,7 @@ use crate::shard::Producer;
 /// same name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum TransactionError {
-    #[error("the request lacks what it needs")]
+    #[error("the request is missing a required field")]
     InvalidRequest,
     #[error("the timeout is not positive, or exceeds transaction.max.timeout.ms")]
     InvalidTransactionTimeout,
@@ -32,9 +32,9 @@ pub enum TransactionError {
     TransactionalIdNotFound,
     #[error("this broker does not coordinate the transactional id")]
     NotCoordinator,
-    #[error("the coordinator cannot answer now")]
+    #[error("the coordinator is not available")]
     CoordinatorNotAvailable,
-    #[error("the coordinator still reads its log")]
+    #[error("the coordinator is still loading")]
     CoordinatorLoadInProgress,
 }
 

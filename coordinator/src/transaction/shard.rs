@@ -69,7 +69,9 @@ impl TransactionShard {
         let is_prepared =
             |id: &Arc<str>| self.transactions.get(id).is_some_and(|txn| txn.state.is_prepared());
         if let Some(id) = self.deferred.ids().find(|id| !is_prepared(id)) {
-            return Err(format!("transactional id {id}: somebody waits for an end that is over"));
+            return Err(format!(
+                "transactional id {id}: a request is deferred, but no transaction is prepared"
+            ));
         }
         match self.ongoing.iter().find(|id| !self.transactions.contains_key(*id)) {
             Some(id) => Err(format!("transactional id {id} is watched and does not exist")),
@@ -105,7 +107,7 @@ impl TransactionShard {
             let timed_out = |id: &&Arc<str>| self.transactions[*id].is_timed_out(now);
             let timed_out: Vec<Arc<str>> = self.ongoing.iter().filter(timed_out).cloned().collect();
             for id in timed_out {
-                tracing::info!(transactional_id = %id, "aborted a transaction that ran too long");
+                tracing::info!(transactional_id = %id, "aborted a transaction that timed out");
                 self.abort(now, &id, effects);
             }
         }

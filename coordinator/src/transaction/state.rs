@@ -200,16 +200,16 @@ impl Transaction {
     pub(crate) fn validate(&self) -> Result<(), String> {
         let open = self.state.is_prepared() || self.state == TransactionState::Ongoing;
         if self.producer.id < ProducerId(0) || self.producer.epoch < ProducerEpoch(0) {
-            return Err("there is no producer".to_owned());
+            return Err("the producer id or epoch is negative".to_owned());
         }
         if open == self.partitions.is_empty() {
             return Err(format!("{} with {} topics", self.state.name(), self.partitions.len()));
         }
         if open && self.started == Timestamp::NONE {
-            return Err("an open transaction never began".to_owned());
+            return Err("an open transaction has no start time".to_owned());
         }
         if self.next_id != ProducerId::NONE && !self.state.is_prepared() {
-            return Err("a producer id waits for an end that nobody has decided".to_owned());
+            return Err("a next producer id is set outside a prepare state".to_owned());
         }
         Ok(())
     }

@@ -118,7 +118,7 @@ impl<T: Structure> Field for Option<T> {
         match buf.try_get_i8()? {
             1 => T::get(buf, version).map(Some),
             ..=-1 => Ok(None),
-            other => bail!("{other} does not say whether a structure is there"),
+            other => bail!("{other} is not a valid presence byte for a nullable struct"),
         }
     }
 }

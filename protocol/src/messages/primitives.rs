@@ -50,18 +50,18 @@ pub(super) fn get_varint(buf: &mut impl ByteBuf) -> Result<u32> {
             return Ok(value);
         }
     }
-    anyhow::bail!("an integer has too many bytes")
+    anyhow::bail!("a varint has too many bytes")
 }
 
 /// Writes the length of a compact string or array. The encoding is the length plus one, because 0 means null.
 pub(super) fn put_len(out: &mut impl ByteBufMut, len: usize) -> Result<()> {
     let len = u32::try_from(len).ok().and_then(|len| len.checked_add(1));
-    put_varint(out, len.context("too long for the protocol")?);
+    put_varint(out, len.context("a string or array is too long for the protocol")?);
     Ok(())
 }
 
 pub(super) fn get_len(buf: &mut impl ByteBuf) -> Result<usize> {
-    let len = get_varint(buf)?.checked_sub(1).context("null where it is not allowed")?;
+    let len = get_varint(buf)?.checked_sub(1).context("a non-nullable array is null")?;
     Ok(usize::try_from(len)?)
 }
 
@@ -102,7 +102,7 @@ pub(super) fn get_nullable_array_len(buf: &mut impl ByteBuf) -> Result<Option<us
 }
 
 pub(super) fn get_array_len(buf: &mut impl ByteBuf) -> Result<usize> {
-    get_nullable_array_len(buf)?.context("null where it is not allowed")
+    get_nullable_array_len(buf)?.context("a non-nullable array is null")
 }
 
 /// Reads `len` items, where `len` was checked by [`get_array_len`]. The vector is allocated once, as the

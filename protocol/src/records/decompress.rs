@@ -21,14 +21,14 @@ use super::codec::Codec;
 pub enum DecompressError {
     #[error("the batch names a compression codec that does not exist")]
     UnknownCodec,
-    #[error("the {codec} data is damaged: {reason}")]
+    #[error("the {codec} data is corrupt: {reason}")]
     Corrupt { codec: Codec, reason: String },
-    #[error("the batch expands to more than {bytes_max} bytes")]
+    #[error("the batch decompresses to more than {bytes_max} bytes")]
     TooLarge { bytes_max: usize },
 }
 
 /// Streams the decompressed bytes of one payload.
-#[allow(missing_debug_implementations, reason = "the decoders have none")]
+#[allow(missing_debug_implementations, reason = "the decoders do not implement Debug")]
 pub struct Decompressor<'a> {
     codec: Codec,
     inner: CodecReader<'a>,

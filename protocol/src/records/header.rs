@@ -32,13 +32,13 @@ pub struct BatchHeader {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BatchError {
     /// Not necessarily corruption: a truncated log or a fetch response may end in a partial batch.
-    #[error("the batch needs {needed} bytes and {available} are there")]
+    #[error("the batch needs {needed} bytes, but only {available} are available")]
     Truncated { needed: usize, available: usize },
     #[error("a batch length of {0} is below the 49 bytes that a header takes")]
     Length(i32),
     #[error("magic {0} is not supported; only record batches of magic 2 are")]
     Magic(i8),
-    #[error("the batch is damaged: its CRC is {stored:#010x}, its bytes give {computed:#010x}")]
+    #[error("the batch is damaged: its CRC is {stored:#010x}, but {computed:#010x} was computed")]
     Crc { stored: u32, computed: u32 },
     #[error("compression codec {0} does not exist")]
     Codec(i16),

@@ -32,7 +32,7 @@ pub enum MalformedRecord {
     Truncated,
     #[error("an integer in a record has too many bytes")]
     Overlong,
-    #[error("a record says it has {declared} bytes and has {actual}")]
+    #[error("a record declares {declared} bytes but has {actual}")]
     Size { declared: i32, actual: usize },
     #[error("a record cannot have {0} headers")]
     HeaderCount(i32),

@@ -155,7 +155,7 @@ impl Partition {
         };
         self.full.store(false, Ordering::Release);
         let end = log.log_end();
-        tracing::info!(partition = %self.name, %end, "there is room again: the log goes on");
+        tracing::info!(partition = %self.name, %end, "disk space is available again; reopened the log");
         state.log = log;
         // Pending flushes of the old log must not apply to the reopened one.
         state.flush = Arc::new(LogFlush::new(Arc::downgrade(self)));
@@ -215,7 +215,7 @@ impl FlushTarget for LogFlush {
         match state.log.begin_flush() {
             Ok(job) => job,
             Err(error) => {
-                tracing::error!(partition = %partition.name, %error, "flush did not begin");
+                tracing::error!(partition = %partition.name, %error, "cannot start a flush");
                 let job = FlushJob { up_to: state.log.flushed(), ..FlushJob::default() };
                 // On a full disk, the next append or periodic maintenance retries the flush.
                 partition.handle_log_error(state, &error);

@@ -21,9 +21,9 @@ use parking_lot::MutexGuard;
 
 use super::submission::{AckLevel, Submission};
 use super::{Partition, PartitionError, ServingStatus, State, SubmittedBatch, Wakeups, Watermarks};
+use crate::executor::wait::Countdown;
 use crate::raft::defects::Defect;
 use crate::raft::{Group, GroupLog, Proposal};
-use crate::executor::wait::Countdown;
 
 /// Callbacks from a partition to its group.
 pub(crate) trait GroupLogEvents: Send + Sync {
@@ -59,7 +59,7 @@ impl CommitRule {
 /// Why a group cannot truncate the log.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TruncateError {
-    #[error("the log of {name} would be cut at {at}, below its high watermark {high_watermark}")]
+    #[error("cannot truncate the log of {name} at {at}, below its high watermark {high_watermark}")]
     Committed { name: String, at: Offset, high_watermark: Offset },
     #[error(transparent)]
     Log(#[from] LogError),
@@ -82,7 +82,7 @@ impl Partition {
         state.high_watermark = committed;
         self.high_watermark.store(committed.get(), Ordering::Release);
         if let Err(error) = state.log.reload_unreplicated_txns(committed) {
-            tracing::error!(partition = %self.name, %error, "transactions cannot be read again");
+            tracing::error!(partition = %self.name, %error, "cannot reload undecided transactions");
             self.handle_log_error(state, &error);
         }
     }
@@ -422,7 +422,7 @@ impl Partition {
         if read.first_offset != base || read.next_offset != end {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                format!("{} has no batches {base}..{end} any more", self.name),
+                format!("{} no longer has batches {base}..{end}", self.name),
             ));
         }
         read.slices.iter().map(|slice| self.read_verified(slice, base)).collect()

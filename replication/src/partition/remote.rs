@@ -38,9 +38,9 @@ pub struct RemoteState {
 #[derive(Debug, thiserror::Error)]
 pub enum RemoteStateError {
     /// Another update came first. Contains the current state.
-    #[error("another replica, or another task, has set a mark before")]
+    #[error("another replica or task updated the remote state first")]
     Stale(Option<RemoteState>),
-    #[error("this mark cannot be: {0}")]
+    #[error("invalid remote state: {0}")]
     Invalid(&'static str),
     /// Not the leader, offline or deleted; or the disk failed, and the next startup may find the update.
     #[error(transparent)]
@@ -82,11 +82,11 @@ impl RemoteState {
         let violations = [
             (
                 self.upload_state.len() > Self::UPLOAD_STATE_BYTES_MAX,
-                "its note is longer than 1 KiB",
+                "the upload state is larger than 1 KiB",
             ),
             (self.start < Offset::ZERO || self.uploaded < Offset::ZERO, "an offset is negative"),
-            (self.uploaded > high_watermark, "not all that it says is copied is committed"),
-            (self.start > high_watermark, "it begins behind the high watermark"),
+            (self.uploaded > high_watermark, "the uploaded offset exceeds the high watermark"),
+            (self.start > high_watermark, "the start offset exceeds the high watermark"),
         ];
         match violations.into_iter().find(|(violated, _)| *violated) {
             Some((_, text)) => Err(RemoteStateError::Invalid(text)),
@@ -418,8 +418,9 @@ fn read_remote_state_file(
         path: file.dir().to_path_buf(),
         source: std::io::Error::new(
             std::io::ErrorKind::InvalidData,
-            "it is damaged, so that nobody knows which records are in the second tier; get the file back from a \
-             backup, or remove it to go on with the records on this disk alone",
+            "the file is damaged, so it is unknown which records are in the second tier; \
+             restore it from a backup, or remove it to continue with only the records on this \
+             disk",
         ),
     })
 }

@@ -62,7 +62,7 @@ impl Partition {
         if PartitionDirName::parse(&text).as_ref() != Some(&dir_name) || text.len() > NAME_BYTES_MAX
         {
             let name = &self.name;
-            let text = format!("the name of {name} is too long for the folder of a second log");
+            let text = format!("the name of {name} is too long for a snapshot's staging directory");
             return Err(IncomingLogError::Invalid(text));
         }
         let dir = state.log.dir().with_file_name(text);
@@ -79,7 +79,7 @@ impl Partition {
             incoming.dir().file_name().and_then(|name| PartitionDirName::parse(name.to_str()?));
         let mut state = self.state.lock();
         let Some(name) = name else {
-            let (action, path) = ("name the folder of", incoming.dir().to_path_buf());
+            let (action, path) = ("parse the directory name of", incoming.dir().to_path_buf());
             let source = io::ErrorKind::InvalidInput.into();
             return Err(ReplaceLogError::Unchanged(LogError::Io { action, path, source }));
         };

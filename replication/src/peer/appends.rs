@@ -26,12 +26,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+use crate::wire::error::PeerError;
+use crate::wire::primitives::WireReader;
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError};
 use ottla_leaders::spare::{LeaderProgress, SpareFollower};
 use ottla_protocol::model::MonoTime;
-use crate::wire::error::PeerError;
-use crate::wire::primitives::WireReader;
 use tokio::time::Sleep;
 
 use super::calls::{CallResult, ResponseReceiver};

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_protocol::model::MonoTime;
 use crate::wire::error::{Fault, LinkError, PeerError};
 use crate::wire::frame::{Frame, FrameKind};
 use crate::wire::primitives::WireReader;
+use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 

@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use ottla_protocol::model::NodeId;
 use crate::wire::error::{HandshakeRejection, LinkError};
 use crate::wire::frame::{FrameKind, FrameReader, OutFrame};
 use crate::wire::handshake::{
     HELLO_BYTES_MAX, Hello, MAGIC, PeerChannel, PeerInfo, VERSION, check_welcome, read_info,
 };
 use crate::wire::primitives::WireReader;
+use ottla_protocol::model::NodeId;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 
 use super::dial::PeerStream;

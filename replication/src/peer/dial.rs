@@ -4,9 +4,9 @@
 
 use std::io;
 
+use crate::wire::handshake::PeerInfo;
 use futures_util::future::BoxFuture;
 use ottla_protocol::model::NodeId;
-use crate::wire::handshake::PeerInfo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A connection to a peer: TCP, TLS over TCP, or a test stream.

@@ -360,7 +360,7 @@ impl ElectionDriver {
         let random = |below| shared.random_u64() % below;
         let due = self.restarts.take_due(&stopped, &shared.settings.elections, now, random);
         for id in due {
-            tracing::info!(group = %id, "starting a stopped replica again");
+            tracing::info!(group = %id, "restarting a stopped replica");
             tokio::spawn(starter.restart(id));
         }
     }
@@ -381,7 +381,7 @@ impl ElectionDriver {
             nodes.iter().filter(|node| reached(node)).count() * 2 > nodes.len() || nodes.is_empty()
         };
         groups.retain(|group| group.voter_sets().iter().all(has_majority));
-        tracing::debug!(groups = groups.len(), "standing for election");
+        tracing::debug!(groups = groups.len(), "starting elections");
         // Not awaited: a busy group must not delay failure detection.
         tokio::spawn(async move {
             let electing = join_all(groups.iter().map(|group| group.elect()));

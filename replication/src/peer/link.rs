@@ -8,12 +8,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use ottla_protocol::model::{MonoTime, NodeId};
 use crate::wire::error::{LinkError, PeerError};
 use crate::wire::frame::{FrameKind, OutFrame};
 use crate::wire::handshake::{PeerChannel, PeerInfo};
 use crate::wire::heartbeat::{Heartbeat, HeartbeatAck};
+use bytes::Bytes;
+use ottla_protocol::model::{MonoTime, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;

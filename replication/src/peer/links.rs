@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::wire::handshake::PeerChannel;
 use ottla_leaders::token_bucket::TokenBucket;
 use ottla_protocol::model::NodeId;
-use crate::wire::handshake::PeerChannel;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

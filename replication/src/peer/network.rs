@@ -9,6 +9,10 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::wire::error::PeerError;
+use crate::wire::frame::{FrameKind, OutFrame};
+use crate::wire::handshake::{BY_KEY, PeerChannel};
+use crate::wire::primitives::{CodecError, WireReader, WireWrite};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::BoxStream;
@@ -22,10 +26,6 @@ use openraft::raft::{
 use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use ottla_leaders::spare::is_spare;
 use ottla_leaders::token_bucket::TokenBucket;
-use crate::wire::error::PeerError;
-use crate::wire::frame::{FrameKind, OutFrame};
-use crate::wire::handshake::{BY_KEY, PeerChannel};
-use crate::wire::primitives::{CodecError, WireReader, WireWrite};
 use parking_lot::Mutex;
 
 use super::appends::{AppendStream, payload_bytes};
@@ -316,7 +316,7 @@ impl<S: SnapshotSource> ReplicaClient<S> {
                 .map_err(|error| PeerError::Unsendable(error.to_string()))?;
             if chunk.is_empty() {
                 return Err(PeerError::Unsendable(
-                    "the snapshot is shorter than it said".to_owned(),
+                    "the snapshot is shorter than its announced size".to_owned(),
                 ));
             }
             at += chunk.len() as u64;

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use crate::wire::primitives::{CodecError, WireReader, WireWrite, put_option};
 use bytes::{Buf, Bytes};
 use openraft::StoredMembership;
 use openraft::impls::{EmptyNode, leader_id_std};
@@ -18,7 +19,6 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use ottla_protocol::model::Offset;
-use crate::wire::primitives::{CodecError, WireReader, WireWrite, put_option};
 
 use crate::partition::remote::RemoteState;
 use crate::raft::{
@@ -59,7 +59,7 @@ pub(crate) enum EncodeError {
     Codec(#[from] CodecError),
     #[error("the batches {base}..{end} cannot be read from the log: {source}")]
     Read { base: Offset, end: Offset, source: io::Error },
-    #[error("the log gave {got} bytes for the batches {base}..{end}, which have {expected}")]
+    #[error("the log returned {got} bytes for the batches {base}..{end}, expected {expected}")]
     Size { base: Offset, end: Offset, expected: usize, got: usize },
     /// The log was truncated and rewritten between reading the entry and reading its bytes.
     #[error("the log no longer has the batch of term {term} at offset {base}")]
@@ -362,7 +362,7 @@ pub(crate) fn read_append_response(
         1 => Ok(AppendEntriesResponse::PartialSuccess(read_log_id_option(read)?)),
         2 => Ok(AppendEntriesResponse::Conflict),
         3 => Ok(AppendEntriesResponse::HigherVote(read_vote(read)?)),
-        tag => Err(CodecError::Tag { what: "an answer to an append", tag }),
+        tag => Err(CodecError::Tag { what: "an append response", tag }),
     }
 }
 
@@ -434,7 +434,7 @@ pub(crate) fn read_transfer_response(
             expected: read_log_id_option(read)?,
             actual: read_log_id_option(read)?,
         })),
-        tag => Err(CodecError::Tag { what: "an answer to a transfer", tag }),
+        tag => Err(CodecError::Tag { what: "a leadership transfer response", tag }),
     }
 }
 

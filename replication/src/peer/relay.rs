@@ -9,9 +9,9 @@
 
 use std::time::Duration;
 
-use ottla_protocol::model::NodeId;
 use crate::wire::error::LinkError;
 use crate::wire::handshake::{Hello, PeerChannel};
+use ottla_protocol::model::NodeId;
 
 use super::connect::{Connected, connect, connect_via};
 use super::dial::PeerStream;

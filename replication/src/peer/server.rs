@@ -12,16 +12,16 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
-use ottla_protocol::model::{NodeId, Uuid};
 use crate::wire::error::{Fault, HandshakeRejection, LinkError};
 use crate::wire::frame::{Frame, FrameKind, FrameReader, OutFrame};
 use crate::wire::handshake::{BY_KEY, HELLO_BYTES_MAX, Hello, PeerChannel, PeerInfo, put_info};
 use crate::wire::heartbeat::{Heartbeat, HeartbeatAck};
 use crate::wire::primitives::{CodecError, WireReader, WireWrite};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use ottla_protocol::model::{NodeId, Uuid};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 

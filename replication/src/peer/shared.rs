@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use ottla_leaders::throttle::Throttle;
-use ottla_protocol::model::{MonoTime, NodeId, Timestamp, Uuid};
 use crate::wire::error::{HandshakeRejection, LinkError};
 use crate::wire::handshake::PeerInfo;
+use ottla_leaders::throttle::Throttle;
+use ottla_protocol::model::{MonoTime, NodeId, Timestamp, Uuid};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -40,8 +40,8 @@ pub type WallClock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PeerProblem {
     #[error(
-        "the clock of node {node} is {} s {} this node's; let both follow NTP: retention, \
-         timestamps of records and transactions depend on it",
+        "the clock of node {node} is {} s {} this node's; synchronize both with NTP: retention, \
+         record timestamps and transactions depend on it",
         millis.unsigned_abs() / 1_000,
         if *millis < 0 { "behind" } else { "ahead of" }
     )]

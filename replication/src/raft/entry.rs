@@ -16,9 +16,9 @@ use ottla_protocol::model::{LeaderEpoch, Now, Offset};
 use ottla_storage::{AppendOrigin, LeaderBatch};
 
 use super::{CommittedLeaderId, LogId, Membership, ReplicaId};
+use crate::executor::wait::Countdown;
 use crate::partition::Submission;
 use crate::partition::remote::RemoteState;
-use crate::executor::wait::Countdown;
 
 /// A Raft log entry.
 #[derive(Clone, Debug)]
@@ -128,7 +128,7 @@ impl fmt::Display for Batch {
             Self::Stored { base, end, .. } => write!(f, "stored {base}..{end}"),
             Self::Received(bytes) => write!(f, "received {} bytes", bytes.len()),
             Self::LogStart(offset) => write!(f, "log start {offset}"),
-            Self::Remote(remote) => write!(f, "remote mark {}", remote.generation),
+            Self::Remote(remote) => write!(f, "remote state {}", remote.generation),
             Self::Probe(_) => f.write_str("probe"),
         }
     }

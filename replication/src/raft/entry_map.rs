@@ -33,13 +33,11 @@ pub struct Slot {
 /// An inconsistency between log and journal, after which neither can be trusted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MapError {
-    #[error(
-        "entry {index} of the journal stands at offset {follows}, where the log has entry {found}"
-    )]
+    #[error("journal entry {index} is at offset {follows}, where the log has entry {found}")]
     Misplaced { index: u64, follows: Offset, found: u64 },
     #[error("entry {index} has term {term} after an entry of term {before}")]
     TermOrder { index: u64, term: i64, before: u64 },
-    #[error("the log goes on at offset {found}; it should at {expected}")]
+    #[error("the log continues at offset {found}, expected {expected}")]
     Gap { expected: Offset, found: Offset },
 }
 

@@ -30,9 +30,9 @@ use super::{
     Batch, GroupId, Journal, Leadership, LeadershipListener, Membership, Proposal, Raft, ReplicaId,
     SnapshotContent, StateMachine, StoredMembership, TypeConfig, Vote,
 };
+use crate::executor::task_group::TaskGroup;
 use crate::partition::Partition;
 use crate::peer::GroupNetwork;
-use crate::executor::task_group::TaskGroup;
 
 /// The settings of a group.
 #[derive(Clone)]
@@ -137,17 +137,17 @@ impl std::fmt::Debug for GroupParts {
 pub enum GroupError {
     #[error("group {0}: {1}")]
     Recover(GroupId, RecoverError),
-    #[error("the group's settings are wrong: {0}")]
+    #[error("invalid Raft group settings: {0}")]
     Settings(String),
     /// The Raft instance has stopped.
     #[error("group {0} has stopped: {1}")]
     Stopped(GroupId, String),
-    #[error("group {0} is led elsewhere")]
+    #[error("this broker does not lead group {0}")]
     NotLeader(GroupId),
     #[error("group {0}: {1}")]
     Rejected(GroupId, String),
     /// These prospective voters do not respond, or lag.
-    #[error("group {0} keeps its voters: {missing} do not answer or lag", missing = format_nodes(.1))]
+    #[error("cannot change the voters of group {0}: unresponsive or lagging: {missing}", missing = format_nodes(.1))]
     VotersUnavailable(GroupId, BTreeSet<ReplicaId>),
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -524,11 +524,13 @@ impl Group {
                 // Nothing else detects the panic, and the driver restarts only groups that are known to have
                 // stopped.
                 if let RaftError::Fatal(Fatal::Panicked) = error {
-                    self.log.fail("its instance panicked");
+                    self.log.fail("the Raft instance panicked");
                 }
                 Err(self.rejected_error(&error))
             }
-            Err(_) => Err(GroupError::Rejected(self.id(), "a majority does not answer".to_owned())),
+            Err(_) => {
+                Err(GroupError::Rejected(self.id(), "a majority does not respond".to_owned()))
+            }
         }
     }
 
@@ -536,7 +538,7 @@ impl Group {
     pub async fn stop(&self) {
         self.proposer.close();
         if let Err(error) = self.raft.shutdown().await {
-            tracing::debug!(group = %self.id(), %error, "the instance had ended");
+            tracing::debug!(group = %self.id(), %error, "the Raft instance had already stopped");
         }
         self.log.write_anchor();
         self.log.on_stopped();
@@ -587,7 +589,7 @@ impl Group {
         let group = Arc::clone(self);
         self.runtime.spawn(async move {
             let point = group.log.find_ending_by(offset).await.unwrap_or_else(|error| {
-                tracing::warn!(group = %group.id(), %offset, %error, "entries are not purged");
+                tracing::warn!(group = %group.id(), %offset, %error, "cannot purge entries");
                 None
             });
             let applied = group.log.applied.lock().last;

@@ -18,10 +18,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use crate::executor::lock::Mutex;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Now, Offset};
-use crate::executor::lock::Mutex;
 
 use super::defects::Defect;
 use super::entry_map::EntryMap;
@@ -142,9 +142,9 @@ pub(crate) struct GroupLogParts {
 /// Why a replica's log cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    #[error("log and journal do not fit together: {0}")]
+    #[error("the log and the replica journal are inconsistent: {0}")]
     Inconsistent(String),
-    #[error("the log begins at {start}, beyond the purge point's {purged}")]
+    #[error("the log starts at offset {start}, after the purge point at {purged}")]
     StartsLate { start: Offset, purged: Offset },
     #[error(transparent)]
     Partition(#[from] crate::partition::PartitionError),
@@ -153,8 +153,8 @@ pub enum RecoverError {
     #[error("the replica journal failed: {0}")]
     Journal(#[from] io::Error),
     #[error(
-        "there is a log and nothing is known of what this replica voted: it must be made anew from \
-         its peers"
+        "the log exists, but the journal has no vote for this replica; the replica must be \
+         recreated from its peers"
     )]
     NoJournal,
 }
@@ -356,7 +356,7 @@ impl GroupLog {
             }
             *failure = Some(reason.to_owned());
         }
-        tracing::error!(group = %self.id, reason, "the replica stops");
+        tracing::error!(group = %self.id, reason, "stopping the replica after a failure");
         self.on_stopped();
     }
 
@@ -448,7 +448,7 @@ impl GroupLog {
             return Ok(());
         }
         let (index, next) = (entry.index, map.next_index());
-        Err(io::Error::other(format!("entry {index} does not follow; the log goes on at {next}")))
+        Err(io::Error::other(format!("entry {index} is out of order; the next index is {next}")))
     }
 
     /// Appends a producer's batch, or reports that the entry has no records.
@@ -575,7 +575,7 @@ impl GroupLog {
         match written {
             Ok(_) => self.journal.request_flush(),
             Err(error) => {
-                tracing::debug!(group = %self.id, %error, "the recovery point is not noted");
+                tracing::debug!(group = %self.id, %error, "cannot write the recovery point to the journal");
             }
         }
     }
@@ -600,7 +600,7 @@ impl GroupLog {
             match map.slot(first) {
                 Some(slot) => slot.base,
                 None if map.is_cold(first) => {
-                    return Err(io::Error::other("a committed entry cannot be cut"));
+                    return Err(io::Error::other("cannot truncate a committed entry"));
                 }
                 None => return Ok(()),
             }
@@ -706,7 +706,7 @@ impl GroupLog {
         // The election driver takes this lock, and the write may block.
         drop(applied);
         if let Err(error) = self.journal.write_lazily(&[Record::Anchor(self.id, point)]) {
-            tracing::warn!(group = %self.id, %error, "the applied point is not noted");
+            tracing::warn!(group = %self.id, %error, "cannot write an anchor to the journal");
         }
     }
 
@@ -752,7 +752,7 @@ impl GroupLogEvents for GroupLog {
             return;
         }
         if let Err(error) = self.journal.write(&[Record::Verify(self.id)]) {
-            tracing::error!(group = %self.id, %error, "the damage is not noted");
+            tracing::error!(group = %self.id, %error, "cannot record the damage in the journal");
         }
         self.fail(&format!("the batch at offset {base} is damaged"));
     }

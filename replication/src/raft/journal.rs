@@ -21,11 +21,11 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::executor::lock::Mutex;
 use ottla_protocol::model::Offset;
 use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket};
 use ottla_storage::fs::{File, FileSystem, OpenMode, is_out_of_descriptors};
 use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
-use crate::executor::lock::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 pub(super) use anchors::ANCHOR_GAP;
@@ -59,8 +59,8 @@ pub enum JournalError {
     #[error("{action} {}: {source}", path.display())]
     Io { action: &'static str, path: PathBuf, source: io::Error },
     #[error(
-        "{} is damaged at byte {position}: what its replicas promised their groups is not known any \
-         more. Remove this log directory's contents, so that its replicas are made anew from their \
+        "{} is damaged at byte {position}: the votes and Raft state of its replicas are lost. \
+         Remove this log directory's contents, so that its replicas are recreated from their \
          peers",
         path.display()
     )]
@@ -153,15 +153,15 @@ impl Journal {
         let len = match tail.map_err(damaged)? {
             Tail::Intact => bytes.len(),
             Tail::Torn(at) => {
-                tracing::info!(path = %path.display(), at, "the journal's torn end is cut");
-                file.set_len(at as u64).map_err(io("cut the torn end of"))?;
+                tracing::info!(path = %path.display(), at, "truncating the torn tail of the replica journal");
+                file.set_len(at as u64).map_err(io("truncate the torn tail of"))?;
                 at
             }
             Tail::Damaged(position) => return Err(damaged(position)),
         };
         // The data just read is relied on from now on, so it must be durable.
         file.sync_data().map_err(io("sync"))?;
-        fs.sync_dir(dir).map_err(io("sync the folder of"))?;
+        fs.sync_dir(dir).map_err(io("sync the directory of"))?;
         let len = len as u64;
         let inner = Inner {
             file,
@@ -415,7 +415,7 @@ impl Journal {
     /// Handles a failed rewrite. If the old file is certainly still in place, the journal keeps using it.
     fn on_rewrite_failed(&self, inner: &mut Inner, error: RewriteError) {
         let (RewriteError::Unchanged(source) | RewriteError::Incomplete(source)) = &error;
-        tracing::error!(dir = %self.dir.display(), error = %source, "journal not rewritten");
+        tracing::error!(dir = %self.dir.display(), error = %source, "cannot rewrite the replica journal");
         if matches!(error, RewriteError::Incomplete(_)) || is_disk_fault(source) {
             inner.fail(&self.dir_handle, source);
             return;
@@ -423,7 +423,7 @@ impl Journal {
         inner.rewrite_threshold = inner.len + REWRITE_BYTES / 2;
         // Free the temporary file's space. If that fails, the next startup removes it.
         if let Err(error) = self.fs.remove_file(&self.dir.join(TEMP_FILE_NAME)) {
-            tracing::debug!(dir = %self.dir.display(), %error, "half a journal stays");
+            tracing::debug!(dir = %self.dir.display(), %error, "cannot remove the temporary journal file");
         }
     }
 }
@@ -533,13 +533,13 @@ impl FlushTarget for Journal {
             Ok(()) => {}
             // Waiters are notified once there is space and the file has been rewritten from memory.
             Err(error) if !is_disk_fault(&error) => {
-                tracing::warn!(dir = %self.dir.display(), %error, "the replica journal is not durable");
+                tracing::warn!(dir = %self.dir.display(), %error, "cannot sync the replica journal; it will be rewritten");
                 inner.needs_rewrite = true;
                 self.dir_handle.health.record_failed_sync();
                 return;
             }
             Err(error) => {
-                tracing::error!(dir = %self.dir.display(), %error, "the replica journal is dead");
+                tracing::error!(dir = %self.dir.display(), %error, "cannot sync the replica journal; its log directory goes offline");
                 inner.fail(&self.dir_handle, &error);
             }
         }
@@ -584,7 +584,7 @@ impl Inner {
             Ok(()) => self.len += bytes.len() as u64,
             Err(error) if is_out_of_descriptors(&error) => {}
             Err(error) => {
-                tracing::warn!(%error, "the journal does not vouch for its last record");
+                tracing::warn!(%error, "cannot write a sync marker to the replica journal");
                 if let Err(error) = self.file.set_len(self.len) {
                     self.fail(dir_handle, &error);
                 }

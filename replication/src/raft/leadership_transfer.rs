@@ -48,7 +48,7 @@ impl Group {
             return Err(GroupError::NotLeader(self.id()));
         }
         if tokio::time::timeout(self.lease, self.wait_caught_up(to)).await != Ok(true) {
-            let text = format!("{to} does not answer or lacks too much to take over");
+            let text = format!("{to} does not respond or lags too far to take over");
             return Err(GroupError::Rejected(self.id(), text));
         }
         let requested_at = self.log.now().mono;
@@ -59,7 +59,7 @@ impl Group {
             Ok(Ok(result)) => {
                 let (waited, took) =
                     (requested_at.since(began), self.log.now().mono.since(requested_at));
-                tracing::debug!(group = %self.id(), %to, ?waited, ?took, "leadership is handed over");
+                tracing::debug!(group = %self.id(), %to, ?waited, ?took, "leadership transferred");
                 result
             }
             Ok(Err(error)) => Err(self.stopped_error(&error)),
@@ -112,11 +112,11 @@ impl Group {
             }
             if tries % TRIES_PER_TARGET == 0 {
                 let other = self.transfer_target(|node| node != heir.node);
-                tracing::warn!(group = %self.id(), %heir, ?other, "an heir does not take over");
+                tracing::warn!(group = %self.id(), %heir, ?other, "the target of a leadership transfer does not take over");
                 heir = other.unwrap_or(heir);
             }
         }
-        let text = "it gave its leadership away, and nobody took it";
+        let text = "no replica took over in a leadership transfer";
         self.log.fail(text);
         Err(GroupError::Stopped(self.id(), text.to_owned()))
     }

@@ -107,7 +107,7 @@ pub async fn identify(
     let empty = local.partition.log_end() == Offset::ZERO;
     if known.moved && empty {
         // The previous replica moved out of this directory with its votes.
-        tracing::info!(group = %local.id, key = %local.unused_id, "a new replica where another one was");
+        tracing::info!(group = %local.id, key = %local.unused_id, "assigning a new replica id, because an earlier replica moved out of this directory");
         local.journal.commit(&[Record::Moved(local.id, MoveStage::Done)]).await?;
         local
             .set_identity(
@@ -169,7 +169,8 @@ async fn import_raft_state(local: &LocalLog) -> Result<(), RecoverError> {
         _ => None,
     });
     let Some((identity, records)) = decoded else {
-        let text = "what this replica voted in another directory is not known any more".to_owned();
+        let text =
+            "the votes that moved with this replica from another directory are invalid".to_owned();
         return Err(RecoverError::Inconsistent(text));
     };
     if local.journal_state().identity != Some(identity) {
@@ -179,7 +180,7 @@ async fn import_raft_state(local: &LocalLog) -> Result<(), RecoverError> {
         for chunk in all.chunks(RECORDS_PER_FRAME) {
             local.journal.commit(chunk).await?;
         }
-        tracing::info!(group = %local.id, "a replica goes on in another directory");
+        tracing::info!(group = %local.id, "imported the Raft state of a moved replica");
     }
     // Remove the file before the replica votes: it must never be imported again.
     Ok(local.partition.inspect(|log, _| log.remove_move_state())??)
@@ -218,8 +219,8 @@ async fn start_formation(
     let identity = Identity { key, formation: new_formation.number, move_id: Uuid::nil() };
     tracing::error!(
         group = %local.id, epoch = term + 1, %start, %end,
-        "UNCLEAN ELECTION: this replica alone is the group from now on; what others had acknowledged beyond \
-         offset {end} is lost"
+        "UNCLEAN ELECTION: this replica is now the only member of the group; records that other \
+         replicas acknowledged beyond offset {end} are lost"
     );
     let records = [
         Record::Purge(local.id, point, members),
@@ -247,9 +248,9 @@ async fn discard_log(
         group = %local.id,
         log_start = %marks.log_start,
         log_end = %marks.log_end,
-        "UNCLEAN ELECTION: the group was restarted from the replica of {source} while this one was away. The \
-         log here, offsets {} to {}, of which at least those below {committed} were committed, is not the \
-         group's any more and is replaced by that of {source}",
+        "UNCLEAN ELECTION: the group was restarted from the replica of {source} while this one \
+         was unavailable. The local log (offsets {} to {}, committed at least below {committed}) \
+         is discarded and replaced by that of {source}",
         marks.log_start,
         marks.log_end
     );

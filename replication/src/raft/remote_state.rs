@@ -32,7 +32,7 @@ impl Group {
         let group = Arc::clone(self);
         self.runtime.spawn(async move {
             if let Err(error) = group.delete_records(offset).await {
-                tracing::debug!(group = %group.id(), %error, "expired records stay for now");
+                tracing::debug!(group = %group.id(), %error, "cannot delete expired records yet");
             }
         });
     }

@@ -87,9 +87,7 @@ impl SnapshotContent {
         match &self.log {
             SnapshotLog::Local(_, Some(opened)) => Ok(opened),
             SnapshotLog::Local(_, None) => Err(io::Error::other("the snapshot was not opened")),
-            SnapshotLog::Received(_) => {
-                Err(io::Error::other("the snapshot is to be installed here"))
-            }
+            SnapshotLog::Received(_) => Err(io::Error::other("a received snapshot cannot be sent")),
         }
     }
 }
@@ -117,7 +115,7 @@ pub(super) fn read_head(mut head: Bytes) -> io::Result<(LogManifest, Option<Remo
         _ => None,
     };
     let Some(state) = state else {
-        let text = format!("{} bytes are no head of a snapshot that is known here", head.len());
+        let text = format!("invalid or unsupported snapshot head of {} bytes", head.len());
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     };
     head.advance(1);

@@ -73,7 +73,7 @@ impl SnapshotSink for SnapshotReceiver {
 }
 
 fn point_of(meta: &SnapshotMeta, end: Offset) -> io::Result<Point> {
-    let id = meta.last_log_id.ok_or_else(|| io::Error::other("a snapshot of nothing"))?;
+    let id = meta.last_log_id.ok_or_else(|| io::Error::other("the snapshot has no last entry"))?;
     Ok(Point { index: id.index, term: id.leader_id.term, end })
 }
 
@@ -181,7 +181,7 @@ impl GroupLog {
 
 fn remove_install_marker(id: GroupId, partition: &Partition) {
     if let Ok(Err(error)) = partition.inspect(|log, _| log.remove_snapshot_marker()) {
-        tracing::debug!(group = %id, %error, "the mark of an installed snapshot stays");
+        tracing::debug!(group = %id, %error, "cannot remove the marker of an installed snapshot");
     }
 }
 
@@ -219,7 +219,7 @@ pub(super) async fn resume(
         Some(Record::Installed(_, point, _)) => Some((*point, all)),
         _ => None,
     }) else {
-        let text = "it is not known which entries came with the last snapshot".to_owned();
+        let text = "the install marker of the last snapshot is invalid".to_owned();
         return Err(RecoverError::Inconsistent(text));
     };
     let purged = journal.group(id).and_then(|records| records.purged);

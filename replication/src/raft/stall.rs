@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::task::Waker;
 
-use ottla_storage::activity::DiskActivity;
 use crate::executor::task_group::Pause;
 use crate::executor::workers;
+use ottla_storage::activity::DiskActivity;
 
 use crate::partition::Partition;
 

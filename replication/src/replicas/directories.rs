@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::executor::lock::Mutex;
 use ottla_protocol::model::{MonoTime, Offset, TopicPartition, Uuid, kafka_uuid_text};
 use ottla_storage::LogError;
 use ottla_storage::activity::DiskActivity;
@@ -19,7 +20,6 @@ use ottla_storage::fs::{DiskId, FileSystem};
 use ottla_storage::log_dir::{
     DirIdentity, DirStage, LogDir, LogDirCandidate, LogDirError, PartitionDirName, choose_log_dir,
 };
-use crate::executor::lock::Mutex;
 use tokio::sync::Notify;
 
 use super::{NodeIdentity, OpenError};

@@ -50,7 +50,7 @@ fn save_epochs(directory: &Directory, mut logs: Vec<Arc<Partition>>) {
         let saved =
             partition.maintain(|log, _| if is_behind(log) { log.flush_now() } else { Ok(()) });
         if let Ok(Err(error)) = saved {
-            tracing::warn!(partition = %partition.name(), %error, "the epochs are not saved");
+            tracing::warn!(partition = %partition.name(), %error, "cannot save the leader epochs");
             partition.report_log_error(&error);
         }
     }
@@ -62,7 +62,7 @@ fn close_together(directory: &Directory, logs: &[Arc<Partition>], now: Now) -> b
     for step in CloseStep::ALL {
         open.retain(|partition| {
             let closed = partition.close_step(step, now).inspect_err(|error| {
-                tracing::error!(partition = %partition.name(), %error, "not closed cleanly");
+                tracing::error!(partition = %partition.name(), %error, "cannot close the log cleanly");
             });
             closed.is_ok()
         });
@@ -109,7 +109,7 @@ impl Replicas {
                 && !partition.is_replicated()
                 && let Err(error) = partition.reopen_if_full(now)
             {
-                tracing::debug!(partition = %partition.name(), %error, "not opened anew yet");
+                tracing::debug!(partition = %partition.name(), %error, "cannot reopen the log after a full disk yet");
             }
             partition.flush_if_due(now.mono);
         }
@@ -124,7 +124,7 @@ impl Replicas {
     pub fn remove_deleted(&self, now: Now) {
         for partition in self.responsive_partitions() {
             if let Ok(Err(error)) = partition.maintain(|log, _| log.remove_deleted(now.mono)) {
-                tracing::warn!(partition = %partition.name(), %error, "files not removed");
+                tracing::warn!(partition = %partition.name(), %error, "cannot remove deleted segment files");
                 partition.report_log_error(&error);
             }
         }
@@ -132,7 +132,7 @@ impl Replicas {
             for path in directory.take_removals() {
                 match self.fs.remove_dir_all(&path) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        tracing::warn!(path = %path.display(), %error, "folder not removed");
+                        tracing::warn!(path = %path.display(), %error, "cannot remove the directory of a deleted partition");
                         directory.schedule_removal(path);
                     }
                     _ => {}
@@ -156,7 +156,7 @@ impl Replicas {
                 false => Ok(()),
             });
             if let Ok(Err(error)) = taken {
-                tracing::warn!(partition = %partition.name(), %error, "no producer snapshot");
+                tracing::warn!(partition = %partition.name(), %error, "cannot write a producer snapshot");
                 partition.report_log_error(&error);
             }
         }
@@ -167,7 +167,7 @@ impl Replicas {
         for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
         {
             if let Err(error) = directory.log_dir().mark_recovered() {
-                tracing::warn!(%error, "the boot is not noted");
+                tracing::warn!(%error, "cannot record the boot id in a log directory");
             }
         }
     }
@@ -252,7 +252,7 @@ impl Replicas {
         let written = directory.log_dir().write_checkpoint(kind, offsets);
         if let Err(error) = &written {
             let path: &Path = directory.log_dir().path();
-            tracing::error!(path = %path.display(), %error, "checkpoint not written");
+            tracing::error!(path = %path.display(), %error, "cannot write a checkpoint");
             if error.is_disk_fault() {
                 directory.dir_handle().fail(&error.to_string());
             }
@@ -282,7 +282,7 @@ impl Replicas {
             }
             if let Err(error) = directory.log_dir().mark_clean_shutdown(-1) {
                 let path = directory.log_dir().path();
-                tracing::error!(path = %path.display(), %error, "clean shutdown not marked");
+                tracing::error!(path = %path.display(), %error, "cannot write the clean shutdown marker");
             }
         }
     }

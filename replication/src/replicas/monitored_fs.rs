@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::executor::workers;
 use bytes::Bytes;
 use ottla_storage::activity::DiskActivity;
 use ottla_storage::flush::FlushCoordinator;
 use ottla_storage::fs::{DirEntry, DiskId, DiskSpace, File, FileSystem, LockGuard, OpenMode};
-use crate::executor::workers;
 
 /// Wraps `inner`, unless it has no disk.
 pub(super) fn monitored(inner: Arc<dyn FileSystem>, roots: &[PathBuf]) -> Arc<dyn FileSystem> {

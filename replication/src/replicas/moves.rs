@@ -19,10 +19,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
+use crate::executor::lock::Mutex;
 use ottla_protocol::model::{Offset, TopicPartition, Uuid};
 use ottla_storage::PartitionLog;
 use ottla_storage::log_dir::{DirStage, PartitionDirName};
-use crate::executor::lock::Mutex;
 use tokio::sync::Notify;
 
 use super::directories::Directory;
@@ -43,7 +43,7 @@ pub enum AlterDirectoryError {
     NotALogDirectory(PathBuf),
     #[error("log directory {} is offline", .0.display())]
     DirectoryOffline(PathBuf),
-    #[error("the topic's name is too long for the folder of a moving replica")]
+    #[error("the topic's name is too long for the directory of a moving replica")]
     NameTooLong,
     #[error("{0} is offline")]
     PartitionOffline(TopicPartition),
@@ -208,7 +208,7 @@ impl Replicas {
         match self.fs.rename(&from, &to) {
             Ok(()) => directory.schedule_removal(to),
             Err(error) => {
-                tracing::warn!(path = %from.display(), %error, "half a replica stays behind");
+                tracing::warn!(path = %from.display(), %error, "cannot remove the partial copy of a replica");
             }
         }
     }

@@ -68,7 +68,7 @@ fn finish(partition: &Partition, job: &FlushJob, synced: io::Result<()>) {
         }
     });
     if let Ok(Err(error)) = finished {
-        tracing::error!(partition = %partition.name(), %error, "a recovered log is not durable");
+        tracing::error!(partition = %partition.name(), %error, "cannot sync a recovered log");
         partition.report_log_error(&error);
     }
 }

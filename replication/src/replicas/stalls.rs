@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::executor::movable;
 use ottla_protocol::model::{Offset, TopicPartition};
 use ottla_storage::activity::{DiskCondition, SAMPLE_INTERVAL, Samples};
-use crate::executor::movable;
 
 use super::Replicas;
 use super::directories::Directory;

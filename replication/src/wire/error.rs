@@ -21,7 +21,7 @@ pub enum PeerError {
     #[error("node {0} is not connected")]
     NotConnected(NodeId),
     /// The request may or may not have been executed.
-    #[error("the connection broke before the answer came: {0}")]
+    #[error("the connection broke before the response arrived: {0}")]
     Broken(Arc<LinkError>),
     /// The request may or may not have been executed.
     #[error("no answer within {0:?}")]
@@ -30,7 +30,7 @@ pub enum PeerError {
     Rejected(#[from] HandshakeRejection),
     #[error(transparent)]
     Fault(#[from] Fault),
-    #[error("the answer cannot be read: {0}")]
+    #[error("the response cannot be read: {0}")]
     Codec(#[from] CodecError),
     #[error("the request cannot be sent: {0}")]
     Unsendable(String),
@@ -45,17 +45,17 @@ pub enum LinkError {
     Io(#[from] io::Error),
     #[error("the peer closed the connection")]
     Closed,
-    #[error("bytes without sense: {0}")]
+    #[error("invalid data from the peer: {0}")]
     Codec(#[from] CodecError),
-    #[error("a frame of {bytes} bytes is outside the bounds of a frame (at most {max})")]
+    #[error("invalid frame size of {bytes} bytes (at most {max})")]
     FrameSize { bytes: usize, max: usize },
-    #[error("frame {got} came where frame {expected} was due: the network lost or repeated bytes")]
+    #[error("received frame {got}, expected frame {expected}: the network lost or repeated bytes")]
     Sequence { expected: u32, got: u32 },
-    #[error("a frame of this kind has no place here")]
+    #[error("unexpected frame kind")]
     UnexpectedFrame,
-    #[error("the peer has not answered a heartbeat for {0:?}")]
+    #[error("the peer has not responded to a heartbeat for {0:?}")]
     Silent(Duration),
-    #[error("the peer takes in no more requests for {0:?}")]
+    #[error("the peer's request backlog has been full for {0:?}")]
     Stalled(Duration),
     #[error("the route to the peer is cut or has changed")]
     NoRoute,
@@ -125,7 +125,7 @@ pub enum Fault {
     OtherDirectory,
     #[error("the partition's replica has stopped: {0}")]
     Stopped(String),
-    #[error("the snapshot cannot be taken in: {0}")]
+    #[error("cannot receive the snapshot: {0}")]
     Snapshot(String),
     #[error("the request cannot be read: {0}")]
     Unreadable(String),

@@ -24,7 +24,7 @@ pub enum CodecError {
     Trailing(usize),
     #[error("{0} is not valid UTF-8")]
     Text(&'static str),
-    #[error("a membership without sense: {0}")]
+    #[error("invalid membership: {0}")]
     Membership(String),
     #[error("the checksum of the message is wrong")]
     Checksum,

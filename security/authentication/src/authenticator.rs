@@ -59,7 +59,7 @@ pub enum AuthError {
     Tls(io::Error),
     #[error("SASL: {0}")]
     Sasl(String),
-    #[error("it did not say who it is in time")]
+    #[error("the client did not authenticate in time")]
     Timeout,
     #[error("it broke: {0}")]
     Io(#[from] io::Error),
@@ -162,9 +162,7 @@ impl Authenticator {
             });
         };
         let Some(rules) = self.rules(sasl) else {
-            return Err(AuthError::Sasl(
-                "the broker's settings for it cannot be served".to_owned(),
-            ));
+            return Err(AuthError::Sasl("the listener's SASL settings are invalid".to_owned()));
         };
         let mut connection = SaslConnection {
             stream: &mut stream,
@@ -202,7 +200,7 @@ impl Authenticator {
             match SaslServer::new(&self.listener, config, credentials, &self.machine) {
                 Ok(new) => *cached = Some((config.clone(), Arc::new(new))),
                 Err(error) => {
-                    tracing::error!(listener = self.listener, %error, "the settings before stay");
+                    tracing::error!(listener = self.listener, %error, "invalid SASL settings; keeping the previous ones");
                     if let Some((applied, _)) = cached.as_mut() {
                         *applied = config.clone();
                     }
@@ -230,11 +228,11 @@ pub(crate) fn explain_tls_error(error: io::Error) -> io::Error {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
         Some(rustls::Error::InvalidMessage(_)) => io::Error::other(
-            "the client speaks no TLS: set security.protocol=SSL or SASL_SSL in the client",
+            "the client does not use TLS: set security.protocol=SSL or SASL_SSL in the client",
         ),
         Some(rustls::Error::InvalidCertificate(reason)) if diagnosis::is_version_1(reason) => {
             let hint = diagnosis::REISSUE_HINT;
-            io::Error::other(format!("the client's certificate is of version 1: {hint}"))
+            io::Error::other(format!("the client's certificate is X.509 version 1: {hint}"))
         }
         _ => error,
     }
@@ -363,7 +361,7 @@ impl SaslConnection<'_> {
         let RequestFrame { head, body } = parse(&frame)?;
         let (key, version) = (head.api_key, head.api_version);
         if key != SaslAuthenticateRequest::KEY {
-            return Err(reject("another request came during SASL authentication"));
+            return Err(reject("unexpected request during SASL authentication"));
         }
         let request: SaslAuthenticateRequest = decode(key, version, body)?;
         let response = SaslAuthenticateResponse::default();

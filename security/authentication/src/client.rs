@@ -64,7 +64,9 @@ impl PeerSecurity {
             cached.0 = self.security.tls.as_ref().map(stamps).unwrap_or_default();
             match ClientSecurity::for_peer(&self.listener, &self.security, &self.peers) {
                 Ok(client) => cached.1 = client,
-                Err(error) => tracing::error!(%error, "the certificates before stay in force"),
+                Err(error) => {
+                    tracing::error!(%error, "cannot reload the inter-broker certificates; keeping the previous ones")
+                }
             }
         }
         cached.1.clone()
@@ -154,7 +156,8 @@ async fn authenticate(login: &Login, stream: &mut Stream, is_encrypted: bool) ->
             )));
         }
     }
-    let nonce = nonce().ok_or_else(|| io::Error::other("the system gives no random numbers"))?;
+    let nonce =
+        nonce().ok_or_else(|| io::Error::other("the system's random number generator failed"))?;
     let (mut exchange, mut message) = LoginExchange::begin(login, nonce);
     loop {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
@@ -169,7 +172,7 @@ async fn authenticate(login: &Login, stream: &mut Stream, is_encrypted: bool) ->
             Ok(Some(next)) => message = next,
             Ok(None) => return Ok(()),
             Err(error) => {
-                let hint = "make sure that this is the server that you mean";
+                let hint = "check that you are connecting to the right server";
                 return Err(io_error(SecurityProblem::new(error.to_string(), hint)));
             }
         }

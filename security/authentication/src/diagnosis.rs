@@ -12,11 +12,11 @@ use rustls::{AlertDescription, CertificateError, Error};
 /// The first two bytes of a TLS alert, which arrive in place of a frame's length.
 const TLS_ALERT_PREFIX: u32 = 0x1503;
 const PLAINTEXT_HINT: &str =
-    "set security.protocol to PLAINTEXT, or to SASL_PLAINTEXT where it asks for a password";
+    "set security.protocol to PLAINTEXT, or to SASL_PLAINTEXT if the listener requires a password";
 
 /// The fix for a certificate created as Kafka's documentation described until 2.5.
-pub(crate) const REISSUE_HINT: &str = "sign it again with extensions, which makes it one of version 3: openssl x509 -req … -extfile FILE, \
-     where FILE has the line subjectAltName=DNS:HOST";
+pub(crate) const REISSUE_HINT: &str = "sign it again with extensions to get version 3: openssl x509 -req … -extfile FILE, where \
+     FILE has the line subjectAltName=DNS:HOST";
 
 /// Whether the error is about an X.509 version 1 certificate, which has no extensions.
 pub(crate) fn is_version_1(reason: &CertificateError) -> bool {
@@ -69,18 +69,18 @@ impl SecurityProblem {
         match error {
             Error::InvalidCertificate(reason) => Self::from_certificate_error(host, reason),
             Error::InvalidMessage(_) => {
-                Self::new("it answers TLS with something else", PLAINTEXT_HINT)
+                Self::new("the server's response to the handshake is not TLS", PLAINTEXT_HINT)
             }
             Error::AlertReceived(alert) => Self::from_alert(*alert),
             other => Self::new(
-                format!("the TLS handshake fails: {other}"),
-                "compare ssl.enabled.protocols and ssl.cipher.suites of both sides",
+                format!("the TLS handshake failed: {other}"),
+                "compare ssl.enabled.protocols and ssl.cipher.suites on both sides",
             ),
         }
     }
 
     fn from_certificate_error(host: &str, reason: &CertificateError) -> Self {
-        const CLOCK_HINT: &str = "or set this machine's clock, if it is wrong";
+        const CLOCK_HINT: &str = "or correct this machine's clock if it is wrong";
         let text =
             |at: &UnixTime| format_utc_seconds(i64::try_from(at.as_secs()).unwrap_or(i64::MAX));
         match reason {
@@ -91,11 +91,11 @@ impl SecurityProblem {
             }
             CertificateError::UnknownIssuer => Self::new(
                 "nobody whom this client trusts has signed its certificate",
-                "name the file with the authority's certificate in ssl.truststore.location \
-                 (ssl.ca.location with librdkafka)",
+                "set ssl.truststore.location (ssl.ca.location with librdkafka) to the file with \
+                 the CA certificate",
             ),
             CertificateError::Expired => Self::new(
-                "its certificate has ended",
+                "its certificate has expired",
                 format!("renew it on the broker, {CLOCK_HINT}"),
             ),
             CertificateError::ExpiredContext { time, not_after } => Self::new(
@@ -110,11 +110,11 @@ impl SecurityProblem {
                 format!("wait, {CLOCK_HINT}"),
             ),
             other if is_version_1(other) => {
-                Self::new("its certificate is of version 1", REISSUE_HINT)
+                Self::new("its certificate is X.509 version 1", REISSUE_HINT)
             }
             other => Self::new(
-                format!("its certificate is refused: {other}"),
-                "make it anew on the broker; `ottla cert dev` shows how one looks",
+                format!("its certificate was rejected: {other}"),
+                "reissue it on the broker; `ottla cert dev` creates an example",
             ),
         }
     }
@@ -122,34 +122,36 @@ impl SecurityProblem {
     fn hostname_mismatch(host: &str, names: &str) -> Self {
         Self::new(
             format!("its certificate is for {names}, not for {host}"),
-            "connect by a name that it has, or make one on the broker that has this name, too",
+            "connect by a name in the certificate, or reissue the broker's certificate with \
+             this name too",
         )
     }
 
     fn from_alert(alert: AlertDescription) -> Self {
-        const KEYSTORE_HINT: &str = "name your own certificate in ssl.keystore.location \
-                           (ssl.certificate.location and ssl.key.location with librdkafka)";
+        const KEYSTORE_HINT: &str = "set the client certificate in ssl.keystore.location (ssl.certificate.location and \
+             ssl.key.location with librdkafka)";
         match alert {
             AlertDescription::CertificateRequired => {
-                Self::new("it wants to see a certificate of this client", KEYSTORE_HINT)
+                Self::new("the server requires a client certificate", KEYSTORE_HINT)
             }
             AlertDescription::UnknownCA
             | AlertDescription::BadCertificate
             | AlertDescription::CertificateUnknown
             | AlertDescription::AccessDenied => {
-                Self::new("it does not believe the certificate of this client", KEYSTORE_HINT)
+                Self::new("the server does not trust the client certificate", KEYSTORE_HINT)
             }
             AlertDescription::CertificateExpired => {
-                Self::new("it says that the certificate of this client has ended", "renew it")
+                Self::new("the server reports that the client certificate has expired", "renew it")
             }
             // TLS 1.2 servers also send this alert for a missing client certificate.
             AlertDescription::HandshakeFailure | AlertDescription::ProtocolVersion => Self::new(
-                "it shares no version or cipher of TLS with this client, or wants to see its certificate",
+                "the server has no TLS version or cipher in common with this client, or \
+                 requires a client certificate",
                 KEYSTORE_HINT,
             ),
             other => Self::new(
-                format!("it ends the TLS handshake with the alert {other:?}"),
-                "the broker's log says why",
+                format!("the server aborted the TLS handshake with the alert {other:?}"),
+                "see the broker's log for the reason",
             ),
         }
     }
@@ -174,11 +176,11 @@ impl SecurityProblem {
     pub(crate) fn authentication_failed(mechanism: Mechanism, reason: &str) -> Self {
         let hint = match mechanism {
             Mechanism::OAuthBearer => {
-                "get a new token; the broker's log says what is wrong with it"
+                "get a new token; the broker's log says why this one was rejected"
             }
             Mechanism::Plain => "check sasl.username and sasl.password",
             Mechanism::Scram(_) => {
-                "check sasl.username and sasl.password; `ottla user list` says who has one"
+                "check sasl.username and sasl.password; `ottla user list` shows the SCRAM users"
             }
         };
         Self::new(reason, hint)
@@ -189,7 +191,7 @@ impl SecurityProblem {
         if length >> 16 == TLS_ALERT_PREFIX {
             return Self::new("it speaks TLS", "set security.protocol=SASL_SSL");
         }
-        Self::new("it does not speak Kafka's protocol", "check the number of the port")
+        Self::new("it does not speak Kafka's protocol", "check the port number")
     }
 }
 

@@ -32,11 +32,11 @@ pub enum SaslSetupError {
          required user_NAME=\"PASSWORD\";"
     )]
     NoAccounts { mechanism: &'static str, key: String },
-    #[error("{key} is for {found}; {mechanism} has {wanted}")]
+    #[error("{key} names {found}, but {mechanism} requires {wanted}")]
     WrongModule { key: String, mechanism: &'static str, found: String, wanted: &'static str },
     #[error(
-        "{key} has no username=\"NAME\" password=\"PASSWORD\": brokers say by them who they are to \
-         each other"
+        "{key} has no username=\"NAME\" password=\"PASSWORD\": brokers need them to \
+         authenticate to each other"
     )]
     NoLogin { key: String },
     #[error(
@@ -46,7 +46,7 @@ pub enum SaslSetupError {
     EmptyPassword { key: String, user: String },
     #[error("sasl.oauthbearer.jwks.endpoint.url: {0}")]
     Jwks(String),
-    #[error("the system gives no random numbers")]
+    #[error("the system's random number generator failed")]
     Random,
 }
 

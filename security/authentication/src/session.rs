@@ -114,7 +114,7 @@ impl AuthSession {
         // A client that restarts an unfinished exchange has already learned something, and could keep
         // guessing.
         if state.reauth.is_some() {
-            sasl.fail("SaslHandshake came before the last one was over");
+            sasl.fail("SaslHandshake received during an unfinished SASL exchange");
             return response.with_error_code(ErrorCode::IllegalSaslState.code());
         }
         let mut reauth = Negotiation::new(Arc::clone(&sasl.rules), Some(state.identity.clone()));

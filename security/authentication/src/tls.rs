@@ -56,14 +56,15 @@ pub enum TlsError {
     #[error("{place} has no key with a certificate: it is a trust store")]
     NoKey { place: String },
     #[error(
-        "ssl.client.auth asks clients for certificates: set ssl.truststore.location to say whose"
+        "ssl.client.auth requests client certificates: set ssl.truststore.location to the \
+         certificates to trust"
     )]
     NoTrust,
-    #[error("none of {setting}={values} is served: {served} are")]
+    #[error("no value of {setting}={values} is supported; supported values: {served}")]
     Unsupported { setting: &'static str, values: String, served: String },
     #[error("ssl.principal.mapping.rules: {0}")]
     Mapping(#[from] ottla_security::principal_mapping::MappingError),
-    #[error("the certificate and its key are refused: {0}")]
+    #[error("the certificate or its key was rejected: {0}")]
     Rejected(#[from] rustls::Error),
 }
 
@@ -130,10 +131,12 @@ impl TlsServer {
                     state.acceptor = acceptor;
                     tracing::info!(
                         not_after = state.acceptor.not_after,
-                        "certificates are renewed"
+                        "reloaded the TLS certificates"
                     );
                 }
-                Err(error) => tracing::error!(%error, "the certificates before stay in force"),
+                Err(error) => {
+                    tracing::error!(%error, "cannot reload the TLS certificates; keeping the previous ones")
+                }
             }
         }
         if is_due {
@@ -165,7 +168,7 @@ fn map_principal(der: &CertificateDer<'_>, mapping: &MappingRules) -> io::Result
     let certificate = Certificate::parse(der);
     let subject = certificate.map(|of| of.subject).unwrap_or_default();
     let user = mapping.apply(&subject);
-    let no_rule = || format!("no rule of ssl.principal.mapping.rules is for {subject}");
+    let no_rule = || format!("no rule in ssl.principal.mapping.rules matches {subject}");
     user.map(Principal::user).ok_or_else(|| io::Error::other(no_rule()))
 }
 
@@ -324,9 +327,10 @@ fn load_trust_store(config: &TlsConfig, chain: ChainTrust) -> Result<Option<Trus
         && chain_len > 1
     {
         tracing::warn!(
-            "the trust store of a controller listener is a key store: whoever has a certificate of the same \
-             authority may be a broker, which Java would not allow. Name a store with the authority of \
-             brokers alone in listener.name.CONTROLLER.ssl.truststore.location"
+            "the trust store of a controller listener is a key store: any holder of a \
+             certificate from the same CA can act as a broker, which Java would not allow. Set \
+             listener.name.CONTROLLER.ssl.truststore.location to a store with a CA that signs \
+             only brokers"
         );
     }
     let key_chain =

@@ -108,8 +108,8 @@ where
 }
 
 /// A rule written for another Rust type of the same API denies every request.
-const TYPE_MISMATCH: &str = "the API's rule is for another message";
-const NO_RULE: &str = "the API has no rule: only super users may send it";
+const TYPE_MISMATCH: &str = "the API's authorization rule is for another message type";
+const NO_RULE: &str = "the API has no authorization rule: only super users may send it";
 
 /// Checks every permission that a request needs, and removes the denied items from it.
 pub fn authorize<R>(request: &mut R, authz: &AuthzContext<'_>) -> Authorization<R::Response>

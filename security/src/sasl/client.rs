@@ -32,13 +32,16 @@ impl fmt::Debug for Login {
 /// Why the server's response failed the exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    #[error("the server's SCRAM message cannot be read")]
+    #[error("the server's SCRAM message is malformed")]
     Malformed,
-    #[error("the server asks for {0} iterations of a password's hash: nobody does")]
+    #[error("the server requests {0} SCRAM iterations, which exceeds the maximum")]
     Iterations(u32),
-    #[error("the server does not know the password that it asks for: it is not who it says")]
+    #[error(
+        "the server's SCRAM signature is invalid: it does not know the password and may be an \
+         impostor"
+    )]
     Server,
-    #[error("the token is refused")]
+    #[error("the token was rejected")]
     Token,
 }
 

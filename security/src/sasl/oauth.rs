@@ -37,19 +37,19 @@ pub struct TokenRules {
 /// Why a token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    #[error("it is no signed JWT")]
+    #[error("it is not a signed JWT")]
     Malformed,
-    #[error("its algorithm is not served")]
+    #[error("its algorithm is not supported")]
     Algorithm,
     #[error("no known key has signed it")]
     Signature,
-    #[error("it has no end")]
+    #[error("it has no valid `exp` claim")]
     NoExpiry,
     #[error("it has no valid `iat` claim")]
     NoIssueTime,
     #[error("it has expired")]
     Expired,
-    #[error("it does not hold yet")]
+    #[error("it is not valid yet")]
     NotYetValid,
     #[error("it is for another audience")]
     Audience,
@@ -58,9 +58,9 @@ pub enum TokenError {
          broker"
     )]
     NoAudience,
-    #[error("it is of another issuer")]
+    #[error("it is from another issuer")]
     Issuer,
-    #[error("it names nobody")]
+    #[error("its subject claim is missing or empty")]
     Subject,
 }
 

@@ -29,7 +29,7 @@ const DES_EDE3_CBC: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 3, 7];
 const NIST: &[u8] = &[0x60, 0x86, 0x48, 0x01, 0x65, 3, 4];
 const SHA1: &[u8] = &[0x2b, 0x0e, 3, 2, 0x1a];
 
-const CORRUPT: StoreError = StoreError::Corrupt("how it is encrypted");
+const CORRUPT: StoreError = StoreError::Corrupt("invalid encryption parameters");
 /// Bounds the time for key derivation. A file that specifies more iterations is assumed to be corrupt.
 const ITERATIONS_MAX: u32 = 2_000_000;
 

@@ -13,7 +13,7 @@ use crate::sasl::constant_time_eq;
 const CHECKSUM_SALT: &[u8] = b"Mighty Aphrodite";
 const SHA1_LEN: usize = 20;
 const KEY_ENTRY: u32 = 1;
-const TRUNCATED: StoreError = StoreError::Corrupt("a JKS entry ends early");
+const TRUNCATED: StoreError = StoreError::Corrupt("a JKS entry is truncated");
 
 pub(super) fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<KeyStore, StoreError> {
     let body = bytes.len().checked_sub(SHA1_LEN).ok_or(TRUNCATED)?;

@@ -46,7 +46,7 @@ pub(super) fn read(text: &str, passwords: Passwords<'_>) -> Result<KeyStore, Sto
 
 fn decode(body: &str) -> Result<Vec<u8>, StoreError> {
     let text: String = body.split_whitespace().collect();
-    BASE64.decode(text).map_err(|_| StoreError::Corrupt("a PEM block is no base64"))
+    BASE64.decode(text).map_err(|_| StoreError::Corrupt("a PEM block is not valid base64"))
 }
 
 /// Decrypts an `EncryptedPrivateKeyInfo`.
@@ -55,6 +55,7 @@ pub(super) fn decrypt_key(der: &[u8], password: &str) -> Result<Vec<u8>, StoreEr
         let mut info = Reader(Reader(der).expect(SEQUENCE)?);
         Some((info.expect(SEQUENCE)?, info.expect(OCTET_STRING)?))
     };
-    let (algorithm, encrypted) = read().ok_or(StoreError::Corrupt("an encrypted key"))?;
+    let (algorithm, encrypted) =
+        read().ok_or(StoreError::Corrupt("an encrypted key is malformed"))?;
     cipher::decrypt(algorithm, password, encrypted)
 }

@@ -61,7 +61,7 @@ impl MetaProperties {
                 continue;
             }
             let Some((key, value)) = line.split_once('=') else {
-                return fail(index + 1, "not a key and a value");
+                return fail(index + 1, "expected key=value");
             };
             let value = unescape(value.trim());
             match key.trim() {
@@ -93,7 +93,7 @@ impl MetaProperties {
         let Some(cluster_id) = cluster_id else { return fail(1, "cluster.id is missing") };
         let Some(node_id) = node_id else { return fail(1, "node.id is missing") };
         if !text.ends_with('\n') {
-            return fail(text.lines().count(), "the last line is cut");
+            return fail(text.lines().count(), "the last line is truncated");
         }
         Ok(Self { cluster_id, node_id, directory_id, defaults })
     }

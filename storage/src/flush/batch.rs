@@ -100,7 +100,7 @@ fn sync_per_file(job: &FlushJob, dirs: &BTreeMap<PathBuf, Option<io::Error>>) ->
 
 fn complete(target: &dyn FlushTarget, job: FlushJob, result: io::Result<()>) {
     if let Err(error) = &result {
-        tracing::error!(?target, up_to = %job.up_to, %error, "flush failed: the log is dead");
+        tracing::error!(?target, up_to = %job.up_to, %error, "flush failed; the log rejects writes");
     }
     if catch_unwind(AssertUnwindSafe(|| target.complete(job, result))).is_err() {
         tracing::error!(?target, "a log panicked when its flush completed");

@@ -40,7 +40,7 @@ impl FlushQueue {
 
     /// Marks the running batch as done.
     pub fn finish(&mut self) {
-        debug_assert!(self.running, "a batch that was never taken cannot be done");
+        debug_assert!(self.running, "finish requires a running batch");
         self.running = false;
         self.finished += 1;
     }

@@ -51,7 +51,10 @@ fn open_modes(fs: &dyn FileSystem, root: &Path) {
     let kept = fs.open(&path, OpenMode::Create).expect("create keeps");
     assert_eq!(read_all(&*kept), b"abc");
     let reader = fs.open(&path, OpenMode::Read).expect("read");
-    assert!(reader.write_all_at(&[IoSlice::new(b"x")], 0).is_err(), "read-only handles refuse");
+    assert!(
+        reader.write_all_at(&[IoSlice::new(b"x")], 0).is_err(),
+        "read-only handles reject writes"
+    );
     assert_eq!(read_all(&*reader), b"abc");
     write(&*fs.open(&path, OpenMode::ReadWrite).expect("read-write"), b"X", 1);
     assert_eq!(read_all(&*reader), b"aXc", "a write is seen through every handle at once");
@@ -115,7 +118,7 @@ fn lengths(fs: &dyn FileSystem, root: &Path) {
     file.set_len(4).expect("cut");
     assert_eq!(read_all(&*file), b"0123");
     file.set_len(8).expect("extend");
-    assert_eq!(read_all(&*file), b"0123\0\0\0\0", "what was cut does not come back");
+    assert_eq!(read_all(&*file), b"0123\0\0\0\0", "truncated bytes do not reappear");
     write(&*file, b"ab", 4);
     write(&*file, b"cd", 8);
     assert_eq!(read_all(&*file), b"0123ab\0\0cd");
@@ -130,12 +133,12 @@ fn handles_outlive_names(fs: &dyn FileSystem, root: &Path) {
     write(&*file, b"old", 0);
     fs.remove_file(&path).expect("remove");
     assert!(!fs.exists(&path).expect("exists"));
-    assert_eq!(read_all(&*file), b"old", "an open handle reads on after the removal");
+    assert_eq!(read_all(&*file), b"old", "a removed file stays readable");
     let new = fs.open(&path, OpenMode::CreateNew).expect("the name is free");
     assert!(new.is_empty().expect("empty"));
     write(&*file, b"more", 3);
     assert_eq!(read_all(&*file), b"oldmore");
-    assert!(new.is_empty().expect("empty"), "the new file is another one");
+    assert!(new.is_empty().expect("empty"), "the new file is distinct");
 }
 
 fn renames(fs: &dyn FileSystem, root: &Path) {
@@ -161,23 +164,26 @@ fn renames(fs: &dyn FileSystem, root: &Path) {
     assert!(fs.exists(&moved.join("below")).expect("exists"));
     assert!(!fs.exists(&dir).expect("exists"));
     fs.create_dir_all(&dir).expect("create");
-    fs.rename(&dir, &root.join("again")).expect("rename an empty folder");
-    assert!(fs.rename(&root.join("again"), &moved).is_err(), "a full folder is not replaced");
+    fs.rename(&dir, &root.join("again")).expect("rename an empty directory");
+    assert!(
+        fs.rename(&root.join("again"), &moved).is_err(),
+        "a non-empty directory is not replaced"
+    );
 }
 
 fn directories(fs: &dyn FileSystem, root: &Path) {
     let top = root.join("tree");
     fs.create_dir_all(&top.join("b").join("c")).expect("create");
-    fs.create_dir_all(&top.join("b")).expect("one that is there is no error");
+    fs.create_dir_all(&top.join("b")).expect("an existing directory is accepted");
     fs.open(&top.join("c"), OpenMode::CreateNew).expect("create");
     fs.open(&top.join("a"), OpenMode::CreateNew).expect("create");
     let listed = fs.list(&top).expect("list");
     let names: Vec<(&str, EntryKind)> =
         listed.iter().map(|entry| (&*entry.name, entry.kind)).collect();
     let expected = [("a", EntryKind::File), ("b", EntryKind::Directory), ("c", EntryKind::File)];
-    assert_eq!(names, expected, "sorted by name, without what lies deeper");
-    assert!(fs.remove_file(&top.join("b")).is_err(), "a folder is no file");
-    assert!(fs.create_dir_all(&top.join("a").join("x")).is_err(), "a file is no folder");
+    assert_eq!(names, expected, "sorted by name, not recursive");
+    assert!(fs.remove_file(&top.join("b")).is_err(), "a directory is not a file");
+    assert!(fs.create_dir_all(&top.join("a").join("x")).is_err(), "a file is not a directory");
     fs.remove_dir_all(&top).expect("remove");
     assert_eq!(error_kind(fs.list(&top)), ErrorKind::NotFound);
     assert_eq!(error_kind(fs.remove_dir_all(&top)), ErrorKind::NotFound);
@@ -201,7 +207,7 @@ fn dropped_page_cache(fs: &dyn FileSystem, root: &Path) {
         file.drop_page_cache(position).expect("forget");
     }
     let found = read_all(&*file);
-    assert_eq!(found.len(), 9050, "what is not written yet stays");
+    assert_eq!(found.len(), 9050, "dirty pages are kept");
     assert!(found[..8950].iter().all(|byte| *byte == 7));
     assert!(found[8950..].iter().all(|byte| *byte == 8));
     fs.remove_file(&path).expect("remove");

@@ -551,7 +551,10 @@ impl SimFile {
         if state.generation == self.generation {
             return Ok(());
         }
-        Err(io::Error::new(io::ErrorKind::NotConnected, "this handle died in a simulated crash"))
+        Err(io::Error::new(
+            io::ErrorKind::NotConnected,
+            "a simulated crash invalidated this handle",
+        ))
     }
 
     fn check_writable(&self) -> io::Result<()> {

@@ -67,7 +67,7 @@ impl PartitionLog {
                     Ok(state) => state,
                     // Damage must not prevent the segment's removal forever.
                     Err(LogError::Damaged(damage)) => {
-                        tracing::warn!(%damage, "letting a segment go that cannot be read");
+                        tracing::warn!(%damage, "removing an unreadable segment without a producer snapshot");
                         return self.sync_dir();
                     }
                     Err(error) => return Err(error),

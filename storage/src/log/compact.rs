@@ -203,7 +203,7 @@ impl PartitionLog {
             // Without the seal, the indexes are rebuilt on first use after a restart.
             match self.seals.append(&self.dir, &crate::seal::encode(&group.seal)) {
                 Ok(file) => self.durability.add_file(file),
-                Err(error) => tracing::warn!(%error, "a cleaned segment stays unsealed"),
+                Err(error) => tracing::warn!(%error, "cannot write the seal of a cleaned segment"),
             }
         }
         // The tail cache must return the same batches as the files.

@@ -136,7 +136,7 @@ impl PartitionLog {
             Err(LogError::Io { source, .. })
                 if is_disk_full(&source) || is_out_of_descriptors(&source) =>
             {
-                tracing::debug!(dir = %self.dir.root.display(), "no room for the epochs");
+                tracing::debug!(dir = %self.dir.root.display(), "leader epoch checkpoint postponed: out of disk space or descriptors");
             }
             written => written?,
         }
@@ -196,7 +196,9 @@ impl PartitionLog {
         match self.seals.on_flushed(&self.dir, self.recovery_point()) {
             Ok(None) => {}
             Ok(Some(file)) => self.durability.add_file(file),
-            Err(error) => tracing::debug!(%error, "recovery will examine more than it needs to"),
+            Err(error) => {
+                tracing::debug!(%error, "cannot update the seal file; recovery will scan more")
+            }
         }
         Ok(())
     }
@@ -207,7 +209,7 @@ impl PartitionLog {
         self.durability.in_flight = None;
         if is_disk_full(error) && !self.health.needs_reopen() {
             tracing::warn!(dir = %self.dir.root.display(), %error,
-                "there was no room to make records durable; the log goes on once there is");
+                "fsync failed on a full disk; the log will reopen when space is available");
             self.health = LogHealth::Full;
             self.tail.clear();
         } else {

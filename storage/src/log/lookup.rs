@@ -180,7 +180,7 @@ impl PartitionLog {
         let aborted = self.scan_aborted(index)?;
         let mut indexes = segment.indexes();
         if let Err(error) = indexes.transactions.replace(&self.dir, &aborted) {
-            tracing::debug!(%error, "rebuilt transaction index entries wait to be written");
+            tracing::debug!(%error, "cannot write the rebuilt transaction index yet");
         }
         indexes.transaction_trust = Trust::Trusted;
         Ok(())

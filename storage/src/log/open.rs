@@ -235,7 +235,7 @@ impl PartitionLog {
                 Ok(Lost::No)
             }
             _ => {
-                tracing::warn!(file = %path.display(), "damaged; rebuilding it from the log");
+                tracing::warn!(file = %path.display(), "the leader epoch checkpoint is damaged; rebuilding it from the log");
                 Ok(Lost::Yes)
             }
         }

@@ -123,7 +123,7 @@ impl PartitionLog {
             // A power failure may keep an index entry but lose its marker. The entry must not apply to later
             // appends.
             if let (LogHealth::Healthy, Some(last)) = (&self.health, self.segments.last_mut()) {
-                let fail = last.io_error("cut the transaction index of", &self.dir);
+                let fail = last.io_error("truncate the transaction index of", &self.dir);
                 last.truncate_txn_index(&self.dir, self.log_end).map_err(fail)?;
             }
         }
@@ -161,7 +161,7 @@ impl PartitionLog {
         let dir = self.dir.root.to_path_buf();
         self.seals
             .sync_truncation(&self.dir, &stale, self.log_end, self.durability.max_recovery_point())
-            .map_err(LogError::io("take back the seals of", &dir))
+            .map_err(LogError::io("invalidate the seals of", &dir))
     }
 
     /// Compares the lengths of the first `to` segments with their seals.
@@ -369,9 +369,9 @@ impl PartitionLog {
         if ambiguous {
             let kept = self.save_aside(index, position, file_len, expected)?;
             tracing::error!(file = %path.display(), position, %fault, kept = %kept.display(),
-                "cutting a bad place and what follows it, none of which was known to be durable");
+                "truncating at an invalid batch; the removed data was not known to be durable");
         } else {
-            tracing::warn!(file = %path.display(), position, %fault, "cutting an unfinished end");
+            tracing::warn!(file = %path.display(), position, %fault, "truncating a partly written tail");
         }
         report.torn = Some(TornTail { file: path, position, bytes, end: expected, fault });
         self.truncate_at(index, position, expected)
@@ -401,7 +401,7 @@ impl PartitionLog {
     ) -> Result<PathBuf, LogError> {
         const CHUNK: usize = 1 << 20;
         let path = self.unused_aside_path(end)?;
-        let io = || LogError::io("keep what is cut in", &path);
+        let io = || LogError::io("save truncated data to", &path);
         let aside = self.dir.fs.open(&path, OpenMode::CreateNew).map_err(io())?;
         let mut to = 0;
         for (at, segment) in self.segments.iter().enumerate().skip(index) {
@@ -619,7 +619,7 @@ impl PartitionLog {
         match snapshot::decode(&bytes.unwrap_or_default(), at, expiry) {
             Ok(state) => Ok(Some(state)),
             Err(error) => {
-                tracing::warn!(file = %path.display(), %error, "a producer snapshot is not used");
+                tracing::warn!(file = %path.display(), %error, "ignoring an invalid producer snapshot");
                 Ok(None)
             }
         }

@@ -110,7 +110,7 @@ impl PartitionLog {
         for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
             let path = self.dir.path(SegmentFileName::live(base, kind));
             if let Err(error) = self.dir.remove(&path) {
-                tracing::warn!(file = %path.display(), %error, "left behind by a failed roll");
+                tracing::warn!(file = %path.display(), %error, "cannot remove a file after a failed roll");
             }
         }
     }
@@ -134,11 +134,11 @@ impl PartitionLog {
                 if let Some(seal) = closed.seal {
                     match self.seals.append(&dir, &crate::seal::encode(&seal)) {
                         Ok(file) => self.durability.add_file(file),
-                        Err(error) => tracing::warn!(%error, "a segment stays unsealed"),
+                        Err(error) => tracing::warn!(%error, "cannot write a segment's seal"),
                     }
                 }
             }
-            Err(error) => tracing::warn!(%error, "index entries were not written"),
+            Err(error) => tracing::warn!(%error, "cannot write a segment's indexes"),
         }
         if self.seals.is_bloated(self.segments.len()) {
             self.drop_old_seals();
@@ -151,7 +151,7 @@ impl PartitionLog {
         match self.seals.rewrite(&self.dir, seals) {
             // A failure takes the log offline, which the caller checks.
             Ok(()) => drop(self.sync_dir()),
-            Err(error) => tracing::warn!(%error, "the seals of deleted segments stay"),
+            Err(error) => tracing::warn!(%error, "cannot remove the seals of deleted segments"),
         }
     }
 

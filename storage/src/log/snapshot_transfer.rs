@@ -119,7 +119,7 @@ pub enum IncomingLogError {
     Log(#[from] LogError),
     #[error(transparent)]
     Append(#[from] AppendError),
-    #[error("what comes in is no log: {0}")]
+    #[error("the received log snapshot is invalid: {0}")]
     Invalid(String),
 }
 
@@ -146,7 +146,7 @@ impl ReplacedDir {
     /// Removes the directory. Readers with open files can continue.
     pub fn remove(self) {
         if let Err(error) = self.fs.remove_dir_all(&self.dir) {
-            tracing::warn!(dir = %self.dir.display(), %error, "left for the next start to remove");
+            tracing::warn!(dir = %self.dir.display(), %error, "cannot remove an unused incoming log; the next start will retry");
         }
     }
 }
@@ -266,10 +266,14 @@ impl PartitionLog {
     ) -> Result<IncomingLog, IncomingLogError> {
         let LogManifest { first, log_start, next, producer_bytes, epoch_bytes, .. } = manifest;
         if first < Offset::ZERO || first > next || log_start < Offset::ZERO {
-            return Err(IncomingLogError::Invalid(format!("it goes from {first} to {next}")));
+            return Err(IncomingLogError::Invalid(format!(
+                "invalid offset range {first} to {next}"
+            )));
         }
         if producer_bytes > STATE_BYTES_MAX || epoch_bytes > STATE_BYTES_MAX {
-            return Err(IncomingLogError::Invalid(format!("{producer_bytes} bytes of producers")));
+            return Err(IncomingLogError::Invalid(format!(
+                "producer state ({producer_bytes} bytes) or epochs too large"
+            )));
         }
         let fs = Arc::clone(&self.dir.fs);
         fs.create_dir_all(&dir).map_err(LogError::io("create", &dir))?;
@@ -318,7 +322,7 @@ impl PartitionLog {
         }
         let live = self.dir.root.to_path_buf();
         let (Some(mut log), true) = (incoming.log.take(), incoming.complete) else {
-            let error = io::Error::other("it is not complete");
+            let error = io::Error::other("the snapshot transfer is incomplete");
             return Err(ReplaceLogError::Unchanged(LogError::io("take in", &live)(error)));
         };
         let (end, max_point) = (log.log_end, self.durability.max_recovery_point());
@@ -334,7 +338,7 @@ impl PartitionLog {
         let root = live.parent().unwrap_or(&live).to_path_buf();
         let fs = Arc::clone(&self.dir.fs);
         let interrupted = |log: &mut Self, error: LogError| {
-            log.go_offline(format!("its files could not be exchanged: {error}"));
+            log.go_offline(format!("cannot replace the log's directory: {error}"));
             ReplaceLogError::Interrupted(error)
         };
         let moved = match fs.rename(&live, old_dir) {
@@ -476,7 +480,7 @@ impl IncomingLog {
 
     fn append(&mut self, mut batches: Bytes, now: Now) -> Result<(), IncomingLogError> {
         let Some(log) = &mut self.log else {
-            return Err(IncomingLogError::Invalid("it goes on behind its end".to_owned()));
+            return Err(IncomingLogError::Invalid("data after the end of the transfer".to_owned()));
         };
         // Append one batch at a time, so that segments roll at the configured size.
         while !batches.is_empty() {
@@ -486,7 +490,10 @@ impl IncomingLog {
             self.received_bytes += size as u64;
         }
         if log.log_end > self.manifest.next {
-            return Err(IncomingLogError::Invalid(format!("it goes on to {}", log.log_end)));
+            return Err(IncomingLogError::Invalid(format!(
+                "batches run past the end, to {}",
+                log.log_end
+            )));
         }
         if self.unflushed >= FLUSH_BYTES {
             self.unflushed = 0;
@@ -504,7 +511,7 @@ impl IncomingLog {
         let LogManifest { first, log_start, next, producer_bytes, epoch_bytes, log_bytes } =
             self.manifest;
         let Some(log) = &mut self.log else {
-            return Err(IncomingLogError::Invalid("it was ended twice".to_owned()));
+            return Err(IncomingLogError::Invalid("the transfer was already finished".to_owned()));
         };
         let invalid = |text: &str| IncomingLogError::Invalid(text.to_owned());
         let state_len = producer_bytes as usize + epoch_bytes as usize;
@@ -512,17 +519,17 @@ impl IncomingLog {
             || !self.partial_batch.is_empty()
             || self.received_bytes != log_bytes
         {
-            return Err(invalid("its bytes are fewer or more than was announced"));
+            return Err(invalid("the size does not match the manifest"));
         }
         let producers = self.state.split_to(producer_bytes as usize);
         let producers = snapshot::decode(&producers, next, Expiry::Never)
             .map_err(|error| IncomingLogError::Invalid(error.to_string()))?;
         let epochs =
-            std::str::from_utf8(&self.state).map_err(|_| invalid("its epochs are no text"))?;
+            std::str::from_utf8(&self.state).map_err(|_| invalid("the epochs are not UTF-8"))?;
         let epochs = LeaderEpochCache::parse(epochs)
             .map_err(|error| IncomingLogError::Invalid(error.to_string()))?;
         if epochs.entries().last().is_some_and(|last| last.start > next) {
-            return Err(invalid("its last epoch begins behind its end"));
+            return Err(invalid("the last epoch starts after the log end offset"));
         }
         // No checksum covers the epoch of a batch.
         let mismatch = log.epochs.entries().iter().find(|found| {
@@ -530,7 +537,9 @@ impl IncomingLog {
         });
         if let Some(found) = mismatch {
             let (epoch, start) = (found.epoch, found.start);
-            return Err(IncomingLogError::Invalid(format!("a batch of epoch {epoch} at {start}")));
+            return Err(IncomingLogError::Invalid(format!(
+                "unexpected epoch {epoch} at offset {start}"
+            )));
         }
         if log.log_end < next && first < next {
             // Compaction removed the last batches. As in Kafka's cleaner, an empty batch preserves their
@@ -570,7 +579,7 @@ impl Drop for IncomingLog {
         }
         match self.fs.remove_dir_all(&self.dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(dir = %self.dir.display(), %error, "left for the next start to remove");
+                tracing::warn!(dir = %self.dir.display(), %error, "cannot remove an unused incoming log; the next start will retry");
             }
             _ => {}
         }
@@ -606,7 +615,7 @@ fn complete_batches_len(bytes: &[u8], left: u64) -> Result<usize, IncomingLogErr
         let (size, left) = (header.size(), left.saturating_sub(end as u64));
         if size as u64 > left || size > BATCH_BYTES_MAX {
             return Err(IncomingLogError::Invalid(format!(
-                "a batch of {size} of the last {left} bytes"
+                "batch size {size} with {left} bytes left"
             )));
         }
         let after = end.saturating_add(size);

@@ -122,7 +122,7 @@ impl PartitionLog {
         let max_point = self.durability.max_recovery_point();
         let recorded = match self.seals.write_truncation(&self.dir, bases, at, max_point) {
             Err(error) if is_disk_full(&error) => {
-                return Err(LogError::io("note a truncation in", &self.dir.root)(error));
+                return Err(LogError::io("record a truncation in", &self.dir.root)(error));
             }
             Ok(Some(file)) => file.sync_data(),
             result => result.map(|_| ()),
@@ -131,9 +131,9 @@ impl PartitionLog {
         recorded.map_err(|error| {
             self.abort_change(
                 is_out_of_descriptors(&error),
-                format!("a truncation could not be noted: {error}"),
+                format!("cannot record a truncation: {error}"),
             );
-            LogError::io("note a truncation in", &self.dir.root)(error)
+            LogError::io("record a truncation in", &self.dir.root)(error)
         })
     }
 
@@ -181,7 +181,7 @@ impl PartitionLog {
                 self.segments = obsolete;
                 self.abort_change(
                     error.is_out_of_descriptors(),
-                    format!("its files could not be replaced: {error}"),
+                    format!("cannot replace the log's segments: {error}"),
                 );
                 return Err(error);
             }
@@ -235,7 +235,7 @@ impl PartitionLog {
             (_, LogHealth::Damaged(_)) => {}
             _ => self.abort_change(
                 error.is_out_of_descriptors(),
-                format!("its producers could not be read again: {error}"),
+                format!("cannot reload producer state: {error}"),
             ),
         }
     }

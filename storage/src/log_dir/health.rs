@@ -61,7 +61,7 @@ impl DirHealth {
         if let Some(fs) = &self.fs
             && let Err(error) = boot_id::invalidate(&**fs, &self.path)
         {
-            tracing::warn!(path = %self.path.display(), %error, "the failed sync is not noted");
+            tracing::warn!(path = %self.path.display(), %error, "cannot record the failed sync for the next start");
         }
     }
 

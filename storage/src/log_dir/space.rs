@@ -174,7 +174,7 @@ impl SpaceGuard {
         let most = if free / 4 < min_free { RESERVE_BYTES.1 } else { RESERVE_BYTES.0 };
         let (wanted, spare) = (most.min(min_free / 4), free.saturating_sub(min_free) / 2);
         if let Err(error) = self.resize_reserve(|len| wanted.min(len + spare).max(len)) {
-            tracing::debug!(%error, "the reserve file was not written");
+            tracing::debug!(%error, "cannot write the reserve file");
         }
     }
 
@@ -234,9 +234,11 @@ fn log_level_change(level: SpaceLevel, dir: &Path, free_bytes: u64, min_free_byt
             tracing::info!(%path, free_bytes, "the disk has enough free space again")
         }
         SpaceLevel::Low => tracing::warn!(%path, free_bytes, min_free_bytes,
-            "the disk is nearly full; producers will be refused below ottla.log.dir.min.free.bytes"),
+            "the disk is nearly full; producers will be rejected below \
+             ottla.log.dir.min.free.bytes"),
         SpaceLevel::Full => tracing::error!(%path, free_bytes, min_free_bytes,
-            "the disk is full and producers are refused; delete topics, lower retention or enlarge it"),
+            "the disk is full and producers are rejected; delete topics, lower retention or \
+             enlarge it"),
     }
 }
 

@@ -22,13 +22,13 @@ const EXTENSION_MAGIC: [u8; 4] = *b"OTL1";
 /// Why a snapshot is not used. The state is rebuilt from an older one or the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum SnapshotError {
-    #[error("the snapshot is cut")]
+    #[error("the snapshot is truncated")]
     Truncated,
-    #[error("version {0} of the snapshot is not known")]
+    #[error("unsupported snapshot version {0}")]
     Version(i16),
     #[error("the snapshot is damaged: its CRC does not match")]
     Crc,
-    #[error("the snapshot has values that cannot be")]
+    #[error("the snapshot has invalid values")]
     Values,
 }
 

@@ -268,7 +268,7 @@ impl Segment {
             indexes.max_timestamp = None;
         }
         if let Err(error) = indexes.write(dir, self.base) {
-            tracing::debug!(%error, "rebuilt index entries wait to be written");
+            tracing::debug!(%error, "cannot write rebuilt index entries yet");
         }
         result
     }
@@ -281,7 +281,7 @@ impl Segment {
             if since_entry > REBUILD_INTERVAL {
                 // On a full disk the entries stay in memory, and reads go on.
                 if let Err(error) = indexes.push(dir, self.base, frame.position, &frame.header) {
-                    tracing::debug!(%error, "rebuilt index entries wait to be written");
+                    tracing::debug!(%error, "cannot write rebuilt index entries yet");
                 }
                 since_entry = 0;
             }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::StrBytes;
-use ottla_protocol::messages::{self as kafka, Decodable, Encodable, HeaderVersion, Request};
 use ottla_authorization::{Authorization, AuthzContext, Permissions};
+use ottla_protocol::messages::{self as kafka, Decodable, Encodable, HeaderVersion, Request};
 
 use crate::frame;
 use crate::raw_request::RawRequest;

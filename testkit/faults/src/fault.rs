@@ -80,13 +80,13 @@ impl Default for Fault {
 /// Why a fault or a request filter is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidFault {
-    #[error("there is no API {0:?}: write Kafka's name, such as Produce{1}")]
+    #[error("unknown API {0:?}: use Kafka's name, such as Produce{1}")]
     Api(String, String),
-    #[error("partition goes with api Produce or Fetch: other requests are matched by topic")]
+    #[error("partition requires api Produce or Fetch: other requests are matched by topic")]
     Partition,
-    #[error("nothing would go wrong: say error, delay, hold, disconnect or silence")]
+    #[error("the fault has no effect: set error, delay, hold, disconnect or silence")]
     Nothing,
-    #[error("it would never happen: times is 0")]
+    #[error("the fault would never fire: times is 0")]
     Never,
 }
 

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
+use ottla_authorization::TopicLookup;
 use ottla_faults::{Faults, Injection, RawRequest, Which, inject_error, on, supported_api_keys};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::guard::{self, sample};
 use ottla_protocol::model::Uuid;
-use ottla_authorization::TopicLookup;
 
 struct MockTopics;
 

@@ -66,7 +66,10 @@ pub(crate) async fn send_request<R: Request>(
     stream.write_all(&frame).await?;
     let length = stream.read_u32().await? as usize;
     if length > RESPONSE_BYTES_MAX {
-        return Err(Error::new(ErrorKind::InvalidData, format!("a response of {length} bytes")));
+        return Err(Error::new(
+            ErrorKind::InvalidData,
+            format!("the response is too large: {length} bytes"),
+        ));
     }
     let mut response = vec![0; length];
     stream.read_exact(&mut response).await?;

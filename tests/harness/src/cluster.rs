@@ -57,7 +57,7 @@ impl Drop for TempData {
     fn drop(&mut self) {
         if let (Some(directory), true) = (self.0.take(), std::thread::panicking()) {
             let path = directory.keep();
-            report(&format!("the broker's data stays in {}", path.display()));
+            report(&format!("the broker's data is kept in {}", path.display()));
         }
     }
 }
@@ -414,7 +414,7 @@ impl TestCluster {
     pub fn disk(&self, node: i32, health: Health) {
         let index = usize::try_from(node - 1).unwrap_or(usize::MAX);
         let disk = self.disks.get(index);
-        disk.unwrap_or_else(|| panic!("broker {node} has no disk of the harness"))
+        disk.unwrap_or_else(|| panic!("broker {node} has no disk that the harness controls"))
             .set_health(health);
     }
 

@@ -10,7 +10,7 @@ use ottla_testkit::controls::ControlError;
 #[derive(Debug, thiserror::Error)]
 pub enum HarnessError {
     /// A setting given to [`crate::Builder::config`] is unknown or out of bounds.
-    #[error("a setting was refused: {0}")]
+    #[error("a setting was rejected: {0}")]
     Config(#[from] LoadError),
     #[error("the broker did not start: {0}")]
     Start(#[from] StartError),
@@ -18,7 +18,7 @@ pub enum HarnessError {
     #[error("topic {name} was not created: {code} ({message})")]
     Topic { name: String, code: ErrorCode, message: String },
     /// The broker returned an error to a helper such as `produce`.
-    #[error("{request} for topic {topic} was refused: {code}")]
+    #[error("{request} for topic {topic} was rejected: {code}")]
     Refused { request: &'static str, topic: String, code: ErrorCode },
     #[error("the connection to the broker failed: {0}")]
     Connection(#[from] std::io::Error),

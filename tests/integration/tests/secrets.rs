@@ -6,8 +6,8 @@
 
 use std::num::NonZeroU32;
 
-use ottla_differential::codec::hex;
 use ottla_authentication::{ClientSecurity, Stream};
+use ottla_differential::codec::hex;
 use ottla_integration::broker::TestBroker;
 use ottla_integration::{Client, http, log_capture};
 use ottla_security::sasl::Mechanism;
@@ -34,8 +34,7 @@ const CANARY: &str = "Zahnrad";
 const SALT: &[u8] = b"a salt of 16 b..";
 
 fn settings(jaas: &str, store_password: &str) -> Vec<String> {
-    let store =
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files/java.p12");
+    let store = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files/java.p12");
     vec![
         "listeners=PLAINTEXT://127.0.0.1:0,SECURE://127.0.0.1:0,TLS://127.0.0.1:0".to_owned(),
         "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SECURE:SASL_PLAINTEXT,TLS:SSL"

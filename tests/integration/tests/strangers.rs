@@ -30,8 +30,7 @@ const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn start_with_retries(clock: &Arc<ManualClock>) -> TestBroker {
-    let store =
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files/java.p12");
+    let store = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files/java.p12");
     assert!(Path::new(store).exists());
     let settings = [
         "listeners=CONTROL://127.0.0.1:0,SECRET://127.0.0.1:0,PASSWORD://127.0.0.1:0",

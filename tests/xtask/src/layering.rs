@@ -58,7 +58,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (PLATFORM, &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, REPLICATION]),
     (NET, &[PROTOCOL, CONFIG, SECURITY, STORAGE, REPLICATION, PLATFORM]),
     (OBJECT_STORE, &[PROTOCOL, CONFIG, AUTHENTICATION, PLATFORM]),
-    (TIERING, &[PROTOCOL, CONFIG, STORAGE, TIERING_MODEL, REPLICATION, PLATFORM, METADATA, OBJECT_STORE]),
+    (
+        TIERING,
+        &[PROTOCOL, CONFIG, STORAGE, TIERING_MODEL, REPLICATION, PLATFORM, METADATA, OBJECT_STORE],
+    ),
     (
         BACKUP,
         &[
@@ -172,11 +175,11 @@ const IMPURE: &[&str] = &[
 
 /// Unavoidable and harmless transitive dependencies: crate, package, reason.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
-    (SECURITY, "getrandom", "ring makes keys with it, and nothing here makes any"),
+    (SECURITY, "getrandom", "ring uses it to generate keys, and this crate generates none"),
     (TIERING_MODEL, "getrandom", "as for the security crate"),
-    (CONTROLLER, "getrandom", "below the security crate"),
-    (COORDINATOR, "getrandom", "below the security crate"),
-    (SHARE, "getrandom", "below the security crate"),
+    (CONTROLLER, "getrandom", "through the security crate"),
+    (COORDINATOR, "getrandom", "through the security crate"),
+    (SHARE, "getrandom", "through the security crate"),
 ];
 
 /// Returns all layering violations.
@@ -215,8 +218,8 @@ fn check_dependencies(metadata: &Metadata, member: &Package) -> Vec<String> {
         .filter(|d| is_member(&d.name) && !allowed.contains(&d.name.as_str()))
         .map(|d| {
             format!(
-                "{} must not use {}: the arrows of ARCHITECTURE.md point down; pass what it needs \
-                 in as an argument, or move it to the layer that has it",
+                "{} must not use {}: ARCHITECTURE.md allows only dependencies on lower layers; \
+                 pass the value in as an argument, or move the code to the layer that has it",
                 member.name, d.name
             )
         })
@@ -232,7 +235,8 @@ fn check_purity(metadata: &Metadata, package: &Package) -> Vec<String> {
         .filter_map(|name| {
             let path = closure.get(*name)?;
             Some(format!(
-                "{} must have no runtime, socket, clock or chance below it, and has {name} by {}",
+                "{} must not depend on a runtime, sockets, a clock or randomness, but has \
+                 {name} by {}",
                 package.name,
                 path.join(" -> ")
             ))

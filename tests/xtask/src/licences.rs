@@ -62,7 +62,7 @@ impl Rules {
     }
 
     fn parse(text: &str) -> Result<Self> {
-        toml::from_str(text).context("deny.toml has another form than expected")
+        toml::from_str(text).context("cannot parse deny.toml")
     }
 }
 

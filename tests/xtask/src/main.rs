@@ -72,7 +72,7 @@ fn run(args: &[String]) -> Result<()> {
         "tables" => steps.check(task, || tables::check(&root)),
         "config-reference" if !check_only => return config_reference::write(&root),
         "config-reference" => steps.check(task, || config_reference::check(&root)),
-        _ => bail!("there is no task {task}\n{USAGE}"),
+        _ => bail!("unknown task {task}\n{USAGE}"),
     }
     steps.finish()
 }

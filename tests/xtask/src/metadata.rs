@@ -70,14 +70,14 @@ impl Metadata {
             ])
             .current_dir(root)
             .output()
-            .context("cargo metadata does not start")?;
+            .context("cannot run cargo metadata")?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "cargo metadata failed: {stderr}");
         Self::parse(&output.stdout)
     }
 
     pub(crate) fn parse(json: &[u8]) -> Result<Self> {
-        serde_json::from_slice(json).context("cargo metadata has another form than expected")
+        serde_json::from_slice(json).context("cannot parse the output of cargo metadata")
     }
 
     pub(crate) fn package(&self, name: &str) -> Option<&Package> {
@@ -118,10 +118,10 @@ impl Metadata {
 /// The platform that the compiler runs on.
 fn host_triple() -> Result<String> {
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned());
-    let output = Command::new(rustc).arg("-vV").output().context("rustc does not start")?;
+    let output = Command::new(rustc).arg("-vV").output().context("cannot run rustc")?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     text.lines()
         .find_map(|line| line.strip_prefix("host: "))
         .map(str::to_owned)
-        .context("rustc -vV names no host")
+        .context("the output of rustc -vV has no host line")
 }

@@ -161,7 +161,7 @@ struct Server {
 impl Run {
     fn step(&mut self, example: &Example) -> Result<()> {
         match plan(&example.command) {
-            Plan::Skip => print_line(&format!("--- not run again: {}", example.command)),
+            Plan::Skip => print_line(&format!("--- skipped: {}", example.command)),
             Plan::Serve(command) => self.serve(&command, &example.output)?,
             Plan::Run(command) => {
                 print_line(&format!("--- $ {command}"));
@@ -202,7 +202,10 @@ impl Run {
             if !lines.is_empty() && matches {
                 return Ok(());
             }
-            ensure!(Instant::now() < deadline, "does not print what is shown, but:\n{text}");
+            ensure!(
+                Instant::now() < deadline,
+                "the server's output differs from the documented one:\n{text}"
+            );
             // Paces a poll of the server's output.
             std::thread::sleep(Duration::from_millis(20));
         }

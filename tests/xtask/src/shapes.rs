@@ -71,7 +71,7 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
                     Some(PathBuf::from(args.next().context("--definitions needs a DIR")?));
             }
             "--check" => check = true,
-            other => bail!("shapes does not know {other}; it takes --definitions DIR and --check"),
+            other => bail!("unknown argument {other}; shapes takes --definitions DIR and --check"),
         }
     }
     let expected = definitions.as_deref().map(generate).transpose()?;
@@ -84,7 +84,8 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
         );
         return Ok(());
     }
-    let expected = expected.context("--definitions DIR says where Kafka's definitions are")?;
+    let expected = expected
+        .context("pass the directory of Kafka's message definitions with --definitions DIR")?;
     std::fs::write(TARGET, expected).with_context(|| format!("writing {TARGET}"))
 }
 
@@ -118,7 +119,7 @@ fn generate(definitions: &Path) -> Result<String> {
         let text = std::fs::read_to_string(&path)?;
         let definition = parse(&text).with_context(|| format!("{}", path.display()))?;
         if definition.kind == "request" && definition.valid_versions != "none" {
-            let key = definition.api_key.context("a request has an API key")?;
+            let key = definition.api_key.context("a request definition has no API key")?;
             requests.insert(key, definition);
         }
     }
@@ -269,7 +270,7 @@ fn item(field: &Field, kind: &str) -> Result<String> {
         (None, Some(versions)) => versions,
         (None, None) => bail!("a field has no versions"),
     };
-    let (from, to) = range(versions)?.context("a field in no version")?;
+    let (from, to) = range(versions)?.context("a field has an empty version range")?;
     let to = version(to);
     let nullable = field.nullable_versions.as_deref().map(range).transpose()?.flatten();
     Ok(match (field.tag, nullable) {

@@ -111,7 +111,7 @@ impl BackgroundCommand {
         remove_package_variables(&mut low);
         let child = low.stdout(file.try_clone()?).stderr(file).spawn();
         Ok(Self {
-            child: child.with_context(|| format!("{description} does not start"))?,
+            child: child.with_context(|| format!("cannot start {description}"))?,
             command_line: description,
             output,
         })
@@ -131,12 +131,12 @@ impl BackgroundCommand {
         let lines: Vec<&str> = text.lines().collect();
         let last = lines[lines.len().saturating_sub(60)..].join("\n");
         let all = self.output.display();
-        bail!("{} ended with {status}; all that it said is in {all}\n{last}", self.command_line)
+        bail!("{} ended with {status}; its output is in {all}\n{last}", self.command_line)
     }
 }
 
 /// Prints a line on stderr.
-#[allow(clippy::print_stderr, reason = "a task talks to the person who started it")]
+#[allow(clippy::print_stderr, reason = "a task reports its progress on stderr")]
 pub(crate) fn print_line(line: &str) {
     eprintln!("{line}");
 }
@@ -155,7 +155,7 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     remove_package_variables(command);
     let status =
-        command.status().with_context(|| format!("{} does not start", command_line(command)))?;
+        command.status().with_context(|| format!("cannot start {}", command_line(command)))?;
     if !status.success() {
         bail!("{} ended with {status}", command_line(command));
     }
@@ -174,7 +174,7 @@ pub(crate) fn run_recorded(mut command: Command, log: &Path) -> Result<()> {
     let file = File::create(log)?;
     remove_package_variables(&mut command);
     let child = command.stdout(file.try_clone()?).stderr(file).spawn();
-    let mut child = child.with_context(|| format!("{description} does not start"))?;
+    let mut child = child.with_context(|| format!("cannot start {description}"))?;
     // The file is followed, because a pipe would stay open in a process that a failed test leaves behind.
     let mut output = File::open(log)?;
     let status = loop {

@@ -11,7 +11,8 @@ const SKIPPED: &[&str] = &["target", "data", "node_modules", ".git"];
 /// The root of the repository.
 pub(crate) fn root() -> Result<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    root.canonicalize().with_context(|| format!("{} is not there", root.display()))
+    root.canonicalize()
+        .with_context(|| format!("cannot find the repository root {}", root.display()))
 }
 
 /// The sorted paths of all Rust files, relative to the root and separated by `/`.

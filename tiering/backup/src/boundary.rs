@@ -19,13 +19,13 @@ use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, Uuid,
 };
 use ottla_protocol::records::{Batch, ControlType, EndTxnMarker, HEADER};
+use ottla_storage::known_bugs::PlantedStorageBug;
+use ottla_storage::leader_epoch::LeaderEpochCache;
+use ottla_storage::producer_state::{ProducerState, snapshot};
 use ottla_tiering_model::indexes::{AbortedEntry, Indexer, concat_indexes};
 use ottla_tiering_model::manifest::{IndexSpans, RemoteSegmentMetadata};
 use ottla_tiering_model::names::SegmentName;
 use ottla_tiering_model::{ChunkIndex, Manifest, ObjectKind, Segment};
-use ottla_storage::known_bugs::PlantedStorageBug;
-use ottla_storage::leader_epoch::LeaderEpochCache;
-use ottla_storage::producer_state::{ProducerState, snapshot};
 
 use crate::node_backup::PartitionPosition;
 

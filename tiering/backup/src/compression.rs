@@ -26,7 +26,7 @@ pub(crate) fn decompress(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut decoder = zstd::stream::read::Decoder::new(bytes)?.take(TEXT_BYTES_MAX + 1);
     decoder.read_to_end(&mut text)?;
     if text.len() as u64 > TEXT_BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "it is too long for a backup"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "too large for a backup"));
     }
     Ok(text)
 }

@@ -8,7 +8,7 @@ use ottla_object_store::StoreError;
 pub(crate) enum RestoreRejection {
     #[error("there is no backup of a cluster in this store")]
     NoBackup,
-    #[error("there is no backup of cluster {wanted} in this store, but of {others}")]
+    #[error("there is no backup of cluster {wanted} in this store, only of {others}")]
     UnknownCluster { wanted: String, others: String },
     #[error("there are backups of several clusters in this store: {0}")]
     Ambiguous(String),
@@ -16,13 +16,13 @@ pub(crate) enum RestoreRejection {
     NoBackupAsOf(String),
     #[error("the store has the backup of a lost cluster with this one's id, {0}")]
     SameId(String),
-    #[error("cluster {of} was restored as cluster {by} already, which has gone on since")]
+    #[error("cluster {of} was already restored as cluster {by}, which has been in use since")]
     AlreadyRestored { of: String, by: String },
     #[error("cluster {0} still writes to this store")]
     Alive(String),
-    #[error("cluster {by} has taken the place of this one")]
+    #[error("cluster {by} has replaced this cluster")]
     Replaced { by: String },
-    #[error("somebody wrote {name} to this store {seconds} s ago: a Kafka still uses it")]
+    #[error("{name} was written to this store {seconds} s ago: a Kafka still uses it")]
     InUse { name: String, seconds: u64 },
 }
 
@@ -37,8 +37,8 @@ impl RestoreRejection {
             Self::UnknownCluster { .. } | Self::Ambiguous(_) => "name one of them with --cluster".to_owned(),
             Self::NoBackupAsOf(_) => "give a later time, or none".to_owned(),
             Self::SameId(_) => {
-                "an earlier release formed this cluster: start the brokers again with empty folders; if you \
-                 have only just deleted this cluster's topics, say this again in a minute"
+                "an earlier release formed this cluster: restart the brokers with empty log \
+                 directories; if you have just deleted this cluster's topics, retry in a minute"
                     .to_owned()
             }
             Self::AlreadyRestored { by, .. } => format!("restore that one: --cluster {by}"),
@@ -46,7 +46,8 @@ impl RestoreRejection {
                 "two clusters would delete each other's records: stop its brokers first, or use them".to_owned()
             }
             Self::Replaced { by } => {
-                format!("use cluster {by}; if it is lost, too, restore it into brokers with empty folders")
+                format!("use cluster {by}; if it is also lost, restore it into brokers with empty \
+                     log directories")
             }
             Self::InUse { .. } => "stop its brokers first, and try again ten minutes later".to_owned(),
         }

@@ -43,14 +43,14 @@ impl JobTracker {
             return Some(ended.unwrap_or_else(|| RestoreResponse::Running(job.progress.clone())));
         }
         if !request.check && running_restore(&mut jobs).is_some() {
-            let hint = "wait until it has ended, or restart the controller";
-            return Some(RestoreResponse::rejected("another restore is under way", hint));
+            let hint = "wait until it has finished, or restart the controller";
+            return Some(RestoreResponse::rejected("another restore is in progress", hint));
         }
         if jobs.len() >= JOBS_MAX {
             // Evict the oldest: the most recent client may still be polling.
             let Some(oldest) = jobs.iter().position(|job| job.finished.is_some()) else {
-                let cause = "the controller has too many questions about its object store";
-                return Some(RestoreResponse::rejected(cause, "ask again in a minute"));
+                let cause = "the controller has too many object store checks in progress";
+                return Some(RestoreResponse::rejected(cause, "retry in a minute"));
             };
             jobs.remove(oldest);
         }

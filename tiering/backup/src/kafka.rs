@@ -66,7 +66,8 @@ pub(crate) fn image(partitions: &[RemotePartition]) -> Result<MetadataImage, Res
         if by_id.len() > 1 {
             let ids = by_id.len();
             let cause = format!("the store has {ids} topics that are called {name}");
-            let hint = "delete the folder of the one that Kafka has deleted, and say this again";
+            let hint = "delete the directory of the topic that Kafka has deleted, and run the command \
+                 again";
             return Err(RestoreError::new(cause, hint));
         }
         for (id, partitions) in by_id {
@@ -95,7 +96,10 @@ fn too_many_partitions(topic: &str, last: i32) -> RestoreError {
     let cause = format!(
         "with partition {last} of topic {topic} there would be more than {PARTITIONS_MAX} partitions"
     );
-    RestoreError::new(cause, "delete its folder if that is none of Kafka's, and say this again")
+    RestoreError::new(
+        cause,
+        "delete its directory if Kafka did not write it, and run the command again",
+    )
 }
 
 fn partition_record(topic_id: Uuid, partition: PartitionId) -> MetadataRecord {

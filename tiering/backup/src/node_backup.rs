@@ -72,15 +72,15 @@ enum Line {
 /// Why a node backup cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NodeBackupError {
-    #[error("it is no backup of a broker")]
+    #[error("not a node backup")]
     WrongFormat,
-    #[error("it has version {0} of its format, which a later release of ottla reads")]
+    #[error("format version {0} needs a later release of ottla")]
     UnsupportedVersion(u32),
-    #[error("it has {found} lines of {said}")]
+    #[error("found {found} lines, expected {said}")]
     Truncated { found: usize, said: usize },
     #[error("line {line}: {error}")]
     Line { line: usize, error: serde_json::Error },
-    #[error("line {0}: a topic id cannot be read")]
+    #[error("line {0}: invalid topic id")]
     InvalidTopicId(usize),
 }
 

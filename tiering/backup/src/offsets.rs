@@ -83,7 +83,11 @@ impl OffsetRestorer {
             match self.try_commit(group, request).await {
                 Ok(()) => return Ok(()),
                 Err((cause, true)) if self.clock.now().mono < deadline => {
-                    tracing::debug!(group, cause, "its offsets are not restored yet");
+                    tracing::debug!(
+                        group,
+                        cause,
+                        "cannot restore the group's offsets yet; retrying"
+                    );
                 }
                 Err(rejected) => return Err(rejected),
             }
@@ -133,10 +137,10 @@ fn permanent_failures(
     rejected: Vec<(String, String, bool)>,
 ) -> Result<Vec<(String, String)>, RestoreError> {
     if let Some((group, cause, _)) = rejected.iter().find(|(_, _, is_retriable)| *is_retriable) {
-        let cause = format!("{group} does not get its offsets back: {cause}");
+        let cause = format!("{group} cannot have its offsets restored: {cause}");
         return Err(RestoreError::new(
             cause,
-            "say this again; there are no topics yet that it could miss",
+            "run the command again; no topics have been created yet, so the group misses nothing",
         ));
     }
     Ok(rejected.into_iter().map(|(group, cause, _)| (group, cause)).collect())

@@ -14,11 +14,11 @@ use ottla_coordinator::metadata::{RestorePoint, RestoredEpoch};
 use ottla_object_store::{ObjectStore, StoreError, StoreErrorKind};
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{LeaderEpoch, Offset, PartitionId, Timestamp, Uuid};
+use ottla_storage::leader_epoch::LeaderEpochCache;
 use ottla_tiering_model::names::{self, SegmentName};
 use ottla_tiering_model::takeover::take_over;
 use ottla_tiering_model::upload_state::{OldestSegment, Totals};
 use ottla_tiering_model::{ListId, Manifest, ObjectKind, Page, Segment, SegmentList, UploadState};
-use ottla_storage::leader_epoch::LeaderEpochCache;
 
 use crate::boundary::is_marker_segment;
 use crate::listing::list_all;
@@ -92,7 +92,7 @@ impl RemotePartition {
                     (contents.list, contents.list_id) = (list, Some(name.list));
                     break;
                 }
-                Err(error) => contents.notes.push(format!("{} is left out: {error}", found.name)),
+                Err(error) => contents.notes.push(format!("skipped {}: {error}", found.name)),
             }
         }
         // Deletion starts with the oldest segment's manifest, and updates the list last.
@@ -154,7 +154,7 @@ impl RemotePartition {
             };
             let segment =
                 Manifest::decode(&bytes).and_then(|entry| Segment::from_manifest(&name, &entry));
-            Ok(Some(segment.map_err(|error| format!("{text} is left out: {error}"))))
+            Ok(Some(segment.map_err(|error| format!("skipped {text}: {error}"))))
         });
         let read: Vec<_> = read.buffered(CONCURRENCY).try_collect().await?;
         let mut segments = Vec::new();
@@ -307,8 +307,8 @@ async fn epochs(store: &dyn ObjectStore, last: &Segment) -> Result<Vec<RestoredE
 }
 
 fn unreadable(name: &str, error: &dyn std::fmt::Display) -> StoreError {
-    let hint = "restore with the release that wrote it, or delete the topic's folder below ottla/ to have its \
-                list made anew";
+    let hint = "restore with the release that wrote it, or delete the topic's directory under ottla/ \
+         to rebuild its segment list";
     StoreError::new(StoreErrorKind::BadResponse, format!("{name} cannot be read: {error}"), hint)
 }
 

@@ -105,7 +105,8 @@ impl Restorer {
         let wanted = request.store.as_deref()?;
         let own = &self.parts.address;
         (store_location(wanted) != store_location(own)).then(|| {
-            let hint = format!("start them with ottla.remote.store={wanted}, and say this again");
+            let hint =
+                format!("start them with ottla.remote.store={wanted}, and run the command again");
             RestoreResponse::rejected(
                 format!("the object store of these brokers is {}", store_location(own)),
                 hint,
@@ -180,7 +181,7 @@ impl Restorer {
                 objects.and_then(|objects| still_alive_note(objects, time, clock.now().mono)),
             );
         } else {
-            self.begin_step("waits to see that the cluster is gone", 0);
+            self.begin_step("waits until the lost cluster's lease has expired", 0);
             succession::become_successor(&**store, (clock, time), lineage).await??;
         }
         let stored = self.scan_partitions(&mut lost, request).await?;
@@ -223,7 +224,7 @@ impl Restorer {
             });
             match read.await? {
                 Ok(backup) => return Ok(Some(backup)),
-                Err(error) => notes.push(format!("{name} is left out: {error}")),
+                Err(error) => notes.push(format!("skipped {name}: {error}")),
             }
         }
         Ok(None)
@@ -265,7 +266,7 @@ impl Restorer {
             let (known, added) = added.await?;
             lost.node_backup = known;
             if let Err(error) = added {
-                lost.notes.push(format!("{name} is left out: {error}"));
+                lost.notes.push(format!("skipped {name}: {error}"));
                 lost.gap = OffsetGap::Fixed(OFFSET_GAP);
             }
         }
@@ -292,7 +293,7 @@ impl Restorer {
                 })
             })
             .collect();
-        self.begin_step("looks what the store has of each partition", partitions.len());
+        self.begin_step("scans the remote segments of each partition", partitions.len());
         let cluster = &*lost;
         let scans = stream::iter(partitions).map(|partition| async move {
             let mut contents = partition.scan(&**store, random).await?;
@@ -347,20 +348,23 @@ impl Restorer {
         if dry_run {
             command.validation = Validation::Only;
         } else {
-            self.begin_step("gives groups their offsets back", report.groups);
+            self.begin_step("restores group offsets", report.groups);
             report.refused =
                 self.offset_restorer().restore(offsets, &|| self.jobs.advance()).await?;
-            self.begin_step("creates topics, users and rights", 0);
+            self.begin_step("creates topics, users and ACLs", 0);
             succession::confirm(&**store, clock, lineage).await??;
         }
         let deadline = clock.now().mono.plus(CREATE_TIMEOUT);
         let restored = metadata.submit_until(command, deadline).await.map_err(|code| {
-            RestoreError::new(format!("the controller: {}", code.message()), "say this again")
+            RestoreError::new(
+                format!("the controller: {}", code.message()),
+                "run the command again",
+            )
         })?;
         let restored = restored.map_err(|error| match error {
             ControllerError::TopicExists(_) => name_conflict_error(&error.to_string()),
             // The controller's error already says what to do.
-            error => RestoreError::new(error.to_string(), "then say this again"),
+            error => RestoreError::new(error.to_string(), "then run the command again"),
         })?;
         for row in &mut report.topics {
             let known = restored.topics.iter().find(|(name, _)| **name == *row.topic);
@@ -399,8 +403,8 @@ fn check_name_conflicts(image: &MetadataImage, lost: &MetadataImage) -> Result<(
 }
 
 fn name_conflict_error(cause: &str) -> RestoreError {
-    let hint = "restore into a new cluster; with auto.create.topics.enable=false clients that are there make no \
-                topics meanwhile";
+    let hint = "restore into a new cluster; set auto.create.topics.enable=false so that connected \
+         clients create no topics meanwhile";
     RestoreError::new(cause, hint)
 }
 
@@ -410,7 +414,8 @@ fn still_alive_note(objects: &ClusterObjects, time: StoreTime, now: MonoTime) ->
     (age < HEARTBEAT_TIMEOUT).then(|| {
         let seconds = age.as_secs();
         format!(
-            "its brokers wrote to the store {seconds} s ago: nothing is restored while they live"
+            "its brokers wrote to the store {seconds} s ago: nothing is restored while they are \
+             running"
         )
     })
 }

@@ -82,7 +82,7 @@ impl BackupStatus {
         let is_old = self.backup_age_seconds > BACKUP_AGE_MAX.as_secs();
         let (why, hint) = match &self.failure {
             Some((cause, hint)) => (cause.as_str(), hint.as_str()),
-            None if is_old => ("the object store does not answer", "see the broker's log"),
+            None if is_old => ("the object store does not respond", "see the broker's log"),
             None => return None,
         };
         let (age, uploads) = (

@@ -103,7 +103,7 @@ impl StoreMarker {
                 if recorded != id
                     && let Err(error) = context.store.delete(&name(image, id)).await
                 {
-                    tracing::debug!(%error, "an unused marker stays in the object store");
+                    tracing::debug!(%error, "cannot delete an unused store marker");
                 }
                 Ok(recorded)
             }
@@ -111,7 +111,7 @@ impl StoreMarker {
             (Err(_), None) if image.incarnation().is_none() => Ok(id),
             _ => {
                 let cause = "the controller has not recorded which object store this cluster uses";
-                Err(StoreError::new(StoreErrorKind::Unavailable, cause, "it is tried again"))
+                Err(StoreError::new(StoreErrorKind::Unavailable, cause, "the broker will retry"))
             }
         }
     }
@@ -137,6 +137,7 @@ async fn check_segment_lists(context: &MarkerContext<'_>) -> Result<(), StoreErr
     }
     let Some(prefix) = prefixes.first() else { return Ok(()) };
     let cause = format!("the object store is not the one this cluster uses: {prefix}* is missing");
-    let hint = "mount its disk, or correct ottla.remote.store: all brokers must see the same folder or bucket";
+    let hint = "mount its disk, or correct ottla.remote.store: all brokers must see the same directory \
+         or bucket";
     Err(StoreError::new(StoreErrorKind::WrongStore, cause, hint))
 }

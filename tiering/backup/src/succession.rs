@@ -52,7 +52,8 @@ impl Successor {
             Err(error) => return Err(error),
         };
         serde_json::from_slice(&bytes).map(Some).map_err(|error| {
-            let hint = "read it, and delete it if no other cluster goes on with this one's topics";
+            let hint = "inspect the object, and delete it if no other cluster has taken over this \
+                 cluster's topics";
             StoreError::new(
                 StoreErrorKind::BadResponse,
                 format!("{name} cannot be read: {error}"),
@@ -92,8 +93,9 @@ pub(crate) async fn last_successor(
         }
     }
     let name = paths::name(cluster, BackupObject::Successor);
-    let cause = format!("nobody is the last that took the place of cluster {cluster}");
-    let hint = format!("read {name} and what it leads to, and delete the note that is wrong");
+    let cause = format!("the chain of successors of cluster {cluster} does not end");
+    let hint =
+        format!("follow the chain from {name}, and delete the successor object that is wrong");
     Err(StoreError::new(StoreErrorKind::BadResponse, cause, hint))
 }
 

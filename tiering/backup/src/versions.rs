@@ -25,7 +25,7 @@ pub(crate) async fn prune(store: &dyn ObjectStore, cluster: &str, kind: BackupOb
         Ok::<(), StoreError>(())
     };
     if let Err(error) = pruned.await {
-        tracing::debug!(prefix, %error, "old versions stay in the object store");
+        tracing::debug!(prefix, %error, "cannot delete old backup versions from the object store");
     }
 }
 

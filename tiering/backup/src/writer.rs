@@ -172,14 +172,14 @@ impl BackupWriter {
                 if result.is_ok() { FIRST_RETRY_AFTER } else { POLL_INTERVAL.min(2 * pause) };
             match result {
                 Ok(()) if was_failing => {
-                    tracing::info!("the cluster's backup in the object store goes on");
+                    tracing::info!("the cluster backup to the object store has resumed");
                 }
                 Ok(()) => {}
                 Err(error) if was_failing => {
-                    tracing::debug!(%error, "the cluster's backup is still not written");
+                    tracing::debug!(%error, "still cannot write the cluster backup");
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "the cluster's backup in the object store is not written");
+                    tracing::warn!(%error, "cannot write the cluster backup to the object store");
                 }
             }
             if stopping.pause(&self.clock, pause).await.is_break() {
@@ -190,7 +190,7 @@ impl BackupWriter {
             && let Ok(Err(error)) =
                 timeout(SHUTDOWN_TIMEOUT, self.write_final_backup(&mut progress)).await
         {
-            tracing::debug!(%error, "the backup is as old as it was before the stop");
+            tracing::debug!(%error, "cannot update the backup at shutdown");
         }
     }
 
@@ -224,7 +224,7 @@ impl BackupWriter {
         if may_write && has_topics(&image, &progress) {
             let writing = self.write_node_backup(&image, now, &mut progress, NodeBackup::default());
             if let Ok(Err(error)) = timeout(SHUTDOWN_TIMEOUT, writing).await {
-                tracing::debug!(%error, "the offsets of groups are as old as they were before the stop");
+                tracing::debug!(%error, "cannot back up group offsets at shutdown");
             }
         }
     }
@@ -280,7 +280,11 @@ impl BackupWriter {
         });
         let read = read.await.unwrap_or_else(|error| Err(error.to_string()));
         read.unwrap_or_else(|error| {
-            tracing::debug!(name, error, "what this broker wrote last is left out");
+            tracing::debug!(
+                name,
+                error,
+                "ignoring this broker's previous backup, which cannot be read"
+            );
             NodeBackup::default()
         })
     }
@@ -373,8 +377,8 @@ impl BackupWriter {
         if before.is_none() {
             tracing::error!(
                 cluster = by,
-                "another cluster was restored from this one's object store and has taken its place: \
-                 nothing is copied there or deleted any more. Stop these brokers"
+                "another cluster was restored from this one's object store and has replaced it: \
+                 uploads and deletions have stopped. Stop these brokers"
             );
         }
         Ok(())
@@ -397,7 +401,7 @@ impl BackupWriter {
             let name = paths::name(&cluster, kind);
             self.store.put_small(&name, compressed).await?;
             progress.backup = written;
-            tracing::debug!(name, "the cluster's metadata are in the object store");
+            tracing::debug!(name, "wrote the metadata backup to the object store");
             versions::prune(&*self.store, &cluster, kind, BACKUPS_KEPT).await;
             if progress.election.heartbeat.is_numbered() {
                 versions::prune(
@@ -419,7 +423,7 @@ impl BackupWriter {
         work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, StoreError> {
         let result =
-            self.host.run_blocking(work).await.map_err(|_| encode_error(&"making it panicked"))?;
+            self.host.run_blocking(work).await.map_err(|_| encode_error(&"encoding panicked"))?;
         result.map_err(|error| encode_error(&error))
     }
 
@@ -510,7 +514,7 @@ fn has_topics(image: &MetadataImage, progress: &WriterProgress) -> bool {
 fn encode_error(cause: &dyn std::fmt::Display) -> StoreError {
     StoreError::new(
         StoreErrorKind::Source,
-        format!("the backup cannot be made: {cause}"),
+        format!("cannot create the backup: {cause}"),
         "report this as a bug",
     )
 }

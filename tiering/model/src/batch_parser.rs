@@ -12,7 +12,7 @@ pub enum StreamError {
     Batch { position: u64, error: BatchError },
     #[error("at byte {position}: a batch at offset {found} follows one that ends at {expected}")]
     Order { position: u64, expected: Offset, found: Offset },
-    #[error("the last batch is cut")]
+    #[error("the last batch is truncated")]
     Truncated,
 }
 

@@ -15,11 +15,11 @@ const MAGIC: &[u8; 3] = b"OTL";
 /// Why decoding failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FormatError {
-    #[error("it ends too early")]
+    #[error("it is truncated")]
     Truncated,
     #[error("it is damaged: its checksum does not match")]
     Crc,
-    #[error("it is something else")]
+    #[error("it has the wrong magic bytes or type")]
     Kind,
     #[error("it was written by a later release, in version {0} of its format; use that release")]
     Version(u8),
@@ -143,7 +143,7 @@ impl<'a> Reader<'a> {
         let len: usize = self.number()?;
         let (text, rest) = self.0.split_at_checked(len).ok_or(FormatError::Truncated)?;
         self.0 = rest;
-        std::str::from_utf8(text).map_err(|_| FormatError::Invalid("a name is no text"))
+        std::str::from_utf8(text).map_err(|_| FormatError::Invalid("a name is not valid UTF-8"))
     }
 
     /// Reads the count of the following items, each of at least `bytes_min` bytes.
@@ -153,7 +153,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn end(self) -> Result<(), FormatError> {
-        let rest = FormatError::Invalid("something follows its end");
+        let rest = FormatError::Invalid("there are trailing bytes");
         if self.0.is_empty() { Ok(()) } else { Err(rest) }
     }
 }

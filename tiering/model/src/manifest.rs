@@ -21,13 +21,13 @@ const VERSION: &str = "1";
 /// Why a manifest is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
-    #[error("it is no manifest of Aiven's plugin: {0}")]
+    #[error("it is not a manifest of Aiven's plugin: {0}")]
     Json(#[from] serde_json::Error),
     #[error("it is of version {0}; only version 1 is known")]
     Version(String),
     #[error("its chunk index is damaged: {0}")]
     Chunks(#[from] ChunkError),
-    #[error("it does not say which records the segment has")]
+    #[error("it has no segment metadata")]
     NoSegment,
     #[error("it is damaged: {0}")]
     Invalid(&'static str),
@@ -266,8 +266,7 @@ struct WireEncryption {
 impl WireEncryption {
     fn decode(self) -> Result<Encryption, ManifestError> {
         let aad = BASE64.decode(self.aad);
-        let aad =
-            aad.map_err(|_| ManifestError::Invalid("what its chunks are bound to is no base64"))?;
+        let aad = aad.map_err(|_| ManifestError::Invalid("the field aad holds no base64 value"))?;
         Ok(Encryption { data_key: self.data_key, aad })
     }
 }
@@ -330,7 +329,7 @@ impl WireSegment {
     fn into_metadata(self) -> Result<RemoteSegmentMetadata, ManifestError> {
         let WireSegmentId { topic_id_partition: partition, id } = self.remote_log_segment_id;
         let parse_id = |text: &str| {
-            parse_kafka_uuid(text).ok_or(ManifestError::Invalid("an id is none of Kafka's"))
+            parse_kafka_uuid(text).ok_or(ManifestError::Invalid("an id is not a Kafka UUID"))
         };
         if self.start_offset < 0 || self.end_offset < self.start_offset {
             return Err(ManifestError::Invalid("the segment ends before it begins"));

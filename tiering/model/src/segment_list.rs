@@ -361,7 +361,7 @@ fn read_segment(
         _ => return Err(FormatError::Invalid("a segment is of an unknown form")),
     };
     let dir = dirs.get(input.number::<usize>()?);
-    let dir = dir.ok_or(FormatError::Invalid("a segment has no folder"))?;
+    let dir = dir.ok_or(FormatError::Invalid("a segment has no directory"))?;
     let (from, to) = read_offset_range(input, end)?;
     let before = input.signed()?;
     if before < 0 || before > from.get() {

@@ -39,7 +39,7 @@ impl Segment {
     pub fn from_manifest(name: &SegmentName, manifest: &Manifest) -> Result<Self, ManifestError> {
         let metadata = manifest.segment.as_ref().ok_or(ManifestError::NoSegment)?;
         if metadata.id != name.id || metadata.from != name.base {
-            return Err(ManifestError::Invalid("it is of another segment than its name says"));
+            return Err(ManifestError::Invalid("its segment metadata does not match its name"));
         }
         let (first_epoch, last_epoch) = metadata.epoch_range();
         let sizes = manifest.indexes.sizes();

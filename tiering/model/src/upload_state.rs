@@ -174,7 +174,7 @@ impl UploadState {
         let mut input = Reader::new(Kind::UploadState, VERSION, bytes)?;
         let flags = input.byte()?;
         if flags > 15 {
-            return Err(FormatError::Invalid("a note has something unknown"));
+            return Err(FormatError::Invalid("the upload state has unknown flags"));
         }
         let has = |bit: u8| flags >> bit & 1 == 1;
         let list = has(0).then(|| read_list_id(&mut input)).transpose()?;

@@ -51,14 +51,14 @@ impl Address {
             "gs" => Provider::Google,
             "az" | "azure" => Provider::Azure,
             "file" => Provider::Directory,
-            _ => return Err(invalid_address(format!("nobody knows {scheme}://"))),
+            _ => return Err(invalid_address(format!("unknown scheme {scheme}://"))),
         };
         let (bucket, prefix) = match provider {
             Provider::Directory => (path, ""),
             _ => path.split_once('/').unwrap_or((path, "")),
         };
         if bucket.is_empty() || (provider == Provider::Directory && !bucket.starts_with('/')) {
-            return Err(invalid_address("it names no place"));
+            return Err(invalid_address("it has no bucket or absolute path"));
         }
         let prefix = prefix.trim_matches('/');
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
@@ -83,7 +83,7 @@ impl Address {
             }
             "endpoint" if is_cloud => {
                 if !value.starts_with("https://") && !value.starts_with("http://") {
-                    return Err(invalid_address("endpoint begins with https:// or http://"));
+                    return Err(invalid_address("endpoint must begin with https:// or http://"));
                 }
                 if ottla_config::secret::has_user_info(value) {
                     return Err(invalid_address(
@@ -94,11 +94,11 @@ impl Address {
             }
             "role" if is_cloud && value == "machine" => self.uses_machine_role = true,
             "role" if is_cloud => {
-                return Err(invalid_address("the only role there is to ask for is machine"));
+                return Err(invalid_address("the only supported role is machine"));
             }
             _ => {
                 return Err(invalid_address(format!(
-                    "it has an option that means nothing there: {name}"
+                    "unknown option for this type of store: {name}"
                 )));
             }
         }

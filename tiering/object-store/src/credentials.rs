@@ -115,7 +115,7 @@ fn parse_properties(text: &str) -> Result<AwsCredential, String> {
             |it: &&Property| it.name.strip_prefix(PLUGIN_PREFIX).unwrap_or(&it.name) == name;
         all.iter().rfind(matches).map(|it| it.value.clone())
     };
-    let needed = |name: &str| find(name).ok_or_else(|| format!("it has no {name}"));
+    let needed = |name: &str| find(name).ok_or_else(|| format!("{name} is missing"));
     Ok(AwsCredential {
         key_id: needed("aws.access.key.id")?,
         secret_key: needed("aws.secret.access.key")?,

@@ -73,30 +73,30 @@ impl StoreError {
     }
 
     pub(crate) fn not_found(name: &str) -> Self {
-        let hint =
-            "somebody else deleted it, or the store shows it late; keep others out of the bucket";
+        let hint = "another client deleted it, or it is not visible yet; do not let other clients \
+             change the bucket";
         Self::new(StoreErrorKind::NotFound, format!("there is no object {name}"), hint)
     }
 
     /// The data to upload cannot be read.
     #[must_use]
     pub fn unreadable_source(name: &str, error: &io::Error) -> Self {
-        let cause = format!("what is to be written as {name} cannot be read: {error}");
-        Self::new(StoreErrorKind::Source, cause, "look after the disk of this broker")
+        let cause = format!("cannot read the data to upload as {name}: {error}");
+        Self::new(StoreErrorKind::Source, cause, "check this broker's disk")
     }
 
     /// The upload source supplied a different length than it declared.
     pub(crate) fn length_mismatch(name: &str, expected: u64, actual: u64) -> Self {
-        let cause = format!("{name} was to have {expected} bytes, and {actual} came");
-        Self::new(StoreErrorKind::Source, cause, "nothing was written; it is tried again")
+        let cause = format!("expected {expected} bytes to upload as {name}, but read {actual}");
+        Self::new(StoreErrorKind::Source, cause, "nothing was written; the broker will retry")
     }
 
     pub(crate) fn too_long(name: &str, bytes: u64) -> Self {
-        let cause = format!("{name} has {bytes} bytes, which is too much to be read at once");
+        let cause = format!("{name} has {bytes} bytes, too many for one read");
         Self::new(
             StoreErrorKind::Other,
             cause,
-            "it is none of Ottla's; keep others out of the bucket",
+            "Ottla did not write this object; do not let other clients change the bucket",
         )
     }
 }

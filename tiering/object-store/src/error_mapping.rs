@@ -42,13 +42,14 @@ pub(crate) fn map_store_error(
         object_store::Error::NotFound { .. } => StoreError::not_found(name),
         object_store::Error::InvalidPath { source } => StoreError::new(
             StoreErrorKind::Other,
-            format!("no object can be called {name}: {source}"),
+            format!("invalid object name {name}: {source}"),
             "compare the prefix in ottla.remote.store with what the store expects",
         ),
         _ => StoreError::new(
             StoreErrorKind::BadResponse,
-            format!("the store's answer about {name} is no use: {}", root_cause(error)),
-            "it is tried again; make sure that it is a store of this kind",
+            format!("invalid response from the store for {name}: {}", root_cause(error)),
+            "the broker will retry; check that the endpoint is an object store of the \
+             configured type",
         ),
     }
 }
@@ -56,13 +57,13 @@ pub(crate) fn map_store_error(
 /// Converts an I/O error of a directory store.
 pub(crate) fn map_io_error(error: &io::Error, location: &Location) -> StoreError {
     let dir = &location.bucket;
-    let cause = format!("the folder {dir} refuses it: {error}");
+    let cause = format!("I/O error in the directory {dir}: {error}");
     match error.kind() {
         io::ErrorKind::NotFound => StoreError::new(
             StoreErrorKind::NoSuchBucket,
-            format!("there is no folder {dir}"),
-            "make it, or mount the disk that has it; it is never made by itself, so that nothing is \
-             written below an empty mount point",
+            format!("there is no directory {dir}"),
+            "create it, or mount its disk; the broker never creates it, so that nothing is \
+             written under an empty mount point",
         ),
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => StoreError::new(
             StoreErrorKind::AccessDenied,
@@ -70,12 +71,12 @@ pub(crate) fn map_io_error(error: &io::Error, location: &Location) -> StoreError
             location.provider.permissions_hint(),
         ),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            StoreError::new(StoreErrorKind::Full, cause, "make room on its disk")
+            StoreError::new(StoreErrorKind::Full, cause, "free space on its disk")
         }
         _ => StoreError::new(
             StoreErrorKind::Unavailable,
             cause,
-            "look after its disk; it is tried again",
+            "check its disk; the broker will retry",
         ),
     }
 }
@@ -83,13 +84,13 @@ pub(crate) fn map_io_error(error: &io::Error, location: &Location) -> StoreError
 fn map_connect_error(connect_error: &ConnectError) -> StoreError {
     let ConnectError { address, error } = connect_error;
     if let Some(tls_error) = SecurityProblem::from_io_error(error) {
-        let cause = format!("the object store at {address} is not believed: {}", tls_error.cause);
-        let hint = "name the authority's certificate in SSL_CERT_FILE in the broker's environment, or \
-                    correct the endpoint in ottla.remote.store";
+        let cause = format!("the object store at {address} is not trusted: {}", tls_error.cause);
+        let hint = "set SSL_CERT_FILE to the CA certificate in the broker's environment, or correct \
+             the endpoint in ottla.remote.store";
         return StoreError::new(StoreErrorKind::InvalidConfig, cause, hint);
     }
     let cause = format!("the object store at {address} cannot be reached: {error}");
-    let hint = "check the network and the endpoint in ottla.remote.store; it is tried again";
+    let hint = "check the network and the endpoint in ottla.remote.store; the broker will retry";
     StoreError::new(StoreErrorKind::Unavailable, cause, hint)
 }
 
@@ -103,14 +104,16 @@ fn map_transport_error(transport_error: TransportError, location: &Location) -> 
             );
         }
         TransportError::Timeout => {
-            let cause = "the object store does not answer in time";
+            let cause = "the object store does not respond in time";
             return StoreError::new(
                 StoreErrorKind::Unavailable,
                 cause,
-                "look after the network; it is tried again",
+                "check the network; the broker will retry",
             );
         }
-        TransportError::TooLong => "make sure that it is a store of this kind",
+        TransportError::TooLong => {
+            "check that the endpoint is an object store of the configured type"
+        }
         TransportError::NoHost => "correct the endpoint in ottla.remote.store",
         TransportError::NoTls => "install the package ca-certificates, or set SSL_CERT_FILE",
     };

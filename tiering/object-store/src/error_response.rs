@@ -101,12 +101,12 @@ impl ErrorResponse {
         match self.kind(location) {
             StoreErrorKind::Busy => StoreError::new(
                 StoreErrorKind::Busy,
-                format!("the store asks for patience ({})", self.summary()),
-                "it is tried again; where it lasts, the store has too little to do it with",
+                format!("the store is busy ({})", self.summary()),
+                "the broker will retry; if this persists, the store needs more capacity",
             ),
             StoreErrorKind::Full => StoreError::new(
                 StoreErrorKind::Full,
-                format!("the store has no room left ({})", self.summary()),
+                format!("the store is full ({})", self.summary()),
                 "raise the quota of the bucket, or keep less in it",
             ),
             StoreErrorKind::ClockSkew => StoreError::new(
@@ -119,17 +119,17 @@ impl ErrorResponse {
                 StoreError::new(
                     StoreErrorKind::WrongRegion,
                     format!("the bucket {bucket} is in {region}, not in {}", location.region()),
-                    format!("say so in ottla.remote.store: s3://{bucket}?region={region}"),
+                    format!("set the region in ottla.remote.store: s3://{bucket}?region={region}"),
                 )
             }
             StoreErrorKind::NoSuchBucket => StoreError::new(
                 StoreErrorKind::NoSuchBucket,
                 format!("there is no {} {bucket}", location.provider.bucket_term()),
-                "make it, or correct its name in ottla.remote.store",
+                "create it, or correct its name in ottla.remote.store",
             ),
             StoreErrorKind::Credentials => StoreError::new(
                 StoreErrorKind::Credentials,
-                format!("the store does not take the key of this broker ({})", self.summary()),
+                format!("the store rejects this broker's credentials ({})", self.summary()),
                 location.provider.credentials_hint(),
             ),
             StoreErrorKind::AccessDenied if IMMUTABLE_CODES.contains(&&*self.code) => {
@@ -139,13 +139,13 @@ impl ErrorResponse {
                         "a policy of {bucket} forbids replacing or deleting the object ({})",
                         self.summary()
                     ),
-                    "objects stay there until the policy lets them go",
+                    "objects remain until the policy allows deleting them",
                 )
             }
             StoreErrorKind::AccessDenied => StoreError::new(
                 StoreErrorKind::AccessDenied,
                 format!(
-                    "the key of this broker may not {} in {bucket} ({})",
+                    "this broker's credentials may not {} in {bucket} ({})",
                     self.operation(),
                     self.summary()
                 ),
@@ -153,7 +153,7 @@ impl ErrorResponse {
             ),
             kind => StoreError::new(
                 kind,
-                format!("the store refuses a request ({})", self.summary()),
+                format!("the store rejected a request ({})", self.summary()),
                 "compare ottla.remote.store with what the store expects",
             ),
         }

@@ -195,15 +195,15 @@ pub(crate) struct ConnectError {
 /// Why a request failed on the client side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TransportError {
-    #[error("no key is known, and the role of this machine is not asked for")]
+    #[error("no credentials are configured, and the machine's role is not enabled")]
     NoCredentials,
     #[error("the address has no host")]
     NoHost,
-    #[error("the address asks for TLS, and no authority is believed here")]
+    #[error("the address requires TLS, but no trusted CA certificates are available")]
     NoTls,
-    #[error("nobody answers in time")]
+    #[error("the request timed out")]
     Timeout,
-    #[error("the answer is longer than any that was asked for")]
+    #[error("the response is longer than any that was asked for")]
     TooLong,
 }
 

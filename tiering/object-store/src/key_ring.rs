@@ -73,7 +73,8 @@ impl KeyRing {
             return Err(StoreError::new(
                 StoreErrorKind::Credentials,
                 format!(
-                    "it is encrypted, and its key needs the pair of RSA keys `{name}`, which is not here"
+                    "the segment is encrypted and needs the pair of RSA keys `{name}`, which is \
+                     not configured"
                 ),
                 format!(
                     "name {name} in rsm.config.encryption.key.pairs, and its files in \
@@ -84,8 +85,9 @@ impl KeyRing {
         let key = BASE64.decode(key).ok();
         let key = key.and_then(|key| pair.0.oaep_decrypt::<Sha3_512>(&key).ok());
         key.ok_or_else(|| {
-            let cause =
-                format!("the pair of RSA keys `{name}` is another one than it is encrypted with");
+            let cause = format!(
+                "the RSA key pair `{name}` is not the one that the segment was encrypted with"
+            );
             StoreError::new(
                 StoreErrorKind::Credentials,
                 cause,
@@ -110,11 +112,12 @@ impl KeyRing {
         let (mut key, mut aad) = ([0; KEY_BYTES], [0; KEY_BYTES]);
         let random = SystemRandom::new();
         let filled = random.fill(&mut key).and_then(|()| random.fill(&mut aad));
-        filled.map_err(|_| failed("there are no random numbers".to_owned()))?;
+        filled.map_err(|_| failed("the system's random source failed".to_owned()))?;
         let public: &PublicKey = pair.0.as_ref();
         let wrapped = public.oaep_encrypt::<Sha3_512>(&key);
-        let wrapped =
-            wrapped.map_err(|error| failed(format!("the pair `{name}` wraps no key: {error}")))?;
+        let wrapped = wrapped.map_err(|error| {
+            failed(format!("cannot wrap a data key with the pair `{name}`: {error}"))
+        })?;
         Ok(Some(NewKey { key, aad, wrapped: format!("{name}:{}", BASE64.encode(wrapped)) }))
     }
 }
@@ -127,11 +130,11 @@ impl KeyPair {
         let named = named.map(|path| key(path, |text| PublicKey::from_public_key_pem(text).ok()));
         if named.transpose()?.is_some_and(|public| private.as_ref() != &public) {
             let cause =
-                format!("the two files of the pair of RSA keys `{name}` do not belong together");
+                format!("the public and private key of the RSA key pair `{name}` do not match");
             return Err(StoreError::new(
                 StoreErrorKind::InvalidConfig,
                 cause,
-                "name the files of one pair",
+                "configure both files from the same key pair",
             ));
         }
         Ok(Self(private))
@@ -140,7 +143,8 @@ impl KeyPair {
 
 fn key<K>(path: &Path, read: impl Fn(&str) -> Option<K>) -> Result<K, StoreError> {
     let invalid = |cause: String| {
-        let hint = "make it with openssl genpkey -algorithm RSA, and its other half with openssl pkey -pubout";
+        let hint = "create the private key with openssl genpkey -algorithm RSA, and the public key \
+             with openssl pkey -pubout";
         StoreError::new(StoreErrorKind::InvalidConfig, format!("{}: {cause}", path.display()), hint)
     };
     let text = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;

@@ -44,7 +44,7 @@ pub struct LeasedStore {
 
 fn no_lease() -> StoreError {
     let cause = "this broker has no lease on the object store, so it uploads and deletes nothing";
-    let hint = "the lease is renewed when the store answers; `ottla doctor` says why it does not";
+    let hint = "the lease is renewed when the store responds; `ottla doctor` shows why it does not";
     StoreError::new(StoreErrorKind::Unavailable, cause, hint)
 }
 
@@ -59,8 +59,9 @@ pub async fn check_marker(store: &dyn ObjectStore, marker: &str) -> Result<(), S
         found => return found.map(drop),
     }
     let cause = format!("the object store is not the one this cluster uses: {marker} is missing");
-    let hint = "mount its disk, or correct ottla.remote.store: all brokers must see the same folder or \
-                bucket. To go on with this store without the old one's records, create that object, empty";
+    let hint = "mount its disk, or correct ottla.remote.store: all brokers must see the same directory \
+         or bucket. To use this store without the old one's records, create an empty object of \
+         that name";
     Err(StoreError::new(StoreErrorKind::WrongStore, cause, hint))
 }
 

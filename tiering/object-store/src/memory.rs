@@ -227,7 +227,7 @@ impl MemoryStore {
                 return Err(StoreError::new(
                     StoreErrorKind::Full,
                     "the store is full",
-                    "make room there",
+                    "free space in the store",
                 ));
             }
             if is_unchanged { bytes } else { client.tear(bytes) }
@@ -325,7 +325,7 @@ impl Client {
             StoreError::new(
                 StoreErrorKind::Busy,
                 "the store asks to slow down",
-                "it is tried again later",
+                "the broker will retry",
             )
         })
     }
@@ -371,8 +371,8 @@ impl Client {
 fn unavailable() -> StoreError {
     StoreError::new(
         StoreErrorKind::Unavailable,
-        "the store does not answer",
-        "it is tried again later",
+        "the store does not respond",
+        "the broker will retry",
     )
 }
 

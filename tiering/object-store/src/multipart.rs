@@ -185,7 +185,7 @@ pub(crate) async fn acquire_permit(permits: &Arc<Semaphore>) -> Option<OwnedSema
 
 async fn abort_upload(mut upload: Box<dyn MultipartUpload>) {
     if let Err(error) = upload.abort().await {
-        tracing::warn!(%error, "parts of an object that was not completed may be left in the store");
+        tracing::warn!(%error, "cannot abort a multipart upload; its parts may remain in the store");
     }
 }
 

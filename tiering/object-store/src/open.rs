@@ -11,11 +11,11 @@ use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+use ottla_authentication::Machine;
+use ottla_authentication::tls::{HostCheck, TlsClient};
 use ottla_config::Secret;
 use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
 use ottla_config::tiered_storage::{AWS_KEY_FILE, EncryptionConfig};
-use ottla_authentication::Machine;
-use ottla_authentication::tls::{HostCheck, TlsClient};
 
 use crate::address::{Address, Provider};
 use crate::cloud::{Backend, CloudStore, Paginated};
@@ -75,10 +75,7 @@ pub fn open(
 ) -> Result<Arc<dyn ObjectStore>, StoreError> {
     let address = Address::parse(options.address)?;
     if let Some(endpoint) = address.endpoint.as_deref().filter(|url| is_remote_plaintext(url)) {
-        tracing::warn!(
-            endpoint,
-            "what the object store is sent can be read on its way: use https://"
-        );
+        tracing::warn!(endpoint, "traffic to the object store is not encrypted: use https://");
     }
     let keys = options.encryption.map(KeyRing::read).transpose()?.unwrap_or_default();
     let builder = StoreBuilder {
@@ -124,7 +121,7 @@ fn transport(address: &Address, machine: &Machine) -> HttpTransport {
     let tls = is_needed.then(|| TlsClient::new(&config, HostCheck::Strict));
     let tls = tls.and_then(|tls| {
         tls.inspect_err(
-            |error| tracing::warn!(%error, "object stores are reached without TLS only"),
+            |error| tracing::warn!(%error, "cannot set up TLS; only http:// object store endpoints are reachable"),
         )
         .ok()
     });

@@ -10,10 +10,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use ottla_config::Secret;
 use ottla_authentication::Machine;
+use ottla_config::Secret;
 use ottla_object_store::memory::MemoryStore;
-use ottla_object_store::{LIST_PAGE_MAX, ObjectStore, StoreErrorKind, StoreOptions, UploadSource, open};
+use ottla_object_store::{
+    LIST_PAGE_MAX, ObjectStore, StoreErrorKind, StoreOptions, UploadSource, open,
+};
 use ottla_platform::clock::SystemClock;
 use ottla_platform::host::Host;
 use tokio::sync::oneshot;

@@ -125,7 +125,7 @@ impl BlockCache {
         for id in evicted {
             // No lookup finds the file any more; the next startup removes leftovers.
             if let Err(error) = self.files.remove_file(&self.path(&id)) {
-                tracing::debug!(%error, "a piece of the second tier is left in the cache");
+                tracing::debug!(%error, "cannot delete an evicted block from the tiered storage cache");
             }
         }
         let path = self.path(id);

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::model::{LeaderEpoch, Offset};
 use ottla_protocol::records::BatchHeader;
+use ottla_storage::fs::{File, FileSystem as _, MemoryFileSystem, OpenMode};
 use ottla_tiering_model::Segment;
 use ottla_tiering_model::batch_parser::{BatchParser, StreamError};
-use ottla_storage::fs::{File, FileSystem as _, MemoryFileSystem, OpenMode};
 
 use super::block_cache::{Block, BlockCache, BlockId};
 
@@ -77,7 +77,7 @@ impl BlockWriter {
             && self.written == 0
             && self.is_cached
         {
-            tracing::warn!(%error, "what is read of the second tier is not cached");
+            tracing::warn!(%error, "cannot cache a block from tiered storage on disk");
             self.abort();
             self.is_cached = false;
             written = self.write(part);
@@ -115,7 +115,7 @@ impl BlockWriter {
             Err(error) => return Err(error),
         }
         let Some(file) = self.file.take() else {
-            return Err(BlockError::Corrupt("there is nothing of it".to_owned()));
+            return Err(BlockError::Corrupt("the block is empty".to_owned()));
         };
         if std::mem::take(&mut self.is_cached) {
             self.cache.commit(&self.id, &file);

@@ -12,11 +12,11 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use ottla_object_store::StoreError;
 use ottla_protocol::model::{Offset, Uuid};
+use ottla_storage::MinOneBatch;
+use ottla_storage::segment::scan::BatchScan;
 use ottla_tiering_model::chunks::decompress_chunk;
 use ottla_tiering_model::manifest::IndexSpans;
 use ottla_tiering_model::{Chunk, DataKey, Encryption, Manifest, ObjectKind, Segment};
-use ottla_storage::MinOneBatch;
-use ottla_storage::segment::scan::BatchScan;
 
 use super::block_cache::{Block, BlockId};
 use super::block_writer::{BlockError, BlockWriter};
@@ -290,7 +290,7 @@ fn decode_chunk(
     if bytes.len() as u64 == size {
         Ok(bytes)
     } else {
-        Err("a chunk has another length".to_owned())
+        Err("a chunk has the wrong length".to_owned())
     }
 }
 

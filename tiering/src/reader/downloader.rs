@@ -97,10 +97,13 @@ impl Download<'_> {
     async fn next_buffer(&mut self) -> Result<Bytes, RemoteReadError> {
         let received =
             self.stream.try_next().await.map_err(|error| self.downloader.on_error(error))?;
-        let received =
-            received.ok_or_else(|| RemoteReadError::corrupt(self.name, "it ends early"))?;
+        let received = received
+            .ok_or_else(|| RemoteReadError::corrupt(self.name, "the response is truncated"))?;
         if received.len() as u64 > self.remaining {
-            return Err(RemoteReadError::corrupt(self.name, "more came than was asked"));
+            return Err(RemoteReadError::corrupt(
+                self.name,
+                "the response is longer than requested",
+            ));
         }
         Ok(received)
     }
@@ -124,7 +127,7 @@ impl Retries {
         if now >= self.deadline || !failure.is_retriable() {
             return Err(failure);
         }
-        tracing::debug!(%failure, "the second tier is asked again");
+        tracing::debug!(%failure, "retrying a read from tiered storage");
         self.clock.sleep_until(now.plus(self.backoff)).await;
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
         Ok(())
@@ -233,7 +236,7 @@ impl Downloader {
         let expected = range.end - range.start;
         let received = self.send(expected, self.store.get(name, range)).await?;
         if received.len() as u64 != expected {
-            return Err(RemoteReadError::corrupt(name, "it ends early"));
+            return Err(RemoteReadError::corrupt(name, "the response is truncated"));
         }
         Ok(received)
     }
@@ -267,7 +270,7 @@ impl Downloader {
                 futures_util::join!(self.get(name, 0..bytes), self.get(name, 0..bytes));
             let failure = match (one, other) {
                 (Ok(one), Ok(other)) if one == other => return Ok(one),
-                (Ok(_), Ok(_)) => RemoteReadError::corrupt(name, "each time it is another one"),
+                (Ok(_), Ok(_)) => RemoteReadError::corrupt(name, "two downloads differ"),
                 (Err(failure), _) | (_, Err(failure)) => failure,
             };
             retries.back_off(failure).await?;
@@ -308,7 +311,7 @@ impl Downloader {
         let mut warned_at = self.warned_at.lock();
         if warned_at.is_none_or(|at| now.since(at) >= WARN_INTERVAL) {
             *warned_at = Some(now);
-            tracing::warn!(%error, "the second tier cannot be read");
+            tracing::warn!(%error, "cannot read from tiered storage");
         }
     }
 }

@@ -10,28 +10,28 @@ use ottla_platform::error::KafkaError;
 use ottla_platform::host::BlockingTaskFailed;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
-use ottla_tiering_model::FormatError;
 use ottla_replication::partition::PartitionError;
+use ottla_tiering_model::FormatError;
 
 /// Why a remote read failed. It is cloned for every reader that waits for the same download.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RemoteReadError {
-    #[error("offset {offset} is not in the second tier, which has {start} up to {end}")]
+    #[error("offset {offset} is not in tiered storage, which has {start} up to {end}")]
     OutOfRange { offset: Offset, start: Offset, end: Offset },
-    #[error("the second tier does not answer in time")]
+    #[error("the read from tiered storage timed out")]
     Timeout,
     #[error(transparent)]
     Store(StoreError),
     /// Corrupted in transit, or in the store.
-    #[error("the object {name} is not as it was written: {what}")]
+    #[error("the object {name} is corrupt: {what}")]
     Corrupt { name: String, what: String, is_permanent: bool },
-    #[error("what the replicas know of the second tier cannot be used: {0}")]
+    #[error("cannot decode the partition's upload state: {0}")]
     UploadState(FormatError),
-    #[error("what was read of the second tier cannot be kept: {0}")]
+    #[error("I/O error in the tiered storage cache: {0}")]
     Disk(Arc<io::Error>),
     #[error(transparent)]
     Partition(Arc<PartitionError>),
-    #[error("the broker stops")]
+    #[error("the broker is stopping")]
     Stopped,
 }
 

@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::model::{Offset, Timestamp};
-use ottla_tiering_model::indexes;
-use ottla_tiering_model::manifest::{IndexSpans, Manifest, Span};
-use ottla_tiering_model::{Chunk, ChunkIndex, DataKey, Segment};
 use ottla_storage::AbortedTxn;
 use ottla_storage::index::entries::IndexEntry as _;
 use ottla_storage::index::{OffsetEntry, TimeEntry};
 use ottla_storage::producer_state::snapshot::{Expiry, decode};
+use ottla_tiering_model::indexes;
+use ottla_tiering_model::manifest::{IndexSpans, Manifest, Span};
+use ottla_tiering_model::{Chunk, ChunkIndex, DataKey, Segment};
 use parking_lot::Mutex;
 
 use super::read_ahead::BLOCK_BYTES;

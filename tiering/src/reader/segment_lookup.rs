@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use ottla_protocol::model::{Offset, PartitionId, Timestamp, Uuid};
+use ottla_replication::partition::{Partition, RemoteState};
 use ottla_tiering_model::{
     ListId, Page, PageRef, Segment, SegmentList, SegmentLocation, UploadState, names,
 };
-use ottla_replication::partition::{Partition, RemoteState};
 
 use super::lru::LruCache;
 use super::single_flight::SingleFlight;

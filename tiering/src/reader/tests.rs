@@ -22,11 +22,11 @@ use ottla_protocol::model::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId}
 use ottla_protocol::records::{
     Batch, BatchBuilder, BatchHeader, BatchIter, Codec, Compression, NewRecord,
 };
-use ottla_tiering_model::indexes::{AbortedEntry, Indexer, concat_indexes};
-use ottla_tiering_model::{ListId, Manifest, ObjectKind, SegmentList, UploadState, names};
 use ottla_replication::partition::RemoteState;
 use ottla_storage::fs::MemoryFileSystem;
 use ottla_storage::producer_state::{ProducerState, StagedBatch, snapshot};
+use ottla_tiering_model::indexes::{AbortedEntry, Indexer, concat_indexes};
+use ottla_tiering_model::{ListId, Manifest, ObjectKind, SegmentList, UploadState, names};
 
 use super::*;
 

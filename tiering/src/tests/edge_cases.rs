@@ -8,7 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_object_store::memory::MemoryStore;
-use ottla_object_store::{KeyRing, ObjectInfo, ObjectStore, StoreError, StoreErrorKind, UploadSource};
+use ottla_object_store::{
+    KeyRing, ObjectInfo, ObjectStore, StoreError, StoreErrorKind, UploadSource,
+};
 use ottla_platform::clock::{Clock, ManualClock, TimeSource};
 use ottla_protocol::model::{Offset, Timestamp};
 use ottla_tiering_model::upload_policy::UploadPolicy;

@@ -39,8 +39,9 @@ async fn run_until_idle(
 
 fn has_orphans(partition: &Arc<dyn LeaderPartition>) -> bool {
     let state = partition.source().expect("a log").remote_state;
-    let upload_state =
-        state.map(|state| ottla_tiering_model::UploadState::decode(&state.upload_state).expect("a note"));
+    let upload_state = state.map(|state| {
+        ottla_tiering_model::UploadState::decode(&state.upload_state).expect("a note")
+    });
     upload_state.is_some_and(|upload_state| !upload_state.cleanups.is_empty())
 }
 

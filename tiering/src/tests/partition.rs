@@ -10,12 +10,12 @@ use futures_util::future::BoxFuture;
 use ottla_object_store::memory::MemoryStore;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp, TopicPartition, Uuid};
 use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
-use ottla_tiering_model::{Manifest, ObjectKind, Page, Segment, SegmentList, UploadState, names};
 use ottla_replication::partition::{
     PartitionError, RemoteState, RemoteStateError, UploadRange, UploadSource,
 };
 use ottla_storage::leader_epoch::EpochEntry;
 use ottla_storage::{ClosedRange, LogSlice};
+use ottla_tiering_model::{Manifest, ObjectKind, Page, Segment, SegmentList, UploadState, names};
 use parking_lot::Mutex;
 
 use crate::leader_partition::LeaderPartition;

@@ -145,7 +145,7 @@ fn reconcile(
             if let Err(error) =
                 execute_step(&client, &group, (&topic, id.partition, &state), step).await
             {
-                tracing::debug!(group = %id, %error, "its members stay as they are for now");
+                tracing::debug!(group = %id, %error, "cannot change the group's membership yet");
             }
         });
     }
@@ -173,7 +173,7 @@ fn transfer_from_full_disks(cluster: &Cluster, image: &MetadataImage, in_flight:
         {
             in_flight.begin(id, async move {
                 if let Err(error) = group.transfer_leadership(target).await {
-                    tracing::debug!(group = %id, %error, "leadership stays on the full disk");
+                    tracing::debug!(group = %id, %error, "cannot transfer leadership away from the full disk");
                 }
             });
         }
@@ -204,11 +204,11 @@ async fn execute_step(
     match step {
         Step::Wait => Ok(()),
         Step::FinishChange => {
-            tracing::info!(topic = %topic.name, %partition, "a change of voters is ended");
+            tracing::info!(topic = %topic.name, %partition, "finishing an interrupted voter change");
             group.finish_joint_change(RemovedVoters::Remove).await
         }
         Step::AddLearner(replica) => {
-            tracing::info!(topic = %topic.name, %partition, %replica, "a replica is let in");
+            tracing::info!(topic = %topic.name, %partition, %replica, "adding a replica as a learner");
             group.add_learner(replica).await
         }
         Step::SetVoters(voters) => {
@@ -223,7 +223,7 @@ async fn execute_step(
                 partition_epoch: state.partition_epoch,
             };
             if let Err(code) = client.submit(&command, COMMAND_TIMEOUT).await {
-                tracing::debug!(%code, "the controller is not told yet");
+                tracing::debug!(%code, "cannot report the completed reassignment to the controller yet");
             }
             Ok(())
         }

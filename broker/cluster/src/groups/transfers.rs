@@ -210,7 +210,7 @@ pub async fn rebalance_leaders(
         if !transfers.is_empty() {
             tracing::info!(
                 partitions = transfers.len(),
-                "leadership goes back to preferred replicas"
+                "transferring leadership back to preferred replicas"
             );
             execute(&cluster, transfers).await;
         }

@@ -351,7 +351,7 @@ impl<S: Shard> Driver<S> {
 
     fn report_failure(&self, error: &AppendFailure) -> CoordinatorError {
         tracing::error!(partition = %self.context.partition.name(), %error,
-            "a coordinator's partition could not be written; it is read again from the log");
+            "cannot write to a coordinator partition; its state will be reloaded from the log");
         error.client_error()
     }
 

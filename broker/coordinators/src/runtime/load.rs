@@ -18,7 +18,7 @@ const LIMITS: ReplayLimits = ReplayLimits { read_bytes: 4 << 20, expanded_bytes_
 pub(super) enum LoadError {
     #[error(transparent)]
     Replay(#[from] ReplayError),
-    #[error("the marker at offset {offset} is damaged: {cause}")]
+    #[error("the transaction marker at offset {offset} is corrupt: {cause}")]
     Marker { offset: Offset, cause: String },
     #[error("offset {offset}: {cause}")]
     Record { offset: Offset, cause: String },

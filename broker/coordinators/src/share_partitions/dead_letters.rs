@@ -66,7 +66,7 @@ impl SharePartitionManager {
                 Err(WriteError::Permanent(reason)) => (pending.len(), Some(reason)),
                 Err(WriteError::Rejected(_, reason)) => (1, Some(reason)),
                 Err(WriteError::Retriable(reason)) => {
-                    tracing::warn!(%group, %partition, %reason, "dead letters wait");
+                    tracing::warn!(%group, %partition, %reason, "cannot write dead letters; retrying");
                     self.clock.sleep_until(self.clock.now().mono.plus(backoff)).await;
                     backoff = (backoff * 2).min(BACKOFF_MAX);
                     continue;

@@ -448,7 +448,7 @@ impl ShareHandle {
         let written = persister.write(&self.key, epochs, &update).await;
         if let Err(code) = written {
             tracing::warn!(partition = %self.partition.name(), group = %self.key.group, %code,
-                "what members did with records could not be kept; they get them again");
+                "cannot persist share partition state; acknowledged records will be redelivered");
         }
         self.complete_write(&update, written);
         Some(written.is_ok())

@@ -260,7 +260,7 @@ impl StatePersister {
     {
         let response = self.requests.send(node, version, request, REQUEST_TIMEOUT).await;
         response.map_err(|error| {
-            tracing::debug!(%error, "a share coordinator does not answer");
+            tracing::debug!(%error, "a request to a share coordinator failed");
             let may_retry = error.may_retry();
             if may_retry { ErrorCode::CoordinatorNotAvailable } else { INVALID_RESPONSE }
         })

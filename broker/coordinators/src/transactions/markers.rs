@@ -138,7 +138,7 @@ fn on_response(tracker: &mut MarkerTracker, (batch, result): BatchResult) {
     match result {
         Ok(response) => tracker.on_response(batch, outcomes(&response)),
         Err(error) => {
-            tracing::debug!(node = %batch.node, %error, "transaction markers are sent again");
+            tracing::debug!(node = %batch.node, %error, "cannot send transaction markers; retrying");
             tracker.on_failure(batch);
         }
     }

@@ -101,7 +101,7 @@ impl PartitionVerifier {
             self.coordinator(&write.transactional_id).ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let result = self.requests.send(coordinator, VERSION, request, REQUEST_TIMEOUT).await;
         let response = result.map_err(|error: BrokerRequestError| {
-            tracing::debug!(%error, "a transaction's coordinator does not answer");
+            tracing::debug!(%error, "a request to a transaction coordinator failed");
             if error.may_retry() {
                 ErrorCode::NetworkException
             } else {

@@ -182,7 +182,7 @@ impl MetadataLog {
             Some(_) => Ok(()),
         };
         if let Err(error) = result {
-            tracing::warn!(%error, "the metadata log keeps what its snapshot replaces");
+            tracing::warn!(%error, "cannot delete the metadata records before the snapshot");
         }
     }
 

@@ -59,7 +59,7 @@ impl EvictionList {
             return;
         };
         let (peer, listener) = (victim.connection.peer(), victim.connection.listener());
-        tracing::info!(%peer, listener, "max.connections is reached: the idlest connection makes room");
+        tracing::info!(%peer, listener, "max.connections is reached: closing the longest idle connection");
         victim.evicted.notify_one();
     }
 }

@@ -14,7 +14,7 @@ impl ConsoleMetrics {
         let metrics = Self::default();
         registry.register(
             "ottla_console_looks",
-            "Looks at the whole cluster, each for all viewers of the console",
+            "Samples of the whole cluster's state, each shared by all console viewers",
             metrics.samples.clone(),
         );
         registry.register(

@@ -38,10 +38,10 @@ impl Families {
         let families = Self::default();
         let mut register = |suffix: &str, help: &str, family: &Family<TopicLabel, Counter>| {
             let name = format!("kafka_server_brokertopicmetrics_remote{operation}{suffix}");
-            registry.register(name, format!("{help} {verb} the second tier"), family.clone());
+            registry.register(name, format!("{help} {verb} tiered storage"), family.clone());
         };
         register("requests", "Segments or ranges", &families.requests);
-        register("errors", "Failures of what is", &families.errors);
+        register("errors", "Errors while data was", &families.errors);
         if has_bytes {
             register("bytes", "Bytes", &families.bytes);
         }
@@ -90,13 +90,10 @@ impl TierMetrics {
             uploaded,
             fetched,
             deleted,
-            expired_fetches: expired(
-                "fetch",
-                "Fetches that the second tier did not answer in time",
-            ),
+            expired_fetches: expired("fetch", "Fetches that timed out waiting for tiered storage"),
             expired_lookups: expired(
                 "listoffsets",
-                "Lookups by time that the second tier did not answer in time",
+                "Timestamp lookups that timed out waiting for tiered storage",
             ),
         }
     }

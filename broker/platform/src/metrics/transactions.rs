@@ -26,7 +26,8 @@ impl TransactionMetrics {
         let times = Histogram::new(BUCKETS_MS);
         registry.register(
             "kafka_server_addpartitionstotxnmanager_verificationtimems",
-            "Milliseconds until a transaction's coordinator has answered for a partition",
+            "Milliseconds until the transaction coordinator responded to a partition's \
+             verification",
             times.clone(),
         );
         Self { failures: AtomicU64::new(0), times }

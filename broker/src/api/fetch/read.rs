@@ -8,12 +8,12 @@ use std::sync::Arc;
 use kafka_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData,
 };
+use ottla_authorization::Permissions;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset, Uuid};
 use ottla_replication::partition::{
     Isolation, Partition, PartitionError, PartitionRead, ReadPlan, Watermarks,
 };
-use ottla_authorization::Permissions;
 use ottla_security::acl::Operation;
 use ottla_storage::{MinOneBatch, ReadError};
 

@@ -50,7 +50,8 @@ pub(crate) async fn to_broker(
     let timeout = if envelope.sieve.is_some() { SEARCH_TIMEOUT } else { ATTEMPT_TIMEOUT };
     let called = cluster.peers.call(node, FORWARD, packed, timeout).await;
     let response = called.map(ForwardedResponse::unpack).map_err(|error| error.to_string())?;
-    let ForwardedResponse { throttle, frame, .. } = response.ok_or("it is not answered")?;
+    let ForwardedResponse { throttle, frame, .. } =
+        response.ok_or("the broker sent no response")?;
     if !throttle.is_zero() {
         connection.client.throttle_until(services.clock.now().mono.plus(throttle));
     }

@@ -38,7 +38,7 @@ async fn create(services: Arc<Services>, names: Vec<String>) {
     services.creations.end(&names);
     for (topic, code) in failed {
         let reason = ErrorCode::name(code);
-        tracing::info!(topic, reason, "a topic that a client named is not created");
+        tracing::info!(topic, reason, "cannot auto-create a topic");
     }
 }
 

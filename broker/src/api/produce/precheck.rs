@@ -30,7 +30,7 @@ pub(super) fn check_request(ctx: &RequestContext, request: ProduceRequest) -> Pr
         1 => (Acks::Leader, None),
         -1 => (Acks::All, None),
         other => {
-            let text = format!("acks={other} is none of 0, 1 and -1 (all)");
+            let text = format!("acks={other} is invalid: use 0, 1 or -1 (all)");
             (Acks::Leader, Some(Rejection::new(ErrorCode::InvalidRequiredAcks, text)))
         }
     };

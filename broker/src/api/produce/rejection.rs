@@ -31,8 +31,7 @@ impl Rejection {
 
     /// An earlier batch was rejected with `code`.
     pub(super) fn after_rejected_batch(code: ErrorCode) -> Self {
-        let text =
-            "an earlier batch of this producer was refused a moment ago and has to come first";
+        let text = "an earlier batch of this producer was just rejected and must be resent first";
         Self::new(code, text.to_owned())
     }
 

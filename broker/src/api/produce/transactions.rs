@@ -186,7 +186,10 @@ fn rejection_for(version: i16, code: ErrorCode) -> Rejection {
         }
         ErrorCode::NotEnoughReplicas => {
             let name = code.name();
-            Rejection::new(mapped, format!("the transaction's coordinator gave no answer: {name}"))
+            Rejection::new(
+                mapped,
+                format!("the transaction coordinator could not verify the partition: {name}"),
+            )
         }
         mapped => mapped.into(),
     }

@@ -23,7 +23,7 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
     for topic in &topics {
         family.series(&topic.labels, topic.oldest.as_secs_f64());
     }
-    let help = "Longest time until a record is to be in the object store";
+    let help = "Configured maximum time until a record is uploaded to the object store";
     let mut family = out.family("ottla_remote_copy_max_lag_seconds", MetricType::Gauge, help);
     for topic in &topics {
         if let Some(bound) = topic.bound {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use ottla_config::security::ListenerSecurity;
 use ottla_authentication::{Authenticated, Authenticator};
+use ottla_config::security::ListenerSecurity;
 use ottla_protocol::model::MonoTime;
 use ottla_replication::peer::MAGIC;
 use ottla_security::Principal;
@@ -144,7 +144,7 @@ impl IncomingPeerAuth {
         let reason = match admitted {
             // A broker sends no data before authentication completes.
             Ok(Authenticated { session, .. }) if session.is_delegated() => {
-                "it came by a delegation token, which makes nobody a broker".to_owned()
+                "a delegation token cannot authenticate a broker".to_owned()
             }
             Ok(Authenticated { stream, buffered, session }) if buffered.is_empty() => {
                 let who = session.principal();
@@ -154,11 +154,11 @@ impl IncomingPeerAuth {
                 }
                 format!("{who} is not in super.users, as a broker has to be")
             }
-            Ok(_) => "it spoke out of turn".to_owned(),
+            Ok(_) => "the peer sent data before authentication completed".to_owned(),
             Err(error) => error.to_string(),
         };
         if self.log_limiter.should_log(&peer.ip().to_string(), &self.clock) {
-            tracing::warn!(%peer, reason, "connection closed: it is no broker of this cluster");
+            tracing::warn!(%peer, reason, "connection closed: the peer did not authenticate as a broker of this cluster");
         }
         if let Some(audit_log) = &self.audit_log {
             audit_log.record_login(peer.ip(), self.authenticator.listener(), Err(reason));

@@ -3,10 +3,10 @@
 use std::ops::ControlFlow;
 
 use ottla_protocol::model::{NodeId, PartitionId, Timestamp};
+use ottla_storage::fs::OsFileSystem;
 use ottla_tiering_model::ChunkIndex;
 use ottla_tiering_model::manifest::{IndexSpans, RemoteSegmentMetadata};
 use ottla_tiering_model::segment_list::IndexSizes;
-use ottla_storage::fs::OsFileSystem;
 
 use super::*;
 use crate::records::{Query, RecordItem, scan_records};

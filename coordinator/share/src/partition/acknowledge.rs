@@ -47,9 +47,9 @@ pub struct AcknowledgementBatch {
 /// The reason why a member's acknowledgements were all rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum AcknowledgeError {
-    #[error("the ranges, or the words for them, contradict each other")]
+    #[error("the acknowledgement ranges or their types are inconsistent")]
     Invalid,
-    #[error("record {0} is not the member's: its lock has ended, or it was never given out")]
+    #[error("the member does not hold record {0}: its lock expired, or it was never acquired")]
     NotLocked(i64),
 }
 

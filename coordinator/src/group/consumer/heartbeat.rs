@@ -233,8 +233,8 @@ impl ConsumerGroup {
         {
             return Ok(());
         }
-        let message = "What the member says of itself takes more than max.message.bytes of \
-                       __consumer_offsets. Subscribe by a regular expression instead of names.";
+        let message = "The member's metadata exceeds max.message.bytes of __consumer_offsets. Subscribe \
+             with a regular expression instead of topic names.";
         Err(GroupRejection::new(GroupError::RecordTooLarge, message))
     }
 

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_regex::{Charset, Regex, Syntax};
 use ottla_protocol::model::{Timestamp, TopicName, Uuid};
+use ottla_regex::{Charset, Regex, Syntax};
 
 use super::ConsumerGroup;
 use super::interval::has_elapsed;

@@ -76,8 +76,9 @@ impl ConsumerGroup {
                 let unread = wanted - target.len();
                 tracing::error!(
                     group = %self.id, %member, wanted, unread,
-                    "no record holds as many partitions of one member, so that nobody reads some: \
-                     start more members, or raise max.message.bytes of __consumer_offsets"
+                    "a member's assignment is too large for one record, so some partitions are \
+                     unassigned: start more members, or raise max.message.bytes of \
+                     __consumer_offsets"
                 );
             }
         }

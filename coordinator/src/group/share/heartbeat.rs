@@ -82,8 +82,7 @@ impl ShareGroup {
         let updated = request.merged_metadata(&before);
         let metadata = ShareChange::Member(Arc::clone(id), Some(updated.clone()));
         if metadata.record(&self.id).size() > ctx.settings.record_bytes_max {
-            let message = "What the member says of itself takes more than max.message.bytes of \
-                           __consumer_offsets.";
+            let message = "The member's metadata exceeds max.message.bytes of __consumer_offsets.";
             return Err(GroupRejection::new(GroupError::RecordTooLarge, message));
         }
         let resubscribed = updated.topics != before.topics || !self.members.contains_key(id);

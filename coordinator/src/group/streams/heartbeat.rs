@@ -345,8 +345,8 @@ impl StreamsGroup {
         let topology_record = topology.clone().map(|entry| StreamsChange::Topology(Some(entry)));
         let mut records = [Some(member), topology_record].into_iter().flatten();
         if records.any(|entry| entry.record(&self.id).size() > ctx.settings.record_bytes_max) {
-            let message = "What the member says of itself, or of its topology, takes more than \
-                           max.message.bytes of __consumer_offsets.";
+            let message = "The member's metadata or topology exceeds max.message.bytes of \
+                 __consumer_offsets.";
             return Err(GroupRejection::new(GroupError::RecordTooLarge, message));
         }
         let (metadata_hash, configured) = self.refresh_topology(ctx, known, topology.is_some())?;

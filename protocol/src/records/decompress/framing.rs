@@ -119,7 +119,7 @@ impl<'a> SnappyReader<'a> {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         if len > chunk.len().saturating_mul(SNAPPY_RATIO_MAX) {
-            return Err(io::Error::other("a block claims more than its bytes can give"));
+            return Err(io::Error::other("a block declares an impossible decompressed size"));
         }
         self.block.clear();
         self.block.resize(len, 0);

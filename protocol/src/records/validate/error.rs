@@ -24,11 +24,11 @@ pub enum ValidationError {
     BadLength(i32),
     #[error("a batch of {0} bytes is smaller than its own header")]
     TooShort(usize),
-    #[error("the batch is damaged: its CRC is {stored:#010x}, its bytes give {computed:#010x}")]
+    #[error("the batch is corrupt: its CRC is {stored:#010x}, but {computed:#010x} was computed")]
     Crc { stored: u32, computed: u32 },
     #[error("the batch has {size} bytes and max.message.bytes is {max}")]
     TooLarge { size: usize, max: usize },
-    #[error("the batch expands to more than {max} bytes; send smaller batches")]
+    #[error("the batch decompresses to more than {max} bytes; send smaller batches")]
     DecompressedTooLarge { max: usize },
     #[error("a record of the batch has {size} bytes and max.decompressed.message.bytes is {max}")]
     RecordTooLarge { size: usize, max: usize },
@@ -36,24 +36,24 @@ pub enum ValidationError {
     ZstdUnsupported { produce_version: i16 },
     #[error("the batch names a compression codec that does not exist")]
     UnknownCodec,
-    #[error("the {codec} data of the batch is damaged: {reason}")]
+    #[error("the {codec} data of the batch is corrupt: {reason}")]
     Decompress { codec: Codec, reason: String },
     #[error("the records cannot be compressed for the topic: {0}")]
     Compress(String),
-    #[error("a producer's batch begins at offset 0, not {0}")]
+    #[error("the base offset of a produced batch must be 0, not {0}")]
     BaseOffset(Offset),
-    #[error("a last offset delta of {last_offset_delta} does not go with {count} records")]
+    #[error("a last offset delta of {last_offset_delta} does not match {count} records")]
     Count { count: i32, last_offset_delta: i32 },
     #[error("the offset deltas of a compressed batch must be 0, 1, 2 and so on")]
     OffsetDeltas,
     #[error("producers may not write control batches")]
     Control,
-    #[error("a producer with an id numbers its batches from 0, not {0}")]
+    #[error("a batch with a producer id needs a base sequence of at least 0, not {0}")]
     Sequence(i32),
     #[error(transparent)]
     Malformed(#[from] MalformedRecord),
     /// Records that violate a rule of the topic. At most 1,024 of the `count` are listed.
-    #[error("{count} of the records were refused; the first: {}", first(issues))]
+    #[error("{count} of the records were rejected; the first: {}", first(issues))]
     Records { issues: Vec<RecordIssue>, count: usize },
 }
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::wire::handshake::PeerChannel;
 use openraft::RaftNetworkV2;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use ottla_protocol::model::NodeId;
-use crate::wire::handshake::PeerChannel;
 use tokio::time::Instant;
 
 use super::appends::client;

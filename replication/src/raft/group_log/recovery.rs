@@ -62,7 +62,7 @@ impl LogRecovery<'_> {
         };
         let short = self.records.synced > map.end();
         if short && !self.was_truncated()? {
-            self.record_data_loss("entries that were durable are not there").await?;
+            self.record_data_loss("durable entries are missing").await?;
         }
         let last_anchor = self.records.anchors.last_key_value();
         if short
@@ -166,7 +166,7 @@ impl LogRecovery<'_> {
     async fn record_data_loss(&mut self, why: &str) -> io::Result<()> {
         let GroupLogParts { id, journal, .. } = self.parts;
         tracing::error!(group = %id, why,
-            "cutting a damaged log; its peers have to give back what was lost");
+            "truncating a damaged log; the lost records must be recovered from other replicas");
         if Defect::CutDamage.is_active() {
             return Ok(());
         }

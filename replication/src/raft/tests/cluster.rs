@@ -25,13 +25,13 @@ use tokio::task::JoinHandle;
 
 use super::network::{Factory, Net, SeededRng};
 use crate::dir_handle::LogDirHandle;
+use crate::executor::wait::{Countdown, Waiting};
 use crate::partition::remote::load_remote_state;
 use crate::partition::{
     AckLevel, Outcome, Partition, PartitionParts, ReplicationMode, Submission, SubmittedBatch,
 };
 use crate::raft::journal::Journal;
 use crate::raft::{Group, GroupError, GroupId, GroupParts, GroupSettings, ReplicaId};
-use crate::executor::wait::{Countdown, Waiting};
 
 pub(super) const GROUP: GroupId = GroupId { topic: Uuid::from_u128(77), partition: PartitionId(0) };
 

@@ -52,7 +52,7 @@ enum MoveError {
     Copy(#[from] LogError),
     #[error("the copy: {0}")]
     Append(#[from] AppendError),
-    #[error("what is copied cannot be read: {0}")]
+    #[error("the source log cannot be read: {0}")]
     Read(std::io::Error),
     #[error("the journal: {0}")]
     Journal(#[from] JournalError),
@@ -108,7 +108,7 @@ impl Replicas {
             }
             Err(error) => {
                 tracing::error!(partition = %name, %error,
-                    to = %job.to.log_dir().path().display(), "a replica does not move");
+                    to = %job.to.log_dir().path().display(), "cannot move a replica to another log directory");
                 self.moves.running.lock().remove(name);
                 slot.take();
                 self.handle_move_error(job, &error);

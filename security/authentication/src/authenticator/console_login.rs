@@ -50,7 +50,7 @@ impl Authenticator {
         let clock = &self.machine.clock;
         clock.sleep_until(clock.now().mono.plus(failure_delay)).await;
         let reason =
-            if name.is_empty() { "the token is refused" } else { "wrong name or password" };
+            if name.is_empty() { "the token was rejected" } else { "wrong name or password" };
         Err(AuthError::Sasl(reason.to_owned()))
     }
 

@@ -88,7 +88,10 @@ impl JwksSource {
                         cached.rules = Arc::new(TokenRules { keys, ..(*cached.rules).clone() })
                     }
                     Err(error) => {
-                        tracing::error!(error, "the token keys before stay in force");
+                        tracing::error!(
+                            error,
+                            "cannot reload the JWKS file; keeping the previous keys"
+                        );
                     }
                 }
             }
@@ -106,13 +109,13 @@ impl JwksSource {
 
 /// Warnings about unset options that Apache Kafka requires at startup, with their effect here.
 fn config_warnings(config: &OAuthBearerConfig) -> impl Iterator<Item = &'static str> {
-    let audience = "sasl.oauthbearer.expected.audience is not set: tokens that name an audience may be for \
-                    others, and are refused, unless this broker took them in an earlier release already. \
-                    Set it to the name that the issuer has for this cluster; or take every token, by \
-                    sasl.oauthbearer.allow.unverified.audience=true";
-    let issuer = "sasl.oauthbearer.expected.issuer is not set: tokens of everybody are taken whose key is \
-                  known. Set it to the `iss` of your tokens, or \
-                  sasl.oauthbearer.allow.unverified.issuer=true if that is meant";
+    let audience = "sasl.oauthbearer.expected.audience is not set: tokens with an audience may be meant \
+         for another service and are rejected, unless this broker already accepted them in an \
+         earlier release. Set it to the issuer's name for this cluster, or accept any audience \
+         with sasl.oauthbearer.allow.unverified.audience=true";
+    let issuer = "sasl.oauthbearer.expected.issuer is not set: tokens from any issuer are accepted if \
+         their signing key is known. Set it to the `iss` of your tokens, or set \
+         sasl.oauthbearer.allow.unverified.issuer=true if this is intended";
     let no_audience = config.audiences.is_empty() && !config.any_audience;
     let no_issuer = config.issuer.is_none() && !config.any_issuer;
     no_audience.then_some(audience).into_iter().chain(no_issuer.then_some(issuer))

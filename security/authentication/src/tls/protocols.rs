@@ -29,10 +29,7 @@ pub(super) fn versions(
     Ok(found)
 }
 
-#[allow(
-    deprecated,
-    reason = "what is new there is key exchange after quantum computers, which ring lacks"
-)]
+#[allow(deprecated, reason = "the replacement adds post-quantum key exchange, which ring lacks")]
 pub(super) fn ring_provider() -> CryptoProvider {
     ring::default_provider()
 }
@@ -66,6 +63,7 @@ pub(super) fn config_warnings(config: &TlsConfig) -> Vec<String> {
         .iter()
         .filter(|configured| PROTOCOLS.iter().all(|(name, _)| name != configured));
     let unsupported = config.cipher_suites.iter().filter(|configured| !suites.contains(configured));
-    let old = protocols.map(|name| format!("ssl.enabled.protocols: {name} is not served"));
-    old.chain(unsupported.map(|name| format!("ssl.cipher.suites: {name} is not served"))).collect()
+    let old = protocols.map(|name| format!("ssl.enabled.protocols: {name} is not supported"));
+    old.chain(unsupported.map(|name| format!("ssl.cipher.suites: {name} is not supported")))
+        .collect()
 }

@@ -197,7 +197,7 @@ impl<S: TlsConnection> TlsStream<S> {
             }
             Ok(ConnectionState::WriteTraffic(traffic)) => encrypt(traffic, payload, outgoing),
             Ok(ConnectionState::BlockedHandshake | ConnectionState::Closed) => Ok(Step::Blocked),
-            Ok(_) => Err(Error::General("a state of TLS that was not asked for".to_owned())),
+            Ok(_) => Err(Error::General("unexpected TLS connection state".to_owned())),
             Err(error) => Err(error),
         };
         self.incoming.advance(discard);
@@ -230,7 +230,7 @@ impl<S: TlsConnection> TlsStream<S> {
     /// Reads from the socket once. 0 means end of stream.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         if self.incoming.len() >= INCOMING_MAX {
-            let long = Error::General("a message of a handshake is too long".to_owned());
+            let long = Error::General("a TLS handshake message is too long".to_owned());
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, long)));
         }
         let size = if self.tls.state().is_handshaking() { HANDSHAKE_READ_SIZE } else { READ_SIZE };

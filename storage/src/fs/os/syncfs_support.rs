@@ -81,11 +81,11 @@ fn kernel_version(release: &str) -> Option<(u32, u32)> {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Kernel => f.write_str("this kernel does not report every failed sync of a disk"),
+            Self::Kernel => f.write_str("this kernel does not report all syncfs errors"),
             Self::FileSystem(found) => match FILE_SYSTEM_NAMES.iter().find(|(id, _)| id == found) {
-                Some((_, name)) => write!(f, "a sync of a whole {name} volume proves nothing"),
+                Some((_, name)) => write!(f, "syncfs is not reliable on {name}"),
                 None => {
-                    write!(f, "syncs of whole volumes of type {found:#x} are not known to work")
+                    write!(f, "syncfs is not known to be reliable on file system type {found:#x}")
                 }
             },
         }

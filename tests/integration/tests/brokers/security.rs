@@ -20,13 +20,13 @@ use kafka_protocol::messages::{
     SaslHandshakeRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use ottla_authentication::tls::{HostCheck, TlsClient};
+use ottla_authentication::{ClientSecurity, Stream};
 use ottla_broker::{Broker, BrokerOptions, Storage, host::Host};
 use ottla_config::loader::{self, Sources};
 use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
 use ottla_differential::scenario::authorization;
 use ottla_differential::schema::Schemas;
-use ottla_authentication::tls::{HostCheck, TlsClient};
-use ottla_authentication::{ClientSecurity, Stream};
 use ottla_harness::TestCluster;
 use ottla_integration::typed::call;
 use ottla_protocol::error_code::ErrorCode;

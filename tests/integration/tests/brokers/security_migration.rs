@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ottla_authentication::tls::{HostCheck, TlsClient};
+use ottla_authentication::{ClientSecurity, Stream};
 use ottla_client::fetcher::{Event, FetchRange, FetchSettings, Fetcher, OutOfRange};
 use ottla_client::handshake::{AsyncStream, Handshake, HandshakeFuture};
 use ottla_client::offsets::Isolation;
@@ -17,8 +19,6 @@ use ottla_client::producer::{Producer, ProducerSettings, Target};
 use ottla_client::records::Step;
 use ottla_client::{Client, ClientOptions};
 use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
-use ottla_authentication::tls::{HostCheck, TlsClient};
-use ottla_authentication::{ClientSecurity, Stream};
 use ottla_harness::TestCluster;
 use ottla_integration::payload;
 use ottla_protocol::model::Timestamp;

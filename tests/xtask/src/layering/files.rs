@@ -17,12 +17,12 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("wiring", &["wiring"]),
     ("connections", &["between_brokers", "connections", "console", "http", "metrics", "startup"]),
     (
-        "the table of APIs",
+        "API dispatch",
         &["api.rs", "api/dispatch", "api/entry", "api/forwarding", "api/routing", "api/watched"],
     ),
     ("handlers", &["api"]),
     (
-        "what handlers ask",
+        "handler services",
         &[
             "access",
             "api/active_controller",
@@ -151,7 +151,9 @@ fn check_cycles(imports: &[Import], known: &[(&str, &str)]) -> Vec<String> {
         }
     }
     problems.extend(stale.into_iter().map(|(dir, modules)| {
-        format!("{dir}: {modules} are in no circle any more: take them off the list of circles")
+        format!(
+            "{dir}: {modules} no longer form a cycle: remove them from the list of known cycles"
+        )
     }));
     problems
 }

@@ -78,7 +78,7 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "layering",
-        about: "which crate and file may use which",
+        about: "dependencies between crates and between files",
         suite: Suite::Quick,
         tools: &[],
         action: Action::Check(layering::check),
@@ -181,7 +181,7 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "cli-on-kafka",
-        about: "the command line's snapshots, on Apache Kafka",
+        about: "the CLI's snapshot tests, against Apache Kafka",
         suite: Suite::Slow,
         tools: &[PYTHON, JDK, MAVEN],
         action: Action::Script("tests/compat/snapshots", Broker::None),
@@ -279,7 +279,7 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "instructions",
-        about: "the instructions that requests cost",
+        about: "CPU instructions per request",
         suite: Suite::Slow,
         tools: &[PYTHON, VALGRIND],
         action: Action::Script("tests/budgets/instructions --check --binary", Broker::Release),

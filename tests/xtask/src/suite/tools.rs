@@ -63,7 +63,7 @@ pub(super) fn check<'a>(tools: impl Iterator<Item = &'a Tool>) -> Result<()> {
     let missing = tools.collect::<BTreeSet<_>>().into_iter().filter(is_missing);
     let lines: String =
         missing.map(|tool| format!("\n  {}: {}", tool.name, tool.install)).collect();
-    ensure!(lines.is_empty(), "these tests need what is missing here:{lines}");
+    ensure!(lines.is_empty(), "these tests need tools that are missing:{lines}");
     Ok(())
 }
 

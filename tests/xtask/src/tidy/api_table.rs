@@ -13,7 +13,7 @@ pub(super) fn check(sources: &[Source]) -> Vec<Problem> {
         sources.iter().filter_map(|source| Some((source, handler_name(source)?))).collect();
     let Some(table) = sources.iter().find(|source| source.path == TABLE) else {
         let problem = handlers.first().map(|(source, _)| {
-            Problem::at(source, 0, format!("there are handlers, and no table in {TABLE}"))
+            Problem::at(source, 0, format!("found API handlers, but no API table in {TABLE}"))
         });
         return problem.into_iter().collect();
     };

@@ -29,8 +29,8 @@ const PRINTING: &[(&str, &str)] = &[
 
 const BANNED_EVERYWHERE: &[(&str, &str)] = &[
     ("dbg!", "remove it"),
-    ("todo!", "write it, or leave it out and say so"),
-    ("unimplemented!", "write it, or leave it out and say so"),
+    ("todo!", "implement it, or remove it and document the limitation"),
+    ("unimplemented!", "implement it, or remove it and document the limitation"),
     ("std::process::abort", "panic with a reason"),
 ];
 
@@ -45,7 +45,7 @@ pub(super) fn check(source: &Source) -> Vec<Problem> {
         let is_test = source.is_test(line);
         let mut ban = |calls: &[(&str, &str)]| {
             for (call, instead) in calls.iter().filter(|(call, _)| mentions(code, call)) {
-                let message = format!("`{call}` has no place here: {instead}");
+                let message = format!("`{call}` is not allowed here: {instead}");
                 problems.push(Problem::at(source, line, message));
             }
         };
@@ -68,7 +68,7 @@ pub(super) fn check(source: &Source) -> Vec<Problem> {
             ban(PRINTING);
         }
         if is_test && fixed_port(code, &source.text[line]) {
-            let message = "binds a fixed port: bind port 0 and ask which one it got";
+            let message = "binds a fixed port: bind port 0 and read the assigned port";
             problems.push(Problem::at(source, line, message));
         }
     }

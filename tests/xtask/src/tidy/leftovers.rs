@@ -19,7 +19,7 @@ pub(super) fn check(source: &Source) -> Vec<Problem> {
     }
     for (line, code) in source.code.iter().enumerate() {
         if code.trim_start().starts_with("#[ignore") {
-            problems.push(Problem::at(source, line, "a test that never runs proves nothing"));
+            problems.push(Problem::at(source, line, "ignored test: make it run, or remove it"));
         }
         let allows = code.contains("#[allow(") || code.contains("#![allow(");
         if allows && !has_reason(source, line) {

@@ -10,8 +10,8 @@ const BANNED: &[&str] =
 pub(super) fn check(source: &Source) -> Vec<Problem> {
     let mut problems = Vec::new();
     if !source.text.first().is_some_and(|line| line.starts_with("//!")) {
-        let message = "has no header: begin with `//!` and say what the file owns, what it never \
-                        does, and its invariants";
+        let message = "has no header: begin with `//!` and say what the module does, what it does not do, \
+             and its invariants";
         problems.push(Problem::at(source, 0, message));
     }
     for part in source.path.split('/') {
@@ -34,9 +34,10 @@ pub(super) fn check(source: &Source) -> Vec<Problem> {
 
 fn banned_name_message(name: &str) -> String {
     if name == "mod" {
-        return "mod.rs is not used here: name the file after its module, beside the folder".into();
+        return "mod.rs is not used here: name the file after its module, next to the directory"
+            .into();
     }
-    format!("`{name}` says nothing about what is inside: name it after what it knows")
+    format!("`{name}` is too vague: name the module after what it does")
 }
 
 #[cfg(test)]

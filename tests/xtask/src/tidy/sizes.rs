@@ -18,14 +18,15 @@ pub(super) fn check(source: &Source) -> Vec<Problem> {
     let limit = if is_api_file(&source.path) { API_FILE_LINES_MAX } else { FILE_LINES_MAX };
     if lines > limit {
         let message =
-            format!("{lines} product lines, at most {limit}: split it by what its parts know");
+            format!("{lines} product lines, at most {limit}: split the file by responsibility");
         problems.push(Problem::at(source, 0, message));
     }
     for function in source.functions() {
         let lines = function.lines.len();
         if lines > FUNCTION_LINES_MAX && !source.is_test(function.lines.start) {
             let message = format!(
-                "fn {} has {lines} lines, at most {FUNCTION_LINES_MAX}: give its steps names",
+                "fn {} has {lines} lines, at most {FUNCTION_LINES_MAX}: split it into smaller \
+                 functions",
                 function.name
             );
             problems.push(Problem::at(source, function.lines.start, message));

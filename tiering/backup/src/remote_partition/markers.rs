@@ -6,10 +6,10 @@ use bytes::Bytes;
 use ottla_object_store::{ObjectStore, StoreError, StoreErrorKind};
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
+use ottla_storage::producer_state::snapshot::{Expiry, decode};
 use ottla_tiering_model::indexes::aborted_in;
 use ottla_tiering_model::manifest::{IndexSpans, Span};
 use ottla_tiering_model::{DataKey, Manifest, ObjectKind, Segment};
-use ottla_storage::producer_state::snapshot::{Expiry, decode};
 
 use super::{PartitionScan, RemotePartition, unreadable};
 use crate::boundary::{Boundary, MarkerSegment, OpenTransaction, RemoteTail, is_marker_segment};
@@ -79,7 +79,10 @@ impl RemotePartition {
         contents: &mut PartitionScan,
     ) -> Result<(), StoreError> {
         let bug = |error: &dyn std::fmt::Display| {
-            let cause = format!("no abort markers for {}-{}: {error}", self.topic, self.partition);
+            let cause = format!(
+                "cannot create abort markers for {}-{}: {error}",
+                self.topic, self.partition
+            );
             StoreError::new(StoreErrorKind::Source, cause, "report this as a bug")
         };
         let name = (self.topic.as_str(), self.id, self.partition);

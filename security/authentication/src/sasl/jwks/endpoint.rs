@@ -116,14 +116,18 @@ impl KeyFetcher {
             let fetched = tokio::select! {
                 biased;
                 fetched = self.fetch() => fetched,
-                () = clock.sleep_until(deadline) => Err("it does not answer in time".to_owned()),
+                () = clock.sleep_until(deadline) => Err("the request timed out".to_owned()),
             };
             let failed = fetched.is_err();
             let is_new = match fetched {
                 Ok(keys) => self.publish(keys),
                 Err(error) => {
                     let has_others = self.publish.borrow().is_some();
-                    tracing::error!(error, has_others, "the keys of tokens are not fetched");
+                    tracing::error!(
+                        error,
+                        has_others,
+                        "cannot fetch the token signing keys from the JWKS endpoint"
+                    );
                     false
                 }
             };
@@ -158,7 +162,7 @@ impl KeyFetcher {
         self.publish.send_if_modified(|rules| {
             let is_new = rules.as_ref().is_none_or(|rules| rules.keys != keys);
             if is_new {
-                tracing::info!(?keys, "the keys that sign tokens are fetched");
+                tracing::info!(?keys, "fetched new token signing keys");
                 *rules = Some(Arc::new(TokenRules { keys, ..self.base_rules.clone() }));
             }
             is_new
@@ -184,9 +188,11 @@ impl FetchIntervals {
 
 fn tls_client(trust: &TlsConfig) -> Result<TlsClient, String> {
     TlsClient::new(trust, HostCheck::Strict).map_err(|error| match error {
-        TlsError::NoTrust => "this machine has no certificates of authorities: set \
-            ssl.truststore.location in the listener's OAUTHBEARER line"
-            .to_owned(),
+        TlsError::NoTrust => {
+            "this machine has no CA certificates: set ssl.truststore.location in the listener's \
+             OAUTHBEARER JAAS config"
+                .to_owned()
+        }
         error => error.to_string(),
     })
 }

@@ -37,16 +37,22 @@ impl HttpUrl {
     /// The URL is invalid or unsupported.
     pub(super) fn parse(url: &str) -> Result<Self, String> {
         let redacted = redacted_url(url);
-        let uri = url.parse::<Uri>().map_err(|error| format!("{redacted} is no URL: {error}"))?;
+        let uri = url
+            .parse::<Uri>()
+            .map_err(|error| format!("{redacted} is not a valid URL: {error}"))?;
         let (is_https, default_port) = match uri.scheme_str() {
             Some("http") => (false, 80),
             Some("https") => (true, 443),
-            _ => return Err(format!("{redacted}: file:///PATH, https:// and http:// are asked")),
+            _ => {
+                return Err(format!(
+                    "{redacted}: only file:///PATH, https:// and http:// are supported"
+                ));
+            }
         };
         let named =
             uri.authority().filter(|of| !of.as_str().contains('@') && !of.host().is_empty());
         // The message omits the URL, which may contain a password.
-        let authority = named.ok_or("the URL has no host, or a user before it")?;
+        let authority = named.ok_or("the URL must have a host and no user name or password")?;
         let port = authority.port_u16().unwrap_or(default_port);
         Ok(Self {
             is_https,
@@ -69,7 +75,7 @@ impl HttpUrl {
         }
         let result = self.send_request(stream).await;
         let body = result.map_err(|error| format!("{}: {error}", self.host_port))?;
-        String::from_utf8(body.into()).map_err(|_| "the answer is no text".to_owned())
+        String::from_utf8(body.into()).map_err(|_| "the response is not valid UTF-8".to_owned())
     }
 
     async fn send_request(
@@ -86,7 +92,7 @@ impl HttpUrl {
         let mut exchange = pin!(async {
             let response = sender.send_request(request).await?;
             if response.status() != StatusCode::OK {
-                return Err(format!("the server answers {}", response.status()).into());
+                return Err(format!("the server responded with {}", response.status()).into());
             }
             Ok(Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await?.to_bytes())
         });
