@@ -512,7 +512,7 @@ mod tests {
         }
         let failure = read(b"\nclient.id=me # at home").expect_err("a comment");
         assert!(
-            failure.message.contains("line 2: client.id: values have no comments"),
+            failure.message.contains("line 2: client.id: trailing comments are not supported"),
             "{failure:?}"
         );
         assert!(read(b"a=\0").is_err(), "no text");

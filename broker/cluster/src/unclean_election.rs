@@ -434,8 +434,8 @@ mod tests {
         assert_eq!((choice.leader, choice.epoch), (NodeId(2), 12));
         for message in [
             "offsets 400 to 479 were acknowledged and are LOST",
-            "at offset 400 or behind it",
-            "only 3, 4, 5 can have had it",
+            "from offset 400 on",
+            "only brokers 3, 4, 5 can have had them",
             "whether offsets 390 to 399 were acknowledged",
         ] {
             assert!(choice.message.contains(message), "{message}: {}", choice.message);
@@ -480,15 +480,20 @@ mod tests {
         };
         let majority = answers(&[(1, has(4, 9, 30, 30)), (2, has(4, 9, 30, 30))]);
         let message = rejection(&majority, &state(0), all_fenced);
-        assert!(message.starts_with("2 of its 3 voters are here"), "{message}");
+        assert!(message.starts_with("2 of its 3 voters are available"), "{message}");
         let one = answers(&[(1, has(4, 9, 30, 30))]);
         let message = rejection(&one, &state(0), |node| *node == NodeId(3));
-        assert!(message.starts_with("replica 3 does not answer"), "{message}");
+        assert!(message.starts_with("replica 3 does not respond"), "{message}");
         let message = rejection(&answers(&[(1, None)]), &state(0), all_fenced);
-        assert!(message.starts_with("no replica of it runs: away are 2, 3"), "{message}");
+        assert!(
+            message.starts_with(
+                "no replica of the partition is running: brokers 2, 3 are unavailable"
+            ),
+            "{message}"
+        );
         let message = rejection(&one, &state(1), all_fenced);
         assert!(
-            message.starts_with("no replica of it runs"),
+            message.starts_with("no replica of the partition is running"),
             "it knows of a former group: {message}"
         );
     }

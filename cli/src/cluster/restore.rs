@@ -255,8 +255,11 @@ mod tests {
         };
         let report = report(&restored);
         let notes = report.notes.join("\n");
-        assert!(notes.contains("gone: 8 offsets") && notes.contains("second tier: b"), "{notes}");
-        assert!(notes.contains("1 offset of groups cut"), "{notes}");
+        assert!(
+            notes.contains("gone: 8 offsets") && notes.contains("tiered storage: b"),
+            "{notes}"
+        );
+        assert!(notes.contains("1 offset of groups lowered"), "{notes}");
         assert_eq!(report.exit(), Exit::ItemFailed);
         assert!(super::report(&Restored::default()).notes.len() == 1);
     }

@@ -150,6 +150,10 @@ fn an_open_controller_listener_in_a_secured_cluster_is_a_warning() {
         .unwrap();
     let (exit, printed) = run(cluster.bootstrap(), "doctor", &[]);
     assert_eq!(exit, Some(0), "{printed}");
-    assert_eq!(printed.matches("whoever reaches it can join as a broker").count(), 2, "{printed}");
+    assert_eq!(
+        printed.matches("any client that reaches it can join as a broker").count(),
+        2,
+        "{printed}"
+    );
     assert!(printed.contains("ottla cluster secret FILE"), "{printed}");
 }

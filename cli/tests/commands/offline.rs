@@ -253,7 +253,7 @@ fn corruption_exits_with_code_3() {
     for target in [SEGMENT, PARTITION, ""] {
         let result = log(root, "verify", target, &[]);
         let reported =
-            result.out.contains(ABORTED) && result.out.contains("Ottla rebuilds the file");
+            result.out.contains(ABORTED) && result.out.contains("Ottla rebuilds the index");
         assert!(result.code == 3 && reported, "{target}: {}", result.out);
     }
     std::fs::write(root.join(SNAPSHOT), b"rubbish").unwrap();

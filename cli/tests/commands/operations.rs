@@ -68,7 +68,7 @@ fn without_a_majority_the_missing_voters_are_named() {
     cluster.kill(2);
     let started = Instant::now();
     let lost = run_until(&cluster, "cluster quorum", |output| output.err.contains("NO_MAJORITY"));
-    assert!(lost.err.contains("nothing is heard of node 2, node 3"), "{}", lost.err);
+    assert!(lost.err.contains("no response from node 2, node 3"), "{}", lost.err);
     assert!(lost.err.contains("start them"), "{}", lost.err);
     assert_eq!(lost.code, 3);
     let create = run_until(&cluster, "topic create t", |output| output.err.contains("NO_MAJORITY"));
@@ -149,8 +149,9 @@ fn a_broker_that_is_stopped_can_be_removed() {
     await_success(&cluster, "topic create later:6:2");
     assert_eq!(await_success(&cluster, "partition list --broker 3 --format tsv").out, "");
     cluster.kill(3);
-    let removed =
-        run_until(&cluster, "broker remove 3 --yes", |output| output.err.contains("no part of"));
+    let removed = run_until(&cluster, "broker remove 3 --yes", |output| {
+        output.err.contains("was removed from")
+    });
     assert!(removed.err.contains("`ottla cluster quorum remove 3`"), "{}", removed.err);
     assert_eq!(removed.code, 0);
     await_success(&cluster, "cluster quorum remove 3 --yes");

@@ -106,7 +106,7 @@ fn invalid_listeners_are_rejected_with_a_suggested_fix() {
         (&[("listeners", "PLAINTEXT://h")], "the port is missing"),
         (&[("listeners", "PLAINTEXT://h:70000")], "not from 0 to 65535"),
         (&[("listeners", "PLAINTEXT://[::1:9")], "bracket"),
-        (&[("listeners", "PLAINTEXT://a b:9")], "a character that no host name has"),
+        (&[("listeners", "PLAINTEXT://a b:9")], "contains an invalid character"),
         (&[("listeners", "X://h:9")], "No security protocol defined for listener X"),
         (&[("listeners", "PLAINTEXT://h:9,PLAINTEXT://h:10")], "different name"),
         (&[("listeners", "PLAINTEXT://0.0.0.0:9")], "nonroutable meta-address 0.0.0.0"),

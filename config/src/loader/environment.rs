@@ -219,7 +219,7 @@ mod tests {
         assert!(read.settings.is_empty());
         assert_eq!(
             read.note().unwrap(),
-            "environment: ignored, as no settings of a broker: \
+            "environment: ignored variables that are not broker settings: \
              KAFKA_CONFLUENT_LICENSE_TOPIC_REPLICATION_FACTOR, KAFKA_HEAP_OPTS, \
              KAFKA_PORT_9092_TCP_ADDR, OTTLA_BOOTSTRAP_SERVER"
         );

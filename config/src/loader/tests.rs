@@ -74,12 +74,12 @@ fn unknown_names_are_rejected_with_origin_and_suggestion() {
     );
     assert_eq!(
         load_error("s.properties", "retention.ms=1\n"),
-        "s.properties:1: retention.ms is a key of topics; its default for all topics is the \
-         broker key log.retention.ms"
+        "s.properties:1: retention.ms is a topic key; its default for all topics is the broker \
+         key log.retention.ms"
     );
     let old =
         load_error("s.properties", "zookeeper.session.timeout.ms=1\nzookeeper.connect=z:2181\n");
-    assert!(old.starts_with("s.properties:2: zookeeper.connect went with Kafka 4"), "{old}");
+    assert!(old.starts_with("s.properties:2: zookeeper.connect was removed in Kafka 4"), "{old}");
     let settings = vec!["zzz=1".to_owned(), "zookeeper.session.timeout.ms=1".to_owned()];
     let typed = load(&Sources { settings, ..Sources::default() }).unwrap_err().to_string();
     assert!(typed.contains("`ottla config list` shows") && typed.contains("remove it"), "{typed}");
@@ -121,9 +121,9 @@ fn trailing_comments_and_quotes_in_values_are_reported() {
     let message = load_error("s.properties", "num.partitions=1   # for now\nlog.dirs=\"/data\"\n");
     assert_eq!(
         message,
-        "s.properties:1: num.partitions: values have no comments, and `# for now` would be a part of \
-         this one: put it on a line of its own\ns.properties:2: log.dirs: the quotes would be a part of \
-         the value: leave them out"
+        "s.properties:1: num.partitions: trailing comments are not supported, so `# for now` \
+         would be part of the value: put it on a line of its own\ns.properties:2: log.dirs: the \
+         quotes would be a part of the value: leave them out"
     );
     let environment = vec![("KAFKA_NODE_ID".to_owned(), "\"1\"".to_owned())];
     let rejected = load(&Sources { environment, ..Sources::default() }).unwrap_err().to_string();
@@ -167,7 +167,10 @@ fn invalid_toml_is_reported_with_its_line_and_a_fix() {
     assert!(load_error("s.toml", "log.dirs = [[1]]").contains("may only hold strings and numbers"));
     assert!(load_error("s.toml", "log.dirs = 2020-01-01").contains("is a date"));
     let message = load_error("s.toml", "a = 1\nnum.partitions\u{a0}= 2\n");
-    assert!(message.starts_with("s.toml:2: \\u{a0} is there"), "{message}");
+    assert!(
+        message.starts_with("s.toml:2: the line contains the invisible character \\u{a0}"),
+        "{message}"
+    );
     assert_eq!(
         load(&sources("s.toml", "node.id = 1\rnum.partitions = 2\r")).unwrap().values.len(),
         2
@@ -202,8 +205,8 @@ fn conflicting_values_are_reported_with_their_origins() {
 #[test]
 fn keys_without_effect_are_noted() {
     let loaded = load(&sources("s.properties", "num.io.threads=8\nnum.partitions=1\n")).unwrap();
-    let expected = "s.properties:1: num.io.threads has no effect in Ottla: the work is spread over all cores \
-         by itself.";
+    let expected = "s.properties:1: num.io.threads has no effect in Ottla: work is spread over \
+                    all CPU cores automatically.";
     assert_eq!(loaded.notes, [expected]);
 }
 

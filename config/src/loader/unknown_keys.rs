@@ -134,7 +134,7 @@ mod tests {
             ("Log.Dirs", "did you mean log.dirs?"),
             ("log.retention", "did you mean log.retention.ms?"),
             ("auto.create.topics", "did you mean auto.create.topics.enable?"),
-            ("retention.ms", "is a key of topics"),
+            ("retention.ms", "is a topic key"),
             ("ottla.anything", "no key is named ottla.anything"),
             ("zookeeper.connect", "controller.quorum.bootstrap.servers"),
         ] {

@@ -91,7 +91,7 @@ fn unsupported_settings_are_rejected_with_a_suggested_fix() {
     let (ssl, sasl) = (SecurityProtocol::Ssl, SecurityProtocol::SaslSsl);
     let inline = ("ssl.keystore.certificate.chain", "-----BEGIN");
     for (protocol, pairs, part) in [
-        (sasl, &[][..], "has GSSAPI, which Ottla does not serve"),
+        (sasl, &[][..], "has GSSAPI, which Ottla does not support"),
         (sasl, &[("sasl.enabled.mechanisms", "")], "has no mechanism"),
         (ssl, &[inline], "set ssl.keystore.type=PEM"),
         (ssl, &[inline, ("ssl.keystore.location", "/k")], "keep one"),

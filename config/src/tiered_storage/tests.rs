@@ -60,9 +60,15 @@ fn invalid_store_settings_are_rejected_with_a_suggested_fix() {
         (&[][..], "needs a store: set ottla.remote.store"),
         (&[("ottla.remote.store", "bucket")], "an address is s3://BUCKET"),
         (&[("ottla.remote.store", "s3://")], "an address is s3://BUCKET"),
-        (&[("ottla.remote.store", "s3://key:geheim@bucket")], "an address holds no password"),
-        (&[("ottla.remote.store", "s3://key:ge/heim@bucket")], "holds no password"),
-        (&[("ottla.remote.store", "s3://b?endpoint=http://key:geheim@host")], "holds no password"),
+        (
+            &[("ottla.remote.store", "s3://key:geheim@bucket")],
+            "the address and endpoint must not contain a password",
+        ),
+        (&[("ottla.remote.store", "s3://key:ge/heim@bucket")], "must not contain a password"),
+        (
+            &[("ottla.remote.store", "s3://b?endpoint=http://key:geheim@host")],
+            "must not contain a password",
+        ),
         (
             &[
                 class,
@@ -70,7 +76,7 @@ fn invalid_store_settings_are_rejected_with_a_suggested_fix() {
                 ("rsm.config.storage.s3.bucket.name", "b"),
                 ("rsm.config.storage.s3.endpoint.url", "https://key:geheim@host"),
             ],
-            "holds no password",
+            "must not contain a password",
         ),
         (&[class, backend], "needs rsm.config.storage.s3.bucket.name"),
         (
@@ -78,7 +84,7 @@ fn invalid_store_settings_are_rejected_with_a_suggested_fix() {
                 (backend.0, "io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage"),
                 ("rsm.config.storage.root", "data/tier"),
             ],
-            "storage.root=data/tier: this folder is where Kafka was started",
+            "storage.root=data/tier is relative to Kafka's working directory",
         ),
         (&[(class.0, "org.example.Storage")], "Ottla runs no Java classes"),
         (&[(backend.0, "org.example.Ftp")], "Ottla knows S3Storage"),
@@ -95,7 +101,7 @@ fn invalid_store_settings_are_rejected_with_a_suggested_fix() {
                 ("rsm.config.encryption.key.pairs.a.private.key.file", "/a.key"),
                 ("rsm.config.encryption.key.pair.id", "b"),
             ],
-            "encryption.key.pair.id=b is none of",
+            "encryption.key.pair.id=b is not listed in",
         ),
         (
             &[

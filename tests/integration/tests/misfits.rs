@@ -117,7 +117,7 @@ async fn a_directory_with_two_cluster_ids() {
     let message = startup_error(TestCluster::builder().data_dir(data.path())).await;
     assert_contains_all(
         &message,
-        &[&id, "of-another-cluster-000", "restore that file from a copy"],
+        &[&id, "of-another-cluster-000", "restore that file from a backup"],
     );
 }
 

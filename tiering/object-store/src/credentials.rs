@@ -166,6 +166,6 @@ mod tests {
         assert_eq!((&*key.key_id, &*key.secret_key, &key.token), ("one", "a=b", &None));
         std::fs::write(&path, "aws.access.key.id=one\n").unwrap();
         let missing = CredentialsFile::from_properties(path).read().unwrap_err();
-        assert_eq!(missing, "it has no aws.secret.access.key");
+        assert_eq!(missing, "aws.secret.access.key is missing");
     }
 }

@@ -228,7 +228,9 @@ async fn an_unclean_election_reports_the_loss_and_old_replicas_follow() {
         (0, message) => Some(message),
         _ => None,
     });
-    for part in ["at offset 1 or behind it is LOST", "only 2, 3 can have had it", "the log of 1"] {
+    for part in
+        ["from offset 1 on are LOST", "only brokers 2, 3 can have had them", "The log of broker 1"]
+    {
         assert!(message.contains(part), "{part}: {message}");
     }
     cluster.produce("t", 0, &[(b"k", b"b")]).await.unwrap();

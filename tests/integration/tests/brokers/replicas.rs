@@ -233,7 +233,7 @@ async fn an_unclean_election_is_rejected_while_a_dead_replica_is_unfenced() {
         (result["ErrorCode"] == ELIGIBLE_LEADERS_NOT_AVAILABLE).then_some(result)
     });
     let words = refusal["ErrorMessage"].as_str().unwrap();
-    assert!(words.starts_with(&format!("replica {dead} does not answer")), "{words}");
+    assert!(words.starts_with(&format!("replica {dead} does not respond")), "{words}");
     cluster.start_node(dead).await.unwrap();
     cluster.produce("t", 0, &[(b"k", b"w")]).await.unwrap();
     assert_eq!(cluster.records("t").await.unwrap().len(), 2);
