@@ -24,7 +24,7 @@ use ottla_client::metadata::ClusterView;
 use ottla_client::offsets::Isolation;
 use ottla_client::producer::{Producer, ProducerSettings, Target};
 use ottla_client::quorum;
-use ottla_client::records::Step as Visit;
+use ottla_client::records::Step as RecordStep;
 use serde::Serialize;
 use serde_json::json;
 
@@ -262,7 +262,7 @@ async fn write_and_read(client: &Arc<Client>, topic: &str) -> Result<String, Fai
         if let Event::Records(chunk) = event? {
             let visited = chunk.visit(|record| {
                 same |= record.value == Some(value.as_bytes());
-                Visit::Next
+                RecordStep::Next
             });
             visited
                 .map_err(|corrupt| Failure::item(topic, "CORRUPT_MESSAGE", corrupt.to_string()))?;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use kafka_protocol::messages::describe_quorum_request::{
-    PartitionData as AskedPartition, TopicData,
+    PartitionData as RequestedPartition, TopicData,
 };
 use kafka_protocol::messages::describe_quorum_response::{Listener, PartitionData, ReplicaState};
 use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
@@ -90,7 +90,7 @@ impl Quorum {
 fn request() -> DescribeQuorumRequest {
     let topic = TopicData::default()
         .with_topic_name(TopicName(text("__cluster_metadata")))
-        .with_partitions(vec![AskedPartition::default()]);
+        .with_partitions(vec![RequestedPartition::default()]);
     DescribeQuorumRequest::default().with_topics(vec![topic])
 }
 

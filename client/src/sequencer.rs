@@ -24,7 +24,7 @@ impl<T> Default for Sequencer<T> {
 
 impl<T> fmt::Debug for Sequencer<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Turns")
+        f.write_str("Sequencer")
     }
 }
 

@@ -114,7 +114,7 @@ pub struct LoadedConfig {
 
 impl fmt::Debug for LoadedConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Loaded")
+        f.debug_struct("LoadedConfig")
             .field("values", &RedactedValues(&self.values))
             .field("origins", &self.origins)
             .field("notes", &self.notes)

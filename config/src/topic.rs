@@ -19,7 +19,9 @@ use crate::units::ByteSize;
 use crate::value::Value;
 
 pub(crate) use tiered_storage::check_defaults;
-pub use tiered_storage::{ENABLE as TIER, TierConfig, check_disabling, is_enabled as has_tier};
+pub use tiered_storage::{
+    ENABLE as REMOTE_STORAGE_ENABLE, TierConfig, check_disabling, is_enabled as uses_tiered_storage,
+};
 
 /// All topic settings that have an effect in Ottla. A limit of `None` means unlimited.
 #[derive(Debug, Clone, PartialEq)]

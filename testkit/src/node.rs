@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ottla_broker::{Broker, BrokerOptions, StartError};
 use ottla_faults::Faults;
-use tokio::sync::{mpsc as orders, oneshot, watch};
+use tokio::sync::{mpsc as async_mpsc, oneshot, watch};
 
 /// The ids and addresses of a started broker.
 #[derive(Debug, Clone)]
@@ -71,7 +71,7 @@ pub struct Node {
 #[derive(Debug)]
 struct BrokerThread {
     stop: Option<oneshot::Sender<StopMode>>,
-    commands: orders::UnboundedSender<NodeCommand>,
+    commands: async_mpsc::UnboundedSender<NodeCommand>,
     /// Dropping this sender thaws the broker.
     frozen: Option<mpsc::Sender<()>>,
     freeze_ack: Option<oneshot::Receiver<()>>,
@@ -292,7 +292,7 @@ impl BrokerThread {
     ) -> Result<(Self, Ready), NodeError> {
         let (stop, stop_rx) = oneshot::channel();
         let (halt, halted) = watch::channel(None);
-        let (commands, command_rx) = orders::unbounded_channel();
+        let (commands, command_rx) = async_mpsc::unbounded_channel();
         let (reply, ready) = oneshot::channel();
         // A single-threaded runtime keeps the number of idle threads per test low.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -344,7 +344,7 @@ impl Drop for BrokerThread {
     }
 }
 
-type Receivers = (oneshot::Receiver<StopMode>, orders::UnboundedReceiver<NodeCommand>);
+type Receivers = (oneshot::Receiver<StopMode>, async_mpsc::UnboundedReceiver<NodeCommand>);
 
 /// Runs a broker until it stops. Returns the reason if it halted by itself.
 async fn serve(

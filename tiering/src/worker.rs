@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ottla_protocol::model::MonoTime;
 use ottla_tiering_model::UploadState;
-use ottla_tiering_model::upload_state::StepKind as Does;
+use ottla_tiering_model::upload_state::StepKind;
 
 use crate::attempt::{Attempt, is_upload_due, next_upload};
 use crate::context::TieringContext;
@@ -35,8 +35,8 @@ pub(crate) enum RoundKind {
 
 impl RoundKind {
     /// The kind of round that runs a step.
-    const fn for_step(work: &Does) -> Self {
-        if matches!(work, Does::Upload { .. }) { Self::Upload } else { Self::Delete }
+    const fn for_step(work: &StepKind) -> Self {
+        if matches!(work, StepKind::Upload { .. }) { Self::Upload } else { Self::Delete }
     }
 }
 
@@ -208,7 +208,7 @@ impl PartitionWorker {
     ) -> Result<(), TieringError> {
         let announced = current.upload_state.step;
         let own = self.attempt.as_ref().map(|attempt| attempt.step);
-        let is_upload = announced.is_some_and(|step| matches!(step.kind, Does::Upload { .. }));
+        let is_upload = announced.is_some_and(|step| matches!(step.kind, StepKind::Upload { .. }));
         let is_unwanted = is_upload && rules.upload.is_none();
         let ends = !rules.is_tiered
             && !current.upload_state.is_disabling
@@ -237,7 +237,7 @@ impl PartitionWorker {
         let Some(attempt) = &mut self.attempt else {
             return Ok(RoundOutcome::Next(RoundKind::Check));
         };
-        let uploads = matches!(attempt.step.kind, Does::Upload { .. });
+        let uploads = matches!(attempt.step.kind, StepKind::Upload { .. });
         let counters = uploads.then(|| context.counters(&current.leader.name().topic).uploaded);
         if let Some(counters) = &counters {
             counters.requests.inc();

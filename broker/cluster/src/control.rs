@@ -83,7 +83,7 @@ impl ControlHandlers {
                 BROKER_REQUEST => requests.handle_request(from, body).await,
                 FORWARD => requests.handle_forwarded(body).await,
                 COMMAND => controller.serve(from, &body).await,
-                TRANSFER => groups::serve_move(&cluster, &body).await,
+                TRANSFER => groups::serve_transfer(&cluster, &body).await,
                 REPLICA_STATUS => unclean_election::serve(&cluster, &leaders.image(), &body),
                 ControlKind(other) => {
                     let text = format!("a call of kind {other} is not known to this version");

@@ -30,7 +30,7 @@ pub use members::run as run_members;
 pub use transfers::{
     LeaderTransfer, TransferResult, rebalance_leaders, request_transfers, transfer_all,
 };
-pub(crate) use transfers::{serve as serve_move, transfer_leadership};
+pub(crate) use transfers::{serve_transfer, transfer_leadership};
 
 use ottla_platform::clock::Clock;
 

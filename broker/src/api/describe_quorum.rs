@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kafka_protocol::messages::describe_quorum_request::TopicData as AskedTopic;
+use kafka_protocol::messages::describe_quorum_request::TopicData as RequestedTopic;
 use kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
@@ -79,7 +79,7 @@ impl ApiHandler for DescribeQuorum {
     }
 }
 
-fn is_metadata(topic: &AskedTopic) -> bool {
+fn is_metadata(topic: &RequestedTopic) -> bool {
     let one = matches!(topic.partitions.as_slice(), [only] if only.partition_index == 0);
     one && **topic.topic_name == *METADATA_TOPIC
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use kafka_protocol::messages::describe_share_group_offsets_request::{
-    DescribeShareGroupOffsetsRequestGroup as Asked, DescribeShareGroupOffsetsRequestTopic,
+    DescribeShareGroupOffsetsRequestGroup as RequestedGroup, DescribeShareGroupOffsetsRequestTopic,
 };
 use kafka_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup as Described,
@@ -69,7 +69,11 @@ impl ApiHandler for DescribeShareGroupOffsets {
     }
 }
 
-async fn describe(ctx: &RequestContext, requested: Asked, lags: &mut Vec<i64>) -> Described {
+async fn describe(
+    ctx: &RequestContext,
+    requested: RequestedGroup,
+    lags: &mut Vec<i64>,
+) -> Described {
     let id: Arc<str> = wire::shared(&requested.group_id.0);
     let response = Described::default().with_group_id(requested.group_id).with_error_message(None);
     let initialized = call_coordinator(ctx, &id, |token| {
@@ -206,7 +210,7 @@ async fn fetch_in_flight(
     let topic = DescribeShareGroupOffsetsRequestTopic::default()
         .with_topic_name(wire::topic_name(name))
         .with_partitions(vec![key.partition]);
-    let group = Asked::default()
+    let group = RequestedGroup::default()
         .with_group_id(GroupId(wire::text(&key.group)))
         .with_topics(Some(vec![topic]));
     let request = DescribeShareGroupOffsetsRequest(Fields::default().with_groups(vec![group]));
@@ -221,7 +225,7 @@ fn local_in_flight(
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
     let shares = ctx.services.share_partitions.stats();
-    let describe = |group: Asked| {
+    let describe = |group: RequestedGroup| {
         let id = &group.group_id.0;
         let topics = group.topics.into_iter().flatten().map(|topic| {
             let name = &topic.topic_name.0;

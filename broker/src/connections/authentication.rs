@@ -50,12 +50,8 @@ pub(crate) async fn authenticate(
     match admitted {
         Ok(Authenticated { stream, buffered, session }) => {
             let (id, listener) = (info.id, Arc::clone(&info.listener));
-            let (peer, local, visitor) = (info.peer, info.local, ClientSession::new(session));
-            Some((
-                Arc::new(ConnectionInfo { id, peer, local, listener, client: visitor }),
-                stream,
-                buffered,
-            ))
+            let (peer, local, client) = (info.peer, info.local, ClientSession::new(session));
+            Some((Arc::new(ConnectionInfo { id, peer, local, listener, client }), stream, buffered))
         }
         Err(reason) => {
             services.metrics.rejected_connections.inc();

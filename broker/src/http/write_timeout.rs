@@ -24,7 +24,9 @@ pub(super) struct WriteTimeout<S> {
 
 impl<S> fmt::Debug for WriteTimeout<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Patient").field("waits", &self.timer.is_some()).finish_non_exhaustive()
+        f.debug_struct("WriteTimeout")
+            .field("has_timer", &self.timer.is_some())
+            .finish_non_exhaustive()
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 
 use ottla_config::BrokerConfig;
-use ottla_config::topic::has_tier;
+use ottla_config::topic::uses_tiered_storage;
 use ottla_coordinator::metadata::{
     BrokerLimits, BrokerRecord, ControllerSettings, Endpoint, RegisterBroker, ottla_features,
 };
@@ -213,7 +213,8 @@ fn check_tiered_storage(layers: &Layers) -> Result<(), StartError> {
         return Ok(());
     }
     let image = layers.metadata.image();
-    let is_tiered = |name: &str| image.topic_configs(name).is_some_and(|configs| has_tier(configs));
+    let is_tiered =
+        |name: &str| image.topic_configs(name).is_some_and(|configs| uses_tiered_storage(configs));
     match image.topics().find(|topic| is_tiered(&topic.name)) {
         None => Ok(()),
         Some(topic) => Err(StartError::TieredStorageDisabled(topic.name.to_string())),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ottla_broker::backup::{
-    OFFSET_GAP_MAX, ProducerReport, RestoreProgress, RestoreReport as Restored, RestoreRequest,
+    OFFSET_GAP_MAX, ProducerReport, RestoreProgress, RestoreReport, RestoreRequest,
     RestoreResponse, TopicReport,
 };
 use ottla_client::Client;
@@ -93,7 +93,7 @@ async fn poll_until_done(
     context: &Context,
     client: &Client,
     query: &RestoreRequest,
-) -> Result<Restored, Failure> {
+) -> Result<RestoreReport, Failure> {
     let mut printer = ProgressPrinter {
         quiet: matches!(context.format, Format::Json | Format::Yaml),
         last_step: String::new(),
@@ -149,7 +149,7 @@ impl ProgressPrinter {
     }
 }
 
-fn report(restored: &Restored) -> Report {
+fn report(restored: &RestoreReport) -> Report {
     let mut report = Report::table(NAME, COLUMNS, restored.topics.iter().map(row).collect());
     report.items = vec![json!(restored)];
     report.notes = notes(restored);
@@ -163,7 +163,7 @@ fn row(topic: &TopicReport) -> Value {
     json!(topic)
 }
 
-fn notes(restored: &Restored) -> Vec<String> {
+fn notes(restored: &RestoreReport) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(at) = restored.taken {
         notes.push(format!("topics, users and ACLs as of {}", units::time(at)));
@@ -234,7 +234,7 @@ mod tests {
         };
         let (transactions, other_partitions) = (vec![transaction], vec!["bills-0".to_owned()]);
         let aborted = vec![ProducerReport { producer_id: 7, transactions, other_partitions }];
-        let notes = notes(&Restored { aborted, ..Restored::default() }).join("\n");
+        let notes = notes(&RestoreReport { aborted, ..RestoreReport::default() }).join("\n");
         let expected = "producer 7 in orders-2 from offset 80; it may be committed in bills-0";
         assert!(notes.contains(expected), "{notes}");
     }
@@ -247,11 +247,11 @@ mod tests {
             tiered,
             ..TopicReport::default()
         };
-        let restored = Restored {
+        let restored = RestoreReport {
             topics: vec![topic("a", 7, true), topic("b", 1, false)],
             offsets_cut: 1,
             refused: vec![("topic c".to_owned(), "no".to_owned())],
-            ..Restored::default()
+            ..RestoreReport::default()
         };
         let report = report(&restored);
         let notes = report.notes.join("\n");
@@ -261,6 +261,6 @@ mod tests {
         );
         assert!(notes.contains("1 offset of groups lowered"), "{notes}");
         assert_eq!(report.exit(), Exit::ItemFailed);
-        assert!(super::report(&Restored::default()).notes.len() == 1);
+        assert!(super::report(&RestoreReport::default()).notes.len() == 1);
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use ottla_config::layers::Values;
-use ottla_config::topic::has_tier;
+use ottla_config::topic::uses_tiered_storage;
 
 use super::decide::{Command, DecideContext, Decision, Validation};
 use super::error::ControllerError;
@@ -143,7 +143,7 @@ pub(super) fn require_tiering(
     image: &MetadataImage,
     overrides: &Values,
 ) -> Result<Option<MetadataRecord>, ControllerError> {
-    if !has_tier(overrides) || image.feature_level(TIERING_FEATURE) >= TIERING_IN_USE {
+    if !uses_tiered_storage(overrides) || image.feature_level(TIERING_FEATURE) >= TIERING_IN_USE {
         return Ok(None);
     }
     let supports = |features: &BTreeMap<String, (i16, i16)>| {

@@ -4,7 +4,7 @@
 //! Invariant: only the broker that deleted a topic's objects removes its entry, because objects that this
 //! metadata does not list may belong to another cluster.
 
-use ottla_config::topic::has_tier;
+use ottla_config::topic::uses_tiered_storage;
 use ottla_protocol::model::Uuid;
 
 use super::decide::{Command, DecideContext, Decision};
@@ -19,7 +19,7 @@ pub(super) fn pending_record(image: &MetadataImage, id: Uuid) -> Option<Metadata
     let delete_on_disable = configs.get("remote.log.delete.on.disable");
     let is_deleting =
         delete_on_disable.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
-    (has_tier(configs) || is_deleting).then(|| MetadataRecord::TierLeft {
+    (uses_tiered_storage(configs) || is_deleting).then(|| MetadataRecord::TierLeft {
         topic_id: id,
         name: topic.name.clone(),
         partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::topic::has_tier;
+use ottla_config::topic::uses_tiered_storage;
 use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Timestamp, TopicName, Uuid};
 
 use super::assignment;
@@ -77,7 +77,7 @@ impl Command for RestoreCluster {
         if let Some(error) = self.topics.iter().find_map(|topic| topic_conflict(image, topic)) {
             return Decision::reply_only(Err(error));
         }
-        let tiered = self.topics.iter().find(|topic| has_tier(&topic.configs));
+        let tiered = self.topics.iter().find(|topic| uses_tiered_storage(&topic.configs));
         let tier = match tiered.map(|topic| features::require_tiering(image, &topic.configs)) {
             Some(Err(error)) => return Decision::reply_only(Err(error)),
             Some(Ok(tier)) => tier,

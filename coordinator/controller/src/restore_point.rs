@@ -54,7 +54,7 @@ impl From<Vec<u8>> for EncodedUploadState {
 
 impl fmt::Debug for EncodedUploadState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Note({} bytes)", self.0.len())
+        write!(f, "EncodedUploadState({} bytes)", self.0.len())
     }
 }
 

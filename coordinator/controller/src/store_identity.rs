@@ -3,7 +3,7 @@
 //! The incarnation is generated when a cluster forms, and distinguishes it from other clusters with the same
 //! cluster id. The store marker's id identifies its store. This module does not access the store.
 
-use ottla_config::topic::has_tier;
+use ottla_config::topic::uses_tiered_storage;
 
 use super::decide::{Command, DecideContext, Decision};
 use super::identity_records::{INCARNATION, RESOURCE, STORE_MARKER, record};
@@ -31,8 +31,9 @@ impl MetadataImage {
     /// Whether any topic has tiered storage enabled.
     #[must_use]
     pub fn has_tiered_topics(&self) -> bool {
-        self.topics()
-            .any(|topic| self.topic_configs(&topic.name).is_some_and(|configs| has_tier(configs)))
+        self.topics().any(|topic| {
+            self.topic_configs(&topic.name).is_some_and(|configs| uses_tiered_storage(configs))
+        })
     }
 }
 

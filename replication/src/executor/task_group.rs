@@ -50,7 +50,7 @@ pub struct TaskGroup {
 
 impl std::fmt::Debug for TaskGroup {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Crew").finish_non_exhaustive()
+        f.debug_struct("TaskGroup").finish_non_exhaustive()
     }
 }
 

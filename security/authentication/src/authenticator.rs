@@ -86,7 +86,7 @@ pub struct Authenticator {
 
 impl std::fmt::Debug for Authenticator {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Entrance").field("listener", &self.listener).finish_non_exhaustive()
+        f.debug_struct("Authenticator").field("listener", &self.listener).finish_non_exhaustive()
     }
 }
 

@@ -67,7 +67,7 @@ struct EnabledMechanism {
 
 impl std::fmt::Debug for SaslServer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SaslRules").finish_non_exhaustive()
+        f.debug_struct("SaslServer").finish_non_exhaustive()
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::topic::has_tier;
+use ottla_config::topic::uses_tiered_storage;
 use ottla_coordinator::metadata::{
     LostPartition, LostTopic, MetadataImage, RestoreCluster, RestorePoint, TopicImage, Validation,
     topic_name,
@@ -67,7 +67,7 @@ pub(crate) struct RestorePlan {
 /// Whether the records of a topic are in the store.
 #[must_use]
 pub(crate) fn is_tiered(image: &MetadataImage, topic: &TopicImage) -> bool {
-    image.topic_configs(&topic.name).is_some_and(|configs| has_tier(configs))
+    image.topic_configs(&topic.name).is_some_and(|configs| uses_tiered_storage(configs))
 }
 
 /// Decides what is restored.

@@ -42,7 +42,7 @@ pub(crate) struct Paginated(pub(crate) Arc<dyn PaginatedListStore>);
 
 impl std::fmt::Debug for Paginated {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Pages")
+        f.write_str("Paginated")
     }
 }
 

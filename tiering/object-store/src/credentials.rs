@@ -36,7 +36,10 @@ enum FileFormat {
 
 impl std::fmt::Debug for CredentialsFile {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KeyFile").field("path", &self.path).field("form", &self.form).finish()
+        f.debug_struct("CredentialsFile")
+            .field("path", &self.path)
+            .field("form", &self.form)
+            .finish()
     }
 }
 

@@ -179,7 +179,7 @@ async fn drive<T>(
 impl std::fmt::Debug for Shared {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Shared")
-            .field("asks_for_role", &self.uses_machine_role)
+            .field("uses_machine_role", &self.uses_machine_role)
             .finish_non_exhaustive()
     }
 }

@@ -27,7 +27,7 @@ struct Entry<V> {
 
 impl<K, V> std::fmt::Debug for LruCache<K, V> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Kept").field("most", &self.capacity).finish_non_exhaustive()
+        f.debug_struct("LruCache").field("capacity", &self.capacity).finish_non_exhaustive()
     }
 }
 

@@ -29,7 +29,7 @@ impl<K, V> Default for SingleFlight<K, V> {
 
 impl<K, V> std::fmt::Debug for SingleFlight<K, V> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Once").field("begun", &self.0.lock().len()).finish()
+        f.debug_struct("SingleFlight").field("in_flight", &self.0.lock().len()).finish()
     }
 }
 

@@ -53,7 +53,7 @@ impl LeaderTransfer {
 }
 
 /// Handles another broker's request to transfer groups that this node leads.
-pub(crate) async fn serve(cluster: &Cluster, body: &[u8]) -> Result<Bytes, ControlError> {
+pub(crate) async fn serve_transfer(cluster: &Cluster, body: &[u8]) -> Result<Bytes, ControlError> {
     let transfers: Vec<LeaderTransfer> = serde_json::from_slice(body)
         .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
     let results = execute(cluster, transfers).await;

@@ -34,7 +34,7 @@ pub(super) struct ActionQueue<O> {
 
 impl<O> fmt::Debug for ActionQueue<O> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Orders").field("place", &self.shard).finish_non_exhaustive()
+        f.debug_struct("ActionQueue").field("shard", &self.shard).finish_non_exhaustive()
     }
 }
 
