@@ -200,8 +200,8 @@ fn invalid_acl_warning(acls: &AclSet) -> Option<String> {
     let (acl, reason) = invalid.next()?;
     let others = invalid.count();
     Some(format!(
-        "{} ACLs are for nobody, and neither allow nor deny anything; one is for {} from {:?} on {} {}: \
-         {reason}. Delete them, and add what was meant",
+        "{} ACLs match no client and have no effect; one is for {} from {:?} on {} {}: \
+         {reason}. Delete them and add corrected ones",
         others + 1,
         acl.principal,
         acl.host,
@@ -240,7 +240,7 @@ mod tests {
         acls.insert(acl("bob", "*"));
         let note = invalid_acl_warning(&acls).unwrap();
         assert!(
-            note.starts_with("2 ACLs are for nobody") && note.contains("10.0.0.0/99"),
+            note.starts_with("2 ACLs match no client") && note.contains("10.0.0.0/99"),
             "{note}"
         );
     }

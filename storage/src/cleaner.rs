@@ -158,7 +158,7 @@ fn remove_cleaned(fs: &dyn FileSystem, dir: &Path, base: Offset) {
         match fs.remove_file(&path) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!(path = %path.display(), %error, "left behind"),
+            Err(error) => tracing::warn!(path = %path.display(), %error, "cannot remove a file"),
         }
     }
 }

@@ -314,7 +314,7 @@ def users(stage: Stage) -> None:
     page.get_by_label("May").fill("ann")
     page.get_by_label("Name").fill("hello")
     page.get_by_role("button", name="Ask").click()
-    expect(page.get_by_text("without one nobody may")).to_be_visible()
+    expect(page.get_by_text("so access is denied")).to_be_visible()
     stage.accessible(page)
     page.get_by_role("button", name="Sign out").click()
     expect(page.get_by_role("heading", name="Sign in")).to_be_visible()

@@ -156,7 +156,7 @@ pub(crate) async fn check_access(
         Rule::NoAcl if verdict.allowed => {
             ("Nothing has ACLs here, and allow.everyone.if.no.acl.found is set.".to_owned(), None)
         }
-        Rule::NoAcl => (format!("No ACL is for {name}, and without one nobody may."), None),
+        Rule::NoAcl => (format!("No ACL matches {name}, so access is denied."), None),
     };
     Ok(json!({ "allowed": verdict.allowed, "says": explanation, "rule": rule }))
 }

@@ -79,9 +79,9 @@ pub(crate) fn diagnose(group: &GroupStatus<'_>) -> Vec<Reason> {
         since,
     };
     if group.has_gap {
-        let says = "A broker does not answer, so that it is not known where the group stands now.";
-        let cure = "It is asked again every few seconds. If this stays, look at Brokers for one that is \
-                    away, and at the topic for a partition without a leader.";
+        let says = "A broker is not responding, so the group's current position is unknown.";
+        let cure = "This page retries every few seconds. If this persists, look at Brokers for one that is \
+                    offline, and at the topic for a partition without a leader.";
         return vec![group_reason(Cause::Unanswered, says, cure, None)];
     }
     let mut all: Vec<Reason> = group.missing.iter().map(missing).collect();
@@ -110,7 +110,7 @@ pub(crate) fn diagnose(group: &GroupStatus<'_>) -> Vec<Reason> {
     }
     let state = group.state.to_lowercase();
     if state.contains("rebalance") || state == "assigning" || state == "reconciling" {
-        let says = "The group is rebalancing; meanwhile nobody reads.";
+        let says = "The group is rebalancing, which pauses consumption.";
         let cure = "This takes seconds. If it does not end, a member answers too late: look for one whose \
                     poll() takes longer than max.poll.interval.ms.";
         all.push(group_reason(Cause::Rebalancing, says, cure, last_commit));

@@ -253,7 +253,7 @@ fn formation_error(
 
 fn open_listener_warning(listener: &str) -> String {
     format!(
-        "the controller listener {listener} authenticates nobody, so anyone who reaches it can join as a \
+        "the controller listener {listener} has no authentication, so anyone who reaches it can join as a \
          broker with all permissions. Run `ottla cluster secret FILE`, copy the file to every node, and set \
          ottla.cluster.secret.file=FILE"
     )

@@ -253,7 +253,7 @@ fn report(items: &[Item], sections: &[Section]) -> Report {
         if wants(Section::Tiers) && item.partitions.iter().any(|partition| partition.tier.is_some())
         {
             report = report.with_view(
-                title("Second tier"),
+                title("Tiered storage"),
                 TIER_COLUMNS,
                 rows::from_items(&item.partitions),
             );

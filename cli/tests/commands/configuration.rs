@@ -122,7 +122,7 @@ fn an_existing_open_cluster_starts_with_a_warning() {
     let (exit, printed) = run(dir.path(), "config check server.properties");
     assert!(exit == Some(0) && printed.contains("warning: the controller listener"), "{printed}");
     let _server = Server::start(dir.path(), "serve -c server.properties").unwrap();
-    assert!(log(dir.path()).contains("authenticates nobody"));
+    assert!(log(dir.path()).contains("has no authentication"));
 }
 
 #[test]

@@ -99,14 +99,9 @@ fn every_connection_failure_is_reported_with_its_fix() {
     let right = "sasl.password=geheim";
     for (listener, settings, cause, fix) in [
         ("OTHER", &tls[..], "is for kafka.example, not for 127.0.0.1", "connect by a name"),
-        (
-            "OTHER",
-            &[tls[0], &elsewhere],
-            "nobody whom this client trusts",
-            "ssl.truststore.location",
-        ),
-        ("ENDED", &tls, "its certificate ended 20", "renew it"),
-        ("EARLY", &tls, "its certificate begins 20", "clock"),
+        ("OTHER", &[tls[0], &elsewhere], "not signed by a trusted CA", "ssl.truststore.location"),
+        ("ENDED", &tls, "its certificate expired 20", "renew it"),
+        ("EARLY", &tls, "its certificate is valid from 20", "clock"),
         (
             "PASSWORD",
             &password(scram, right),
@@ -114,8 +109,8 @@ fn every_connection_failure_is_reported_with_its_fix() {
             "sasl.mechanism=PLAIN",
         ),
         ("PASSWORD", &password(plain, "sasl.password=falsch"), "uthentication", "sasl.password"),
-        ("PLAINTEXT", &password(plain, right), "asks nobody for a password", "=PLAINTEXT"),
-        ("PLAINTEXT", &tls, "when it hears TLS", "set security.protocol"),
+        ("PLAINTEXT", &password(plain, right), "does not use SASL", "=PLAINTEXT"),
+        ("PLAINTEXT", &tls, "during the TLS handshake", "set security.protocol"),
         ("GOOD", &[], "speaks TLS", "security.protocol=SSL"),
         ("PASSWORD", &[], "", "security.protocol=SASL_PLAINTEXT"),
     ] {

@@ -418,7 +418,7 @@ fn read_remote_state_file(
         path: file.dir().to_path_buf(),
         source: std::io::Error::new(
             std::io::ErrorKind::InvalidData,
-            "the file is damaged, so it is unknown which records are in the second tier; \
+            "the file is damaged, so it is unknown which records are in tiered storage; \
              restore it from a backup, or remove it to continue with only the records on this \
              disk",
         ),

@@ -57,7 +57,7 @@ impl SecurityProblem {
                 | io::ErrorKind::ConnectionReset
                 | io::ErrorKind::BrokenPipe,
             ) => Self::new(
-                "it ends the connection when it hears TLS, as a listener for plain text does",
+                "it closed the connection during the TLS handshake, as a plaintext listener does",
                 PLAINTEXT_HINT,
             ),
             _ => return error,
@@ -90,7 +90,7 @@ impl SecurityProblem {
                 Self::hostname_mismatch(host, &names.join(", "))
             }
             CertificateError::UnknownIssuer => Self::new(
-                "nobody whom this client trusts has signed its certificate",
+                "its certificate is not signed by a trusted CA",
                 "set ssl.truststore.location (ssl.ca.location with librdkafka) to the file with \
                  the CA certificate",
             ),
@@ -99,14 +99,22 @@ impl SecurityProblem {
                 format!("renew it on the broker, {CLOCK_HINT}"),
             ),
             CertificateError::ExpiredContext { time, not_after } => Self::new(
-                format!("its certificate ended {}, and it is {}", text(not_after), text(time)),
+                format!(
+                    "its certificate expired {}; the time is now {}",
+                    text(not_after),
+                    text(time)
+                ),
                 format!("renew it on the broker, {CLOCK_HINT}"),
             ),
             CertificateError::NotValidYet => {
                 Self::new("its certificate is not valid yet", format!("wait, {CLOCK_HINT}"))
             }
             CertificateError::NotValidYetContext { time, not_before } => Self::new(
-                format!("its certificate begins {}, and it is {}", text(not_before), text(time)),
+                format!(
+                    "its certificate is valid from {}; the time is now {}",
+                    text(not_before),
+                    text(time)
+                ),
                 format!("wait, {CLOCK_HINT}"),
             ),
             other if is_version_1(other) => {
@@ -169,7 +177,7 @@ impl SecurityProblem {
     /// The listener does not use SASL.
     pub(crate) fn sasl_disabled(is_encrypted: bool) -> Self {
         let protocol = if is_encrypted { "SSL" } else { "PLAINTEXT" };
-        Self::new("it asks nobody for a password", format!("set security.protocol={protocol}"))
+        Self::new("the listener does not use SASL", format!("set security.protocol={protocol}"))
     }
 
     /// The broker rejected the credentials.

@@ -379,7 +379,7 @@ impl PartitionLog {
         for offset in std::mem::replace(&mut self.snapshots, kept) {
             let path = self.dir.path(SegmentFileName::live(offset, FileKind::ProducerSnapshot));
             if let Err(error) = self.dir.remove(&path) {
-                tracing::warn!(file = %path.display(), %error, "left behind");
+                tracing::warn!(file = %path.display(), %error, "cannot remove a producer snapshot");
             }
         }
     }
@@ -407,7 +407,9 @@ impl PartitionLog {
                     return Err(LogError::io("rename", &from)(error));
                 }
                 // An orphan; the next opening removes it.
-                Err(error) => tracing::warn!(file = %from.display(), %error, "not renamed"),
+                Err(error) => {
+                    tracing::warn!(file = %from.display(), %error, "cannot rename a file")
+                }
             }
         }
         let mut segment = self.segments.remove(0);

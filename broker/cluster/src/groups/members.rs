@@ -212,7 +212,7 @@ async fn execute_step(
             group.add_learner(replica).await
         }
         Step::SetVoters(voters) => {
-            tracing::info!(topic = %topic.name, %partition, voters = voters.len(), "new voters");
+            tracing::info!(topic = %topic.name, %partition, voters = voters.len(), "changing voters");
             group.change_voters(voters).await
         }
         Step::TransferLeadership(to) => group.transfer_leadership(to).await,

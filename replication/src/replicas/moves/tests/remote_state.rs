@@ -151,5 +151,5 @@ fn a_log_that_lost_uploaded_records_continues_after_them() {
     sim.flip_bit(&dir.join("remote-mark"), 300).unwrap();
     let replicas = open(&sim);
     let rejected = replicas.open_partition(tiered(3), now(0)).unwrap_err().to_string();
-    assert!(rejected.contains("which records are in the second tier"), "{rejected}");
+    assert!(rejected.contains("which records are in tiered storage"), "{rejected}");
 }
