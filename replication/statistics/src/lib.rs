@@ -3,7 +3,7 @@
 //! Owns: the part of `base2histogram`'s interface that openraft uses, as of openraft 0.10.0-alpha.37.
 //! Never: keeps a figure. Nobody reads those statistics: ours are counted where they arise, and are in
 //! the broker's metrics. The real ones cost 26 MB of a process, tables of buckets for widths that
-//! openraft does not use, and 35 KB of every replica (replication/tests/cost.rs).
+//! openraft does not use, and 35 KB of every replica.
 
 use std::fmt;
 use std::marker::PhantomData;
