@@ -12,7 +12,7 @@ const KINDS = { 'up-to-date': 'good', 'nothing-committed': 'idle', unanswered: '
 const SKIPPABLE = new Set(['failing', 'hanging']);
 /** Where members are there and get nowhere. Not `transaction`: a healthy producer has one open most of the time. */
 const STALLED = new Set(['failing', 'hanging', 'stuck', 'missing']);
-/** A transaction that is open for so long stalls its readers; as STUCK_AFTER_MS in why.rs. */
+/** A transaction that is open for so long stalls its readers; as STUCK_AFTER_MS in diagnosis.rs. */
 const HELD_MS = 8000;
 const WIDE = 600;
 const HIGH = 90;

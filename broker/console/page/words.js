@@ -61,7 +61,7 @@ export function zone(utc, at = new Date()) {
   return `${minutes < 0 ? '−' : '+'}${two(Math.floor(size / 60))}:${two(size % 60)}`;
 }
 
-/** The start of the year 9999; as DATE_MAX in shown.rs. */
+/** The start of the year 9999; as DATE_MAX in preview.rs. */
 const DATE_MAX = 253370764800000;
 
 /** A time as a `datetime-local` field takes it. @param {number} ms @returns {string} */
