@@ -1,9 +1,11 @@
 """Kafka's scripts in a container, as people and their health checks call them: what they do, and that nothing is dropped silently."""
 import time
 
+import payload
 from container import Container
 
 AT = "--bootstrap-server=localhost:9092"
+VALUE = payload.value("t", 0, 0).decode()
 # A pod learns its number only when it starts.
 START = """kafka-storage format -t 4L6g3nShT-eMCtK--X86sw -c /opt/kafka/config/server.properties && exec kafka-server-start.sh /opt/kafka/config/server.properties \
 --override node.id=${HOSTNAME##*-} --override=log.dirs=/var/lib/kafka/data"""
@@ -14,8 +16,8 @@ CALLS = [
     (["kafka-topics.sh", "--list", "--bootstrap-server", "localhost:9092"], None, 0, "t\n"),
     (["kafka-topics", AT, "--alter", "--topic", "t", "--delete-config", "a"], None, 1, "--delete-config is not supported"),
     (["kafka-topics", AT, "--describe", "--topic", "t"], None, 0, "\tTopic: t\tPartition: 0\tLeader: 3\t"),
-    (["kafka-console-producer", AT, "--topic", "t", "--property", "parse.key=true", "--property", "key.separator=:"], "k:one\r\n", 0, ""),
-    (["kafka-console-consumer", AT, "--topic", "t", "--group", "g", "--from-beginning", "--max-messages", "1"], None, 0, "one\n"),
+    (["kafka-console-producer", AT, "--topic", "t", "--property", "parse.key=true", "--property", "key.separator=:"], f"k:{VALUE}\r\n", 0, ""),
+    (["kafka-console-consumer", AT, "--topic", "t", "--group", "g", "--from-beginning", "--max-messages", "1"], None, 0, f"{VALUE}\n"),
     (["kafka-console-consumer", AT, "--topic", "t", "--timeout-ms", "1"], None, 0, ""),
     (["kafka-get-offsets.sh", AT, "--topic", "t"], None, 0, "t:0:1\n"),
     (["/opt/kafka/bin/kafka-configs.sh", AT, "--describe", "--topic", "t"], None, 0, "  retention.ms=-1 "),

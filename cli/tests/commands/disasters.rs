@@ -2,6 +2,7 @@
 //!
 //! The tests follow the operator procedures in `docs/clusters.md`.
 
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ struct Cluster {
     /// Bound but not listening, so that no other test gets a port while its node is down.
     reserved: Vec<TcpSocket>,
     root: TempDir,
+    next_sequence: Cell<u64>,
 }
 
 impl Drop for Cluster {
@@ -38,6 +40,7 @@ impl Cluster {
             addresses: Vec::new(),
             reserved: Vec::new(),
             root: TempDir::new().unwrap(),
+            next_sequence: Cell::new(0),
         };
         cluster.assign_addresses();
         cluster.start(&ALL);
@@ -148,8 +151,14 @@ impl Cluster {
         });
     }
 
+    /// The next value for partition 0 of a topic: `@topic/partition/sequence/name`, padded with dots.
+    fn payload(&self, topic: &str, name: &str) -> String {
+        let sequence = self.next_sequence.replace(self.next_sequence.get() + 1);
+        format!("@{topic}/0/{sequence:08}/{name:.<8}")
+    }
+
     fn produce(&self, value: &str) {
-        let (is_done, text) = self.run("produce t -p 0", value);
+        let (is_done, text) = self.run("produce t -p 0", &self.payload("t", value));
         assert!(is_done, "{text}");
     }
 
@@ -161,8 +170,20 @@ impl Cluster {
         self.await_success("topic set t min.insync.replicas=1");
     }
 
+    /// The names of the records in `t`. Checks each record's topic, partition and order.
     fn records(&self) -> String {
-        self.await_success("consume t -e").replace('\n', " ")
+        let mut names = String::new();
+        let mut previous = None;
+        for line in self.await_success(r"consume t -e -f %t:%p:%v\n").lines() {
+            let fields = line.strip_prefix("t:0:@t/0/").and_then(|rest| rest.split_once('/'));
+            let (sequence, name) = fields.unwrap_or_else(|| panic!("not a record of t-0: {line}"));
+            let sequence = Some(sequence.parse::<u64>().unwrap());
+            assert!(previous < sequence, "duplicated or out of order: {line}");
+            previous = sequence;
+            names.push_str(name.trim_end_matches('.'));
+            names.push(' ');
+        }
+        names
     }
 
     fn replace_disk(&mut self, id: usize, dir: &str) {
@@ -270,7 +291,7 @@ fn a_cluster_starts_after_all_addresses_changed() {
 fn a_broker_with_a_full_disk_gives_up_leadership_restarts_and_deletes() {
     let mut cluster = Cluster::new();
     cluster.await_success("topic create alone --assignment 2");
-    assert!(cluster.run("produce alone", "accepted").0);
+    assert!(cluster.run("produce alone", &cluster.payload("alone", "accepted")).0);
     cluster.await_success("partition move t:0 --to 2,0,1 --wait");
     cluster.await_success("partition elect t");
     cluster.await_success(&format!(
@@ -290,7 +311,7 @@ fn a_broker_with_a_full_disk_gives_up_leadership_restarts_and_deletes() {
     cluster.start(&ALL);
     assert_eq!(cluster.records(), "first second ");
     cluster.await_success("config unset --broker 1 ottla.log.dir.min.free.bytes");
-    assert!(!cluster.run("produce alone --timeout 1s", "refused").0);
+    assert!(!cluster.run("produce alone --timeout 1s", &cluster.payload("alone", "refused")).0);
     cluster.await_success("topic delete alone --yes");
     #[cfg(target_os = "linux")]
     cluster.poll("deleted files that are open keep their space", || {
