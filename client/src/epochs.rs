@@ -11,8 +11,8 @@ use kafka_protocol::messages::{OffsetForLeaderEpochRequest, TopicName};
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::error::ClientError;
-use crate::fetcher::FetchPosition;
 use crate::offsets::Partition;
+use crate::position::FetchPosition;
 use crate::{Client, text};
 
 /// The query for one partition.

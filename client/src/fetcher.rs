@@ -24,6 +24,7 @@ use crate::epochs::{self, EpochQuery};
 use crate::error::ClientError;
 use crate::leaders::{self, PartitionError};
 use crate::offsets::{self, EARLIEST, Isolation, LATEST, Partition};
+pub use crate::position::FetchPosition;
 use crate::records::Chunk;
 use crate::{Client, ConnectionKind, text};
 
@@ -63,22 +64,6 @@ pub struct FetchRange {
 impl FetchRange {
     fn is_done(self) -> bool {
         self.until.is_some_and(|until| self.from >= until)
-    }
-}
-
-/// A consumer's position: the next offset to read, and the leader epoch of the preceding record (-1 if
-/// unknown).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct FetchPosition {
-    pub offset: i64,
-    pub epoch: i32,
-}
-
-impl FetchPosition {
-    /// A position with an unknown leader epoch.
-    #[must_use]
-    pub const fn at(offset: i64) -> Self {
-        Self { offset, epoch: -1 }
     }
 }
 

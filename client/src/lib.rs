@@ -40,6 +40,7 @@ pub mod metadata;
 pub mod offsets;
 pub mod outage;
 pub mod partitioner;
+mod position;
 pub mod producer;
 pub mod quorum;
 pub mod records;

@@ -21,12 +21,12 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::error::ClientError;
-use crate::fetcher::FetchPosition;
 use crate::groups::{
     self, Committed, Committer, PartitionCodes, PendingOffsets, assigned_partitions,
 };
 use crate::metadata::ClusterView;
 use crate::offsets::Partition;
+use crate::position::FetchPosition;
 use crate::sequencer::Sequencer;
 use crate::{Client, ConnectionKind, CoordinatorKey, coordinator_error, text};
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::records::{Batch, BatchIter, ControlRecord, ControlType};
 
-use crate::fetcher::FetchPosition;
+use crate::position::FetchPosition;
 
 /// The maximum decompressed size of one batch.
 const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
