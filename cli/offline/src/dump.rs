@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use ottla_protocol::model::{Offset, ProducerId, Timestamp, TopicPartition, Uuid};
 use ottla_protocol::records::BatchHeader;
 
-use super::records::{OwnedRecord, for_each_record, to_owned_record};
+use super::decode::{OwnedRecord, for_each_record, to_owned_record};
+use super::paths::read_small_file;
 use super::{
     Finding, FindingKind, OfflineError, PartitionFiles, PathKind, Progress, ScanItem, SegmentBatch,
     SegmentScanner, classify, data_dir_files, io_error_to_finding, partition_dirs, partition_of,
@@ -16,16 +17,13 @@ use super::{
 };
 use ottla_storage::checkpoint::{self, CheckpointKind, MetaProperties};
 use ottla_storage::file_name::{FileKind, SEGMENT_SEALS, SegmentFileName};
-use ottla_storage::fs::{FileSystem, OpenMode};
+use ottla_storage::fs::FileSystem;
 use ottla_storage::index::{AbortedTxn, OffsetEntry, TimeEntry};
 use ottla_storage::leader_epoch::{EpochEntry, LeaderEpochCache};
 use ottla_storage::log_dir::BOOT_ID_FILE;
 use ottla_storage::producer_state::ProducerEntry;
 use ottla_storage::producer_state::snapshot::{self, Expiry};
 use ottla_storage::seal::{self, Seal};
-
-/// The read limit for files that are loaded into memory at once.
-const MAX_SMALL_FILE_BYTES: usize = 64 << 20;
 
 /// The level of detail in a segment dump.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -225,14 +223,6 @@ impl Dumper<'_> {
         })?;
         finding.map_or(Ok(()), |finding| self.emit(Item::Finding(finding)))
     }
-}
-
-pub(super) fn read_small_file(
-    fs: &dyn FileSystem,
-    path: &Path,
-) -> Result<bytes::Bytes, OfflineError> {
-    let file = fs.open(path, OpenMode::Read).map_err(OfflineError::io(path))?;
-    file.read_bytes_at(0, MAX_SMALL_FILE_BYTES).map_err(OfflineError::io(path))
 }
 
 /// Decodes a checkpoint or another small metadata file. The inner error describes invalid content.

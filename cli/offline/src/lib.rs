@@ -8,6 +8,7 @@
 //! the files during a scan.
 
 mod batches;
+mod decode;
 pub mod dump;
 mod indexes;
 pub mod internal_topics;
@@ -40,6 +41,9 @@ pub use indexes::read_index;
 pub use paths::{PartitionFiles, PathKind, classify, partition_dirs, partition_of, total_bytes};
 use paths::{data_dir_files, parent_dir};
 pub use txn_outcomes::TxnOutcome;
+
+/// The maximum decompressed size of one batch.
+const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
 /// An error that prevents inspecting a path at all.
 #[derive(Debug, Error)]

@@ -13,7 +13,7 @@ use ottla_protocol::records::{
 };
 use ottla_storage::segment::old_format::OldMessage;
 
-use crate::records::MAX_DECOMPRESSED_BYTES;
+use crate::MAX_DECOMPRESSED_BYTES;
 
 /// The position of the magic byte, where the checksummed bytes start.
 const MAGIC_POSITION: usize = 16;

@@ -18,6 +18,9 @@ use ottla_storage::file_name::{
 use ottla_storage::fs::{DirEntry, EntryKind, FileSystem, OpenMode};
 use ottla_storage::log_dir::{PartitionDirName, is_directory_file};
 
+/// The read limit for files that are loaded into memory at once.
+const MAX_SMALL_FILE_BYTES: usize = 64 << 20;
+
 /// Files of Kafka's `__cluster_metadata` (its `FileQuorumStateStore` and `Snapshots`).
 const QUORUM_STATE: &str = "quorum-state";
 const QUORUM_SNAPSHOT: &str = ".checkpoint";
@@ -197,4 +200,12 @@ pub fn total_bytes(fs: &dyn FileSystem, path: &Path) -> Result<u64, OfflineError
         PathKind::DataDirectory => partition_dirs(fs, path)?.iter().map(|dir| partition(dir)).sum(),
         _ => fs.open(path, OpenMode::Read).and_then(|it| it.len()).map_err(OfflineError::io(path)),
     }
+}
+
+pub(super) fn read_small_file(
+    fs: &dyn FileSystem,
+    path: &Path,
+) -> Result<bytes::Bytes, OfflineError> {
+    let file = fs.open(path, OpenMode::Read).map_err(OfflineError::io(path))?;
+    file.read_bytes_at(0, MAX_SMALL_FILE_BYTES).map_err(OfflineError::io(path))
 }

@@ -11,8 +11,8 @@ use ottla_storage::file_name::FileKind;
 use ottla_storage::fs::FileSystem;
 use ottla_storage::producer_state::snapshot::{self, Expiry};
 
-use super::dump::read_small_file;
-use super::records::{Control, for_each_record, to_owned_record};
+use super::decode::{Control, for_each_record, to_owned_record};
+use super::paths::read_small_file;
 use super::{OfflineError, PartitionFiles, ScanItem, SegmentScanner};
 
 /// The outcome of a record's transaction, which decides whether a `read_committed` consumer sees the record.

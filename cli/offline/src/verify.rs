@@ -15,8 +15,9 @@ use std::path::{Path, PathBuf};
 
 use ottla_protocol::model::{Offset, ProducerId, Timestamp};
 
-use super::dump::{decode_metadata_file, read_small_file};
-use super::records::{Control, for_each_record, to_owned_record};
+use super::decode::{Control, for_each_record, to_owned_record};
+use super::dump::decode_metadata_file;
+use super::paths::read_small_file;
 use super::{
     Finding, FindingKind, OfflineError, PartitionFiles, PathKind, Progress, ScanItem, SegmentBatch,
     SegmentScanner, Severity, classify, data_dir_files, io_error_to_finding, parent_dir,
