@@ -4,9 +4,10 @@
 //! replace the old one as a whole. The origin of a value is not recorded here (see [`crate::loader`] and
 //! [`crate::describe`]).
 //!
-//! Invariant: every field is validated, and the cross-key rules of `validate.rs` hold.
+//! Invariant: every field is validated, and the cross-key rules of `broker/validate.rs` hold.
 
 mod streams;
+mod validate;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +27,6 @@ use crate::tiered_storage::RemoteConfig;
 use crate::topic::TopicConfig;
 use crate::typed::{TypedValues, millis_limit};
 use crate::units::ByteSize;
-use crate::validate;
 
 pub use streams::StreamsProtocolConfig;
 
@@ -291,6 +291,16 @@ impl Default for BrokerConfig {
     fn default() -> Self {
         Self::from_layers(&ConfigLayers::default())
             .expect("the catalog's defaults are valid; a test checks this")
+    }
+}
+
+impl TopicConfig {
+    /// Resolves the configuration of a topic with these overrides on this broker.
+    ///
+    /// # Errors
+    /// A name is unknown, or a value is invalid or conflicts with another.
+    pub fn resolve(overrides: &Values, broker: &BrokerConfig) -> Result<Self, ConfigError> {
+        Self::resolve_over(overrides, broker.effective())
     }
 }
 

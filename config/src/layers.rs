@@ -7,7 +7,6 @@
 //! Invariant: a dynamic value overrides a static value under any of its synonyms. For example, a dynamic
 //! `log.retention.ms` overrides `log.retention.hours` in the file.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::catalog::{self, synonyms};
@@ -15,13 +14,11 @@ use crate::error::ConfigError;
 use crate::key::{Scope, UpdateMode};
 use crate::providers::has_placeholder;
 use crate::secret::RedactedValues;
+pub use crate::value::Values;
 
 /// The cluster-wide dynamic defaults that a new cluster records. With eligible leader replicas (KIP-966),
 /// `min.insync.replicas` is a cluster setting, not a per-broker one.
 pub const INITIAL_DYNAMIC_DEFAULTS: &[(&str, &str)] = &[("min.insync.replicas", "1")];
-
-/// Unparsed config values by key name.
-pub type Values = BTreeMap<String, String>;
 
 /// The values of one broker, by layer.
 #[derive(Clone, Default, PartialEq, Eq)]

@@ -43,7 +43,6 @@ pub mod tiered_storage;
 pub mod topic;
 mod typed;
 pub mod units;
-mod validate;
 pub mod value;
 
 pub use broker::{BrokerConfig, ReplicaSelector};

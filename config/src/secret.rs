@@ -7,7 +7,7 @@
 use std::fmt;
 
 use crate::catalog;
-use crate::layers::Values;
+use crate::value::Values;
 
 /// The text that replaces a secret.
 const HIDDEN: &str = "[hidden]";

@@ -9,7 +9,6 @@ mod tiered_storage;
 
 use std::time::Duration;
 
-use crate::broker::BrokerConfig;
 use crate::catalog::{self, broker_default_of_topic_key, synonyms};
 use crate::error::ConfigError;
 use crate::key::{Scope, Visibility};
@@ -99,14 +98,6 @@ pub enum Durability {
 }
 
 impl TopicConfig {
-    /// Resolves the configuration of a topic with these overrides on this broker.
-    ///
-    /// # Errors
-    /// A name is unknown, or a value is invalid or conflicts with another.
-    pub fn resolve(overrides: &Values, broker: &BrokerConfig) -> Result<Self, ConfigError> {
-        Self::resolve_over(overrides, broker.effective())
-    }
-
     pub(crate) fn resolve_over(
         overrides: &Values,
         broker_values: &Values,

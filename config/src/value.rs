@@ -4,7 +4,12 @@
 //! Bounds are checked by [`crate::key::Validator`], and units are handled in [`crate::units`].
 //! Invariant: printing a parsed value gives the string that Apache Kafka's DescribeConfigs returns.
 
+use std::collections::BTreeMap;
+
 use crate::error::ConfigError;
+
+/// Unparsed config values by key name.
+pub type Values = BTreeMap<String, String>;
 
 /// The type of a key, as DescribeConfigs names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

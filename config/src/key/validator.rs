@@ -1,7 +1,7 @@
 //! Validators for single config values, with Kafka's error messages (`ConfigDef.Range`, `ValidString`,
 //! `ValidList`, …).
 //!
-//! Rules that involve several keys are in `validate.rs`.
+//! Rules that involve several keys are in `broker/validate.rs`.
 
 use crate::error::ConfigError;
 use crate::value::Value;

@@ -1,6 +1,7 @@
 //! Tests of topic configurations.
 
 use super::*;
+use crate::broker::BrokerConfig;
 use crate::layers::ConfigLayers;
 
 fn values(pairs: &[(&str, &str)]) -> Values {
