@@ -10,7 +10,6 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::Request;
 
 use crate::guard::{self, GuardError};
-use crate::rope::EncodeError;
 
 /// The API key of ApiVersions, which has special rules.
 pub const API_VERSIONS: i16 = 18;
@@ -164,6 +163,22 @@ pub fn encode_request<R: Request>(
     let size = i32::try_from(size).map_err(|_| EncodeError::TooLarge(size))?;
     out[..SIZE_PREFIX].copy_from_slice(&size.to_be_bytes());
     Ok(out.freeze())
+}
+
+/// Why a request or response cannot be encoded.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum EncodeError {
+    /// Usually a field whose value the version cannot represent.
+    #[error("the message cannot be encoded in version {version}: {reason}")]
+    Message { version: i16, reason: String },
+    #[error("a frame of {0} bytes is larger than the protocol allows")]
+    TooLarge(usize),
+    /// A bug in a handler. Sending the frame would deliver zeros or omit records.
+    #[error(
+        "the message does not match its stored records: {unused} file ranges are unused, and \
+         {unknown} placeholders match no file range"
+    )]
+    Placeholders { unused: usize, unknown: usize },
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;
 use kafka_protocol::protocol::buf::ByteBufMut;
 
+pub use crate::frame::EncodeError;
 use crate::frame::{ResponseHead, SIZE_PREFIX};
 
 /// Slices shorter than this are cheaper to copy than to write by reference.
@@ -55,22 +56,6 @@ pub struct EncodedResponse<F = Infallible> {
     pub segments: Vec<Segment<F>>,
     /// The total size of the segments in bytes.
     pub len: usize,
-}
-
-/// Why a response cannot be encoded.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum EncodeError {
-    /// Usually a field whose value the version cannot represent.
-    #[error("the message cannot be encoded in version {version}: {reason}")]
-    Message { version: i16, reason: String },
-    #[error("a frame of {0} bytes is larger than the protocol allows")]
-    TooLarge(usize),
-    /// A bug in a handler. Sending the frame would deliver zeros or omit records.
-    #[error(
-        "the message does not match its stored records: {unused} file ranges are unused, and \
-         {unknown} placeholders match no file range"
-    )]
-    Placeholders { unused: usize, unknown: usize },
 }
 
 /// The buffer that a response is encoded into. `F` identifies a file range; the default type rules file

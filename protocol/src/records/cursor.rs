@@ -2,8 +2,26 @@
 //!
 //! The cursor does not copy or allocate. Invariant: it never moves past the end of the slice.
 
-use super::record::MalformedRecord;
 use crate::varint::{unzigzag32, unzigzag64};
+
+/// Why the payload of a batch cannot be parsed as the records that its header declares.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum MalformedRecord {
+    #[error("the records end before the batch's count is reached")]
+    Truncated,
+    #[error("an integer in a record has too many bytes")]
+    Overlong,
+    #[error("a record declares {declared} bytes but has {actual}")]
+    Size { declared: i32, actual: usize },
+    #[error("a record cannot have {0} headers")]
+    HeaderCount(i32),
+    #[error("a header's key cannot have {0} bytes")]
+    HeaderKey(i32),
+    #[error("bytes are left after the last record")]
+    Trailing,
+    #[error("a batch cannot have {0} records")]
+    RecordCount(i32),
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor<'a> {

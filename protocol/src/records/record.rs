@@ -5,6 +5,7 @@
 
 use super::attributes::TimestampType;
 use super::cursor::Cursor;
+pub use super::cursor::MalformedRecord;
 use super::header::BatchHeader;
 use crate::model::{Offset, Timestamp};
 
@@ -23,25 +24,6 @@ pub struct Record<'a> {
     headers: &'a [u8],
     headers_count: i32,
     tail: &'a [u8],
-}
-
-/// Why the payload of a batch cannot be parsed as the records that its header declares.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum MalformedRecord {
-    #[error("the records end before the batch's count is reached")]
-    Truncated,
-    #[error("an integer in a record has too many bytes")]
-    Overlong,
-    #[error("a record declares {declared} bytes but has {actual}")]
-    Size { declared: i32, actual: usize },
-    #[error("a record cannot have {0} headers")]
-    HeaderCount(i32),
-    #[error("a header's key cannot have {0} bytes")]
-    HeaderKey(i32),
-    #[error("bytes are left after the last record")]
-    Trailing,
-    #[error("a batch cannot have {0} records")]
-    RecordCount(i32),
 }
 
 impl<'a> Record<'a> {
