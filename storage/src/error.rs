@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_protocol::model::{LeaderEpoch, Offset, Uuid};
+use ottla_protocol::records::BatchError;
 use thiserror::Error;
 
 use crate::producer_state::ProducerError;
-use crate::segment::scan::{FrameFault, ScanError};
 
 /// A position in a log where a valid batch is missing. The log is not truncated there automatically.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -162,4 +162,28 @@ pub enum ReadError {
     Remote { from: Offset, local_start: Offset },
     #[error(transparent)]
     Log(#[from] LogError),
+}
+
+/// Why the bytes at a position are not a valid batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum FrameFault {
+    #[error(transparent)]
+    Header(#[from] BatchError),
+    #[error("the batch says it has {needed} bytes and the file ends after {available}")]
+    Cut { needed: u64, available: u64 },
+    #[error("base offset {base} follows a batch that ends before {expected}")]
+    OffsetOrder { base: Offset, expected: Offset },
+    #[error("the last offset lies {0} before the first")]
+    OffsetDelta(i32),
+    #[error("offset {0} is too far from the segment's base")]
+    OffsetRange(Offset),
+}
+
+/// Why a scan stopped before the end.
+#[derive(Debug, Error)]
+pub enum ScanError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("at position {position}: {fault}")]
+    Fault { position: u64, fault: FrameFault },
 }

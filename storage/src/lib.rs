@@ -22,7 +22,6 @@ mod remote_state_file;
 pub mod seal;
 pub mod segment;
 mod settings;
-mod tail_cache;
 
 pub use error::{AppendError, Damage, DamageFault, LogError, ReadError};
 pub use handles::HandleCache;
@@ -33,12 +32,11 @@ pub use log::snapshot_transfer::{
 pub use log::{
     AppendInfo, CloseStep, ClosedRange, DeletedSegment, DeletionReason, LeaderAppend, LeaderBatch,
     LogHealth, LogRead, LogResources, LogSlice, MinOneBatch, OpenContext, PartitionLog,
-    RecoveryReport, Shutdown, TieredRange, TimestampedOffset, TornTail, UnsyncedDamage,
+    RecoveryReport, Shutdown, TailBudget, TieredRange, TimestampedOffset, TornTail, UnsyncedDamage,
 };
 pub use producer_state::{AppendOrigin, ProducerError, VerificationGuard, VerificationMode};
 pub use remote_state_file::RemoteStateFile;
 pub use settings::{CleanupPolicy, LogSettings, Retention};
-pub use tail_cache::TailBudget;
 
 /// The directory of sample files written by Apache Kafka.
 #[cfg(test)]

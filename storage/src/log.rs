@@ -34,7 +34,6 @@ use crate::leader_epoch::LeaderEpochCache;
 use crate::producer_state::{ProducerState, VerificationGuard, VerificationMode, Verifications};
 use crate::segment::Segment;
 use crate::settings::LogSettings;
-use crate::tail_cache::{TailBudget, TailCache};
 
 mod append;
 mod close;
@@ -42,12 +41,14 @@ mod compact;
 mod durability;
 mod lookup;
 mod open;
+mod open_context;
 mod orphans;
 mod read;
 mod recovery;
 mod retention;
 mod seal_file;
 pub mod snapshot_transfer;
+mod tail_cache;
 mod tiered;
 mod truncate;
 
@@ -57,14 +58,16 @@ mod tests;
 pub use append::{AppendInfo, LeaderAppend, LeaderBatch};
 pub use close::CloseStep;
 pub use lookup::TimestampedOffset;
-pub use open::{OpenContext, Shutdown, UnsyncedDamage};
+pub use open_context::{OpenContext, Shutdown, UnsyncedDamage};
 pub use recovery::{RecoveryReport, TornTail};
 pub use retention::{DeletedSegment, DeletionReason};
+pub use tail_cache::TailBudget;
 pub use tiered::{ClosedRange, TieredRange};
 
 use durability::Durability;
 use retention::PendingDelete;
 use seal_file::SealFile;
+use tail_cache::TailCache;
 
 /// Resources shared by all logs: the file handle cache and the tail cache budget.
 #[derive(Debug)]

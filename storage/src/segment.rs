@@ -29,8 +29,8 @@ pub mod old_format;
 pub mod scan;
 
 use indexes::Indexes;
-pub(crate) use indexes::{ClosedIndexes, Trust};
-pub(crate) use locate::{BatchRange, ReadLimit, is_truncated};
+pub(crate) use indexes::{ClosedIndexes, Trust, is_truncated};
+pub(crate) use locate::{BatchRange, ReadLimit};
 use scan::{BatchScan, Frame};
 
 /// The sizes of a segment's files in the directory listing. `None` for a missing file.

@@ -14,6 +14,7 @@ use ottla_protocol::records::{
     ValidatedBatch,
 };
 
+use super::tail_cache::AppendedBatch;
 use super::{LogHealth, PartitionLog};
 use crate::error::{AppendError, LogError};
 use crate::fs::is_out_of_descriptors;
@@ -22,7 +23,6 @@ use crate::producer_state::{
     AppendOrigin, EndMarker, RecentBatch, StagedBatch, StagedChanges, TxnOutcome, Verdict,
 };
 use crate::segment::scan::FrameFault;
-use crate::tail_cache::AppendedBatch;
 
 /// A validated batch to append.
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use ottla_protocol::model::{Now, Offset};
 
 use super::append::is_disk_full;
-use super::open::{OpenContext, UnsyncedDamage};
+use super::open_context::{OpenContext, UnsyncedDamage};
 use super::{LogHealth, LogResources, PartitionLog};
 use crate::error::LogError;
 use crate::file_name::LEADER_EPOCH_CHECKPOINT;

@@ -3,18 +3,19 @@
 //! Opening cleans up the directory, finds the log end offset, and then loads the derived state. It does not
 //! scan data below the recovery point, so a terabyte opens as fast as a megabyte.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_protocol::model::{Now, Offset, Uuid};
+use ottla_protocol::model::{Offset, Uuid};
 
 use super::append::is_disk_full;
 use super::durability::Durability;
+use super::open_context::{OpenContext, Shutdown};
 use super::orphans::{self, Listing};
 use super::recovery::{Lost, RecoveryReport};
 use super::seal_file::SealFile;
-use super::{LogHealth, LogResources, PartitionLog, TieredRange};
+use super::tail_cache::TailCache;
+use super::{LogHealth, PartitionLog};
 use crate::error::LogError;
 use crate::file_name::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
 use crate::fs::FileSystem;
@@ -25,63 +26,6 @@ use crate::producer_state::{ProducerState, Verifications};
 use crate::seal::{CompactedBounds, Seals};
 use crate::segment::Segment;
 use crate::settings::LogSettings;
-use crate::tail_cache::TailCache;
-
-/// How the log's previous process ended.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Shutdown {
-    /// With [`PartitionLog::close_clean`], or Kafka's `.kafka_cleanshutdown`. Everything is synced.
-    Clean,
-    /// In any other way. The data past the recovery point is verified.
-    Unclean,
-}
-
-/// How to handle an invalid batch past the recovery point that is followed by valid batches. It may be damage
-/// to acknowledged data, or an unacknowledged batch that lost blocks in a power failure.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum UnsyncedDamage {
-    /// Do not truncate. The log opens as damaged, and is readable up to the invalid batch.
-    #[default]
-    Report,
-    /// Truncate there, report it, and save the removed bytes in an `.aside` file. For callers that know this
-    /// is safe: an operator, a replica that can fetch the records again, or startup after a power failure,
-    /// which loses unsynced blocks in any order.
-    Truncate,
-}
-
-/// The inputs for opening a log, other than its files.
-#[derive(Clone, Debug)]
-pub struct OpenContext {
-    pub now: Now,
-    /// From `recovery-point-offset-checkpoint`; zero when unknown.
-    pub recovery_point: Offset,
-    /// From `log-start-offset-checkpoint`.
-    pub log_start: Option<Offset>,
-    /// The log's range in tiered storage. Leader epochs are kept from its start.
-    pub tiered_range: Option<TieredRange>,
-    pub shutdown: Shutdown,
-    /// If nil, the id stored in the directory is used.
-    pub topic_id: Uuid,
-    pub unsynced_damage: UnsyncedDamage,
-    pub resources: Arc<LogResources>,
-}
-
-impl OpenContext {
-    /// A context without checkpoints, so the whole log is verified.
-    #[must_use]
-    pub fn new(now: Now, resources: Arc<LogResources>) -> Self {
-        Self {
-            now,
-            recovery_point: Offset::ZERO,
-            log_start: None,
-            tiered_range: None,
-            shutdown: Shutdown::Unclean,
-            topic_id: Uuid::nil(),
-            unsynced_damage: UnsyncedDamage::Report,
-            resources,
-        }
-    }
-}
 
 impl PartitionLog {
     /// Creates the log of a new partition. Nothing is durable before the first flush.
@@ -326,9 +270,4 @@ fn load_segments(
         Segment::load(dir, *base, *lengths, seals.by_base.get(base).copied(), now)
     });
     Ok((segments.collect(), false))
-}
-
-/// The offset of the latest snapshot at or below `end`.
-pub(super) fn latest_at_or_below(snapshots: &BTreeSet<Offset>, end: Offset) -> Option<Offset> {
-    snapshots.range(..=end).next_back().copied()
 }

@@ -14,14 +14,14 @@
 //!   past it, nothing follows                        torn and never acknowledged: truncate
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_protocol::model::{LeaderEpoch, Offset};
 
-use super::open::{OpenContext, Shutdown, UnsyncedDamage, latest_at_or_below};
+use super::open_context::{OpenContext, Shutdown, UnsyncedDamage};
 use super::{LogHealth, PartitionLog};
 use crate::error::{Damage, DamageFault, LogError};
 use crate::file_name::{FileKind, SegmentFileName, aside_file_name};
@@ -624,4 +624,9 @@ impl PartitionLog {
             }
         }
     }
+}
+
+/// The offset of the latest snapshot at or below `end`.
+fn latest_at_or_below(snapshots: &BTreeSet<Offset>, end: Offset) -> Option<Offset> {
+    snapshots.range(..=end).next_back().copied()
 }

@@ -23,7 +23,7 @@ use ottla_protocol::model::{LeaderEpoch, Now, Offset};
 use ottla_protocol::records::{BatchBuilder, BatchHeader, Compression, HEADER};
 use thiserror::Error;
 
-use super::open::{OpenContext, Shutdown};
+use super::open_context::{OpenContext, Shutdown};
 use super::{LogResources, PartitionLog, TieredRange};
 use crate::error::{AppendError, LogError};
 use crate::file_name::{MOVED_REPLICA, SNAPSHOT_MARKER_FILE};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_protocol::model::{Offset, Timestamp};
 use ottla_protocol::records::BatchHeader;
 
-use super::{FileLengths, is_truncated};
+use super::FileLengths;
 use crate::file_name::{FileKind, SegmentFileName};
 use crate::fs::File;
 use crate::handles::PartitionDir;
@@ -292,4 +292,9 @@ fn matches_seal<E: IndexEntry>(
         Err(error) if is_truncated(&error) => Ok(false),
         found => Ok(found? == Some(seal.crc)),
     }
+}
+
+/// Whether the error means that another process truncated or removed an index file.
+pub(crate) fn is_truncated(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::UnexpectedEof
 }

@@ -2,13 +2,12 @@
 //!
 //! Searches use only indexes and batch headers. They never read records or change the log file.
 
-use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 
 use ottla_protocol::model::{Offset, Timestamp};
 
 use super::scan::{BatchScan, Frame, ScanError};
-use super::{Indexes, Segment, Trust};
+use super::{Indexes, Segment, Trust, is_truncated};
 use crate::error::LogError;
 use crate::handles::PartitionDir;
 use crate::index::{OffsetEntry, TimeEntry};
@@ -289,11 +288,6 @@ impl Segment {
         }
         Ok(())
     }
-}
-
-/// Whether the error means that another process truncated or removed an index file.
-pub(crate) fn is_truncated(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::UnexpectedEof
 }
 
 /// Bytes between two entries of a rebuilt index: Kafka's default for `index.interval.bytes`.

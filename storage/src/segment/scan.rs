@@ -11,8 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::{BatchError, BatchHeader, CRC_START, HEADER};
-use thiserror::Error;
 
+pub use crate::error::{FrameFault, ScanError};
 use crate::fs::File;
 
 /// One batch in a file.
@@ -33,30 +33,6 @@ impl Frame {
     pub const fn end(&self) -> u64 {
         self.position + self.size()
     }
-}
-
-/// Why the bytes at a position are not a valid batch.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum FrameFault {
-    #[error(transparent)]
-    Header(#[from] BatchError),
-    #[error("the batch says it has {needed} bytes and the file ends after {available}")]
-    Cut { needed: u64, available: u64 },
-    #[error("base offset {base} follows a batch that ends before {expected}")]
-    OffsetOrder { base: Offset, expected: Offset },
-    #[error("the last offset lies {0} before the first")]
-    OffsetDelta(i32),
-    #[error("offset {0} is too far from the segment's base")]
-    OffsetRange(Offset),
-}
-
-/// Why a scan stopped before the end.
-#[derive(Debug, Error)]
-pub enum ScanError {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("at position {position}: {fault}")]
-    Fault { position: u64, fault: FrameFault },
 }
 
 /// The read size while batches are small.

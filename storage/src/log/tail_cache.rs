@@ -16,7 +16,7 @@ use ottla_protocol::model::Offset;
 use ottla_protocol::records::BatchHeader;
 use parking_lot::Mutex;
 
-use crate::log::{LogRead, LogSlice, MinOneBatch};
+use super::{LogRead, LogSlice, MinOneBatch};
 
 /// Batches below this size are copied.
 const COPY_BELOW: usize = 4 * 1024;
