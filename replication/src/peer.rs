@@ -15,7 +15,6 @@
 //! Invariants: one leader's requests for one group arrive in the order in which they were sent. Every call
 //! ends: with a response, at its deadline, or with its connection.
 
-mod appends;
 mod backlog;
 mod calls;
 mod connect;

@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::link::Link;
-use super::network::BulkRateLimiter;
 use super::shared::Shared;
 use crate::executor::task_group;
 
@@ -101,5 +100,22 @@ impl Links {
             }))
         };
         limiter.wait(bytes, now).await;
+    }
+}
+
+/// The rate limit for snapshots to one peer.
+#[derive(Debug)]
+struct BulkRateLimiter(Mutex<TokenBucket>);
+
+impl BulkRateLimiter {
+    fn new(bucket: TokenBucket) -> Self {
+        Self(Mutex::new(bucket))
+    }
+
+    async fn wait(&self, bytes: usize, now: ottla_protocol::model::MonoTime) {
+        let pause = self.0.lock().take(bytes as u64, now);
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
     }
 }

@@ -1,7 +1,9 @@
 //! Implements openraft's network traits over the peer links, with one client per target replica.
 //!
 //! Turns a group's requests into frames and responses into results. It does not manage connections or
-//! in-flight appends (`appends.rs`).
+//! in-flight appends (`network/appends.rs`).
+
+mod appends;
 
 use std::future::Future;
 use std::io;
@@ -25,10 +27,8 @@ use openraft::raft::{
 };
 use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use ottla_leaders::spare::is_spare;
-use ottla_leaders::token_bucket::TokenBucket;
-use parking_lot::Mutex;
 
-use super::appends::{AppendStream, payload_bytes};
+use self::appends::{AppendStream, payload_bytes};
 use super::calls::ResponseReceiver;
 use super::groups::SnapshotSource;
 use super::link::{Connection, await_response};
@@ -357,23 +357,6 @@ impl Drop for TransferGuard<'_> {
         self.connection.forget(self.correlation);
         if !self.complete {
             self.connection.cancel(FrameKind::SnapshotCancel, self.correlation);
-        }
-    }
-}
-
-/// The rate limit for snapshots to one peer.
-#[derive(Debug)]
-pub(crate) struct BulkRateLimiter(Mutex<TokenBucket>);
-
-impl BulkRateLimiter {
-    pub(crate) fn new(bucket: TokenBucket) -> Self {
-        Self(Mutex::new(bucket))
-    }
-
-    pub(crate) async fn wait(&self, bytes: usize, now: ottla_protocol::model::MonoTime) {
-        let pause = self.0.lock().take(bytes as u64, now);
-        if !pause.is_zero() {
-            tokio::time::sleep(pause).await;
         }
     }
 }

@@ -9,6 +9,7 @@
 
 mod cold_reads;
 mod follower_append;
+pub(super) mod install_marker;
 mod leadership;
 mod recovery;
 
@@ -168,7 +169,7 @@ impl GroupLog {
             return Err(PartitionError::Offline(partition.name().clone()).into());
         }
         partition.reopen_if_full((parts.clock)())?;
-        super::snapshot_install::resume(*id, partition, journal).await?;
+        install_marker::resume(*id, partition, journal).await?;
         let records = match journal.group(*id) {
             Some(records) if !records.has_no_history() => records,
             _ if partition.log_end() > Offset::ZERO => return Err(RecoverError::NoJournal),

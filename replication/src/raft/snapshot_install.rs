@@ -1,4 +1,4 @@
-//! Receives and installs a snapshot, and completes an installation that a crash interrupted.
+//! Receives and installs a snapshot. `group_log/install_marker.rs` completes an interrupted installation.
 //!
 //! Raft decides which snapshot to install.
 //!
@@ -15,13 +15,13 @@ use ottla_protocol::model::Offset;
 use ottla_storage::LogManifest;
 
 use super::entry_map::EntryMap;
-use super::group_log::{GroupLog, RecoverError};
-use super::journal::{Journal, Point, Record, decode_frames, encode_frames};
+use super::group_log::GroupLog;
+use super::group_log::install_marker::{record_install, remove_install_marker};
+use super::journal::{Point, Record, encode_frames};
 use super::snapshot::{ReceivedLog, SnapshotLog, read_head};
 use super::{
     GroupId, Raft, Snapshot, SnapshotContent, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
-use crate::partition::Partition;
 use crate::partition::remote::{RemoteState, write_remote_state_file};
 use crate::peer::{GroupFault, GroupFuture, IncomingSnapshot, SnapshotSink, SnapshotSource};
 
@@ -179,12 +179,6 @@ impl GroupLog {
     }
 }
 
-fn remove_install_marker(id: GroupId, partition: &Partition) {
-    if let Ok(Err(error)) = partition.inspect(|log, _| log.remove_snapshot_marker()) {
-        tracing::debug!(group = %id, %error, "cannot remove the marker of an installed snapshot");
-    }
-}
-
 /// The journal records that describe an installed snapshot.
 fn install_records(
     id: GroupId,
@@ -195,37 +189,4 @@ fn install_records(
     let mut records = vec![Record::Installed(id, point, members.clone())];
     records.extend(remote.map(|state| Record::Remote(id, Arc::new(state.clone()))));
     records
-}
-
-async fn record_install(
-    journal: &Arc<Journal>,
-    mut records: Vec<Record>,
-    point: Point,
-) -> io::Result<()> {
-    records.extend(records.first().map(|first| Record::Synced(first.group(), point.end)));
-    journal.commit(&records).await
-}
-
-/// Updates the journal for a snapshot that replaced the log just before a crash.
-pub(super) async fn resume(
-    id: GroupId,
-    partition: &Partition,
-    journal: &Arc<Journal>,
-) -> Result<(), RecoverError> {
-    let Some(marker) = partition.inspect(|log, _| log.snapshot_marker())?? else { return Ok(()) };
-    let decoded =
-        decode_frames(&marker).filter(|all| all.iter().all(|record| record.group() == id));
-    let Some((point, records)) = decoded.and_then(|all| match all.first() {
-        Some(Record::Installed(_, point, _)) => Some((*point, all)),
-        _ => None,
-    }) else {
-        let text = "the install marker of the last snapshot is invalid".to_owned();
-        return Err(RecoverError::Inconsistent(text));
-    };
-    let purged = journal.group(id).and_then(|records| records.purged);
-    if purged.is_none_or(|(purged, _)| purged.index < point.index) {
-        record_install(journal, records, point).await?;
-    }
-    remove_install_marker(id, partition);
-    Ok(())
 }

@@ -34,10 +34,10 @@ use ottla_leaders::spare::{LeaderProgress, SpareFollower};
 use ottla_protocol::model::MonoTime;
 use tokio::time::Sleep;
 
-use super::calls::{CallResult, ResponseReceiver};
-use super::groups::SnapshotSource;
-use super::network::{AppendResult, ReplicaClient, RpcError, rpc_error};
-use super::raft_codec::{self as codec, APPEND_ENTRIES_MAX, AppendPart};
+use super::{AppendResult, ReplicaClient, RpcError, rpc_error};
+use crate::peer::calls::{CallResult, ResponseReceiver};
+use crate::peer::groups::SnapshotSource;
+use crate::peer::raft_codec::{self as codec, APPEND_ENTRIES_MAX, AppendPart};
 use crate::raft::defects::Defect;
 use crate::raft::{Batch, Entry, LogId, Payload, Probe, TypeConfig};
 
