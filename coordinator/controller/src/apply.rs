@@ -10,33 +10,11 @@ use std::sync::Arc;
 use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
 
 use super::delta::MetadataDelta;
+use super::error::ApplyError;
 use super::image::{
     BrokerImage, ConfigResource, MetadataImage, PartitionImage, RemoteDeletion, TopicImage,
 };
 use super::record::{BrokerRecord, MetadataRecord, PartitionChange};
-
-/// A record that contradicts the earlier records of the log.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ApplyError {
-    #[error("the metadata log names topic id {0}, which it never created: the log is damaged")]
-    UnknownTopicId(Uuid),
-    #[error("the metadata log names broker {0}, which never registered: the log is damaged")]
-    UnknownBroker(NodeId),
-    #[error(
-        "the metadata log changes partition {partition} of '{topic}', which it never created: the \
-         log is damaged"
-    )]
-    UnknownPartition { topic: TopicName, partition: PartitionId },
-    #[error(
-        "the metadata log adds partition {partition} to '{topic}', which has {partitions}: the log \
-         is damaged"
-    )]
-    PartitionOutOfOrder { topic: TopicName, partition: PartitionId, partitions: usize },
-    #[error("the metadata log creates topic '{0}' twice: the log is damaged")]
-    DuplicateTopic(TopicName),
-    #[error("the metadata log removes {0} that does not exist: the log is damaged")]
-    NothingToRemove(&'static str),
-}
 
 impl MetadataImage {
     /// Applies one record and adds its changes to `delta`.

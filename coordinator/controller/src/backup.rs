@@ -9,7 +9,7 @@ use ottla_config::secret::is_sensitive;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Timestamp, Uuid};
 use serde::{Deserialize, Serialize};
 
-use super::apply::ApplyError;
+use super::error::ApplyError;
 use super::image::MetadataImage;
 use super::record::{MetadataRecord, RecordError, ResourceType};
 

@@ -13,13 +13,11 @@ use super::brokers::registered;
 use super::decide::{Command, DecideContext, Decision};
 use super::elections::changes_for_broker;
 use super::error::ControllerError;
-use super::image::{BrokerImage, MetadataImage, PartitionImage};
+use super::image::{
+    BrokerImage, LOST_DIRECTORY, MetadataImage, PartitionImage, UNASSIGNED_DIRECTORY,
+};
 use super::record::{MetadataRecord, PartitionChange};
 
-/// The replica's directory is lost (Kafka's `DirectoryId.LOST`).
-pub const LOST_DIRECTORY: Uuid = Uuid::from_u128(1);
-/// The broker chooses the directory (Kafka's `DirectoryId.UNASSIGNED`).
-pub const UNASSIGNED_DIRECTORY: Uuid = Uuid::nil();
 /// Kafka's `DirectoryId.MIGRATING`: somewhere on the broker, from before directories had ids.
 const MIGRATING_DIRECTORY: Uuid = Uuid::from_u128(2);
 

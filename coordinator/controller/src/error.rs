@@ -1,11 +1,11 @@
 //! [`ControllerError`]: why the controller rejects a command or a part of one, with the code and message for clients.
 //!
-//! Transport errors are elsewhere.
+//! [`ApplyError`] is for a damaged metadata log. Transport errors are elsewhere.
 //! Invariant: codes and messages are Apache Kafka 4.3's, because tools and people match on them. If Kafka
 //! sends no message, [`ControllerError::message`] is `None`.
 
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{NodeId, PartitionId, TopicName};
+use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
 
 use super::capacity::BrokerFull;
 use super::placement::PlacementError;
@@ -247,4 +247,27 @@ impl ControllerError {
         let message = self.to_string();
         (!message.is_empty()).then_some(message)
     }
+}
+
+/// A record that contradicts the earlier records of the log.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ApplyError {
+    #[error("the metadata log names topic id {0}, which it never created: the log is damaged")]
+    UnknownTopicId(Uuid),
+    #[error("the metadata log names broker {0}, which never registered: the log is damaged")]
+    UnknownBroker(NodeId),
+    #[error(
+        "the metadata log changes partition {partition} of '{topic}', which it never created: the \
+         log is damaged"
+    )]
+    UnknownPartition { topic: TopicName, partition: PartitionId },
+    #[error(
+        "the metadata log adds partition {partition} to '{topic}', which has {partitions}: the log \
+         is damaged"
+    )]
+    PartitionOutOfOrder { topic: TopicName, partition: PartitionId, partitions: usize },
+    #[error("the metadata log creates topic '{0}' twice: the log is damaged")]
+    DuplicateTopic(TopicName),
+    #[error("the metadata log removes {0} that does not exist: the log is damaged")]
+    NothingToRemove(&'static str),
 }

@@ -14,13 +14,18 @@ use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerId, TopicName, TopicPartition, Uuid,
 };
 
-use super::directories::{LOST_DIRECTORY, UNASSIGNED_DIRECTORY};
 use super::record::{BrokerRecord, Formation, ResourceType};
 use super::restore_point::RestorePoint;
 use super::security::SecurityImage;
 
 /// "No leader" where a leader's id is expected.
 pub const NO_LEADER: NodeId = NodeId(-1);
+
+/// The replica's directory is lost (Kafka's `DirectoryId.LOST`).
+pub const LOST_DIRECTORY: Uuid = Uuid::from_u128(1);
+
+/// The broker chooses the directory (Kafka's `DirectoryId.UNASSIGNED`).
+pub const UNASSIGNED_DIRECTORY: Uuid = Uuid::nil();
 
 /// The result of applying all metadata records below [`end`](Self::end).
 #[derive(Clone, PartialEq, Eq, Default)]

@@ -32,6 +32,7 @@ mod features;
 mod formations;
 mod identity_records;
 mod image;
+mod new_topic;
 mod partitions;
 mod placement;
 mod producer_ids;
@@ -58,7 +59,6 @@ mod validate;
 mod voters;
 
 pub use acls::{AclBinding, CreateAcls, DeleteAcls, DeleteAclsReply};
-pub use apply::ApplyError;
 pub use backup::{Backup, BackupError};
 pub use brokers::{BrokerState, ChangeBrokerState, FormCluster, RegisterBroker, UnregisterBroker};
 pub use capacity::{BrokerFull, BrokerLimits, ExceededLimit};
@@ -72,13 +72,10 @@ pub use delegation_tokens::{
     CreateToken, ExpireToken, RemoveExpiredTokens, RenewToken, TokenError,
 };
 pub use delta::MetadataDelta;
-pub use directories::{
-    AssignDirectories, DirectoryAssignment, LOST_DIRECTORY, TakeDirectoriesOffline,
-    UNASSIGNED_DIRECTORY,
-};
+pub use directories::{AssignDirectories, DirectoryAssignment, TakeDirectoriesOffline};
 pub use elections::{ElectLeaders, ElectLeadersReply, ElectionType, TopicElections};
 pub use eligibility::SetDiskFull;
-pub use error::ControllerError;
+pub use error::{ApplyError, ControllerError};
 pub use features::{
     FeatureUpdate, GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION,
     SUPPORTED_FEATURES, SupportedFeature, TIERING_FEATURE, TRANSACTION_VERSION, UpdateFeatures,
@@ -86,9 +83,10 @@ pub use features::{
 };
 pub use formations::StartFormation;
 pub use image::{
-    BrokerImage, ConfigMap, ConfigResource, MetadataImage, NO_LEADER, PartitionImage,
-    RemoteDeletion, TopicImage, TopicsVersion,
+    BrokerImage, ConfigMap, ConfigResource, LOST_DIRECTORY, MetadataImage, NO_LEADER,
+    PartitionImage, RemoteDeletion, TopicImage, TopicsVersion, UNASSIGNED_DIRECTORY,
 };
+pub use new_topic::NewTopic;
 pub use partitions::{CreatePartitions, CreatePartitionsReply, NewPartitions};
 pub use placement::{PlacementError, UsableBroker, place};
 pub use producer_ids::{AllocateProducerIds, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
@@ -114,7 +112,7 @@ pub use sessions::{BrokerSessions, Heartbeat, Intent};
 pub use settings::ControllerSettings;
 pub use store_identity::SetStoreMarker;
 pub use topic_deletion::{DeleteTopics, DeleteTopicsReply, DeletedTopic, TopicToDelete};
-pub use topics::{CreateTopics, CreateTopicsReply, CreatedTopic, NewTopic};
+pub use topics::{CreateTopics, CreateTopicsReply, CreatedTopic};
 pub use validate::InvalidImage;
 pub use voters::{KRAFT_VERSION, Quorum, VoterError, VoterKey};
 

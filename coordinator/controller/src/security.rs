@@ -11,7 +11,7 @@ use ottla_security::acl::AclSet;
 use ottla_security::quota::{QuotaEntity, QuotaValue, Quotas};
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 
-use super::apply::ApplyError;
+use super::error::ApplyError;
 use super::record::{DelegationToken, MetadataRecord};
 
 type Credentials = BTreeMap<String, BTreeMap<ScramHash, ScramCredential>>;

@@ -8,8 +8,8 @@ use ottla_config::{BrokerConfig, ConfigError, ConfigLayers};
 use ottla_protocol::model::NodeId;
 
 use super::image::{ConfigResource, MetadataImage};
+use super::new_topic::NewTopic;
 use super::topic_name;
-use super::topics::NewTopic;
 
 /// Defaults and limits for commands. These keys are read-only while the node runs.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,6 +13,7 @@ use super::config_rules::{self, EffectiveConfig};
 use super::decide::{Command, DecideContext, Decision, RECORDS_PER_COMMAND_MAX, Validation};
 use super::error::ControllerError;
 use super::image::MetadataImage;
+use super::new_topic::NewTopic;
 use super::record::{MetadataRecord, ResourceType};
 use super::{features, topic_name};
 
@@ -21,32 +22,6 @@ use super::{features, topic_name};
 pub struct CreateTopics {
     pub topics: Vec<NewTopic>,
     pub validation: Validation,
-}
-
-/// One topic to create.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewTopic {
-    pub name: String,
-    /// -1 is the broker's default.
-    pub partitions: i32,
-    /// -1 is the broker's default.
-    pub replication_factor: i16,
-    /// Replicas by partition; empty lets the controller choose.
-    pub assignments: Vec<(PartitionId, Vec<NodeId>)>,
-    pub configs: Vec<(String, Option<String>)>,
-}
-
-impl NewTopic {
-    /// A topic with the broker's defaults, as used by auto-creation.
-    pub fn with_defaults(name: impl Into<String>) -> Self {
-        Self {
-            name: name.into(),
-            partitions: -1,
-            replication_factor: -1,
-            assignments: Vec::new(),
-            configs: Vec::new(),
-        }
-    }
 }
 
 /// The result for each topic.

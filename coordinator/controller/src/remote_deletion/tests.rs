@@ -11,9 +11,10 @@ use crate::configs::{AlterTarget, ConfigChange, IncrementalAlterConfigs, Resourc
 use crate::decide::Validation;
 use crate::features::{TIERING_FEATURE, ottla_features};
 use crate::image::RemoteDeletion;
+use crate::new_topic::NewTopic;
 use crate::testing::{Cluster, code_and_message};
 use crate::topic_deletion::{DeleteTopics, TopicToDelete};
-use crate::topics::{CreateTopics, NewTopic};
+use crate::topics::CreateTopics;
 
 const ENABLED: [(&str, &str); 2] =
     [("remote.log.storage.system.enable", "true"), ("ottla.remote.store", "file:///tmp/store")];
