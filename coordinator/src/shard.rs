@@ -57,22 +57,22 @@ impl ShardRecord {
 /// The output of one step. The records belong in one batch. Replies and actions are held until these records
 /// and those of earlier steps are committed.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Effects<Reply, Order> {
+pub struct Effects<Reply, Action> {
     pub records: Vec<ShardRecord>,
     /// Every token gets exactly one reply, possibly in a later step than its request.
     pub replies: Vec<(ReplyToken, Reply)>,
     /// Work for the broker, in order. An action may be issued twice: a new coordinator repeats those that are
     /// not known to be complete.
-    pub actions: Vec<Order>,
+    pub actions: Vec<Action>,
 }
 
-impl<Reply, Order> Default for Effects<Reply, Order> {
+impl<Reply, Action> Default for Effects<Reply, Action> {
     fn default() -> Self {
         Self { records: Vec::new(), replies: Vec::new(), actions: Vec::new() }
     }
 }
 
-impl<Reply, Order> Effects<Reply, Order> {
+impl<Reply, Action> Effects<Reply, Action> {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.records.is_empty() && self.replies.is_empty() && self.actions.is_empty()
