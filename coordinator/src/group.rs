@@ -6,21 +6,25 @@
 //!
 //! [`crate::shard`] defines the contract with the broker.
 
+mod assignors;
 mod classic;
 mod consumer;
 mod consumer_protocol;
 mod effects;
+mod error;
 mod events;
 mod expiry;
 mod heartbeat_interval;
 mod join;
 mod kind;
 mod members;
+mod model;
 mod offsets;
 mod queries;
 mod rebalance;
 mod rebalance_counters;
 mod record;
+mod record_key;
 mod reply;
 mod request;
 mod session;
@@ -29,6 +33,7 @@ mod shard;
 mod share;
 mod streams;
 mod sync;
+mod task_assignor;
 mod timers;
 
 pub use classic::GroupState;
@@ -40,7 +45,8 @@ pub use consumer::{
 pub use effects::{Action, Effects};
 pub use offsets::CommittedOffset;
 pub use rebalance_counters::RebalanceCounters;
-pub use record::{GroupValue, MemberValue, OffsetValue, RecordError, RecordKey};
+pub use record::{GroupValue, MemberValue, OffsetValue, RecordError};
+pub use record_key::RecordKey;
 pub use reply::{
     ConsumerReply, DeletedGroup, DescribedConsumer, DescribedConsumerGroup, DescribedGroup,
     DescribedMember, DescribedPartitions, DescribedShareGroup, DescribedShareMember, FetchedOffset,

@@ -43,9 +43,9 @@ pub use reply::{
     VerifiedPartition,
 };
 pub use request::{
-    Action, AddPartitionsRequest, EndRequest, EndVersion, InitRequest, Input, ListRequest,
-    MarkersAction, VerifyRequest,
+    Action, AddPartitionsRequest, EndRequest, InitRequest, Input, ListRequest, MarkersAction,
+    VerifyRequest,
 };
 pub use settings::TransactionSettings;
 pub use shard::TransactionShard;
-pub use state::{Partitions, TransactionState};
+pub use state::{EndVersion, Partitions, TransactionState};

@@ -13,7 +13,6 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -31,36 +30,10 @@ use crate::metadata::MetadataImage;
 use crate::shard::ReplyToken;
 use crate::shard::java_hash;
 
+pub use super::model::state::GroupState;
+
 /// The protocol type of consumers, whose metadata the coordinator understands.
 pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
-
-/// Kafka's `ClassicGroupState`, without `Dead`, which is a group that does not exist.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum GroupState {
-    Empty,
-    PreparingRebalance,
-    CompletingRebalance,
-    Stable,
-}
-
-impl GroupState {
-    /// The name on the wire.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::PreparingRebalance => "PreparingRebalance",
-            Self::CompletingRebalance => "CompletingRebalance",
-            Self::Stable => "Stable",
-        }
-    }
-}
-
-impl fmt::Display for GroupState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
 
 /// The inputs and outputs of one step, passed to every group handler.
 #[derive(Debug)]

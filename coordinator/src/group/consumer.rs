@@ -11,15 +11,11 @@
 //!   topics change                          (once per interval)       revokes, waits for others, acquires
 //! ```
 
-mod assignors;
 mod classic_members;
 mod heartbeat;
 mod interval;
 mod leave;
-mod member;
 mod migration;
-mod migration_policy;
-mod partitions;
 mod queries;
 mod reconcile;
 pub(crate) mod record;
@@ -32,12 +28,15 @@ use std::sync::Arc;
 
 use ottla_protocol::model::{MonoTime, Timestamp};
 
-pub use assignors::Assignor;
+pub use super::assignors::Assignor;
+pub(crate) use super::model::consumer_member::ConsumerMember;
+pub use super::model::consumer_member::{
+    ClassicMetadata, CurrentAssignment, MemberMetadata, MemberState,
+};
+pub use super::model::partitions::{OwnedPartitions, Partitions, TopicIdPartition, by_topic};
+pub use super::model::state::ConsumerGroupState;
+pub use super::settings::migration_policy::MigrationPolicy;
 pub(crate) use heartbeat::STATIC_LEAVE_EPOCH;
-pub(crate) use member::ConsumerMember;
-pub use member::{ClassicMetadata, CurrentAssignment, MemberMetadata, MemberState};
-pub use migration_policy::MigrationPolicy;
-pub use partitions::{OwnedPartitions, Partitions, TopicIdPartition, by_topic};
 pub use record::{ConsumerChange, ConsumerKey, GroupEpoch, ResolvedRegex, TargetEpoch};
 
 pub(crate) use classic_members::with_topic_names;
@@ -54,30 +53,6 @@ use crate::metadata::TopicsVersion;
 
 /// The epoch before any member has subscribed. The first subscription bumps it to 2.
 const FIRST_EPOCH: i32 = 1;
-
-/// Kafka's `ConsumerGroupState`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum ConsumerGroupState {
-    Empty,
-    /// The target assignment is older than the group's epoch.
-    Assigning,
-    /// Some members have not reached their target assignment.
-    Reconciling,
-    Stable,
-}
-
-impl ConsumerGroupState {
-    /// The name on the wire.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::Assigning => "Assigning",
-            Self::Reconciling => "Reconciling",
-            Self::Stable => "Stable",
-        }
-    }
-}
 
 #[derive(Clone, Debug)]
 pub(crate) struct ConsumerGroup {

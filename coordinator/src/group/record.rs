@@ -1,5 +1,5 @@
-//! Encodes and decodes the offset and classic group records of `__consumer_offsets`, and dispatches on key
-//! types.
+//! Encodes and decodes the offset and classic group records of `__consumer_offsets`. Keys are decoded in
+//! `record_key`.
 //!
 //! Writes `OffsetCommitKey/Value` and `GroupMetadataKey/Value` as Kafka 4.3 does, and reads every version
 //! that Kafka reads. It does not apply them.
@@ -13,16 +13,13 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_protocol::model::{Timestamp, Uuid};
 
-use super::consumer::ConsumerKey;
-use super::share::ShareKey;
-use super::streams::StreamsKey;
 use crate::fields::{FieldReader, put_bytes, put_optional_text, put_text, put_varint};
 use crate::shard::ShardRecord;
 
 pub use crate::fields::RecordError;
 
-const OFFSET_KEY: i16 = 1;
-const GROUP_KEY: i16 = 2;
+pub(super) const OFFSET_KEY: i16 = 1;
+pub(super) const GROUP_KEY: i16 = 2;
 /// The last version that can store an explicit expiry time, which only old clients request.
 const OFFSET_VALUE_WITH_EXPIRY: i16 = 1;
 const OFFSET_VALUE: i16 = 4;
@@ -31,37 +28,6 @@ const GROUP_VALUE: i16 = 3;
 const GROUP_VALUE_MAX: i16 = 4;
 /// The first flexible version of both value types.
 const FIRST_FLEXIBLE: i16 = 4;
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum RecordKey {
-    Offset {
-        group: Arc<str>,
-        topic: Arc<str>,
-        partition: i32,
-    },
-    Group {
-        group: Arc<str>,
-    },
-    /// A record of a consumer group.
-    Consumer {
-        group: Arc<str>,
-        key: ConsumerKey,
-    },
-    /// A record of a share group.
-    Share {
-        group: Arc<str>,
-        key: ShareKey,
-    },
-    /// A record of a streams group.
-    Streams {
-        group: Arc<str>,
-        key: StreamsKey,
-    },
-    /// A record of another group protocol, or of a later version.
-    Other {
-        key_type: i16,
-    },
-}
 
 /// A committed offset as stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -135,36 +101,6 @@ fn group_key(group: &str) -> Bytes {
     out.put_i16(GROUP_KEY);
     put_text(&mut out, group);
     out.freeze()
-}
-
-impl RecordKey {
-    /// Reads a record's key.
-    ///
-    /// # Errors
-    /// If the bytes are not a key. Keys of unknown type are [`RecordKey::Other`].
-    pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        let mut input = FieldReader::plain(bytes);
-        match input.i16("key type")? {
-            0 | OFFSET_KEY => Ok(Self::Offset {
-                group: input.text("group")?,
-                topic: input.text("topic")?,
-                partition: input.i32("partition")?,
-            }),
-            GROUP_KEY => Ok(Self::Group { group: input.text("group")? }),
-            key_type => {
-                if let Some((group, key)) = ConsumerKey::decode(key_type, &mut input)? {
-                    return Ok(Self::Consumer { group, key });
-                }
-                if let Some((group, key)) = ShareKey::decode(key_type, &mut input)? {
-                    return Ok(Self::Share { group, key });
-                }
-                Ok(match StreamsKey::decode(key_type, &mut input)? {
-                    Some((group, key)) => Self::Streams { group, key },
-                    None => Self::Other { key_type },
-                })
-            }
-        }
-    }
 }
 
 impl OffsetValue {

@@ -1,97 +1,23 @@
-//! The group coordinator's replies and errors, independent of wire versions.
-//!
-//! The broker maps [`GroupError`] to numeric error codes in one place.
+//! The group coordinator's replies, independent of wire versions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::model::{TopicName, Uuid};
-use thiserror::Error;
 
-use super::classic::GroupState;
-use super::consumer::{Assignor, ConsumerGroupState, MemberMetadata, Partitions};
-use super::share::{ShareMemberMetadata, ShareStateInit};
-use super::streams::{DescribedStreamsGroup, StreamsReply};
-use crate::shard::CoordinatorError;
+use super::assignors::Assignor;
+use super::model::consumer_member::MemberMetadata;
+use super::model::partitions::Partitions;
+use super::model::share::{ShareMemberMetadata, ShareStateInit};
+use super::model::state::{ConsumerGroupState, GroupState, StreamsGroupState};
+use super::model::streams_member::{StreamsMetadata, TaskOffsets, UserEndpoint};
+use super::model::tasks::TaskAssignment;
+use super::model::topology::InternalTopic;
+use super::task_assignor::TaskAssignor;
 
-/// The reason why the group coordinator rejects a request. Each variant is the Kafka error code of the same
-/// name.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum GroupError {
-    #[error("the member is not in the group; it must rejoin with an empty member id")]
-    UnknownMemberId,
-    #[error("the member must rejoin with the member id that it was just given")]
-    MemberIdRequired,
-    #[error("another consumer with the same group.instance.id has taken this one's place")]
-    FencedInstanceId,
-    #[error("the generation is not the group's current one; the member must rejoin")]
-    IllegalGeneration,
-    #[error("the group is rebalancing; the member must rejoin")]
-    RebalanceInProgress,
-    #[error("the member shares no protocol type and name with the rest of the group")]
-    InconsistentGroupProtocol,
-    #[error("the group has group.max.size members already")]
-    GroupMaxSizeReached,
-    #[error("the group id must not be empty")]
-    InvalidGroupId,
-    #[error("the session timeout is outside group.min/max.session.timeout.ms")]
-    InvalidSessionTimeout,
-    #[error("the group does not exist")]
-    GroupIdNotFound,
-    #[error("the group still has members")]
-    NonEmptyGroup,
-    #[error("the group still subscribes to the topic")]
-    GroupSubscribedToTopic,
-    #[error("the metadata of the offset exceeds offset.metadata.max.bytes")]
-    OffsetMetadataTooLarge,
-    #[error("a transaction that is still open is about to change the offset")]
-    UnstableOffsetCommit,
-    #[error("the request is inconsistent, or a name in it is too long to be stored")]
-    InvalidRequest,
-    #[error("the coordinator does not have this assignor")]
-    UnsupportedAssignor,
-    #[error("the member epoch is fenced; the member must rejoin")]
-    FencedMemberEpoch,
-    #[error("another member has this group.instance.id, and has not left")]
-    UnreleasedInstanceId,
-    #[error("the member epoch is stale; retry after the next heartbeat")]
-    StaleMemberEpoch,
-    #[error("the regular expression is invalid")]
-    InvalidRegularExpression,
-    #[error("the application's topology is invalid")]
-    StreamsInvalidTopology,
-    #[error("members of the consumer protocol need a newer version of this request")]
-    UnsupportedVersion,
-    #[error("this broker does not coordinate the group")]
-    NotCoordinator,
-    #[error("the coordinator is not available")]
-    CoordinatorNotAvailable,
-    #[error("the coordinator is still loading the group")]
-    CoordinatorLoadInProgress,
-    #[error("a newer instance of the transactional producer has taken over")]
-    ProducerFenced,
-    #[error("a newer transaction coordinator has taken over")]
-    CoordinatorFenced,
-    #[error("the group's record exceeds max.message.bytes of __consumer_offsets")]
-    RecordTooLarge,
-}
-
-impl From<CoordinatorError> for GroupError {
-    fn from(error: CoordinatorError) -> Self {
-        match error {
-            CoordinatorError::NotCoordinator => Self::NotCoordinator,
-            CoordinatorError::NotAvailable => Self::CoordinatorNotAvailable,
-            // Clients retry, and then learn the outcome.
-            CoordinatorError::Loading | CoordinatorError::TransactionEnded => {
-                Self::CoordinatorLoadInProgress
-            }
-            CoordinatorError::RecordTooLarge => Self::RecordTooLarge,
-            CoordinatorError::ProducerFenced => Self::ProducerFenced,
-            CoordinatorError::CoordinatorFenced => Self::CoordinatorFenced,
-        }
-    }
-}
+pub use super::error::{GroupError, GroupRejection};
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum Reply {
@@ -118,20 +44,6 @@ pub enum Reply {
     StreamsHeartbeat(Result<Box<StreamsReply>, GroupRejection>),
     /// One result per requested group.
     DescribeStreamsGroups(Vec<Result<DescribedStreamsGroup, GroupRejection>>),
-}
-
-/// An error with a specific message.
-#[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[error("{message}")]
-pub struct GroupRejection {
-    pub error: GroupError,
-    pub message: String,
-}
-
-impl GroupRejection {
-    pub(crate) fn new(error: GroupError, message: impl Into<String>) -> Self {
-        Self { error, message: message.into() }
-    }
 }
 
 /// The reply to a ConsumerGroupHeartbeat.
@@ -334,4 +246,89 @@ pub struct DescribedMember {
 pub struct DeletedGroup {
     pub group_id: Arc<str>,
     pub error: Option<GroupError>,
+}
+
+/// The reply to a StreamsGroupHeartbeat.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StreamsReply {
+    pub member_id: Arc<str>,
+    pub member_epoch: i32,
+    /// Zero for a leaving member.
+    pub heartbeat_interval: Duration,
+    pub task_offset_interval: Duration,
+    /// `None` for a leaving member.
+    pub acceptable_recovery_lag: Option<i64>,
+    pub status: Vec<Status>,
+    /// The member's full assignment; `None` if unchanged.
+    pub tasks: Option<TaskAssignment>,
+    pub endpoint_epoch: i32,
+    /// `None` if the member has the current mapping.
+    pub endpoints: Option<Vec<EndpointTasks>>,
+    /// Topics that the broker must create with the client's permissions.
+    pub missing_topics: Vec<InternalTopic>,
+}
+
+/// A status in a heartbeat response. The values are the wire codes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(i8)]
+pub enum StatusCode {
+    StaleTopology = 0,
+    MissingSourceTopics = 1,
+    IncorrectlyPartitionedTopics = 2,
+    MissingInternalTopics = 3,
+    ShutdownApplication = 4,
+    AssignmentDelayed = 5,
+    MissingClientTags = 6,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Status {
+    pub code: StatusCode,
+    pub detail: String,
+}
+
+impl Status {
+    pub(super) fn new(code: StatusCode, detail: impl Into<String>) -> Self {
+        Self { code, detail: detail.into() }
+    }
+}
+
+/// One member's endpoint and its tasks' source partitions. Members of one instance have the same endpoint.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct EndpointTasks {
+    pub endpoint: UserEndpoint,
+    pub active: BTreeMap<Arc<str>, Vec<i32>>,
+    pub standby: BTreeMap<Arc<str>, Vec<i32>>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DescribedStreamsGroup {
+    pub state: StreamsGroupState,
+    pub epoch: i32,
+    pub target_epoch: i32,
+    /// The assignor that will compute the next assignment.
+    pub assignor: TaskAssignor,
+    pub topology_epoch: i32,
+    pub subtopologies: Vec<DescribedSubtopology>,
+    pub members: Vec<DescribedStreamsMember>,
+}
+
+/// A subtopology. Internal topics show their required partition counts, once those are known.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DescribedSubtopology {
+    pub id: Arc<str>,
+    pub source_topics: Vec<Arc<str>>,
+    pub repartition_sinks: Vec<Arc<str>>,
+    pub repartition_sources: Vec<InternalTopic>,
+    pub changelog_topics: Vec<InternalTopic>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DescribedStreamsMember {
+    pub member_id: Arc<str>,
+    pub member_epoch: i32,
+    pub metadata: StreamsMetadata,
+    pub offsets: TaskOffsets,
+    pub assigned: TaskAssignment,
+    pub target: TaskAssignment,
 }

@@ -2,17 +2,22 @@
 //!
 //! Each request has one struct, in which version differences are named options. This module does no decoding.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::model::{TopicName, Uuid};
 
-use super::consumer::Partitions;
-use super::share::{ShareStartOffsets, ShareStateInit};
-use super::streams::StreamsHeartbeat;
+use super::model::partitions::Partitions;
+use super::model::share::{ShareStartOffsets, ShareStateInit};
+use super::model::streams_member::UserEndpoint;
+use super::model::tasks::{TaskId, Tasks};
+use super::model::topology::Topology;
 use crate::metadata::MetadataImage;
 use crate::shard::{Producer, ReplyToken};
+
+pub use super::model::consumer_member::Protocol;
 
 /// An input, with the metadata image at that time.
 #[derive(Clone, PartialEq, Debug)]
@@ -93,13 +98,6 @@ pub struct ShareHeartbeat {
 pub struct DeletedTopic {
     pub name: TopicName,
     pub id: Uuid,
-}
-
-/// A rebalance protocol that a member supports, with its metadata for the leader.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Protocol {
-    pub name: Arc<str>,
-    pub metadata: Bytes,
 }
 
 /// The handling of a dynamic member that joins without an id (KIP-394).
@@ -308,4 +306,36 @@ pub struct DeleteTopic {
 pub struct ListGroupsRequest {
     pub states: Vec<Arc<str>>,
     pub types: Vec<Arc<str>>,
+}
+
+/// A StreamsGroupHeartbeat request. `None` means unchanged since the last heartbeat.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct StreamsHeartbeat {
+    pub group_id: Arc<str>,
+    pub member_id: Arc<str>,
+    /// 0 joins, -1 leaves, and -2 is a static member's temporary leave.
+    pub member_epoch: i32,
+    /// The epoch of the endpoint mapping that the member last received.
+    pub endpoint_epoch: i32,
+    pub instance_id: Option<Arc<str>>,
+    pub rack_id: Option<Arc<str>>,
+    /// -1 if it has not changed.
+    pub rebalance_timeout_ms: i32,
+    pub topology: Option<Arc<Topology>>,
+    /// The member's tasks. Either all three lists are set, or none.
+    pub active: Option<Tasks>,
+    pub standby: Option<Tasks>,
+    pub warmup: Option<Tasks>,
+    pub process_id: Option<Arc<str>>,
+    pub user_endpoint: Option<UserEndpoint>,
+    pub client_tags: Option<BTreeMap<Arc<str>, Arc<str>>>,
+    /// The current offsets and end offsets of the tasks' state.
+    pub offsets: Option<Vec<(TaskId, i64)>>,
+    pub end_offsets: Option<Vec<(TaskId, i64)>>,
+    /// Requests the shutdown of the whole application.
+    pub shutdown_application: bool,
+    pub client_id: Arc<str>,
+    pub client_host: Arc<str>,
+    /// Whether the client understands the status for missing tags (v1).
+    pub supports_missing_tags: bool,
 }

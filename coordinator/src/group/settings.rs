@@ -1,9 +1,13 @@
 //! The group coordinator's per-broker settings, with Kafka's defaults. The broker parses the configuration.
 
+pub(super) mod migration_policy;
+pub(super) mod streams;
+
 use std::time::Duration;
 
-use super::consumer::{Assignor, MigrationPolicy};
-use super::streams::StreamsSettings;
+use self::migration_policy::MigrationPolicy;
+use self::streams::StreamsSettings;
+use super::assignors::Assignor;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 
 /// The size of a one-record batch without the key and value, rounded up: 61 bytes of header, plus lengths.

@@ -19,7 +19,8 @@ use super::kind::{Group, GroupKind, Groups};
 use super::offsets::{CommittedOffset, Offsets};
 use super::queries::describe_missing;
 use super::rebalance_counters::RebalanceCounters;
-use super::record::{GroupValue, OffsetValue, RecordError, RecordKey, group_record};
+use super::record::{GroupValue, OffsetValue, RecordError, group_record};
+use super::record_key::RecordKey;
 use super::reply::{
     DeletedGroup, DescribedGroup, FetchedTopic, GroupError, JoinReply, LeftMember, Reply, SyncReply,
 };

@@ -22,10 +22,9 @@ use std::sync::Arc;
 
 use ottla_protocol::model::{MonoTime, Offset, Timestamp};
 
-pub use offsets::{ShareStartOffsets, ShareStateInit};
+pub use super::model::share::{ShareMemberMetadata, ShareStartOffsets, ShareStateInit};
 pub use record::{
-    InitializedTopics, InitializingTopics, ShareAssignment, ShareChange, ShareKey,
-    ShareMemberMetadata, StatePartitions,
+    InitializedTopics, InitializingTopics, ShareAssignment, ShareChange, ShareKey, StatePartitions,
 };
 
 use super::classic::StepContext;

@@ -12,36 +12,35 @@
 //!   or topics change                    (possibly delayed)        as in a consumer group
 //! ```
 
-mod assignor;
 mod endpoints;
 mod heartbeat;
 mod leave;
-mod member;
 mod queries;
 mod reconcile;
 mod record;
-mod settings;
 mod target;
-mod tasks;
 mod topics;
-mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_protocol::model::{MonoTime, Offset, Timestamp};
 
-pub use assignor::TaskAssignor;
-pub use endpoints::EndpointTasks;
-pub use heartbeat::{StreamsHeartbeat, StreamsReply};
-pub(crate) use member::StreamsMember;
-pub use member::{CurrentTasks, StreamsMemberState, StreamsMetadata, TaskOffsets, UserEndpoint};
-pub use queries::{DescribedStreamsGroup, DescribedStreamsMember, DescribedSubtopology};
+pub use super::model::state::StreamsGroupState;
+pub(crate) use super::model::streams_member::StreamsMember;
+pub use super::model::streams_member::{
+    CurrentTasks, StreamsMemberState, StreamsMetadata, TaskOffsets, UserEndpoint,
+};
+pub use super::model::tasks::{HeldTasks, TaskAssignment, TaskId, Tasks, by_subtopology};
+pub use super::model::topology::{CopartitionGroup, InternalTopic, Subtopology, Topology};
+pub use super::reply::{
+    DescribedStreamsGroup, DescribedStreamsMember, DescribedSubtopology, EndpointTasks, Status,
+    StatusCode, StreamsReply,
+};
+pub use super::request::StreamsHeartbeat;
+pub use super::settings::streams::{StreamsGroupSettings, StreamsSettings};
+pub use super::task_assignor::TaskAssignor;
 pub use record::{StreamsChange, StreamsEpoch, StreamsKey};
-pub use settings::{StreamsGroupSettings, StreamsSettings};
-pub use tasks::{HeldTasks, TaskAssignment, TaskId, Tasks, by_subtopology};
-pub use topics::{Status, StatusCode};
-pub use topology::{CopartitionGroup, InternalTopic, Subtopology, Topology};
 
 use topics::ConfiguredTopology;
 
@@ -54,33 +53,6 @@ pub(crate) const STREAMS: &str = "streams";
 
 /// The epoch of a new group. The first member bumps it to 2.
 const FIRST_EPOCH: i32 = 1;
-
-/// Kafka's `StreamsGroupState`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum StreamsGroupState {
-    Empty,
-    /// Topics are missing, or do not fit the topology.
-    NotReady,
-    /// The target assignment is older than the group's epoch.
-    Assigning,
-    /// Some members have not reached their target assignment.
-    Reconciling,
-    Stable,
-}
-
-impl StreamsGroupState {
-    /// The name on the wire.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::NotReady => "NotReady",
-            Self::Assigning => "Assigning",
-            Self::Reconciling => "Reconciling",
-            Self::Stable => "Stable",
-        }
-    }
-}
 
 #[derive(Clone, Debug)]
 pub(crate) struct StreamsGroup {

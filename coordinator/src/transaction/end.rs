@@ -8,9 +8,9 @@ use ottla_protocol::model::{Now, ProducerEpoch, ProducerId};
 
 use super::defects::PlantedBug;
 use super::reply::TransactionError;
-use super::request::{Action, EndRequest, EndVersion, MarkersAction};
+use super::request::{Action, EndRequest, MarkersAction};
 use super::shard::{TransactionEffects, TransactionShard};
-use super::state::{Transaction, TransactionState};
+use super::state::{EndVersion, Transaction, TransactionState};
 use crate::shard::{Producer, TransactionResult};
 
 /// The effect of an EndTxn request.

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_protocol::model::{ProducerEpoch, ProducerId, Timestamp};
 
-use super::request::EndVersion;
-use super::state::{Partitions, Transaction, TransactionState};
+use super::state::{EndVersion, Partitions, Transaction, TransactionState};
 use crate::fields::{FieldReader, RecordError, put_text, put_varint};
 use crate::shard::{Producer, ShardRecord};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_protocol::model::ProducerId;
 
-use super::state::Partitions;
+use super::state::{EndVersion, Partitions};
 use crate::shard::{Producer, ReplyToken, TransactionResult};
 
 /// An input to a shard. Requests carry the token for their reply.
@@ -64,15 +64,6 @@ pub struct EndRequest {
     pub version: EndVersion,
     /// An unused producer id. Needed only if [`Producer::is_epoch_exhausted`] is true.
     pub fresh_id: Option<ProducerId>,
-}
-
-/// Whether ending a transaction bumps the producer's epoch.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum EndVersion {
-    /// The producer keeps its epoch (EndTxn v0-4).
-    SameEpoch,
-    /// The producer gets a new epoch (EndTxn v5, KIP-890).
-    NewEpoch,
 }
 
 /// Empty filters match everything.

@@ -9,11 +9,19 @@ use std::time::Duration;
 use ottla_protocol::model::{Now, ProducerEpoch, ProducerId, Timestamp};
 
 use super::defects::PlantedBug;
-use super::request::EndVersion;
 use crate::shard::{Producer, TransactionResult};
 
 /// Partitions by topic.
 pub type Partitions = BTreeMap<Arc<str>, BTreeSet<i32>>;
+
+/// Whether ending a transaction bumps the producer's epoch.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum EndVersion {
+    /// The producer keeps its epoch (EndTxn v0-4).
+    SameEpoch,
+    /// The producer gets a new epoch (EndTxn v5, KIP-890).
+    NewEpoch,
+}
 
 /// The persisted states of a transactional id, with Kafka's names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -6,18 +6,18 @@
 use std::sync::Arc;
 
 use super::heartbeat::{fenced, unknown_instance};
-use super::member::{ClassicMetadata, MemberMetadata, MemberState};
-use super::migration_policy::{MigrationPolicy, STREAMS_PROTOCOL};
-use super::partitions::{Partitions, TopicIdPartition, by_topic};
 use super::reconcile::MemberReport;
 use super::{ConsumerGroup, ConsumerMember};
 use crate::group::classic::{CONSUMER_PROTOCOL_TYPE, StepContext};
 use crate::group::consumer_protocol::{NamedPartitions, Subscription, write_assignment};
 use crate::group::members::millis;
+use crate::group::model::consumer_member::{ClassicMetadata, MemberMetadata, MemberState};
+use crate::group::model::partitions::{Partitions, TopicIdPartition, by_topic};
 use crate::group::reply::{GroupError, JoinReply, LeftMember, SyncReply};
 use crate::group::request::{
     HeartbeatRequest, JoinRequest, LeavingMember, MemberIdRule, Protocol, SyncRequest,
 };
+use crate::group::settings::migration_policy::{MigrationPolicy, STREAMS_PROTOCOL};
 use crate::group::timers::TimerKind;
 use crate::metadata::MetadataImage;
 

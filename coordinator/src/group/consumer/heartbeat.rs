@@ -7,8 +7,6 @@ use std::sync::Arc;
 
 use ottla_protocol::model::kafka_uuid_text;
 
-use super::member::{ConsumerMember, CurrentAssignment, MemberMetadata, MemberState};
-use super::partitions::Partitions;
 use super::reconcile::MemberReport;
 use super::record::ConsumerChange;
 use super::regex::compile_regex;
@@ -16,6 +14,10 @@ use super::{Assignor, ConsumerGroup};
 use crate::group::classic::StepContext;
 use crate::group::heartbeat_interval::next_interval;
 use crate::group::join::NAME_MAX;
+use crate::group::model::consumer_member::{
+    ConsumerMember, CurrentAssignment, MemberMetadata, MemberState,
+};
+use crate::group::model::partitions::Partitions;
 use crate::group::reply::{ConsumerReply, GroupError, GroupRejection};
 use crate::group::request::ConsumerHeartbeat;
 use crate::group::settings::ConsumerSettings;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use super::ConsumerGroup;
 use super::heartbeat::{STATIC_LEAVE_EPOCH, fenced, unknown_instance};
-use super::member::{CurrentAssignment, MemberState};
-use super::partitions::OwnedPartitions;
 use super::record::{ConsumerChange, GroupEpoch, TargetEpoch};
 use super::target::metadata_hash;
 use crate::group::classic::StepContext;
 use crate::group::members::millis;
+use crate::group::model::consumer_member::{CurrentAssignment, MemberState};
+use crate::group::model::partitions::OwnedPartitions;
 use crate::group::reply::GroupRejection;
 use crate::group::request::ConsumerHeartbeat;
 use crate::group::timers::TimerKind;

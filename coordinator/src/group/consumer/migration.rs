@@ -8,17 +8,19 @@ use std::sync::Arc;
 use ottla_protocol::model::Timestamp;
 
 use super::classic_members::{with_topic_ids, with_topic_names};
-use super::member::{ClassicMetadata, CurrentAssignment, MemberMetadata, MemberState};
-use super::migration_policy::STREAMS_PROTOCOL;
-use super::partitions::Partitions;
 use super::record::{ConsumerChange, GroupEpoch, TargetEpoch};
 use super::{ConsumerGroup, ConsumerMember, FIRST_EPOCH};
 use crate::group::classic::{
     CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState, Member, StepContext,
 };
 use crate::group::consumer_protocol::{Assignment, Subscription, write_assignment};
+use crate::group::model::consumer_member::{
+    ClassicMetadata, CurrentAssignment, MemberMetadata, MemberState,
+};
+use crate::group::model::partitions::Partitions;
 use crate::group::reply::{GroupError, JoinReply, Reply, SyncReply};
 use crate::group::settings::GroupSettings;
+use crate::group::settings::migration_policy::STREAMS_PROTOCOL;
 use crate::metadata::MetadataImage;
 
 /// Assignors that clients ship with. Their members need nothing but partitions, although an assignment may

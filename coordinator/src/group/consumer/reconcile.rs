@@ -11,11 +11,11 @@ use std::sync::Arc;
 use ottla_protocol::model::Uuid;
 
 use super::ConsumerGroup;
-use super::member::{CurrentAssignment, MemberState};
-use super::partitions::{OwnedPartitions, Partitions, TopicIdPartition};
 use super::record::ConsumerChange;
 use crate::group::classic::StepContext;
 use crate::group::members::millis;
+use crate::group::model::consumer_member::{CurrentAssignment, MemberState};
+use crate::group::model::partitions::{OwnedPartitions, Partitions, TopicIdPartition};
 use crate::group::timers::TimerKind;
 use crate::metadata::MetadataImage;
 

@@ -20,11 +20,13 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 use ottla_protocol::model::{Timestamp, Uuid};
 
-use super::member::{ClassicMetadata, CurrentAssignment, MemberMetadata, MemberState};
-use super::partitions::{OwnedPartitions, Partitions, TopicIdPartition, by_topic};
 use crate::fields::{
     FieldReader, RecordError, put_compact_optional_text, put_compact_text, put_text, put_varint,
 };
+use crate::group::model::consumer_member::{
+    ClassicMetadata, CurrentAssignment, MemberMetadata, MemberState,
+};
+use crate::group::model::partitions::{OwnedPartitions, Partitions, TopicIdPartition, by_topic};
 use crate::group::request::Protocol;
 use crate::shard::ShardRecord;
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::member::MemberMetadata;
+use crate::group::model::consumer_member::MemberMetadata;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Subscriptions {

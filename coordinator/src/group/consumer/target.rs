@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::assignors::{PartitionCounts, Subscriber};
 use super::heartbeat::preferred_assignor;
 use super::interval::has_elapsed;
-use super::member::MemberMetadata;
 use super::record::{ConsumerChange, GroupEpoch, TargetEpoch, truncate_to_fit};
 use super::{ConsumerGroup, ConsumerMember};
+use crate::group::assignors::{PartitionCounts, Subscriber};
 use crate::group::classic::StepContext;
+use crate::group::model::consumer_member::MemberMetadata;
 use crate::metadata::MetadataImage;
 
 impl ConsumerGroup {

@@ -14,18 +14,9 @@ use ottla_protocol::model::{TopicName, Uuid};
 use super::record::AUTO_RESET_OFFSET;
 use super::{InitializedTopics, InitializingTopics, ShareChange, ShareGroup, StatePartitions};
 use crate::group::classic::StepContext;
+use crate::group::model::share::{ShareStartOffsets, ShareStateInit};
 use crate::group::reply::GroupError;
 use crate::metadata::MetadataImage;
-
-/// Partitions by topic, each with its start offset; -1 to use `share.auto.offset.reset`.
-pub type ShareStartOffsets = Vec<(Uuid, TopicName, Vec<(i32, i64)>)>;
-
-/// A state initialization to send to the share coordinators.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ShareStateInit {
-    pub state_epoch: i32,
-    pub partitions: ShareStartOffsets,
-}
 
 /// Marks a partition as initializing at a start offset.
 fn add_initializing(

@@ -21,6 +21,7 @@ use crate::fields::{
     FieldReader, RecordError, put_compact_optional_text, put_compact_text, put_text, put_varint,
 };
 use crate::group::consumer::{Partitions, TargetEpoch, wire};
+use crate::group::model::share::ShareMemberMetadata;
 use crate::shard::ShardRecord;
 
 const MEMBER: i16 = 10;
@@ -36,16 +37,6 @@ const VERSION: i16 = 0;
 const STARTS_TAG: usize = 10_000;
 /// Topic id, partition, offset.
 const START_SIZE: usize = 16 + 4 + 8;
-
-/// The metadata that a member sends in its heartbeats.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ShareMemberMetadata {
-    pub rack_id: Option<Arc<str>>,
-    pub client_id: Arc<str>,
-    /// As Java writes an address: `/127.0.0.1`.
-    pub client_host: Arc<str>,
-    pub topics: BTreeSet<Arc<str>>,
-}
 
 /// A member's epochs and assigned partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -332,7 +323,7 @@ fn read_start(states: &mut StatePartitions, mut field: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::group::record::RecordKey;
+    use crate::group::record_key::RecordKey;
 
     /// Compares with records written by Kafka 4.4 (`__consumer_offsets-4`).
     #[test]

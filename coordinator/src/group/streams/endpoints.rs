@@ -5,18 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::member::{StreamsMember, UserEndpoint};
-use super::tasks::{TaskId, by_subtopology};
 use super::{StreamsGroup, Topology};
+use crate::group::model::streams_member::StreamsMember;
+use crate::group::model::tasks::{TaskId, by_subtopology};
+use crate::group::reply::EndpointTasks;
 use crate::metadata::MetadataImage;
-
-/// One member's endpoint and its tasks' source partitions. Members of one instance have the same endpoint.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct EndpointTasks {
-    pub endpoint: UserEndpoint,
-    pub active: BTreeMap<Arc<str>, Vec<i32>>,
-    pub standby: BTreeMap<Arc<str>, Vec<i32>>,
-}
 
 impl StreamsGroup {
     /// The entries of all members that have an endpoint.

@@ -5,22 +5,21 @@
 //!
 //! Invariant: a rejected request changes nothing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::member::{CurrentTasks, StreamsMetadata, TaskOffsets, UserEndpoint};
-use super::record::{Pairs, StreamsChange, StreamsEpoch};
-use super::settings::StreamsGroupSettings;
-use super::tasks::{TaskAssignment, TaskId, Tasks};
-use super::topics::{ConfiguredTopology, Status, StatusCode, configure};
-use super::topology::{InternalTopic, Topology};
-use super::{EndpointTasks, StreamsGroup, StreamsMember};
+use super::record::{StreamsChange, StreamsEpoch};
+use super::topics::{ConfiguredTopology, configure};
+use super::{StreamsGroup, StreamsMember};
 use crate::group::classic::StepContext;
 use crate::group::consumer::metadata_hash;
 use crate::group::heartbeat_interval::next_interval;
 use crate::group::join::NAME_MAX;
-use crate::group::reply::{GroupError, GroupRejection};
+use crate::group::model::streams_member::{CurrentTasks, StreamsMetadata, TaskOffsets};
+use crate::group::model::tasks::{TaskAssignment, TaskId, Tasks};
+use crate::group::model::topology::Topology;
+use crate::group::reply::{GroupError, GroupRejection, Status, StatusCode, StreamsReply};
+use crate::group::request::StreamsHeartbeat;
+use crate::group::settings::streams::{Pairs, StreamsGroupSettings};
 use crate::group::timers::TimerKind;
 
 /// The member epoch in a request to join.
@@ -28,58 +27,6 @@ const JOIN_EPOCH: i32 = 0;
 /// The member epochs in a request to leave: for good, or temporarily as a static member.
 const LEAVE_EPOCH: i32 = -1;
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
-
-/// A StreamsGroupHeartbeat request. `None` means unchanged since the last heartbeat.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub struct StreamsHeartbeat {
-    pub group_id: Arc<str>,
-    pub member_id: Arc<str>,
-    /// 0 joins, -1 leaves, and -2 is a static member's temporary leave.
-    pub member_epoch: i32,
-    /// The epoch of the endpoint mapping that the member last received.
-    pub endpoint_epoch: i32,
-    pub instance_id: Option<Arc<str>>,
-    pub rack_id: Option<Arc<str>>,
-    /// -1 if it has not changed.
-    pub rebalance_timeout_ms: i32,
-    pub topology: Option<Arc<Topology>>,
-    /// The member's tasks. Either all three lists are set, or none.
-    pub active: Option<Tasks>,
-    pub standby: Option<Tasks>,
-    pub warmup: Option<Tasks>,
-    pub process_id: Option<Arc<str>>,
-    pub user_endpoint: Option<UserEndpoint>,
-    pub client_tags: Option<BTreeMap<Arc<str>, Arc<str>>>,
-    /// The current offsets and end offsets of the tasks' state.
-    pub offsets: Option<Vec<(TaskId, i64)>>,
-    pub end_offsets: Option<Vec<(TaskId, i64)>>,
-    /// Requests the shutdown of the whole application.
-    pub shutdown_application: bool,
-    pub client_id: Arc<str>,
-    pub client_host: Arc<str>,
-    /// Whether the client understands the status for missing tags (v1).
-    pub supports_missing_tags: bool,
-}
-
-/// The reply to a StreamsGroupHeartbeat.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StreamsReply {
-    pub member_id: Arc<str>,
-    pub member_epoch: i32,
-    /// Zero for a leaving member.
-    pub heartbeat_interval: Duration,
-    pub task_offset_interval: Duration,
-    /// `None` for a leaving member.
-    pub acceptable_recovery_lag: Option<i64>,
-    pub status: Vec<Status>,
-    /// The member's full assignment; `None` if unchanged.
-    pub tasks: Option<TaskAssignment>,
-    pub endpoint_epoch: i32,
-    /// `None` if the member has the current mapping.
-    pub endpoints: Option<Vec<EndpointTasks>>,
-    /// Topics that the broker must create with the client's permissions.
-    pub missing_topics: Vec<InternalTopic>,
-}
 
 fn invalid(message: impl Into<String>) -> GroupRejection {
     GroupRejection::new(GroupError::InvalidRequest, message)

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::heartbeat::{STATIC_LEAVE_EPOCH, StreamsHeartbeat, StreamsReply};
-use super::member::{CurrentTasks, StreamsMemberState};
+use super::heartbeat::STATIC_LEAVE_EPOCH;
 use super::record::{StreamsChange, StreamsEpoch};
 use super::{HeldTasks, StreamsGroup};
 use crate::group::classic::StepContext;
 use crate::group::consumer::TargetEpoch;
 use crate::group::events;
 use crate::group::members::millis;
-use crate::group::reply::GroupRejection;
+use crate::group::model::streams_member::{CurrentTasks, StreamsMemberState};
+use crate::group::reply::{GroupRejection, StreamsReply};
+use crate::group::request::StreamsHeartbeat;
 use crate::group::timers::TimerKind;
 
 impl StreamsGroup {

@@ -5,46 +5,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::member::{StreamsMember, StreamsMetadata, TaskOffsets};
-use super::settings::StreamsSettings;
-use super::tasks::{TaskAssignment, TaskId};
-use super::topology::{InternalTopic, Subtopology, Topology};
-use super::{STREAMS, StreamsGroup, StreamsGroupState, TaskAssignor};
-use crate::group::reply::{GroupError, ListedGroup};
+use super::{STREAMS, StreamsGroup};
+use crate::group::model::streams_member::StreamsMember;
+use crate::group::model::tasks::TaskId;
+use crate::group::model::topology::{InternalTopic, Subtopology, Topology};
+use crate::group::reply::{
+    DescribedStreamsGroup, DescribedStreamsMember, DescribedSubtopology, GroupError, ListedGroup,
+};
 use crate::group::request::{CommitTopic, FetchOffsetsRequest, MissingGroup, OffsetCommitRequest};
+use crate::group::settings::streams::StreamsSettings;
 use crate::metadata::MetadataImage;
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DescribedStreamsGroup {
-    pub state: StreamsGroupState,
-    pub epoch: i32,
-    pub target_epoch: i32,
-    /// The assignor that will compute the next assignment.
-    pub assignor: TaskAssignor,
-    pub topology_epoch: i32,
-    pub subtopologies: Vec<DescribedSubtopology>,
-    pub members: Vec<DescribedStreamsMember>,
-}
-
-/// A subtopology. Internal topics show their required partition counts, once those are known.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DescribedSubtopology {
-    pub id: Arc<str>,
-    pub source_topics: Vec<Arc<str>>,
-    pub repartition_sinks: Vec<Arc<str>>,
-    pub repartition_sources: Vec<InternalTopic>,
-    pub changelog_topics: Vec<InternalTopic>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DescribedStreamsMember {
-    pub member_id: Arc<str>,
-    pub member_epoch: i32,
-    pub metadata: StreamsMetadata,
-    pub offsets: TaskOffsets,
-    pub assigned: TaskAssignment,
-    pub target: TaskAssignment,
-}
 
 impl StreamsGroup {
     pub(crate) fn listed(&self) -> ListedGroup {

@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::StreamsGroup;
-use super::member::{CurrentTasks, StreamsMember, StreamsMemberState};
 use super::record::StreamsChange;
-use super::tasks::{HeldTasks, TaskAssignment, TaskId, Tasks};
 use crate::group::classic::StepContext;
 use crate::group::members::millis;
+use crate::group::model::streams_member::{CurrentTasks, StreamsMember, StreamsMemberState};
+use crate::group::model::tasks::{HeldTasks, TaskAssignment, TaskId, Tasks};
 use crate::group::reply::{GroupError, GroupRejection};
 use crate::group::timers::TimerKind;
 

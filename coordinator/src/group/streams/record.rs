@@ -18,13 +18,16 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 use ottla_protocol::model::Timestamp;
 
-use super::member::{CurrentTasks, StreamsMemberState, StreamsMetadata, UserEndpoint};
-use super::tasks::{HeldTasks, TaskAssignment, TaskId, Tasks, by_subtopology};
-use super::topology::{CopartitionGroup, InternalTopic, Subtopology, Topology};
 use crate::fields::{
     FieldReader, RecordError, put_compact_optional_text, put_compact_text, put_text, put_varint,
 };
 use crate::group::consumer::TargetEpoch;
+use crate::group::model::streams_member::{
+    CurrentTasks, StreamsMemberState, StreamsMetadata, UserEndpoint,
+};
+use crate::group::model::tasks::{HeldTasks, TaskAssignment, TaskId, Tasks, by_subtopology};
+use crate::group::model::topology::{CopartitionGroup, InternalTopic, Subtopology, Topology};
+use crate::group::settings::streams::Pairs;
 use crate::shard::ShardRecord;
 
 const GROUP: i16 = 17;
@@ -39,8 +42,6 @@ const VERSION: i16 = 0;
 
 /// The default of an epoch in a tagged field.
 const NO_EPOCH: i32 = -1;
-
-pub(crate) type Pairs = BTreeMap<Arc<str>, Arc<str>>;
 
 /// A group's epoch, and the metadata that applies in that epoch.
 #[derive(Clone, PartialEq, Eq, Debug)]

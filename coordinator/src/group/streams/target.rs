@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::assignor::{MemberSpec, TaskSpec};
-use super::member::TaskOffsets;
 use super::record::StreamsChange;
-use super::settings::StreamsGroupSettings;
-use super::topics::{Status, StatusCode};
 use super::{StreamsGroup, TaskAssignment};
 use crate::group::classic::StepContext;
 use crate::group::consumer::TargetEpoch;
+use crate::group::model::streams_member::TaskOffsets;
+use crate::group::reply::{Status, StatusCode};
+use crate::group::settings::streams::StreamsGroupSettings;
+use crate::group::task_assignor::{MemberSpec, TaskSpec};
 use crate::group::timers::TimerKind;
 
 impl StreamsGroup {

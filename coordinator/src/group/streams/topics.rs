@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::tasks::TaskId;
-use super::topology::{InternalTopic, Subtopology, Topology};
-use crate::group::reply::{GroupError, GroupRejection};
+use crate::group::model::tasks::TaskId;
+use crate::group::model::topology::{InternalTopic, Subtopology, Topology};
+use crate::group::reply::{GroupError, GroupRejection, Status, StatusCode};
 use crate::metadata::MetadataImage;
 
 /// How many names a message lists.
@@ -22,31 +22,6 @@ const TOPIC_VISITS_MAX: usize = 2_000_000;
 const TASK_BYTES: usize = 12;
 /// The size of a subtopology without its name, in each of that record's six lists.
 const SUBTOPOLOGY_BYTES: usize = 20;
-
-/// A status in a heartbeat response. The values are the wire codes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(i8)]
-pub enum StatusCode {
-    StaleTopology = 0,
-    MissingSourceTopics = 1,
-    IncorrectlyPartitionedTopics = 2,
-    MissingInternalTopics = 3,
-    ShutdownApplication = 4,
-    AssignmentDelayed = 5,
-    MissingClientTags = 6,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Status {
-    pub code: StatusCode,
-    pub detail: String,
-}
-
-impl Status {
-    pub(super) fn new(code: StatusCode, detail: impl Into<String>) -> Self {
-        Self { code, detail: detail.into() }
-    }
-}
 
 /// A topology resolved against the cluster's topics.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::group::record::RecordKey;
+use crate::group::record_key::RecordKey;
 
 fn hex(text: &str) -> Vec<u8> {
     let digit = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).unwrap();

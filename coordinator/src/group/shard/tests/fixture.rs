@@ -10,7 +10,8 @@ use ottla_protocol::model::{MonoTime, Now, Timestamp, Uuid};
 use crate::group::classic::{ClassicGroup, GroupState};
 use crate::group::effects::Effects;
 use crate::group::kind::Group;
-use crate::group::record::{GroupValue, OffsetValue, RecordKey};
+use crate::group::record::{GroupValue, OffsetValue};
+use crate::group::record_key::RecordKey;
 use crate::group::reply::{GroupError, JoinReply, Reply, SyncReply};
 use crate::group::request::{
     CommitPartition, CommitTopic, Event, FetchOffsetsRequest, FetchTopic, HeartbeatRequest, Input,

@@ -1,12 +1,14 @@
 //! The `group.streams.*` settings with Kafka's defaults, and their per-group overrides. The broker parses the
 //! configuration.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::TaskAssignor;
-use super::record::Pairs;
+use crate::group::task_assignor::TaskAssignor;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
+
+pub(crate) type Pairs = BTreeMap<Arc<str>, Arc<str>>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamsSettings {
@@ -102,12 +104,12 @@ impl StreamsSettings {
 
 impl StreamsGroupSettings {
     /// The rack-aware tags, split at commas.
-    pub(super) fn tags(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn tags(&self) -> impl Iterator<Item = &str> {
         self.rack_aware_tags.split(',').map(str::trim).filter(|tag| !tag.is_empty())
     }
 
     /// The settings that affect an assignment, as stored in the group's record.
-    pub(super) fn assignment_configs(&self) -> Pairs {
+    pub(crate) fn assignment_configs(&self) -> Pairs {
         let standby = self.standby_replicas.to_string();
         let mut configs = Pairs::from([("num.standby.replicas".into(), standby.into())]);
         let tags: Vec<&str> = self.tags().collect();

@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::tasks::{HeldTasks, TaskAssignment, TaskId, Tasks};
+use super::model::tasks::{HeldTasks, TaskAssignment, TaskId, Tasks};
 
 /// An assignment strategy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

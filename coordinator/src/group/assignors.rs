@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use ottla_protocol::model::Uuid;
 
-use super::partitions::{Partitions, TopicIdPartition};
+use super::model::partitions::{Partitions, TopicIdPartition};
 
 /// The limit of balancing rounds in `uniform`. Partly overlapping subscriptions converge slowly.
 const ROUNDS_MAX: usize = 16;

@@ -59,7 +59,7 @@ pub enum StreamsMemberState {
 }
 
 impl StreamsMemberState {
-    pub(super) const fn code(self) -> i8 {
+    pub(crate) const fn code(self) -> i8 {
         match self {
             Self::Stable => 1,
             Self::Unrevoked => 2,
@@ -68,7 +68,7 @@ impl StreamsMemberState {
         }
     }
 
-    pub(super) const fn from_code(code: i8) -> Self {
+    pub(crate) const fn from_code(code: i8) -> Self {
         match code {
             1 => Self::Stable,
             2 => Self::Unrevoked,
@@ -103,18 +103,18 @@ pub(crate) struct StreamsMember {
 }
 
 impl StreamsMember {
-    pub(super) fn is_reconciled_to(&self, epoch: i32) -> bool {
+    pub(crate) fn is_reconciled_to(&self, epoch: i32) -> bool {
         self.current.state == StreamsMemberState::Stable && self.current.epoch == epoch
     }
 
     /// The member's tasks, including those pending revocation. A task appears once per role.
-    pub(super) fn held_tasks(&self) -> impl Iterator<Item = &TaskId> {
+    pub(crate) fn held_tasks(&self) -> impl Iterator<Item = &TaskId> {
         self.current.assigned.all().chain(self.current.revoking.all())
     }
 
     /// Whether all reported tasks are still reserved for the member. A standby or warm-up task may be active
     /// by now.
-    pub(super) fn still_holds(&self, owned: &TaskAssignment) -> bool {
+    pub(crate) fn still_holds(&self, owned: &TaskAssignment) -> bool {
         let CurrentTasks { assigned, revoking, .. } = &self.current;
         let is_active = |task: &TaskId| {
             assigned.active.contains_key(task) || revoking.active.contains_key(task)

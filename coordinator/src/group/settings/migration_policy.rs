@@ -1,9 +1,9 @@
 //! The policy that controls which groups may migrate between the classic and consumer protocols.
 //!
-//! Kafka Streams groups never may. The conversion itself is in `migration`.
+//! Kafka Streams groups never may. The conversion itself is in `consumer::migration`.
 
 /// The assignor of Kafka Streams, whose members need more than partitions.
-pub(super) const STREAMS_PROTOCOL: &str = "stream";
+pub(crate) const STREAMS_PROTOCOL: &str = "stream";
 
 /// `group.consumer.migration.policy`: which groups with members may change their kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -31,11 +31,11 @@ impl MigrationPolicy {
         .find_map(|(known, policy)| name.eq_ignore_ascii_case(known).then_some(policy))
     }
 
-    pub(super) const fn upgrades(self) -> bool {
+    pub(crate) const fn upgrades(self) -> bool {
         matches!(self, Self::Upgrade | Self::Bidirectional)
     }
 
-    pub(super) const fn downgrades(self) -> bool {
+    pub(crate) const fn downgrades(self) -> bool {
         matches!(self, Self::Downgrade | Self::Bidirectional)
     }
 }

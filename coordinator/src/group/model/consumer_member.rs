@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::partitions::{OwnedPartitions, TopicIdPartition};
-use crate::group::request::Protocol;
 
 /// The metadata that a member sends in its heartbeats.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -28,6 +29,13 @@ pub struct ClassicMetadata {
     pub session_timeout_ms: i32,
     /// In the member's order of preference.
     pub protocols: Vec<Protocol>,
+}
+
+/// A rebalance protocol that a member supports, with its metadata for the leader.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Protocol {
+    pub name: Arc<str>,
+    pub metadata: Bytes,
 }
 
 /// A member's reconciliation state.

@@ -69,14 +69,14 @@ impl HeldTasks {
     }
 
     /// Whether both sets have a task in common, in the same role.
-    pub(super) fn overlaps(&self, owned: &TaskAssignment) -> bool {
+    pub(crate) fn overlaps(&self, owned: &TaskAssignment) -> bool {
         owned.active.iter().any(|task| self.active.contains_key(task))
             || !owned.standby.is_disjoint(&self.standby)
             || !owned.warmup.is_disjoint(&self.warmup)
     }
 
     /// Whether a task is among these in some role.
-    pub(super) fn has(&self, task: &TaskId) -> bool {
+    pub(crate) fn has(&self, task: &TaskId) -> bool {
         self.active.contains_key(task) || self.standby.contains(task) || self.warmup.contains(task)
     }
 }

@@ -1,11 +1,11 @@
 //! The [`Topology`] of a Kafka Streams application as its members send it, and its validation.
 //!
-//! Checks against the cluster's topics are in `topics`.
+//! Checks against the cluster's topics are in `streams::topics`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::group::reply::{GroupError, GroupRejection};
+use crate::group::error::{GroupError, GroupRejection};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
@@ -50,12 +50,12 @@ fn invalid(message: impl Into<String>) -> GroupRejection {
 
 impl Subtopology {
     /// Every topic that its tasks read.
-    pub(super) fn sources(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &Arc<str>> {
         self.source_topics.iter().chain(self.repartition_sources.iter().map(|topic| &topic.name))
     }
 
     /// Resolves a copartition group's indexes to topic names.
-    pub(super) fn copartitioned(&self, group: &CopartitionGroup) -> Option<BTreeSet<Arc<str>>> {
+    pub(crate) fn copartitioned(&self, group: &CopartitionGroup) -> Option<BTreeSet<Arc<str>>> {
         let to_index = |at: &i16| usize::try_from(*at).ok();
         let sources = group.source_topics.iter().map(|at| self.source_topics.get(to_index(at)?));
         let repartition = group
@@ -77,7 +77,7 @@ impl Topology {
     }
 
     /// The subtopology that reads a topic.
-    pub(super) fn reader_of(&self, topic: &str) -> Option<&Arc<str>> {
+    pub(crate) fn reader_of(&self, topic: &str) -> Option<&Arc<str>> {
         let reads = |subtopology: &Subtopology| subtopology.sources().any(|name| **name == *topic);
         self.subtopologies.iter().find(|(_, subtopology)| reads(subtopology)).map(|(id, _)| id)
     }
