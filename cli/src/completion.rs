@@ -141,7 +141,7 @@ fn client_settings(words: &[String]) -> Result<Settings, Failure> {
         timeout: Some(LOOKUP_TIMEOUT),
         ..SettingSources::default()
     };
-    Settings::resolve(&sources, std::env::vars())
+    Settings::resolve(&sources, crate::server::environment())
 }
 
 async fn fetch_names(kind: NameKind, settings: &Settings) -> Result<Vec<String>, Failure> {
