@@ -7,9 +7,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, Parser, Subcommand, ValueEnum};
-use ottla_client::offsets::Isolation;
 
 use crate::acl::AclCommand;
 use crate::bench::BenchCommand;
@@ -32,7 +30,8 @@ use crate::server::{DevArgs, ServeArgs};
 use crate::topic::TopicCommand;
 use crate::txn::TxnCommand;
 use crate::user::UserCommand;
-use crate::{bench, consume, doctor, produce, units};
+use crate::values::parsers::parse_duration;
+use crate::{bench, consume, doctor, produce};
 
 #[derive(Parser, Debug)]
 #[command(
@@ -304,19 +303,6 @@ impl Command {
             Self::Completion(_) | Self::Help(_) | Self::Server(_) => Ok(Report::default()),
         }
     }
-}
-
-/// The value parser of `--isolation`.
-pub(crate) fn isolation_parser() -> impl TypedValueParser<Value = Isolation> {
-    PossibleValuesParser::new(["read-uncommitted", "read-committed"]).map(|name| {
-        if name == "read-committed" { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
-    })
-}
-
-/// The value parser of options that take a duration.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    units::parse_duration(text)
-        .ok_or_else(|| "write a duration such as 500ms, 30s or 2m".to_owned())
 }
 
 #[cfg(test)]

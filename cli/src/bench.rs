@@ -34,6 +34,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::signals::shutdown_signal;
+use crate::values::parsers;
 use crate::{rows, units};
 
 use rate_limit::Window;
@@ -83,10 +84,10 @@ pub(crate) struct BenchArgs {
     #[arg(long = "config", short, value_name = "KEY=VALUE")]
     configs: Vec<String>,
     /// How long to measure
-    #[arg(long, value_name = "SPAN", default_value = "10s", value_parser = crate::args::parse_duration)]
+    #[arg(long, value_name = "SPAN", default_value = "10s", value_parser = parsers::parse_duration)]
     duration: Duration,
     /// How long to run the load before measuring
-    #[arg(long, value_name = "SPAN", default_value = "2s", value_parser = crate::args::parse_duration)]
+    #[arg(long, value_name = "SPAN", default_value = "2s", value_parser = parsers::parse_duration)]
     warm_up: Duration,
     /// Number of rounds
     #[arg(long, default_value_t = 1)]

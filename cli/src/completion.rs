@@ -8,12 +8,11 @@ mod candidates;
 use std::path::Path;
 use std::time::Duration;
 
-use clap::{Args, CommandFactory, ValueEnum};
+use clap::{Args, ValueEnum};
 use ottla_client::{Client, groups, transactions};
 use ottla_config::catalog;
 use ottla_config::key::Scope;
 
-use crate::args::Cli;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::settings::{SettingSources, Settings};
@@ -77,11 +76,10 @@ fn bash_quote(word: &str) -> String {
 }
 
 /// Returns the text for stdout and the exit code. Exit code 3 makes the shell fall back to file completion.
-pub(crate) fn run(args: &CompletionArgs) -> (String, Exit) {
+pub(crate) fn run(args: &CompletionArgs, mut root: clap::Command) -> (String, Exit) {
     let Some((current, before)) = args.words.split_last() else {
         return (args.shell.script().to_owned(), Exit::Ok);
     };
-    let mut root = Cli::command();
     root.build();
     let completion = candidates::complete(&root, before, current);
     let candidates = match completion {

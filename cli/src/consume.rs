@@ -26,6 +26,7 @@ use crate::record::format;
 use crate::select::{self, PartitionSelector};
 use crate::settings::Settings;
 use crate::signals::shutdown_signal;
+use crate::values::parsers;
 use sink::{Flow, Sink, Writer};
 use spans::UnavailablePartitions;
 
@@ -65,7 +66,7 @@ pub(crate) struct ConsumeArgs {
     /// Only records with a header that matches; may be repeated
     #[arg(long, value_name = "NAME=GLOB")]
     header: Vec<String>,
-    #[arg(long, value_parser = crate::args::isolation_parser())]
+    #[arg(long, value_parser = parsers::isolation_parser())]
     isolation: Option<Isolation>,
 }
 

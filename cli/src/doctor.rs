@@ -31,7 +31,8 @@ use serde_json::json;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
-use crate::{rows, security, units};
+use crate::settings::security;
+use crate::{rows, units};
 
 pub(crate) const COLUMNS: &[Column] = &[
     Column::text("STEP", "step"),

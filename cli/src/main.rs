@@ -34,7 +34,6 @@ mod progress;
 mod quota;
 mod record;
 mod rows;
-mod security;
 mod select;
 mod server;
 mod settings;
@@ -48,6 +47,8 @@ mod values;
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
+
+use clap::CommandFactory;
 
 use crate::values::{glob, position, units};
 use args::{Cli, Color, Command, GlobalArgs, ServerCommand};
@@ -72,7 +73,7 @@ fn main() -> ExitCode {
     let served = match &cli.command {
         Command::Help(args) => help::run(args).map(|text| print(&text)).map_err(|f| vec![f]),
         Command::Completion(args) => {
-            let (text, exit) = completion::run(args);
+            let (text, exit) = completion::run(args, Cli::command());
             print(&text);
             Ok(exit)
         }

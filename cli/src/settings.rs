@@ -5,6 +5,7 @@
 //! Invariant: an unknown key is never silently dropped.
 
 mod dialects;
+pub(crate) mod security;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +20,7 @@ use ottla_config::secret::key_part;
 
 use self::dialects::Ignored;
 use crate::failure::Failure;
-use crate::{security, suggest, units};
+use crate::{suggest, units};
 
 const DEFAULT_BOOTSTRAP: &str = "localhost:9092";
 

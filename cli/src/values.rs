@@ -3,5 +3,6 @@
 //! The crate never contacts a broker or prints.
 
 pub(crate) mod glob;
+pub(crate) mod parsers;
 pub(crate) mod position;
 pub(crate) mod units;

@@ -27,6 +27,7 @@ use crate::position::Position;
 use crate::progress::Progress;
 use crate::record::format::RecordFormat;
 use crate::record::json;
+use crate::values::parsers;
 
 #[derive(Args, Debug)]
 pub(crate) struct FindArgs {
@@ -57,7 +58,7 @@ pub(crate) struct ExportArgs {
     #[arg(long, short, value_name = "SPAN")]
     offset: Option<String>,
     /// Omit the records of aborted and open transactions, or mark them in the field "transaction"
-    #[arg(long, value_parser = crate::args::isolation_parser(), default_value = "read-committed")]
+    #[arg(long, value_parser = parsers::isolation_parser(), default_value = "read-committed")]
     isolation: Isolation,
     /// Only this topic of a data directory; internal topics are exported only when named
     #[arg(long, value_name = "TOPIC")]

@@ -15,6 +15,7 @@ use super::find_transaction;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
+use crate::values::parsers;
 use crate::{rows, select};
 
 pub(super) const COLUMNS: &[Column] = &[
@@ -32,7 +33,7 @@ pub(crate) struct HangingArgs {
     /// Topics or patterns with * and ?; all topics by default
     topics: Vec<String>,
     /// Minimum time since the last write; use at least the brokers' transaction.max.timeout.ms
-    #[arg(long, value_name = "SPAN", default_value = "15m", value_parser = crate::args::parse_duration)]
+    #[arg(long, value_name = "SPAN", default_value = "15m", value_parser = parsers::parse_duration)]
     older_than: Duration,
 }
 

@@ -10,6 +10,7 @@ use crate::failure::Failure;
 use crate::glob::Glob;
 use crate::output::{CellKind, Column, Report};
 use crate::rows;
+use crate::values::parsers;
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("TRANSACTIONAL-ID", "transactional_id"),
@@ -30,7 +31,7 @@ pub(crate) struct ListArgs {
     #[arg(long, value_delimiter = ',')]
     state: Vec<String>,
     /// Only transactions that have been open longer than this, such as 5m
-    #[arg(long, value_name = "SPAN", value_parser = crate::args::parse_duration)]
+    #[arg(long, value_name = "SPAN", value_parser = parsers::parse_duration)]
     older_than: Option<std::time::Duration>,
 }
 
