@@ -262,23 +262,7 @@ impl Command {
 
     /// Whether the command is read-only, so that `--watch` can repeat it.
     pub(crate) fn is_read_only(&self) -> bool {
-        let verb = self.name().rsplit(' ').next().unwrap_or_default();
-        [
-            "list",
-            "describe",
-            "offsets",
-            "lag",
-            "get",
-            "info",
-            "health",
-            "quorum",
-            "moves",
-            "apis",
-            "producers",
-            "hanging",
-            "resolve",
-        ]
-        .contains(&verb)
+        is_read_only(self.name())
     }
 
     pub(crate) async fn run(&self, context: &Context) -> Result<Report, Failure> {
@@ -303,6 +287,27 @@ impl Command {
             Self::Completion(_) | Self::Help(_) | Self::Server(_) => Ok(Report::default()),
         }
     }
+}
+
+/// Whether the command with this full name, such as `topic list`, is read-only.
+pub(crate) fn is_read_only(name: &str) -> bool {
+    let verb = name.rsplit(' ').next().unwrap_or_default();
+    [
+        "list",
+        "describe",
+        "offsets",
+        "lag",
+        "get",
+        "info",
+        "health",
+        "quorum",
+        "moves",
+        "apis",
+        "producers",
+        "hanging",
+        "resolve",
+    ]
+    .contains(&verb)
 }
 
 #[cfg(test)]

@@ -1,8 +1,15 @@
 //! `ottla help`: prints a command's help, the client settings, or the whole command tree as JSON.
 //!
-//! The help texts themselves are the doc comments of the arguments.
+//! The help texts themselves are the doc comments of the arguments. Examples are added, and options that do
+//! not apply are hidden, only when help is printed, so that running a command does not pay for it.
+
+mod common_options;
+mod examples;
+
+use std::ffi::OsString;
 
 use clap::CommandFactory;
+use clap::error::ErrorKind;
 use serde_json::{Value, json};
 
 use crate::args::{Cli, HelpArgs};
@@ -23,6 +30,7 @@ pub(crate) fn run(args: &HelpArgs) -> Result<String, Failure> {
             settings::documentation()
         ));
     }
+    let mut root = decorate(root, "");
     let mut command = &mut root;
     for name in &args.command {
         let known: Vec<String> = command
@@ -39,6 +47,33 @@ pub(crate) fn run(args: &HelpArgs) -> Result<String, Failure> {
         })?;
     }
     Ok(command.render_long_help().to_string())
+}
+
+/// If parsing `arguments` ended in help, returns that help with examples and only the options that apply.
+/// Other errors are returned unchanged.
+#[cold]
+pub(crate) fn refine(error: clap::Error, arguments: impl Iterator<Item = OsString>) -> clap::Error {
+    if !matches!(
+        error.kind(),
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+    ) {
+        return error;
+    }
+    let mut root = Cli::command();
+    root.build();
+    decorate(root, "").try_get_matches_from(arguments).err().unwrap_or(error)
+}
+
+/// Prepares the help of a command and its subcommands. `name` is its full name, empty for the root. The tree
+/// must be built, because only then does each command have its own copy of the common options.
+fn decorate(command: clap::Command, name: &str) -> clap::Command {
+    let command = command.mut_subcommands(|sub| {
+        let name = format!("{name} {}", sub.get_name());
+        decorate(sub, name.trim_start())
+    });
+    let notes = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
+    let lines = examples::of(name).join("\n  ");
+    common_options::restrict(command, name).after_help(format!("{notes}Examples:\n  {lines}"))
 }
 
 fn tree(command: &clap::Command) -> Value {
@@ -74,7 +109,37 @@ fn tree(command: &clap::Command) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
+
+    fn help_of(line: &str) -> String {
+        let error = Cli::try_parse_from(line.split(' ')).expect_err("help");
+        refine(error, line.split(' ').map(OsString::from)).to_string()
+    }
+
+    #[test]
+    fn help_shows_examples_and_only_the_options_that_apply() {
+        for (line, shown, hidden) in [
+            ("ottla --help", "recover", "ottla topic delete"),
+            ("ottla serve --help", "ottla serve -c", "Common options"),
+            ("ottla dev -b 3 -h", "--brokers <COUNT>", "--bootstrap-server"),
+            ("ottla log", "ottla log stat", "--bootstrap-server"),
+            ("ottla log stat -h", "--format", "--bootstrap-server"),
+            ("ottla topics ls -h", "--watch", "ottla topic create"),
+            ("ottla topic create -h", "--bootstrap-server", "--watch"),
+            ("ottla consume --help", "Record formats:", "--color"),
+        ] {
+            let text = help_of(line);
+            assert!(text.contains("Examples:") && text.contains(shown), "{line}: {text}");
+            assert!(!text.contains(hidden), "{line}: {text}");
+        }
+    }
+
+    #[test]
+    fn hidden_options_are_still_accepted() {
+        Cli::try_parse_from("ottla serve --timeout 5s --raw -X a=b".split(' ')).expect("valid");
+    }
 
     #[test]
     fn the_tree_has_every_level() {
