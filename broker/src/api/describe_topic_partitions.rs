@@ -16,6 +16,7 @@ use kafka_protocol::messages::{
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage, TopicImage, topic_name};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::PartitionId;
+use ottla_security::acl::Operation;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
@@ -37,12 +38,12 @@ impl ApiHandler for DescribeTopicPartitions {
         let image = ctx.services.metadata.image();
         let max = ctx.services.configuration().broker.fetch.described_partitions_max;
         let max = usize::try_from(max).unwrap_or(usize::MAX);
-        Reply::message(describe(&ctx.services, &image, &request, max))
+        Reply::message(describe(ctx, &image, &request, max))
     }
 }
 
 fn describe(
-    services: &Services,
+    ctx: &RequestContext,
     image: &MetadataImage,
     request: &DescribeTopicPartitionsRequest,
     max: usize,
@@ -69,12 +70,16 @@ fn describe(
     }
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, max.max(1));
     let mut page = Page { topics: Vec::new(), remaining: limit, next: None };
-    for name in names {
+    // Skip hidden topics before paging, or the cursor could name one. Named topics are authorized already.
+    let permissions = ctx.permissions().filter(|_| all);
+    let is_visible =
+        |name: &&str| permissions.as_ref().is_none_or(|it| it.may_topic(Operation::Describe, name));
+    for name in names.into_iter().filter(is_visible) {
         let first = if name == from { first } else { 0 };
         if page.remaining == 0 {
             page.next = Some(cursor(name, 0));
         } else {
-            page.add(services, image, name, first);
+            page.add(&ctx.services, image, name, first);
         }
         if page.next.is_some() {
             break;

@@ -13,6 +13,7 @@ use ottla_harness::blocking::TestCluster;
 use ottla_integration::Client;
 use serde_json::{Value, json};
 
+const CREATE_ACLS: i16 = 30;
 const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 const DESCRIBE_TOPIC_PARTITIONS: i16 = 75;
 
@@ -211,4 +212,26 @@ fn the_broker_limits_a_page_as_well() {
     let response = page(&mut client, &["a"], 2000, &Value::Null);
     assert_eq!(response["Topics"][0]["Partitions"].as_array().unwrap().len(), 2);
     assert_eq!(response["NextCursor"], json!({"TopicName": "a", "PartitionIndex": 2}));
+}
+
+#[test]
+fn the_cursor_skips_topics_that_the_client_may_not_describe() {
+    let cluster = TestCluster::builder()
+        .config("node.id", "0")
+        .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .config("allow.everyone.if.no.acl.found", "true")
+        .topic("a", 1)
+        .topic("hidden", 2)
+        .topic("z", 1)
+        .start_blocking()
+        .unwrap();
+    let mut client = Client::open(cluster.bootstrap());
+    let deny_all = json!({
+        "ResourceType": 2, "ResourceName": "hidden", "ResourcePatternType": 3,
+        "Principal": "User:ANONYMOUS", "Host": "*", "Operation": 2, "PermissionType": 2,
+    });
+    let response = client.call(CREATE_ACLS, 2, &json!({"Creations": [deny_all]}));
+    assert_eq!(response["Results"][0]["ErrorCode"], 0, "{response}");
+    assert_eq!(page(&mut client, &[], 1, &Value::Null)["NextCursor"]["TopicName"], "z");
+    assert_eq!(pages(&mut client, &[], 1), [["a-0"], ["z-0"]]);
 }
