@@ -4,6 +4,8 @@
 //! Invariant: only the broker that deleted a topic's objects removes its entry, because objects that this
 //! metadata does not list may belong to another cluster.
 
+use std::collections::BTreeSet;
+
 use ottla_config::topic::uses_tiered_storage;
 use ottla_protocol::model::Uuid;
 
@@ -37,7 +39,9 @@ impl Command for CompleteRemoteDeletion {
     type Reply = usize;
 
     fn decide(self, image: &MetadataImage, _context: &mut DecideContext<'_>) -> Decision<usize> {
-        let known = self.topics.into_iter().filter(|id| image.remote_deletions().contains_key(id));
+        // A second record for the same topic could not be applied.
+        let topics: BTreeSet<Uuid> = self.topics.into_iter().collect();
+        let known = topics.into_iter().filter(|id| image.remote_deletions().contains_key(id));
         let records: Vec<_> =
             known.map(|topic_id| MetadataRecord::TierCleared { topic_id }).collect();
         let reply = records.len();

@@ -106,3 +106,13 @@ fn a_remote_deletion_is_tracked_until_it_completes() {
     assert!(cluster.image.remote_deletions().is_empty());
     cluster.check_replay();
 }
+
+#[test]
+fn a_repeated_topic_id_completes_one_deletion() {
+    let mut cluster = Cluster::with_settings(1, &ENABLED);
+    create(&mut cluster, &[("remote.storage.enable", "true")]);
+    let id = cluster.image.topic("t").unwrap().id;
+    cluster.run(DeleteTopics { topics: vec![TopicToDelete::by_name("t")] });
+    assert_eq!(cluster.run(CompleteRemoteDeletion { topics: vec![id, id] }), 1);
+    cluster.check_replay();
+}
