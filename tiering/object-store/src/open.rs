@@ -2,10 +2,12 @@
 //!
 //! No request is sent to the store.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::Uri;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
@@ -94,10 +96,12 @@ pub fn open(
 }
 
 fn is_remote_plaintext(endpoint: &str) -> bool {
-    let host = endpoint.strip_prefix("http://");
-    host.is_some_and(|host| {
-        !["127.", "localhost", "[::1]"].iter().any(|local| host.starts_with(local))
-    })
+    let is_loopback = |host: &str| {
+        let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.is_loopback())
+    };
+    endpoint.starts_with("http://")
+        && !endpoint.parse::<Uri>().is_ok_and(|uri| uri.host().is_some_and(is_loopback))
 }
 
 fn env_var(name: &str) -> Option<String> {
@@ -266,5 +270,21 @@ impl StoreBuilder<'_> {
         let error = map_store_error(error, &self.address.location, "");
         let hint = self.address.location.provider.credentials_hint();
         StoreError::new(StoreErrorKind::InvalidConfig, error.cause, hint)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_loopback_host_is_local() {
+        for host in ["localhost", "localhost:9000/path", "127.0.0.2:9000", "[::1]:9000"] {
+            assert!(!is_remote_plaintext(&format!("http://{host}")), "{host}");
+        }
+        for host in ["localhost.example.com", "127.example.com", "localhost@example.com"] {
+            assert!(is_remote_plaintext(&format!("http://{host}")), "{host}");
+        }
+        assert!(!is_remote_plaintext("https://example.com"));
     }
 }
