@@ -70,8 +70,12 @@ impl DirectoryFailures {
     /// Handles failures until the broker stops or has to halt.
     pub async fn run(self, halt: Halt, StartupFailures(early): StartupFailures) {
         let mut stopping = self.stopping.clone();
-        if !early.is_empty() {
-            self.report(early).await;
+        if !early.is_empty()
+            && let Some(reason) = self.report(early).await
+        {
+            tracing::error!(reason, "the broker is halting");
+            halt.send_replace(Some(reason));
+            return;
         }
         loop {
             tokio::select! {
