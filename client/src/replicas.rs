@@ -99,6 +99,17 @@ pub async fn list_reassignments(client: &Client) -> Result<Vec<OngoingReassignme
     let response = client
         .send_to_controller::<ListPartitionReassignmentsRequest>(build, wrong_controller)
         .await?;
+    ongoing_reassignments(response)
+}
+
+fn ongoing_reassignments(
+    response: ListPartitionReassignmentsResponse,
+) -> Result<Vec<OngoingReassignment>, ClientError> {
+    let code = ErrorCode::from_code(response.error_code);
+    if !code.is_none() {
+        let message = response.error_message.filter(|it| !it.is_empty()).map(|it| it.to_string());
+        return Err(ClientError::Rejected { what: "reassignments".to_owned(), code, message });
+    }
     let ids = |nodes: Vec<kafka_protocol::messages::BrokerId>| {
         nodes.into_iter().map(|node| node.0).collect::<Vec<i32>>()
     };
@@ -152,6 +163,15 @@ pub async fn elect(
     let wrong_controller = |response: &ElectLeadersResponse| is_not_controller(response.error_code);
     let response =
         client.send_to_controller::<ElectLeadersRequest>(build, wrong_controller).await?;
+    election_outcomes(response)
+}
+
+fn election_outcomes(response: ElectLeadersResponse) -> Result<Vec<PartitionOutcome>, ClientError> {
+    let code = ErrorCode::from_code(response.error_code);
+    // A response that lists partitions repeats the error for each of them.
+    if !code.is_none() && response.replica_election_results.is_empty() {
+        return Err(ClientError::rejected("leader election", code));
+    }
     let outcomes = response.replica_election_results.into_iter().flat_map(|topic| {
         let name = topic.topic.to_string();
         topic.partition_result.into_iter().map(move |partition| PartitionOutcome {
@@ -233,4 +253,18 @@ pub async fn remove_voter(
         .await?;
     let message = response.error_message.map(|message| message.to_string());
     Ok((ErrorCode::from_code(response.error_code), message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_top_level_error_is_not_an_empty_result() {
+        let code = ErrorCode::ClusterAuthorizationFailed;
+        let listed = ListPartitionReassignmentsResponse::default().with_error_code(code.code());
+        assert_eq!(ongoing_reassignments(listed).unwrap_err().code(), code.name());
+        let elected = ElectLeadersResponse::default().with_error_code(code.code());
+        assert_eq!(election_outcomes(elected).unwrap_err().code(), code.name());
+    }
 }
