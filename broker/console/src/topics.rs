@@ -95,7 +95,7 @@ impl ListArgs {
             let by_number = if is_descending { by_number.reverse() } else { by_number };
             by_number.then(by_name)
         });
-        rows.into_iter().skip(self.page * PAGE_ROWS).take(PAGE_ROWS).collect()
+        rows.into_iter().skip(self.page.saturating_mul(PAGE_ROWS)).take(PAGE_ROWS).collect()
     }
 }
 
@@ -252,6 +252,7 @@ mod tests {
         assert_eq!(names("-size", 0), "cab");
         assert_eq!(names("-name", 0), "cba");
         assert_eq!(names("name", 1), "");
+        assert_eq!(names("name", usize::MAX / 2 + 1), "");
         let listing = ListArgs { find: "ORD".to_owned(), ..ListArgs::default() };
         assert!(listing.matches("my-orders") && !listing.matches("others"));
     }
