@@ -143,6 +143,7 @@ impl AuditWriter {
     }
 
     async fn write(&mut self, lines: &mut Vec<String>, parts: &WriterParts, stop: &mut StopSignal) {
+        let count = lines.len();
         let lost = self.lost.load(Ordering::Relaxed);
         if lost > self.lost_reported {
             let written = LineBuilder { node: self.node.0, at: self.clock.now().wall };
@@ -151,7 +152,6 @@ impl AuditWriter {
                 "audit log lines were lost: the destination is too slow"
             );
             lines.push(written.lost(lost - self.lost_reported));
-            self.lost_reported = lost;
         }
         if lines.is_empty() {
             return;
@@ -168,12 +168,19 @@ impl AuditWriter {
                 topic.append(lines, stop).await
             }
         };
+        self.record_write(written, count, lost);
+        lines.clear();
+    }
+
+    /// Accounts for a write of `count` queued lines. The `lost` lines before it count as reported only if it
+    /// succeeded.
+    fn record_write(&mut self, written: Result<(), String>, count: usize, lost: u64) {
         if let Err(error) = written {
-            let count = lines.len();
             tracing::error!(error, lines = count, "cannot write the audit log");
             self.lost.fetch_add(count as u64, Ordering::Relaxed);
+        } else {
+            self.lost_reported = lost;
         }
-        lines.clear();
     }
 }
 
@@ -271,5 +278,22 @@ impl Topic<'_> {
             .with_acks(-1)
             .with_timeout_ms(millis)
             .with_topic_data(vec![topic]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::platform::clock::ManualClock;
+
+    #[test]
+    fn lost_lines_stay_unreported_until_a_write_succeeds() {
+        let clock: Clock = Arc::new(ManualClock::default());
+        let (lines, lost) = (mpsc::channel(1).1, Arc::new(AtomicU64::new(5)));
+        let mut writer = AuditWriter::new(OpenSink::Stderr, lines, lost, (NodeId(0), &clock));
+        writer.record_write(Err("the disk is full".to_owned()), 2, 5);
+        assert_eq!((writer.lost.load(Ordering::Relaxed), writer.lost_reported), (7, 0));
+        writer.record_write(Ok(()), 1, 7);
+        assert_eq!((writer.lost.load(Ordering::Relaxed), writer.lost_reported), (7, 7));
     }
 }
