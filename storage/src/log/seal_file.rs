@@ -23,6 +23,8 @@ pub(super) struct SealFile {
     end: u64,
     truncation: Option<Truncation>,
     pub(super) compacted: CompactedBounds,
+    /// The bounds that the file is known to cover. `compacted` may be ahead of them.
+    compacted_written: CompactedBounds,
     /// The checksums of the current epoch checkpoint and of its pending replacement.
     pub(super) epoch_crcs: [Option<u32>; 2],
     epochs_from: Option<Offset>,
@@ -65,6 +67,7 @@ impl SealFile {
             exists,
             end: end as u64,
             compacted: seals.compacted,
+            compacted_written: seals.compacted,
             epoch_crcs: seals.epoch_crcs,
             epochs_from: seals.epochs_from,
             ..Self::default()
@@ -96,11 +99,12 @@ impl SealFile {
             within: self.compacted.within.max(bounds.within),
             between: self.compacted.between.max(bounds.between),
         };
-        if all == self.compacted {
+        if all == self.compacted_written {
             return Ok(None);
         }
         let file = self.append(dir, &seal::encode_compacted(all))?;
         self.compacted = all;
+        self.compacted_written = all;
         Ok(Some(file))
     }
 
@@ -159,6 +163,7 @@ impl SealFile {
             bases.iter().flat_map(|base| seal::encode_truncation(*base, at)).collect();
         let file = (!records.is_empty()).then(|| self.append(dir, &records)).transpose()?;
         self.compacted.truncate(at);
+        self.compacted_written.truncate(at);
         self.track_truncation(at, recovery_point);
         Ok(file)
     }
@@ -266,5 +271,29 @@ impl SealFile {
         dir.fs.rename(&dir.root.join(TMP_FILE), &dir.root.join(SEGMENT_SEALS))?;
         (self.end, self.exists) = (end, true);
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fs::OsFileSystem;
+    use crate::handles::{HandleCache, PageCacheTrust};
+
+    #[test]
+    fn compaction_writes_bounds_that_a_gap_raised_in_memory() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = PartitionDir {
+            cache: PageCacheTrust::Trusted,
+            fs: Arc::new(OsFileSystem::new()),
+            root: root.path().into(),
+            handles: Arc::new(HandleCache::new(8)),
+        };
+        let mut file = SealFile::default();
+        file.record_gap(Offset(20));
+        let bounds = CompactedBounds { within: Offset(10), between: Offset::ZERO };
+        assert!(file.record_compaction(&dir, bounds).unwrap().is_some());
+        assert_eq!(SealFile::load(&dir).unwrap().0.compacted.within, Offset(20));
+        assert!(file.record_compaction(&dir, bounds).unwrap().is_none(), "written once");
     }
 }
