@@ -226,7 +226,7 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<Report, Failure>
     };
     let alive = view.brokers.iter().any(|broker| broker.id == args.id);
     let sizes = admin::replica_sizes(&client, &view).await.partition_sizes(&view);
-    let plan: Vec<Reassignment> = plan::rebalance(&view, &sizes, &[args.id], usize::MAX)
+    let plan: Vec<Reassignment> = plan::rebalance(&view, &sizes, &[args.id], &[], usize::MAX)
         .into_iter()
         .filter(|step| step.from.contains(&args.id) && !step.to.contains(&args.id))
         .collect();

@@ -5,7 +5,8 @@
 pub(crate) mod plan;
 
 use clap::{Args, Subcommand};
-use ottla_client::metadata::PartitionView;
+use ottla_client::configs::{self, Resource};
+use ottla_client::metadata::{ClusterView, PartitionView};
 use ottla_client::offsets::Partition;
 use ottla_client::replicas::{self, ElectionType, PartitionOutcome};
 use ottla_client::{Client, admin};
@@ -355,12 +356,27 @@ async fn move_to(context: &Context, args: &MoveArgs) -> Result<Report, Failure> 
     Ok(if done { report.note(note) } else { report })
 }
 
+/// The brokers with `cordoned.log.dirs=*`. A broker whose configs cannot be read counts as not cordoned.
+async fn cordoned_brokers(client: &Client, view: &ClusterView) -> Vec<i32> {
+    let mut cordoned = Vec::new();
+    for broker in &view.brokers {
+        let resource = Resource::Broker(Some(broker.id));
+        let entries = configs::describe(client, &resource).await.unwrap_or_default();
+        let entry = entries.iter().find(|entry| entry.name == "cordoned.log.dirs");
+        if entry.is_some_and(|entry| entry.value.as_deref() == Some("*")) {
+            cordoned.push(broker.id);
+        }
+    }
+    cordoned
+}
+
 async fn rebalance(context: &Context, args: &RebalanceArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let view = client.metadata(None).await?;
     let max_moves = args.max_moves.unwrap_or(usize::MAX);
     let sizes = admin::replica_sizes(&client, &view).await.partition_sizes(&view);
-    let steps = plan::rebalance(&view, &sizes, &args.exclude_broker, max_moves);
+    let cordoned = cordoned_brokers(&client, &view).await;
+    let steps = plan::rebalance(&view, &sizes, &args.exclude_broker, &cordoned, max_moves);
     let mut report = plan_report("partition rebalance", &steps, &sizes);
     if steps.is_empty() {
         return Ok(

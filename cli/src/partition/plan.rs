@@ -33,10 +33,12 @@ fn cost(sizes: &PartitionSizes, partition: &Partition) -> u64 {
 struct BrokerLoads {
     by_broker: BTreeMap<i32, u64>,
     racks: BTreeMap<i32, String>,
+    /// The brokers that get no new replicas.
+    cordoned: Vec<i32>,
 }
 
 impl BrokerLoads {
-    fn new(view: &ClusterView, sizes: &PartitionSizes, excluded: &[i32]) -> Self {
+    fn new(view: &ClusterView, sizes: &PartitionSizes, excluded: &[i32], cordoned: &[i32]) -> Self {
         let usable = view.brokers.iter().filter(|broker| !excluded.contains(&broker.id));
         let mut by_broker: BTreeMap<i32, u64> = usable.map(|broker| (broker.id, 0)).collect();
         for (partition, replicas) in partitions(&view.topics) {
@@ -47,7 +49,11 @@ impl BrokerLoads {
             }
         }
         let rack = |of: &BrokerView| Some((of.id, of.rack.clone()?));
-        Self { by_broker, racks: view.brokers.iter().filter_map(rack).collect() }
+        Self {
+            by_broker,
+            racks: view.brokers.iter().filter_map(rack).collect(),
+            cordoned: cordoned.to_vec(),
+        }
     }
 
     /// Whether `id` shares its rack with one of `others`.
@@ -60,7 +66,10 @@ impl BrokerLoads {
     /// replicas, and then the lowest load.
     fn replacement(&self, leaving: i32, replicas: &[i32]) -> Option<i32> {
         let others: Vec<i32> = replicas.iter().copied().filter(|id| *id != leaving).collect();
-        let free = self.by_broker.iter().filter(|(id, _)| !replicas.contains(id));
+        let free = self
+            .by_broker
+            .iter()
+            .filter(|(id, _)| !replicas.contains(id) && !self.cordoned.contains(id));
         free.min_by_key(|(id, load)| (self.shares_rack(**id, &others), **load, **id))
             .map(|(id, _)| *id)
     }
@@ -87,14 +96,16 @@ fn partitions(topics: &[TopicView]) -> impl Iterator<Item = (Partition, Vec<i32>
 }
 
 /// Moves every replica off `leaving`, then balances load and preferred leaders. At most `max_moves`
-/// partitions change. No plan puts more replicas of a partition into one rack than there were.
+/// partitions change. No plan puts more replicas of a partition into one rack than there were, or a new
+/// replica on a `cordoned` broker.
 pub(crate) fn rebalance(
     view: &ClusterView,
     sizes: &PartitionSizes,
     leaving: &[i32],
+    cordoned: &[i32],
     max_moves: usize,
 ) -> Vec<Reassignment> {
-    let mut load = BrokerLoads::new(view, sizes, leaving);
+    let mut load = BrokerLoads::new(view, sizes, leaving, cordoned);
     let mut steps: BTreeMap<Partition, Reassignment> = BTreeMap::new();
     for (partition, replicas) in partitions(&view.topics) {
         if steps.len() >= max_moves {
@@ -301,12 +312,19 @@ mod tests {
     }
 
     #[test]
+    fn a_cordoned_broker_gets_no_replicas() {
+        let view = view(&[1, 2, 3], &[&[1], &[1], &[1]]);
+        let steps = rebalance(&view, &PartitionSizes::new(), &[], &[2], usize::MAX);
+        assert_eq!(targets(&steps), [(0, vec![3])]);
+    }
+
+    #[test]
     fn a_new_broker_gets_its_share() {
         let view = view(&[1, 2, 3, 4], &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2], &[1, 3, 2]]);
-        let steps = rebalance(&view, &PartitionSizes::new(), &[], usize::MAX);
+        let steps = rebalance(&view, &PartitionSizes::new(), &[], &[], usize::MAX);
         assert_eq!(steps.len(), 3, "{steps:?}");
         assert!(steps.iter().all(|step| step.to.contains(&4)));
-        assert_eq!(rebalance(&view, &PartitionSizes::new(), &[], 1).len(), 1);
+        assert_eq!(rebalance(&view, &PartitionSizes::new(), &[], &[], 1).len(), 1);
     }
 
     #[test]
@@ -315,7 +333,7 @@ mod tests {
         let sizes: PartitionSizes = [(0, 900 << 20), (1, 500 << 20), (2, 1 << 20), (3, 1 << 20)]
             .map(|(index, bytes)| (("t".to_owned(), index), bytes))
             .into();
-        let steps = rebalance(&view, &sizes, &[], usize::MAX);
+        let steps = rebalance(&view, &sizes, &[], &[], usize::MAX);
         assert_eq!(targets(&steps)[0], (0, vec![2]), "the largest, {steps:?}");
         assert_eq!(bytes_to_copy(&steps[0], &sizes), Some(900 << 20));
         assert_eq!(bytes_to_copy(&steps[0], &PartitionSizes::new()), None);
@@ -323,7 +341,7 @@ mod tests {
         assert_eq!(usages[&1].0, BrokerUsage { bytes: 1400 << 20, preferred_leaders: 2 });
         assert!(usages[&1].1.bytes.abs_diff(usages[&2].1.bytes) < 500 << 20, "{usages:?}");
         view.topics.clear();
-        assert_eq!(rebalance(&view, &sizes, &[], usize::MAX), []);
+        assert_eq!(rebalance(&view, &sizes, &[], &[], usize::MAX), []);
     }
 
     #[test]
@@ -332,30 +350,30 @@ mod tests {
         for (broker, rack) in view.brokers.iter_mut().zip(["a", "a", "b", "b"]) {
             broker.rack = Some(rack.to_owned());
         }
-        let steps = rebalance(&view, &PartitionSizes::new(), &[], usize::MAX);
+        let steps = rebalance(&view, &PartitionSizes::new(), &[], &[], usize::MAX);
         assert!(!steps.is_empty());
         for step in &steps {
             let of_a = step.to.iter().filter(|id| **id <= 2).count();
             assert_eq!(of_a, 1, "{steps:?}");
         }
-        let steps = rebalance(&view, &PartitionSizes::new(), &[3], usize::MAX);
+        let steps = rebalance(&view, &PartitionSizes::new(), &[3], &[], usize::MAX);
         assert!(steps.iter().all(|step| step.to.contains(&4)), "the same rack: {steps:?}");
     }
 
     #[test]
     fn a_balanced_cluster_is_unchanged() {
         let view = view(&[1, 2, 3], &[&[1, 2], &[2, 3], &[3, 1]]);
-        assert_eq!(rebalance(&view, &PartitionSizes::new(), &[], usize::MAX), []);
+        assert_eq!(rebalance(&view, &PartitionSizes::new(), &[], &[], usize::MAX), []);
     }
 
     #[test]
     fn an_excluded_broker_keeps_no_replicas() {
         let view = view(&[1, 2, 3], &[&[1, 2], &[2, 3], &[3, 1]]);
-        let steps = rebalance(&view, &PartitionSizes::new(), &[3], usize::MAX);
+        let steps = rebalance(&view, &PartitionSizes::new(), &[3], &[], usize::MAX);
         assert_eq!(targets(&steps), [(1, vec![2, 1]), (2, vec![2, 1])]);
         let full = self::view(&[1, 2], &[&[1, 2]]);
         assert_eq!(
-            rebalance(&full, &PartitionSizes::new(), &[2], usize::MAX),
+            rebalance(&full, &PartitionSizes::new(), &[2], &[], usize::MAX),
             [],
             "nobody can take it"
         );
@@ -366,10 +384,10 @@ mod tests {
         let even = view(&[1, 2, 3], &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]);
         let drained = view(&[1, 2, 3], &[&[2, 3, 1], &[2, 3, 1], &[3, 1, 2]]);
         assert_eq!(targets(&demote(&even, 1)), [(0, vec![2, 3, 1])]);
-        let steps = rebalance(&drained, &PartitionSizes::new(), &[], usize::MAX);
+        let steps = rebalance(&drained, &PartitionSizes::new(), &[], &[], usize::MAX);
         assert_eq!(targets(&steps), [(0, vec![1, 3, 2])]);
         assert_eq!(bytes_to_copy(&steps[0], &PartitionSizes::new()), Some(0));
-        assert_eq!(rebalance(&drained, &PartitionSizes::new(), &[], 0), []);
+        assert_eq!(rebalance(&drained, &PartitionSizes::new(), &[], &[], 0), []);
     }
 
     #[test]
@@ -382,7 +400,10 @@ mod tests {
                 from,
             };
             let all: Vec<Reassignment> = partitions(&view.topics).map(stay).collect();
-            super::find_leader_path(&all, &BrokerLoads::new(&view, &PartitionSizes::new(), &[]))
+            super::find_leader_path(
+                &all,
+                &BrokerLoads::new(&view, &PartitionSizes::new(), &[], &[]),
+            )
         };
         assert_eq!(relief(&[&[1, 2], &[1, 2], &[2, 3]]), Some(vec![(0, 2), (2, 3)]));
         assert_eq!(relief(&[&[1, 2], &[1, 2], &[2, 3], &[2, 3]]), Some(vec![(2, 3)]), "shorter");
