@@ -21,6 +21,7 @@ mod connect;
 pub mod control;
 pub mod dial;
 mod driver;
+mod fan_out;
 pub mod groups;
 mod link;
 mod links;

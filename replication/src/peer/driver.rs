@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
 
+use super::fan_out;
 use super::groups::{GroupRpc, GroupStarter};
 use super::links::Links;
 use crate::elections::{
@@ -56,6 +57,8 @@ pub(crate) struct ElectionDriver {
     /// Requests to groups from the latest checks. They are sent together, without waiting for a busy group.
     step_downs: Vec<BoxFuture<'static, ()>>,
     probes: Vec<BoxFuture<'static, ()>>,
+    /// Sends the last round of probes. No further round starts before it ends.
+    probing: Option<tokio::task::JoinHandle<()>>,
 }
 
 impl ElectionDriver {
@@ -78,6 +81,7 @@ impl ElectionDriver {
             joining: BTreeSet::new(),
             step_downs: Vec::new(),
             probes: Vec::new(),
+            probing: None,
             links,
         }
     }
@@ -159,14 +163,17 @@ impl ElectionDriver {
     }
 
     fn send_requests(&mut self) {
-        let mut requests = std::mem::take(&mut self.step_downs);
+        let requests = std::mem::take(&mut self.step_downs);
         if !requests.is_empty() && !self.links.shared.is_shutting_down() {
             tracing::warn!(
                 partitions = requests.len(),
                 "stepping down as leader: a majority of the replicas cannot be reached"
             );
         }
-        requests.append(&mut self.probes);
+        let probes = std::mem::take(&mut self.probes);
+        if !probes.is_empty() && self.probing.as_ref().is_none_or(|task| task.is_finished()) {
+            self.probing = Some(tokio::spawn(fan_out::in_batches(probes)));
+        }
         if !requests.is_empty() {
             tokio::spawn(tokio::time::timeout(GROUP_REQUEST_TIMEOUT, join_all(requests)));
         }

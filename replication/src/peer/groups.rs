@@ -221,8 +221,10 @@ impl fmt::Debug for GroupRegistry {
 impl GroupRegistry {
     /// Registers a running group, replacing any previous entry.
     pub fn insert(&self, id: GroupId, group: Arc<dyn GroupRpc>) {
-        // A new group cannot have missed any request.
-        let is_resumed = group.leadership().epoch > LeaderEpoch::ZERO;
+        // A resumed group makes peers send a heartbeat in every group that they lead, so a new one must not
+        // count. It campaigns in term 1 as soon as it is initialized, but has only its first entry.
+        let is_resumed =
+            group.leadership().epoch > LeaderEpoch::ZERO && group.last_index() != Some(0);
         self.entries.write().insert(id, Entry { group: Some(group), stopped: None });
         self.resumed_count.fetch_add(u64::from(is_resumed), Ordering::Relaxed);
         self.request_scan();

@@ -27,8 +27,6 @@ pub struct PeerSettings {
     pub silence_timeout: Duration,
     /// The timeout for an append response. It allows for a slow disk; heartbeats detect a dead peer.
     pub append_timeout: Duration,
-    /// The timeout for a vote request for which Raft set none.
-    pub vote_timeout: Duration,
     /// The maximum size of a received frame; larger than the largest batch.
     pub frame_bytes_max: usize,
     /// The maximum bytes of queued and in-flight requests on one connection. Below `inflight_bytes_max`, so
@@ -78,7 +76,6 @@ impl Default for PeerSettings {
             reconnect_max: Duration::from_secs(1),
             silence_timeout: Duration::from_secs(5),
             append_timeout: Duration::from_secs(5),
-            vote_timeout: Duration::from_secs(1),
             frame_bytes_max: 512 << 20,
             queue_bytes_max: 32 << 20,
             inflight_bytes_max: 64 << 20,

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use super::control::ControlService;
 use super::dial::{AddressBook, Dial};
+use super::fan_out;
 use super::groups::GroupRegistry;
 use super::settings::PeerSettings;
 use super::traffic::TrafficCounters;
@@ -142,15 +143,21 @@ struct ResumedGroups {
     count: u64,
     /// The count at which the local groups were last notified.
     notified: u64,
+    /// When `count` last changed.
+    changed: MonoTime,
 }
 
 impl ResumedGroups {
-    /// Records a heartbeat's count. Returns true once it has changed and then stayed the same for one
-    /// heartbeat. A starting broker resumes thousands of groups, and each notification goes to all local
-    /// groups.
-    fn update(&mut self, count: u64) -> bool {
-        let is_stable = count == self.count && count != self.notified;
-        self.count = count;
+    /// Records a heartbeat's count. Returns true once it has changed and then stayed the same for a while.
+    /// Each notification goes to all local groups, so the more groups a starting broker resumes, the longer
+    /// it may pause without causing one.
+    fn update(&mut self, count: u64, now: MonoTime) -> bool {
+        if count != self.count {
+            (self.count, self.changed) = (count, now);
+            return false;
+        }
+        let quiet = Duration::from_millis(count.saturating_sub(100).min(2_000));
+        let is_stable = count != self.notified && now.since(self.changed) >= quiet;
         if is_stable {
             self.notified = count;
         }
@@ -417,7 +424,7 @@ impl Shared {
     /// Handles a heartbeat's count of resumed groups. Requests sent to those groups before they started were
     /// lost, so local leaders must retry.
     pub(crate) fn on_resumed_count(&self, node: NodeId, count: u64) {
-        if self.resumed_groups.lock().entry(node).or_default().update(count) {
+        if self.resumed_groups.lock().entry(node).or_default().update(count, self.now()) {
             self.notify_peer_up(node);
         }
     }
@@ -427,9 +434,8 @@ impl Shared {
         // In a separate task, because the groups may be waiting for this connection's I/O.
         let groups = self.groups.running();
         tokio::spawn(async move {
-            for (_, group) in groups {
-                group.peer_up(node).await;
-            }
+            let requests = groups.iter().map(|(_, group)| group.peer_up(node)).collect();
+            fan_out::in_batches(requests).await;
         });
     }
 
@@ -560,9 +566,15 @@ mod tests {
 
     #[test]
     fn resumed_groups_are_reported_once_their_count_is_stable() {
-        let mut of = ResumedGroups::default();
-        let inbound: Vec<bool> =
-            [0, 0, 3, 9, 9, 9, 10, 10, 10].map(|count| of.update(count)).into();
+        let mut resumed = ResumedGroups::default();
+        let inbound: Vec<bool> = [0, 0, 3, 9, 9, 9, 10, 10, 10]
+            .map(|count| resumed.update(count, MonoTime::default()))
+            .into();
         assert_eq!(inbound, [false, false, false, false, true, false, false, true, false]);
+
+        let at = |millis| MonoTime::from_start(Duration::from_millis(millis));
+        let starting = [(5_000, 0), (5_000, 500), (6_000, 600), (6_000, 2_500), (6_000, 2_600)];
+        let notified = starting.map(|(count, millis)| resumed.update(count, at(millis)));
+        assert_eq!(notified, [false, false, false, false, true]);
     }
 }

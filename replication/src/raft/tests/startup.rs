@@ -115,3 +115,27 @@ fn a_damaged_header_of_a_cold_entry_is_found_when_it_is_read_and_repaired() {
         assert_eq!(cluster.committed_bytes(node), cluster.committed_bytes(leader));
     });
 }
+
+/// Otherwise creating a topic costs a heartbeat in every existing partition.
+#[test]
+fn peers_are_told_of_a_restarted_replica_but_not_of_a_new_one() {
+    simulate(async {
+        let resumed = |cluster: &Cluster| {
+            let (registry, group) = (crate::peer::GroupRegistry::default(), cluster.group(0));
+            registry.insert(group.id(), group.clone());
+            registry.resumed_count()
+        };
+        let mut new = Cluster::new(1, 3);
+        new.start(0).await.unwrap();
+        new.group(0).initialize((0..3).map(replica).collect()).await.unwrap();
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        assert!(new.group(0).leadership().epoch > LeaderEpoch::ZERO);
+        assert_eq!(resumed(&new), 0);
+
+        let mut old = Cluster::formed(1).await;
+        fill(&old, 1, 1).await;
+        old.stop(0).await;
+        old.start(0).await.unwrap();
+        assert_eq!(resumed(&old), 1);
+    });
+}
