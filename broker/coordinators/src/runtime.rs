@@ -89,8 +89,8 @@ enum Slot<S: Shard> {
 
 struct Loading<S: Shard> {
     partition: Arc<Partition>,
-    /// Inputs that were broadcast to all shards during the load.
-    queued: Vec<S::Input>,
+    /// Inputs that arrived during the load, with the leader epoch that they are meant for, if any.
+    queued: Vec<(Option<LeaderEpoch>, S::Input)>,
 }
 
 impl<S: Shard> Slot<S> {
@@ -298,9 +298,13 @@ impl<S: Shard> Runtime<S> {
     /// Reports the outcome of an action to its shard. Does nothing if the epoch has changed, because the new
     /// shard has reissued the action.
     pub fn notify(&self, (index, epoch): (i32, LeaderEpoch), now: Now, input: S::Input) {
-        if let Some(driver) = self.ready(index).filter(|driver| driver.epoch() == epoch) {
-            driver.notify(now, input);
-        }
+        let driver = match self.slots.lock().get_mut(&index) {
+            Some(Slot::Ready(driver)) if driver.epoch() == epoch => Arc::clone(driver),
+            // A loaded shard issues actions before it is installed, and never issues them again.
+            Some(Slot::Loading(loading)) => return loading.queued.push((Some(epoch), input)),
+            _ => return,
+        };
+        driver.notify(now, input);
     }
 
     /// Sends an input that has no reply to every shard. Loading shards get it when the load finishes.
@@ -309,7 +313,7 @@ impl<S: Shard> Runtime<S> {
         for slot in self.slots.lock().values_mut() {
             match slot {
                 Slot::Ready(driver) => ready.push(Arc::clone(driver)),
-                Slot::Loading(loading) => loading.queued.push(input()),
+                Slot::Loading(loading) => loading.queued.push((None, input())),
                 Slot::Failed(..) => {}
             }
         }
@@ -544,18 +548,25 @@ impl<S: Shard> Runtime<S> {
                 if queued.is_empty() || loaded.is_none() {
                     slots.insert(
                         index,
-                        match loaded {
-                            Some(driver) => Slot::Ready(driver),
+                        match &loaded {
+                            Some(driver) => Slot::Ready(Arc::clone(driver)),
                             None => Slot::Failed(Arc::clone(partition), epoch),
                         },
                     );
-                    return;
+                    break;
                 }
                 queued
             };
             if let Some(driver) = &loaded {
-                queued.into_iter().for_each(|input| driver.notify(now(), input));
+                let current = queued
+                    .into_iter()
+                    .filter(|(meant, _)| meant.is_none_or(|meant| meant == epoch));
+                current.for_each(|(_, input)| driver.notify(now(), input));
             }
+        }
+        // A timer that expired before the shard was installed found nothing to tick.
+        if let Some(deadline) = loaded.and_then(|driver| driver.inspect(S::deadline)?) {
+            self.deadlines.arm(index, deadline);
         }
     }
 }

@@ -37,7 +37,7 @@ impl Deadlines {
         self.by_shard.lock().values().min().copied()
     }
 
-    fn take_due(&self, now: MonoTime) -> Vec<i32> {
+    pub(super) fn take_due(&self, now: MonoTime) -> Vec<i32> {
         let mut by_shard = self.by_shard.lock();
         let due: Vec<i32> =
             by_shard.iter().filter(|(_, at)| **at <= now).map(|(index, _)| *index).collect();

@@ -396,3 +396,26 @@ async fn timer_records_are_not_part_of_a_transaction() {
     assert_eq!((pending.producer_id, pending.producer_epoch), (producer(3).id, producer(3).epoch));
     assert_eq!((pending.base_sequence, all.len()), (-1, 2));
 }
+
+#[tokio::test]
+async fn results_and_timers_that_precede_the_installation_of_a_shard_are_not_lost() {
+    let fixture = Fixture::new();
+    let mut adder = AdderRuntime::new(&fixture);
+    let runtime = Arc::clone(&adder.runtime);
+    assert_eq!((adder.add(1).await, adder.add(2).await), (Ok(1), Ok(3)));
+    assert_eq!((adder.next_action().await, adder.next_action().await), (1, 2));
+    let soon = now().mono.plus(Duration::from_secs(1));
+    assert_eq!(adder.request(|token| Input::AddAt(token, soon, 4)).await, Ok(3));
+
+    // The loading thread is preempted between activating the shard and installing it.
+    let driver = runtime.ready(0).expect("a shard");
+    let epoch = driver.epoch();
+    runtime.slots.lock().insert(0, crate::runtime::Slot::loading(&fixture.partition));
+    runtime.notify((0, epoch), now(), Input::Confirmed(1));
+    runtime.notify((0, LeaderEpoch(epoch.get() - 1)), now(), Input::Confirmed(2));
+    assert_eq!(runtime.deadlines.take_due(soon), [0]);
+    runtime.install(0, &fixture.partition, epoch, Some(driver), now);
+
+    assert_eq!(runtime.inspect(|shard| shard.unconfirmed.clone()), [BTreeSet::from([2])]);
+    assert_eq!(runtime.deadlines.take_due(soon), [0]);
+}
