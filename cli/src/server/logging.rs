@@ -4,6 +4,8 @@
 //! manager.
 //! Invariant: no log line goes to stdout.
 
+mod aliases;
+
 use std::io::IsTerminal;
 use std::sync::Arc;
 
@@ -31,6 +33,7 @@ pub(super) fn start(levels: Option<&str>, default: &str) -> Result<Arc<dyn LogFi
         Failure::usage(format!("--log {text}: write a level, or TARGET=LEVEL,TARGET=LEVEL"))
             .fix("levels are off, error, warn, info, debug and trace")
     })?;
+    let filter = aliases::resolve(&filter);
     let layer = layer(std::io::stderr().is_terminal(), std::io::stderr);
     let (reloadable, current) = reload::Layer::new(filter.clone());
     // If an embedding program has already installed a subscriber, keep it.
