@@ -15,61 +15,43 @@ const BROKER_SRC: &str = "broker/src/";
 /// file may import from its layer and from lower ones.
 const LAYERS: &[(&str, &[&str])] = &[
     ("wiring", &["wiring"]),
-    ("connections", &["between_brokers", "connections", "console", "http", "metrics", "startup"]),
+    ("connections", &["inter_broker", "connections", "console", "http", "metrics", "startup"]),
     (
         "API dispatch",
-        &["api.rs", "api/dispatch", "api/entry", "api/forwarding", "api/routing", "api/watched"],
+        &[
+            "api.rs",
+            "api/dispatch",
+            "api/entry",
+            "api/forwarding",
+            "api/routing",
+            "api/fault_injection",
+        ],
     ),
     ("handlers", &["api"]),
     (
         "handler services",
         &[
-            "access",
+            "access_control",
             "api/active_controller",
             "api/context",
             "api/handler",
-            "api/meter",
+            "api/quota_accounting",
             "api/wire",
             "audit",
             "endpoints",
             "loggers",
             "quotas",
-            "second_tier",
+            "tiered_storage",
             "services",
-            "visitor",
+            "client_session",
         ],
     ),
 ];
 
 /// Existing cycles that are still to be removed: the directory, and the modules that may be involved. Do not
 /// add any.
-const KNOWN_CYCLES: &[(&str, &str)] = &[
-    ("client/src", "epochs fetcher records"),
-    ("cli/offline/src", "batches dump fates old_formats records"),
-    ("cli/src", "secure settings"),
-    ("cli/src", "args bench completion consume log txn"),
-    ("config/src", "layers secret"),
-    ("config/src", "broker topic validate"),
-    (
-        "coordinator/src/group",
-        "classic consumer effects join members record reply request settings share streams",
-    ),
-    (
-        "coordinator/controller/src",
-        "apply assignment brokers config_rules decide delta directories elections features image security settings topics",
-    ),
-    ("coordinator/src/transaction", "entry request"),
-    ("protocol/src", "frame rope"),
-    ("protocol/src/records", "cursor record"),
-    ("replication/src", "partition peer raft"),
-    ("replication/src/peer", "appends links network"),
-    ("replication/src/raft", "group_log installing"),
-    ("storage/src", "flush fs"),
-    ("storage/src", "error segment"),
-    ("storage/src", "log tail_cache"),
-    ("storage/src/log", "durability open orphans recovery"),
-    ("storage/src/segment", "indexes locate"),
-];
+const KNOWN_CYCLES: &[(&str, &str)] =
+    &[("replication/src", "partition peer raft"), ("storage/src", "flush fs")];
 
 /// Returns all forbidden imports between files.
 pub(super) fn check(imports: &[Import]) -> Vec<String> {

@@ -5,7 +5,8 @@ use super::Problem;
 use crate::source::Source;
 
 /// Crates that get time and randomness only as arguments. `replication` gets them from the broker.
-const BELOW_BROKER: &[&str] = &["protocol/", "config/", "storage/", "coordinator/", "replication/"];
+const BELOW_BROKER: &[&str] =
+    &["protocol/", "config/", "storage/", "coordinator/", "replication/", "tiering/model/"];
 
 const NONDETERMINISTIC: &[(&str, &str)] = &[
     ("Instant::now", "take a MonoTime as an argument"),
