@@ -14,7 +14,7 @@ pub(super) fn gaps(failover: &Value, handover: &Value) -> Result<String> {
         for row in data["rows"].as_array().context("rows")? {
             rows.push(vec![
                 format!("{how}, {} partitions", number(&row["partitions"], 0)),
-                format!("{} of {} ends", number(&row["samples"], 0), number(&row["ends"], 0)),
+                format!("{} in {} stops", number(&row["samples"], 0), number(&row["ends"], 0)),
                 number(&row["p50"], 0),
                 number(&row["p99"], 0),
                 number(&row["max"], 0),
@@ -27,8 +27,8 @@ pub(super) fn gaps(failover: &Value, handover: &Value) -> Result<String> {
     for (part, data) in about {
         text.push_str(&conditions(part, data)?);
     }
-    let back = "when it is back: p99, ms";
-    let header = ["what", "samples", "p50, ms", "p99, ms", "most, ms", back];
+    let back = "on rejoin: p99, ms";
+    let header = ["event", "samples", "p50, ms", "p99, ms", "max, ms", back];
     text.push_str(&format!("\n{}", markdown(&header, &rows)));
     Ok(text)
 }
@@ -53,10 +53,10 @@ pub(super) fn replicated(load: &Value, idle: &Value, catchup: &Value) -> Result<
             ]);
         }
     }
-    let header = ["produce, three replicas", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
+    let header = ["produce, three replicas", "metric", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!(
-        "{}\n{}\n{}\n{} partitions with three replicas each are led {} s after they were asked for, and {} s after \
-         all nodes were killed and started again; idle, they take {} % of a core and {} KB of memory a replica on each node.\n\n{}\nTwo empty \
+        "{}\n{}\n{}\n{} partitions with three replicas each have leaders {} s after creation, and {} s after \
+         all nodes were killed and restarted; idle, they take {} % of a core and {} KB of memory per replica on each node.\n\n{}\nTwo empty \
          replicas got {} MB each in {} s; meanwhile a paced producer waited {} ms (p50) and {} ms (p99) \
          for its acknowledgements, and {} and {} ms before.\n",
         conditions("load", load)?,
@@ -136,11 +136,11 @@ mod tests {
         let text = gaps(&data(1875.9), &data(12.0)).unwrap();
         assert!(
             text.contains(
-                "| kill -9, 200 partitions | 319 of 10 ends | 1,876 | 2,239 | 1,234,567 | 204 |"
+                "| kill -9, 200 partitions | 319 in 10 stops | 1,876 | 2,239 | 1,234,567 | 204 |"
             ),
             "{text}"
         );
-        assert!(text.contains("| SIGTERM, 200 partitions | 319 of 10 ends | 12 |"), "{text}");
+        assert!(text.contains("| SIGTERM, 200 partitions | 319 in 10 stops | 12 |"), "{text}");
     }
 
     #[test]
@@ -159,7 +159,10 @@ mod tests {
         let catchup = json!({"bytes_each": 5e6, "seconds": 6.4, "ack_ms_before": before, "ack_ms_during": during});
         let text = replicated(&with(json!({"rows": rows})), &with(idle), &with(catchup)).unwrap();
         assert!(text.contains("| r | CPU-s per GB, all nodes | 15.0 | 6.0 | 0.40 |"), "{text}");
-        assert!(text.contains("1,000 partitions with three replicas each are led 1.6 s"), "{text}");
+        assert!(
+            text.contains("1,000 partitions with three replicas each have leaders 1.6 s"),
+            "{text}"
+        );
         assert!(
             text.contains("got 5 MB each in 6.4 s; meanwhile a paced producer waited 3.0 ms"),
             "{text}"

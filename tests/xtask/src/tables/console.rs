@@ -10,16 +10,16 @@ use super::perf::{conditions, number, spread};
 
 /// Each row's key, label and two metric keys.
 const ROWS: &[(&str, &str, &str, &str)] = &[
-    ("viewers-0", "nobody looks", "looks_per_s", "cpu_percent"),
-    ("viewers-1", "one page is open", "looks_per_s", "cpu_percent"),
-    ("viewers-10", "ten are", "looks_per_s", "cpu_percent"),
+    ("viewers-0", "no page open", "looks_per_s", "cpu_percent"),
+    ("viewers-1", "one page open", "looks_per_s", "cpu_percent"),
+    ("viewers-10", "ten pages open", "looks_per_s", "cpu_percent"),
 ];
 const CLUSTERS: [(u8, &str); 2] = [(1, "one node"), (3, "three replicas")];
 const LATENCY_HEADER: [&str; 7] = [
-    "a record is acknowledged by",
-    "in",
-    "alone",
-    "beside a search, newest first",
+    "produce latency",
+    "metric",
+    "no search",
+    "during a search, newest first",
     "ratio",
     "oldest first",
     "ratio",
@@ -52,7 +52,7 @@ pub(super) fn render(data: &Value) -> Result<String> {
     Ok(format!(
         "{}\n\n{}\n{}",
         conditions(data)?,
-        markdown(&["", "looks at the cluster a second", "processor, % of a core"], &viewers),
+        markdown(&["", "cluster polls/s", "CPU, % of a core"], &viewers),
         markdown(&LATENCY_HEADER, &times)
     ))
 }
@@ -75,8 +75,8 @@ mod tests {
         }));
         let text = text.unwrap();
         for row in [
-            "| nobody looks | 0 | 0.25 |",
-            "| ten are | 0.50 | 0.25 |",
+            "| no page open | 0 | 0.25 |",
+            "| ten pages open | 0.50 | 0.25 |",
             "| one node | p50, ms | 1.00 | 1.50 | 1.50 | 2.00 | 2.00 |",
             "| three replicas | p99, ms | 4.00 | 5.00 | 1.25 | 6.00 | 1.50 |",
         ] {

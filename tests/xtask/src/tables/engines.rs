@@ -21,7 +21,7 @@ const SECURE: &str = "secure";
 const NAMES: &[(&str, &str)] = &[
     ("streams", "Kafka Streams 4.4.0: a word count with `exactly_once_v2`, its processes killed"),
     ("connect", "Kafka Connect 4.3.1: files, MirrorMaker 2, workers killed, exactly-once sources"),
-    ("debezium", "Debezium 3.7.1: changes of a PostgreSQL, workers killed"),
+    ("debezium", "Debezium 3.7.1: PostgreSQL change capture, workers killed"),
     ("flink", "Flink 2.2.1: windows, savepoints, exactly-once sinks"),
     ("spark", "Spark 4.3.0: structured streaming"),
 ];
@@ -57,7 +57,7 @@ fn table(results: &Value, reasons: &Value) -> Result<String> {
         rows.push(row);
     }
     let header =
-        ["engine and its jobs", "one broker", "three", "with SASL_SSL, ACLs", "the rest needs"];
+        ["engine and its jobs", "one broker", "three", "with SASL_SSL, ACLs", "failure reasons"];
     Ok(markdown(&header, &rows))
 }
 

@@ -12,12 +12,12 @@ use super::perf::number;
 const SHARE_HEADER: [&str; 8] = [
     "records/s",
     "client",
-    "a consumer: Kafka",
+    "consumer: Kafka",
     "Ottla",
-    "a share group's member: Kafka",
+    "share consumer: Kafka",
     "Ottla",
-    "Ottla's member / its consumer",
-    "cores that Ottla takes for the member",
+    "Ottla: share consumer / consumer",
+    "Ottla's cores for the share consumer",
 ];
 
 pub(super) fn render(data: &Value) -> Result<String> {
@@ -49,15 +49,15 @@ pub(super) fn render(data: &Value) -> Result<String> {
         share_rows.push(row);
     }
     Ok(format!(
-        "{}, {} ({} cores), the best of {} rounds; {}.\n\n{}\nIdle members cost their heartbeats: a program \
+        "{}, {} ({} cores), the best of {} rounds; {}.\n\n{}\nIdle members cost only heartbeats: a program \
          that only answers them takes {} % of a core, and Ottla {} % with \
-         `group.consumer.heartbeat.interval.ms=15000` in the place of 5 s.\n\n{}",
+         `group.consumer.heartbeat.interval.ms=15000` instead of 5 s.\n\n{}",
         text(&data["date"]),
         text(&data["machine"]["cpu"]),
         text(&data["machine"]["cores"]),
         text(&data["rounds"]),
         text(&data["note"]),
-        markdown(&["load", "figure", "Kafka", "Ottla", "Ottla / Kafka"], &rows),
+        markdown(&["load", "metric", "Kafka", "Ottla", "Ottla / Kafka"], &rows),
         number(figure("/idle/core_percent/floor")?),
         number(figure("/idle/core_percent/ottla_15_s")?),
         markdown(&SHARE_HEADER, &share_rows),

@@ -29,7 +29,7 @@ const ROWS: &[(&str, &str, &[Metric])] = &[
     ("produce-1k-1000p", "produce 1 KiB, 1,000 partitions", &[CPU_GB, RECORDS]),
     (
         "produce-unbatched-100b",
-        "produce 100 B, one record a request",
+        "produce 100 B, one record per request",
         &[CPU_REQUEST, ("records_per_s", "requests/s")],
     ),
     ("produce-lz4", "produce JSON in lz4", &[CPU_GB, RECORDS]),
@@ -39,7 +39,7 @@ const ROWS: &[(&str, &str, &[Metric])] = &[
     ("consume-cold", "consume from the disk", &[CPU_GB, RECORDS]),
     ("connections-1000", "1,000 idle connections", &[("cpu_percent", "CPU, %")]),
     ("e2e-500", "500 records/s, end to end", &[P50, P99]),
-    ("produce-latency", "acknowledgement at half of the peak", &[P50, P99]),
+    ("produce-latency", "produce latency at half of peak load", &[P50, P99]),
 ];
 
 /// Rows of transactions, ten records of 1 KiB each.
@@ -47,7 +47,7 @@ const TRANSACTIONS: &[(&str, &str)] = &[
     ("txn-1p", "one producer, one partition"),
     ("txn-10p", "one producer, a record to each of ten partitions"),
     ("txn-8-producers", "eight producers, one partition each"),
-    ("txn-8-eager", "the same, and Kafka pauses for 1 ms"),
+    ("txn-8-eager", "the same, with a 1 ms backoff on Kafka"),
 ];
 /// The throughput, latency and CPU cost of transactions.
 const TRANSACTION_METRICS: &[Metric] = &[
@@ -59,12 +59,12 @@ const TRANSACTION_METRICS: &[Metric] = &[
 
 /// Loads on one node and on three.
 const REPLICATION: &[(&str, &str, Metric)] = &[
-    ("ping", "one under way", P50),
-    ("ping", "one under way", P99),
-    ("sparse", "300 a second, each a request", P50),
-    ("sparse", "300 a second, each a request", P99),
-    ("sparse", "300 a second, each a request", CPU_REQUEST),
-    ("busy", "200 under way, 16 partitions", CPU_REQUEST),
+    ("ping", "one in flight", P50),
+    ("ping", "one in flight", P99),
+    ("sparse", "300 one-record requests/s", P50),
+    ("sparse", "300 one-record requests/s", P99),
+    ("sparse", "300 one-record requests/s", CPU_REQUEST),
+    ("busy", "200 in flight, 16 partitions", CPU_REQUEST),
 ];
 
 /// The workloads over TLS, with Kafka's Java clients.
@@ -102,14 +102,14 @@ pub(super) fn speed(data: &Value) -> Result<String> {
     for (row, words, metrics) in ROWS.iter().filter(|(row, ..)| !LATENCY.contains(row)) {
         rows.extend(comparison_rows(&data["rows"][*row], words, metrics));
     }
-    let header = ["load", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
+    let header = ["load", "metric", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
 /// The fsync-bound rows, by which broker syncs before it acknowledges: neither, both, or only Ottla.
 pub(super) fn durability(neither: &Value, both: &Value, ottla: &Value) -> Result<String> {
     let mut rows = Vec::new();
-    for (data, who) in [(neither, "nobody"), (both, "both"), (ottla, "Ottla")] {
+    for (data, who) in [(neither, "neither"), (both, "both"), (ottla, "Ottla")] {
         for (row, metrics) in FSYNC_BOUND {
             let words = ROWS.iter().find(|(name, ..)| name == row).map_or(*row, |found| found.1);
             let found = comparison_rows(&data["rows"][*row], words, metrics);
@@ -119,12 +119,12 @@ pub(super) fn durability(neither: &Value, both: &Value, ottla: &Value) -> Result
             }));
         }
     }
-    let floor = spread(&both["rows"]["floor-ping-fsync"]["floor"], "p50_ms");
-    let floor = floor.map_or_else(|| "-".to_owned(), |found| found.text());
-    let header = ["fsync", "load", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
+    let baseline = spread(&both["rows"]["floor-ping-fsync"]["floor"], "p50_ms");
+    let baseline = baseline.map_or_else(|| "-".to_owned(), |found| found.text());
+    let header = ["fsync", "load", "metric", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!(
-        "{}\n{}\nThe floor of the latter, a bare round trip over loopback with `write` and \
-         `fdatasync` and no broker: p50 {floor} ms.\n\n{}",
+        "{}\n{}\nBaseline of the second run, a loopback round trip with `write` and \
+         `fdatasync` and no broker: p50 {baseline} ms.\n\n{}",
         conditions(neither)?,
         conditions(both)?,
         markdown(&header, &rows)
@@ -137,9 +137,9 @@ pub(super) fn ping(data: &Value) -> Result<String> {
     let mut rows = Vec::new();
     for (key, words) in [P50, P99] {
         let of = |who: &str| spread(&row[who], key).with_context(|| format!("{who}: {key}"));
-        let (floor, kafka, ottla) = (of("floor")?, of("kafka")?, of("ottla")?);
-        let ratio = number(ottla.median / floor.median);
-        rows.push(vec![words.to_owned(), floor.text(), kafka.text(), ottla.text(), ratio]);
+        let (baseline, kafka, ottla) = (of("floor")?, of("kafka")?, of("ottla")?);
+        let ratio = number(ottla.median / baseline.median);
+        rows.push(vec![words.to_owned(), baseline.text(), kafka.text(), ottla.text(), ratio]);
     }
     let header =
         ["one record at a time", "no broker", "Kafka, fsync", "Ottla", "Ottla / no broker"];
@@ -153,10 +153,17 @@ pub(super) fn replication(data: &Value) -> Result<String> {
         let of = |who: &str| {
             spread(&data["rows"][*row][who], key).with_context(|| format!("{row}: {who}"))
         };
-        let (floor, one, three) = (of("floor")?, of("one")?, of("three")?);
+        let (baseline, one, three) = (of("floor")?, of("one")?, of("three")?);
         let ratio = number(three.median / one.median);
         let words = format!("{words}: {name}");
-        rows.push(vec![words, of("file")?.text(), floor.text(), one.text(), three.text(), ratio]);
+        rows.push(vec![
+            words,
+            of("file")?.text(),
+            baseline.text(),
+            one.text(),
+            three.text(),
+            ratio,
+        ]);
     }
     let header = [
         "records of 100 B",
@@ -175,7 +182,7 @@ pub(super) fn transactions(data: &Value) -> Result<String> {
         comparison_rows(&data["rows"][*row], words, TRANSACTION_METRICS)
     };
     let rows: Vec<_> = TRANSACTIONS.iter().flat_map(of).collect();
-    let header = ["ten records in a transaction", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
+    let header = ["ten records in a transaction", "metric", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
@@ -183,7 +190,7 @@ pub(super) fn transactions(data: &Value) -> Result<String> {
 pub(super) fn compressed(data: &Value) -> Result<String> {
     let rows =
         comparison_rows(&data["rows"]["produce-lz4-made-once"], "JSON in lz4", &[CPU_GB, RECORDS]);
-    let header = ["batches made once", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
+    let header = ["precompressed batches", "metric", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
@@ -193,7 +200,7 @@ pub(super) fn secure(data: &Value) -> Result<String> {
         comparison_rows(&data["rows"][*row], words, &[CPU_GB, RECORDS])
     };
     let rows: Vec<_> = SECURE.iter().flat_map(of).collect();
-    let header = ["through TLS", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
+    let header = ["over TLS", "metric", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
@@ -218,7 +225,7 @@ pub(super) fn conditions(data: &Value) -> Result<String> {
     };
     let machine = data.get("machine").context("a perf file without a machine")?;
     Ok(format!(
-        "{}, {} ({} cores, {} GiB), medians of {} interleaved rounds (least..most); load average {} at \
+        "{}, {} ({} cores, {} GiB), medians of {} interleaved rounds (min..max); load average {} at \
          the start and {} at the end; {}.",
         text(&data["date"]),
         text(&machine["cpu"]),
@@ -342,7 +349,7 @@ mod tests {
         });
         let text = replication(&data).unwrap();
         assert!(
-            text.contains("| one under way: p50, ms | 0.30 | 0.50 | 0.40 | 0.80 | 2.00 |"),
+            text.contains("| one in flight: p50, ms | 0.30 | 0.50 | 0.40 | 0.80 | 2.00 |"),
             "{text}"
         );
     }

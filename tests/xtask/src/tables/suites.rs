@@ -56,7 +56,7 @@ fn table(results: &Value, reasons: &Value) -> Result<String> {
         let passes = format!("{} of {}", number("passed")?, number("required")?);
         rows.push(vec![(*name).to_owned(), passes, rest]);
     }
-    Ok(markdown(&["suite", "passes", "the rest needs"], &rows))
+    Ok(markdown(&["suite", "passes", "failure reasons"], &rows))
 }
 
 /// Lists the reasons of the failing cases, each with its count.
