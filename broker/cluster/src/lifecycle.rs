@@ -46,6 +46,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 const NO_MAJORITY: &str = "no majority of the controllers is available: waiting for them (if their disks are \
      permanently lost, see `ottla cluster recover --help`)";
+const CONTROLLER_BUSY: &str =
+    "waiting for the controller, which may still be opening its partitions";
 
 /// Why a broker cannot join the cluster.
 #[derive(Debug, thiserror::Error)]
@@ -139,7 +141,7 @@ impl BrokerLifecycle {
         let mut rejected = ConditionTimer::default();
         while self.parts.metadata.image().cluster_id().is_empty() {
             self.check_rejected(&mut rejected)?;
-            self.log_waiting(&mut last_logged, NO_MAJORITY);
+            self.log_waiting(&mut last_logged, self.wait_reason());
             self.pause().await;
         }
         self.await_vote().await;
@@ -232,7 +234,7 @@ impl BrokerLifecycle {
                 }
                 Ok(_) | Err(_) => {
                     self.check_rejected(&mut rejected)?;
-                    self.log_waiting(&mut last_logged, NO_MAJORITY);
+                    self.log_waiting(&mut last_logged, self.wait_reason());
                 }
             }
             if self.parts.stopping.is_triggered() {
@@ -326,6 +328,10 @@ impl BrokerLifecycle {
         if !matches!(response, Ok(Some(_))) && matches!(intent, HeartbeatIntent::Gone) {
             tracing::info!("shutting down without notifying a controller: none is active");
         }
+    }
+
+    fn wait_reason(&self) -> &'static str {
+        if self.parts.cluster.controller().node.is_some() { CONTROLLER_BUSY } else { NO_MAJORITY }
     }
 
     /// Logs the reason for waiting and any peer link problems, at a limited rate.
