@@ -303,16 +303,8 @@ impl Broker {
         let layers = Layers::new(base, (replicas, metadata), cluster, tier);
         let services = services(&layers, (endpoints, access), faults, options.log_filter);
         let (joined, early) = join(&layers, &services, member, broker, &mut tasks).await;
-        let broker = Self {
-            services,
-            addresses,
-            http,
-            console: None,
-            stop,
-            tasks,
-            halted: watch::channel(None).1,
-            membership: None,
-        };
+        let (console, halted, membership) = (None, watch::channel(None).1, None);
+        let broker = Self { services, addresses, http, console, stop, tasks, halted, membership };
         ports.extend(listeners);
         Ok(broker.serve_if_joined(joined, early, layers, ports).await?.with_console(&startup))
     }

@@ -175,9 +175,13 @@ impl Tiering {
                 Some(ended) = running.join_next_with_id() => {
                     let now = self.context.clock.now().mono;
                     match ended {
-                        Ok((id, (worker, result))) => scheduler.on_finished(id, worker, result, now, backoff),
+                        Ok((id, (worker, result))) => {
+                            scheduler.on_finished(id, worker, result, now, backoff)
+                        }
                         Err(error) if error.is_cancelled() => scheduler.on_aborted(error.id(), now),
-                        Err(error) => scheduler.on_aborted(error.id(), now.plus(remote.retry.backoff_max)),
+                        Err(error) => {
+                            scheduler.on_aborted(error.id(), now.plus(remote.retry.backoff_max))
+                        }
                     }
                 }
                 () = self.wake.notified() => scan_at = now,

@@ -103,7 +103,9 @@ impl BrokerClient {
             let response = tokio::select! {
                 biased;
                 response = pending => response,
-                () = self.clock.sleep_until(deadline) => return Err(BrokerRequestError::Timeout(timeout)),
+                () = self.clock.sleep_until(deadline) => {
+                    return Err(BrokerRequestError::Timeout(timeout))
+                }
             };
             response.map_err(|error| from_error_code(node, name, error.code, error.message))?
         } else {

@@ -98,7 +98,9 @@ impl ControllerService {
             tokio::select! {
                 biased;
                 changed = changes.changed() => if changed.is_err() { return },
-                flow = stopping.pause(&self.clock, SESSION_CHECK_INTERVAL) => if flow.is_break() { return },
+                flow = stopping.pause(&self.clock, SESSION_CHECK_INTERVAL) => {
+                    if flow.is_break() { return }
+                }
             }
         }
     }

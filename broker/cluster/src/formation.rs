@@ -96,12 +96,8 @@ impl Bootstrapper<'_> {
                         voters = voters.len(),
                         "this node forms the cluster"
                     );
-                    Some(Formation {
-                        cluster_id,
-                        voters,
-                        closed: self.requires_auth,
-                        recovery: None,
-                    })
+                    let closed = self.requires_auth;
+                    Some(Formation { cluster_id, voters, closed, recovery: None })
                 }
                 FormationDecision::Join(formation) => {
                     tracing::info!(

@@ -146,18 +146,7 @@ pub async fn join_cluster(
         settings: peer_settings(args.config),
     };
     let peers = Peers::start(parts);
-    let handler = Arc::new(OnceLock::new());
-    let listeners = std::mem::take(&mut args.listeners);
-    let targets = ConnectionTargets {
-        peers: Arc::clone(&peers),
-        handler: Arc::clone(&handler),
-        runtime: Handle::current(),
-    };
-    for bound in listeners {
-        let serving =
-            peer_listener::serve(bound, args.auth.clone(), targets.clone(), stopping.clone());
-        tasks.spawn(ottla_replication::movable::movable(serving));
-    }
+    let handler = serve_peers(&mut args, &peers, tasks, stopping);
     let (stop, clock) = (Arc::clone(&peers), Arc::clone(&args.clock));
     let startup = Startup {
         me,
@@ -180,6 +169,26 @@ pub async fn join_cluster(
         stop.stop().await;
     }
     joined
+}
+
+/// Starts the peer listeners. They pass client connections to the returned handler, once it is set.
+fn serve_peers(
+    args: &mut JoinParts<'_>,
+    peers: &Arc<Peers>,
+    tasks: &mut JoinSet<()>,
+    stopping: &StopSignal,
+) -> Arc<OnceLock<Arc<dyn RequestHandler>>> {
+    let targets = ConnectionTargets {
+        peers: Arc::clone(peers),
+        handler: Arc::default(),
+        runtime: Handle::current(),
+    };
+    for bound in std::mem::take(&mut args.listeners) {
+        let serving =
+            peer_listener::serve(bound, args.auth.clone(), targets.clone(), stopping.clone());
+        tasks.spawn(ottla_replication::movable::movable(serving));
+    }
+    targets.handler
 }
 
 /// Reads the node's identity and formation from its log directories. Changes are persisted before any other

@@ -234,6 +234,16 @@ impl Console {
             let response = queries::query(&context, name, args).await?;
             return Ok(raw_json_response(StatusCode::OK, response.to_string()));
         };
+        self.handle_change(name, &body, &context, origin).await
+    }
+
+    async fn handle_change(
+        &self,
+        name: &str,
+        body: &Bytes,
+        context: &QueryContext,
+        origin: &RequestOrigin<'_>,
+    ) -> Result<HttpResponse, ConsoleError> {
         if !self.host.settings().may_change {
             let message = "this console is read-only: ottla.console is set to read";
             return Err(ConsoleError::new(StatusCode::FORBIDDEN, "READ_ONLY", message));
@@ -244,7 +254,7 @@ impl Console {
             return Err(plaintext_password_error());
         }
         // A rejected change returns here and needs no new sample.
-        let response = queries::change(&context, name, &body).await?;
+        let response = queries::change(context, name, body).await?;
         // The next sample must include the change.
         let sampler = &self.shared.sampler;
         if name == "produce" {

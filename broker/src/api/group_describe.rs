@@ -30,7 +30,8 @@ pub(super) struct DescribeSpec<G> {
     pub(super) extract: ExtractGroups<G>,
 }
 
-/// All operations on a group (KIP-430), if the client requested them. `ottla_authorization` removes the denied ones.
+/// All operations on a group (KIP-430), if the client requested them. `ottla_authorization` removes the
+/// denied ones.
 pub(super) const fn operations(requested: bool) -> i32 {
     if requested { GROUP_OPERATIONS } else { wire::OPERATIONS_OMITTED }
 }

@@ -56,7 +56,9 @@ impl ApiHandler for InitProducerId {
                 },
                 // After an error response a client retries on the same broker. After a disconnect it picks
                 // another.
-                () = until_isolated(&ctx) => Reply::Done(HandlerOutput::Disconnect(ISOLATED.to_owned())),
+                () = until_isolated(&ctx) => {
+                    Reply::Done(HandlerOutput::Disconnect(ISOLATED.to_owned()))
+                }
             }
         }))
     }

@@ -19,7 +19,8 @@ use ottla_security::acl::{
 use super::handler::Reply;
 use crate::coordinators::runtime::ReplyHandle;
 
-/// Every operation on a topic, as bits of `AclOperation` (KIP-430). `ottla_authorization` removes the denied ones.
+/// Every operation on a topic, as bits of `AclOperation` (KIP-430). `ottla_authorization` removes the denied
+/// ones.
 pub(crate) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 /// Every operation on the cluster.
 pub(crate) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;

@@ -123,7 +123,9 @@ impl AuditWriter {
             tokio::select! {
                 biased;
                 () = stop.stopped() => break,
-                count = self.lines.recv_many(&mut lines, BATCH_LINES_MAX) => if count == 0 { return },
+                count = self.lines.recv_many(&mut lines, BATCH_LINES_MAX) => {
+                    if count == 0 { return }
+                }
             }
             self.write(&mut lines, &parts, &mut stop).await;
         }

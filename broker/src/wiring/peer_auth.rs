@@ -59,11 +59,11 @@ impl PeerAuthSetup {
             return Ok(Self::unauthenticated(host));
         };
         let mut listeners = config.listeners.listeners.iter();
-        let is_shared = !listeners.any(|of| of.role == ListenerRole::Controller);
+        let is_shared = !listeners.any(|listener| listener.role == ListenerRole::Controller);
         if is_shared && !security.is_plaintext() {
             return Err(StartError::SharedPeerListener(name));
         }
-        let Some(auth) = access.authenticator(&name) else {
+        let Some(authenticator) = access.authenticator(&name) else {
             return Ok(Self::unauthenticated(host));
         };
         let accounts = accounts::secret_lines(config, access.authorizer().map(|of| &**of));
@@ -75,16 +75,13 @@ impl PeerAuthSetup {
             }
             None if !security.is_plaintext() => return Err(StartError::UnauthenticatedPeers(name)),
             None => {
-                let refusal_to_form = formation_error(config, &name, access);
-                if refusal_to_form.is_some()
+                let formation_error = formation_error(config, &name, access);
+                if formation_error.is_some()
                     || (accounts::clients_are_restricted(config) && !address.ip().is_loopback())
                 {
                     tracing::warn!(%address, "{}", open_listener_warning(&name));
                 }
-                return Ok(Self {
-                    formation_error: refusal_to_form,
-                    ..Self::unauthenticated(host)
-                });
+                return Ok(Self { formation_error, ..Self::unauthenticated(host) });
             }
         };
         let AuthScheme { configured: security, connectors, policy, is_implicit } = scheme;
@@ -92,12 +89,12 @@ impl PeerAuthSetup {
         if is_optional && !is_implicit {
             tracing::warn!(%address, "{}", optional_auth_warning(&name));
         }
-        let refusal_to_form = (is_optional && requires_authentication(config, access))
+        let formation_error = (is_optional && requires_authentication(config, access))
             .then(|| format!("{FORMATION_ERROR}: {}", optional_auth_warning(&name)));
         let policy = Arc::new(policy);
         let has_secret = is_implicit || config.security.peers.secret.is_some();
         let guard = IncomingPeerAuth {
-            authenticator: auth,
+            authenticator,
             security,
             failure_delay: config.security.failure_delay,
             authorizer: access.authorizer().filter(|_| !has_secret).cloned(),
@@ -108,17 +105,14 @@ impl PeerAuthSetup {
             log_limiter: LogLimiter::default(),
         };
         let log_limiter = LogLimiter::default();
-        Ok(Self {
-            dial: Arc::new(AuthenticatingDial {
-                host: host.clone(),
-                connectors,
-                policy,
-                clock: Arc::clone(clock),
-                log_limiter,
-            }),
-            acceptor: Some(Arc::new(guard)),
-            formation_error: refusal_to_form,
-        })
+        let dial = Arc::new(AuthenticatingDial {
+            host: host.clone(),
+            connectors,
+            policy,
+            clock: Arc::clone(clock),
+            log_limiter,
+        });
+        Ok(Self { dial, acceptor: Some(Arc::new(guard)), formation_error })
     }
 
     fn unauthenticated(host: &Host) -> Self {

@@ -166,7 +166,8 @@ pub(super) async fn run(
             _ = &mut interrupted, if reason == StopReason::Rejoin => {
                 reason = StopReason::End(Flow::Interrupted);
             }
-            () = tokio::time::sleep(INTERRUPT_TIMEOUT), if reason == StopReason::End(Flow::Interrupted) => {}
+            () = tokio::time::sleep(INTERRUPT_TIMEOUT),
+                if reason == StopReason::End(Flow::Interrupted) => {}
         }
         if let Err(failure) = consumer.commit(&mut states).await {
             warn(&format!("the last offsets could not be committed: {}", failure.message));

@@ -265,7 +265,7 @@ impl Consumer {
                     )));
                 }
                 Some(offset @ 0..) => {
-                    drop(positions.insert(partition.clone(), FetchPosition::at(offset)))
+                    positions.insert(partition.clone(), FetchPosition::at(offset));
                 }
                 Some(time) => drop(queries.insert(
                     partition.clone(),

@@ -28,7 +28,9 @@ pub(super) async fn run(
     let channel = ControlServer::bind().await.map_err(|error| not_started(&error))?;
     let control = channel.url().map_err(|error| not_started(&error))?;
     let cluster = tokio::select! {
-        cluster = EmbeddedCluster::start(configured.iter().map(broker_options).collect()) => cluster,
+        cluster = EmbeddedCluster::start(configured.iter().map(broker_options).collect()) => {
+            cluster
+        }
         _reason = shutdown.wait() => return Ok(Exit::Ok),
     };
     let cluster = Arc::new(cluster.map_err(|error| match error {

@@ -1,4 +1,5 @@
-//! [`ControllerError`]: why the controller rejects a command or a part of one, with the code and message for clients.
+//! [`ControllerError`]: why the controller rejects a command or a part of one, with the code and message for
+//! clients.
 //!
 //! [`ApplyError`] is for a damaged metadata log. Transport errors are elsewhere.
 //! Invariant: codes and messages are Apache Kafka 4.3's, because tools and people match on them. If Kafka

@@ -342,12 +342,8 @@ impl SharePartition {
                 left -= last - first + 1;
                 let deliveries = before.saturating_add(1);
                 let until = now.plus(limits.lock);
-                let lock = RecordLock {
-                    member: Arc::clone(member),
-                    until,
-                    deliveries,
-                    is_delivered: false,
-                };
+                let member = Arc::clone(member);
+                let lock = RecordLock { member, until, deliveries, is_delivered: false };
                 self.states.set(first, last, RecordState::Locked(lock));
                 push_merged(
                     &mut acquired,
@@ -421,7 +417,10 @@ impl SharePartition {
 
     /// Releases all records that a member holds. Returns true if there were any.
     pub fn release_member(&mut self, member: &str, limits: &Limits) -> bool {
-        let is_owned = |state: &RecordState| matches!(state, RecordState::Locked(lock) if *lock.member == *member);
+        let is_owned = |state: &RecordState| match state {
+            RecordState::Locked(lock) => *lock.member == *member,
+            _ => false,
+        };
         self.release_if(is_owned, limits)
     }
 

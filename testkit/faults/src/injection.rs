@@ -1,7 +1,7 @@
 //! Injects any error code into any request.
 //!
-//! `ottla_authorization` builds the response for a denied request, and this module replaces the error code. Rejected
-//! items never reach a handler, so they have no effect.
+//! `ottla_authorization` builds the response for a denied request, and this module replaces the error code.
+//! Rejected items never reach a handler, so they have no effect.
 
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::{ResourceKind, WILDCARD};

@@ -1,6 +1,7 @@
 //! Collects the topics, groups and transactional ids that a request names.
 //!
-//! The rules in `ottla_authorization` know where each API has its names, so this module needs no list of APIs.
+//! The rules in `ottla_authorization` know where each API has its names, so this module needs no list of
+//! APIs.
 
 use std::sync::Arc;
 

@@ -364,7 +364,9 @@ impl HttpTransport {
         tokio::select! {
             biased;
             done = work => Ok(done),
-            () = clock.sleep_until(clock.now().mono.plus(limit)) => Err(http_error(TransportError::Timeout)),
+            () = clock.sleep_until(clock.now().mono.plus(limit)) => {
+                Err(http_error(TransportError::Timeout))
+            }
         }
     }
 }

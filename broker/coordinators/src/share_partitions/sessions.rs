@@ -63,7 +63,12 @@ pub enum SessionOutcome {
     /// The member reads these partitions, in this order. `replaced` is set if the session replaced an earlier
     /// one. `to_revalidate` has the partitions that the member has not read recently: see
     /// `SharePartitionManager::revalidate`.
-    Open { partitions: Vec<SessionPartition>, replaced: bool, to_revalidate: Vec<SessionPartition> },
+    Open {
+        partitions: Vec<SessionPartition>,
+        replaced: bool,
+        /// The partitions whose state must be checked with the share coordinator again.
+        to_revalidate: Vec<SessionPartition>,
+    },
     /// The session is closed.
     Closed,
 }

@@ -20,6 +20,8 @@ fn not_found(message: String) -> GroupRejection {
     GroupRejection::new(GroupError::GroupIdNotFound, message)
 }
 
+type InitResult = Result<ShareStateInit, GroupError>;
+
 impl GroupShard {
     /// Whether the id belongs to a group of another type.
     fn is_non_share_group(&self, id: &str) -> bool {
@@ -87,7 +89,7 @@ impl GroupShard {
         now: Now,
         id: &str,
         effects: &mut Effects,
-        apply: impl FnOnce(&mut ShareGroup, &mut StepContext<'_>) -> Result<ShareStateInit, GroupError>,
+        apply: impl FnOnce(&mut ShareGroup, &mut StepContext<'_>) -> InitResult,
     ) -> Reply {
         let found =
             self.group_ctx::<ShareGroup>(now, id, effects).ok_or(GroupError::GroupIdNotFound);
