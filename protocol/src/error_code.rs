@@ -172,7 +172,7 @@ impl ErrorCode {
     /// as in Kafka's `Errors.forCode`.
     #[must_use]
     pub const fn from_code(code: i16) -> Self {
-        match Self::try_from_code(code) {
+        match Self::known(code) {
             Some(known) => known,
             None => Self::UnknownServerError,
         }
@@ -180,7 +180,7 @@ impl ErrorCode {
 
     /// Converts a wire number to a code, or returns `None` for an unknown number.
     #[must_use]
-    pub const fn try_from_code(code: i16) -> Option<Self> {
+    pub const fn known(code: i16) -> Option<Self> {
         let index = code.wrapping_add(1);
         if index < 0 || index as usize >= Self::COUNT {
             return None;
@@ -261,7 +261,7 @@ mod tests {
     #[test]
     fn unknown_numbers_fall_back() {
         for number in [i16::MIN, -2, 137, i16::MAX] {
-            assert_eq!(ErrorCode::try_from_code(number), None);
+            assert_eq!(ErrorCode::known(number), None);
             assert_eq!(ErrorCode::from_code(number), ErrorCode::UnknownServerError);
         }
     }

@@ -73,7 +73,7 @@ pub(super) fn item_json(item: &Item, topic: Option<&str>, decoder: &InternalDeco
         }
         Item::Finding(finding) => json!({
             "item": "finding",
-            "severity": format!("{:?}", finding.severity()).to_lowercase(),
+            "severity": super::verify::severity_name(finding.severity()),
             "path": finding.path.display().to_string(),
             "finding": finding.kind.to_string(),
         }),

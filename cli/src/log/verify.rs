@@ -73,7 +73,7 @@ fn findings(report: &VerifyReport) -> Vec<Value> {
         .collect()
 }
 
-const fn severity_name(severity: Severity) -> &'static str {
+pub(super) const fn severity_name(severity: Severity) -> &'static str {
     match severity {
         Severity::Notice => "notice",
         Severity::Repairable => "repairable",

@@ -300,7 +300,7 @@ const LONG_TESTS: &[&str] = &[
     "kafkas_dump_tool_reads",
     "malformed_frames_do_no_harm",
     "raft::tests::faults::",
-    "shipping::a_power_cut",
+    "snapshots::a_power_cut",
     "what_a_killed_kafka_left_opens",
 ];
 
