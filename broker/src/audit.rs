@@ -4,8 +4,8 @@
 //!   decisions, logins ──AuditLog──> a bounded queue ──AuditWriter──> stderr, a file or a topic
 //! ```
 //!
-//! Events go to the broker's log under the target `audit` (denials always, the rest at debug level), and to
-//! the destination in `ottla.audit.log`. This module makes no authorization decisions.
+//! Decisions go to the broker's log under the target `audit` (denials always, the rest at debug level), and
+//! to the destination in `ottla.audit.log`, as do logins. This module makes no authorization decisions.
 //! Invariants: no request waits for a line to be written. A line that finds the queue full is counted, and a
 //! later line reports the loss.
 

@@ -1,4 +1,4 @@
-//! Reads records from remote segments.
+//! Reads records from remote segments, with read-ahead, and finds offsets by timestamp.
 //!
 //! ```text
 //!   offset ──> segment list ──> segment ──> layout (its indexes) ──> block of whole batches ──> socket

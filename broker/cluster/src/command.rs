@@ -13,9 +13,11 @@ pub(crate) enum ControllerCommand {
     /// Registers a broker process that has started. The controller assigns its epoch.
     Register(BrokerRecord),
     /// The heartbeat of a registered broker.
-    Beat(Beat),
+    #[serde(rename = "Beat")]
+    Heartbeat(HeartbeatRequest),
     /// Adds a node as a learner of the metadata log.
-    Follow(MetadataFollower),
+    #[serde(rename = "Follow")]
+    AddLearner(MetadataFollower),
     /// Auto-creates, with defaults, topics that a client named.
     CreateMissing { names: Vec<String> },
     /// Creates an application's internal topics.
@@ -27,9 +29,11 @@ pub(crate) enum ControllerCommand {
     /// Reports the log directories of the sender's replicas (AssignReplicasToDirs).
     AssignDirectories { replicas: Vec<ReplicaLocation> },
     /// An unclean election: starts a new formation of the partition's group from the replica on `leader`.
-    FormAnew { topic: u128, partition: i32, partition_epoch: i32, leader: i32, epoch: i32 },
+    #[serde(rename = "FormAnew")]
+    ForceLeader { topic: u128, partition: i32, partition_epoch: i32, leader: i32, epoch: i32 },
     /// Reports that the objects of these deleted topics were removed from tiered storage.
-    ForgetTiers { topics: Vec<u128> },
+    #[serde(rename = "ForgetTiers")]
+    CompleteRemoteDeletion { topics: Vec<u128> },
     /// A broker wrote the marker object that identifies the object store.
     SetStoreMarker { marker: u64, replaces: Option<u64> },
     /// Reports the sender's failed log directories (BrokerHeartbeat's `offlineLogDirs`).
@@ -58,7 +62,7 @@ pub(crate) struct ReplicaLocation {
 
 /// Kafka's BrokerHeartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Beat {
+pub(crate) struct HeartbeatRequest {
     pub(crate) node: i32,
     pub(crate) epoch: i64,
     /// The offset up to which the broker has applied the metadata log.
@@ -72,11 +76,14 @@ pub(crate) struct Beat {
 /// The broker's shutdown state: the wire form of [`ottla_coordinator::metadata::Intent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HeartbeatIntent {
-    On,
+    #[serde(rename = "On")]
+    Running,
     /// Controlled shutdown: the broker transfers its leaderships and then stops.
-    Away,
+    #[serde(rename = "Away")]
+    ShuttingDown,
     /// The broker no longer leads any partition.
-    Gone,
+    #[serde(rename = "Gone")]
+    Stopped,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +106,8 @@ pub(crate) enum CommandResponse {
     Registered {
         epoch: i64,
     },
-    Beaten {
+    #[serde(rename = "Beaten")]
+    Heartbeat {
         fenced: bool,
     },
     Created {

@@ -1,7 +1,8 @@
 //! The active controller's runtime: executes broker commands, fences brokers whose heartbeats stop, and adds
 //! new nodes as learners of the metadata log.
 //!
-//! It keeps the broker sessions while this node is the controller. The rules of the commands are elsewhere.
+//! It keeps the broker sessions while this node is the controller. On election it completes a cluster
+//! formation or recovery. It rejects duplicate registrations; `ottla_controller` has the other rules.
 //! Invariant: sessions restart with each term, so no broker is fenced for heartbeats that another controller
 //! missed.
 
@@ -28,8 +29,8 @@ use parking_lot::Mutex;
 
 use crate::Cluster;
 use crate::command::{
-    Beat, CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, MetadataFollower,
-    ReplicaLocation, TopicSpec,
+    CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, HeartbeatRequest,
+    MetadataFollower, ReplicaLocation, TopicSpec,
 };
 use crate::request_handler::control_error;
 
@@ -200,8 +201,8 @@ impl ControllerService {
         }
         let answer = match request {
             ControllerCommand::Register(record) => self.register(record).await?,
-            ControllerCommand::Beat(beat) => self.handle_heartbeat(beat).await?,
-            ControllerCommand::Follow(follower) => self.add_follower(follower).await?,
+            ControllerCommand::Heartbeat(request) => self.handle_heartbeat(request).await?,
+            ControllerCommand::AddLearner(follower) => self.add_follower(follower).await?,
             ControllerCommand::CreateMissing { names } => {
                 let failed = self.metadata.create_missing(names).await?;
                 let failed = failed.into_iter().map(|(name, code)| (name, code.code())).collect();
@@ -216,7 +217,7 @@ impl ControllerService {
             ControllerCommand::Reassigned { topic, partition, partition_epoch } => {
                 self.complete_reassignment(&topic, PartitionId(partition), partition_epoch).await?
             }
-            ControllerCommand::ForgetTiers { topics } => {
+            ControllerCommand::CompleteRemoteDeletion { topics } => {
                 let topics = topics.into_iter().map(Uuid::from_u128).collect();
                 self.metadata.submit(CompleteRemoteDeletion { topics }).await?;
                 CommandResponse::Accepted
@@ -231,7 +232,7 @@ impl ControllerService {
                 self.metadata.submit(command).await?;
                 CommandResponse::Accepted
             }
-            ControllerCommand::FormAnew { topic, partition, partition_epoch, leader, epoch } => {
+            ControllerCommand::ForceLeader { topic, partition, partition_epoch, leader, epoch } => {
                 let command = StartFormation {
                     topic_id: Uuid::from_u128(topic),
                     partition: PartitionId(partition),
@@ -318,16 +319,19 @@ impl ControllerService {
         }
     }
 
-    async fn handle_heartbeat(&self, beat: Beat) -> Result<CommandResponse, ErrorCode> {
+    async fn handle_heartbeat(
+        &self,
+        request: HeartbeatRequest,
+    ) -> Result<CommandResponse, ErrorCode> {
         if !self.cluster.as_ref().is_some_and(|cluster| cluster.controller().is_local) {
             return Err(ErrorCode::NotController);
         }
-        let Beat { node, epoch, applied, intent, disk_full } = beat;
+        let HeartbeatRequest { node, epoch, applied, intent, disk_full } = request;
         let (id, applied) = (NodeId(node), Offset(applied));
         let intent = match intent {
-            HeartbeatIntent::On => Intent::Stay,
-            HeartbeatIntent::Away => Intent::Leave,
-            HeartbeatIntent::Gone => Intent::Stop,
+            HeartbeatIntent::Running => Intent::Stay,
+            HeartbeatIntent::ShuttingDown => Intent::Leave,
+            HeartbeatIntent::Stopped => Intent::Stop,
         };
         let image = self.metadata.image();
         let change = match (Heartbeat { id, epoch, applied, intent }).decide(&image) {
@@ -341,10 +345,10 @@ impl ControllerService {
         }
         let Some(change) = change else {
             let fenced = image.broker(id).is_none_or(|broker| broker.fenced);
-            return Ok(CommandResponse::Beaten { fenced });
+            return Ok(CommandResponse::Heartbeat { fenced });
         };
         Ok(match self.metadata.submit(change).await? {
-            Ok(()) => CommandResponse::Beaten { fenced: change.state == BrokerState::Fenced },
+            Ok(()) => CommandResponse::Heartbeat { fenced: change.state == BrokerState::Fenced },
             Err(error) => error_response(&error),
         })
     }
@@ -387,7 +391,7 @@ fn assignment(location: ReplicaLocation) -> DirectoryAssignment {
     }
 }
 
-/// The rejection, if a new process may not replace the registered one yet. `since_heartbeat` is the time
+/// The rejection, if a new process may not replace the registered one yet. `silence` is the time
 /// since that process's last heartbeat, if known.
 fn reject_duplicate(silence: Option<Duration>) -> Option<CommandResponse> {
     match silence {

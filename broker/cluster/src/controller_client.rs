@@ -150,7 +150,9 @@ impl ControllerClient {
     /// As `ControllerClient::submit`.
     pub async fn complete_remote_deletion(&self, topics: &[Uuid]) -> Result<(), ErrorCode> {
         let topics = topics.iter().map(Uuid::as_u128).collect();
-        self.submit(&ControllerCommand::ForgetTiers { topics }, COMMAND_TIMEOUT).await.map(drop)
+        self.submit(&ControllerCommand::CompleteRemoteDeletion { topics }, COMMAND_TIMEOUT)
+            .await
+            .map(drop)
     }
 
     /// Proposes the store marker. The metadata then shows which marker is in effect.

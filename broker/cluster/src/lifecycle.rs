@@ -17,7 +17,8 @@ use ottla_protocol::model::{MonoTime, Offset};
 use ottla_replication::peer::{HandshakeRejection, PeerProblem};
 
 use crate::command::{
-    Beat, CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, MetadataFollower,
+    CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, HeartbeatRequest,
+    MetadataFollower,
 };
 use crate::controller_client::ControllerClient;
 use crate::formation::recovery_from_rejection;
@@ -102,8 +103,8 @@ impl BrokerLifecycle {
         self.follow().await?;
         self.register().await?;
         loop {
-            match self.send_heartbeat(HeartbeatIntent::On).await {
-                Some(CommandResponse::Beaten { fenced: false }) => break,
+            match self.send_heartbeat(HeartbeatIntent::Running).await {
+                Some(CommandResponse::Heartbeat { fenced: false }) => break,
                 // A new controller does not know a registration that the previous one had not committed.
                 Some(CommandResponse::Refused { .. }) => self.register().await?,
                 // The missing metadata may never arrive unless it is requested.
@@ -125,7 +126,7 @@ impl BrokerLifecycle {
             || group.membership().voter_ids().any(|voter| voter.node == me.node && voter != me);
         while is_pending() && self.parts.clock.now().mono < deadline {
             if self.epoch.load(Ordering::Acquire) >= 0 {
-                self.send_heartbeat(HeartbeatIntent::On).await;
+                self.send_heartbeat(HeartbeatIntent::Running).await;
             }
             self.pause().await;
         }
@@ -170,7 +171,7 @@ impl BrokerLifecycle {
                 self.parts.metadata.load_at(Offset::ZERO);
                 return Ok(());
             }
-            let command = serde_json::to_vec(&ControllerCommand::Follow(follower.clone()))
+            let command = serde_json::to_vec(&ControllerCommand::AddLearner(follower.clone()))
                 .unwrap_or_default();
             for node in ottla_replication::peer::AddressBook::nodes(&*cluster.addresses) {
                 let body = bytes::Bytes::from(command.clone());
@@ -266,7 +267,7 @@ impl BrokerLifecycle {
 
     /// Sends a heartbeat. Returns `None` if no controller responded.
     async fn send_heartbeat(&self, intent: HeartbeatIntent) -> Option<CommandResponse> {
-        let beat = Beat {
+        let request = HeartbeatRequest {
             node: self.record.id.0,
             epoch: self.epoch.load(Ordering::Acquire),
             applied: self.parts.metadata.image().end().0,
@@ -276,7 +277,7 @@ impl BrokerLifecycle {
         let result = self
             .parts
             .controller_client
-            .send(&self.parts.cluster, &ControllerCommand::Beat(beat), HEARTBEAT_TIMEOUT)
+            .send(&self.parts.cluster, &ControllerCommand::Heartbeat(request), HEARTBEAT_TIMEOUT)
             .await;
         result.ok().map(|done| done.answer)
     }
@@ -287,11 +288,11 @@ impl BrokerLifecycle {
         let configured = self.parts.config.get().broker.node.heartbeat_interval;
         let interval = configured.min(HEARTBEAT_INTERVAL_MAX);
         while stopping.pause(&self.parts.clock, interval).await.is_continue() {
-            let rejection = match self.send_heartbeat(HeartbeatIntent::On).await {
+            let rejection = match self.send_heartbeat(HeartbeatIntent::Running).await {
                 Some(CommandResponse::Refused { code, message }) => Some((code, message)),
                 // A broker that was unregistered during a network partition no longer receives the metadata
                 // log.
-                Some(CommandResponse::Beaten { fenced: true }) => {
+                Some(CommandResponse::Heartbeat { fenced: true }) => {
                     let _retried =
                         tokio::time::timeout(HEARTBEAT_TIMEOUT, self.request_follow()).await;
                     None
@@ -313,19 +314,19 @@ impl BrokerLifecycle {
 
     /// Announces a controlled shutdown, so that no more leaderships are transferred to this broker.
     pub async fn announce_shutdown(&self) {
-        self.send_intent(HeartbeatIntent::Away, ANNOUNCE_TIMEOUT).await;
+        self.send_intent(HeartbeatIntent::ShuttingDown, ANNOUNCE_TIMEOUT).await;
     }
 
     /// Sends the final heartbeat: this broker no longer leads anything and stops.
     pub async fn leave(&self) {
-        self.send_intent(HeartbeatIntent::Gone, LEAVE_TIMEOUT).await;
+        self.send_intent(HeartbeatIntent::Stopped, LEAVE_TIMEOUT).await;
     }
 
     async fn send_intent(&self, intent: HeartbeatIntent, timeout: Duration) {
         // Without a majority the state cannot be committed, and nothing depends on it.
         let response = tokio::time::timeout(timeout, self.send_heartbeat(intent)).await;
         // A shutdown sends two of these heartbeats; one line is enough.
-        if !matches!(response, Ok(Some(_))) && matches!(intent, HeartbeatIntent::Gone) {
+        if !matches!(response, Ok(Some(_))) && matches!(intent, HeartbeatIntent::Stopped) {
             tracing::info!("shutting down without notifying a controller: none is active");
         }
     }

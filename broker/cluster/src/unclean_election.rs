@@ -328,7 +328,7 @@ async fn execute(
     choice: Choice,
 ) -> ElectionOutcome {
     let Choice { leader, epoch, message: words, .. } = choice;
-    let command = ControllerCommand::FormAnew {
+    let command = ControllerCommand::ForceLeader {
         topic: key.0,
         partition: key.1,
         partition_epoch: state.partition_epoch,

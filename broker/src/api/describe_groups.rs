@@ -1,7 +1,7 @@
 //! DescribeGroups (key 15), versions 0-6.
 //!
 //! Behaviour: returns state, protocol and members; member metadata only for stable groups. A missing group,
-//! or one of the consumer protocol, is `Dead`, from v6 on with GROUP_ID_NOT_FOUND (KIP-1043). The handler
+//! or one that is not classic, is `Dead`, from v6 on with GROUP_ID_NOT_FOUND (KIP-1043). The handler
 //! reports all operations as authorized (v3, KIP-430), as a broker without an authorizer does.
 //! Differences from Apache Kafka: groups are in request order.
 

@@ -3,7 +3,7 @@
 //! Chooses what the peer listener requires and how this broker authenticates to others: by the listener's own
 //! settings, the cluster secret, or accounts that all brokers share. `incoming` checks incoming connections.
 //! Invariant: with an authorizer only `super.users` count as brokers, because a client may have a certificate
-//! from the same CA. The cluster secret is known to brokers only.
+//! from the same CA. This does not apply to the cluster secret or to shared accounts.
 
 use std::io;
 use std::net::SocketAddr;

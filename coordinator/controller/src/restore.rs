@@ -3,7 +3,8 @@
 //! [`RestoreCluster`] recreates topics with their old ids, configs and restore points, and restores other
 //! configs, users, ACLs and quotas. It reads neither the backup nor the object store. It removes nothing:
 //! existing entries, such as the password of the operator who restores, are kept.
-//! Invariant: all topics are restored in one decision, or none if any name already exists.
+//! Invariant: all topics are restored in one decision, or none if any name already exists. A topic that is
+//! invalid or cannot be placed is reported and left out.
 
 use std::collections::BTreeMap;
 

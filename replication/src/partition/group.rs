@@ -1,9 +1,10 @@
 //! The partition operations that a Raft group uses: append, truncate, commit and retention.
 //!
 //! They change the log and the watermarks under the partition's lock. This module does not decide commits or
-//! call openraft.
+//! call openraft. It also applies leadership changes, reads batches for followers, and routes produced
+//! batches, including those of unreplicated partitions.
 //!
-//! Invariant: nothing below the high watermark is ever truncated.
+//! Invariant: nothing below the high watermark is truncated, except to remove damage.
 
 use std::io;
 use std::sync::Arc;

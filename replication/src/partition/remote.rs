@@ -2,6 +2,7 @@
 //!
 //! Defines the state, the order of its updates, and its file for unreplicated partitions. It does not access
 //! the object store. `raft/remote_state.rs` replicates updates through a group.
+//! It also selects the ranges to upload, rolls segments for upload, and measures the upload lag.
 //!
 //! Invariants: of two updates to the same generation the first wins, on every replica. `start` never
 //! decreases. An accepted update survives any crash.
@@ -21,8 +22,8 @@ use crate::raft::{GroupError, GroupId};
 /// The tiered storage state that a partition's replicas agree on. The newest generation is in effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RemoteState {
-    /// The previous state's generation plus one, starting at 1. An update with any other generation is void
-    /// on every replica.
+    /// The previous state's generation plus one, starting at 1. Every replica ignores an update whose
+    /// generation is not above the current one.
     pub generation: u64,
     /// Records below this offset are no longer readable, locally or remotely. Never decreases.
     pub start: Offset,

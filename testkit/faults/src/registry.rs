@@ -438,7 +438,7 @@ mod tests {
         let first = hold().expect("held");
         fault.release();
         faults.released(first).await;
-        let second = hold().expect("the next one is held anew");
+        let second = hold().expect("the next one is held too");
         let waits = std::pin::pin!(faults.released(second));
         assert!(futures_util::poll!(waits).is_pending());
         fault.remove();

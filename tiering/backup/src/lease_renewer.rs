@@ -217,7 +217,7 @@ mod tests {
         assert_eq!(brokers.tick().await, [1], "who comes back listens first");
 
         write_unowned_heartbeat(&brokers.stores[2], "c", Timestamp(0)).await.unwrap();
-        assert_eq!(brokers.tick().await, [0], "whoever listens next");
+        assert_eq!(brokers.tick().await, [0], "the next broker that checks");
         assert_eq!(brokers.tick().await, [0]);
     }
 

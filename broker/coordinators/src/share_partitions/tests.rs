@@ -174,7 +174,7 @@ async fn waiting_members_are_woken_one_at_a_time() {
     assert_eq!(offsets(&fixture.acquire("first", &watches[0])), [0]);
     // Another record arrives before the first member has left the wait queue.
     fixture.produce(b"2", None);
-    assert_eq!(woken(), [true, false, false, false], "whoever was woken tells the next");
+    assert_eq!(woken(), [true, false, false, false], "a woken member wakes the next");
     waiting[0] = None;
     assert_eq!(woken(), [true, true, false, false]);
     // The second member disconnects.

@@ -287,13 +287,13 @@ fn out_of_order_offsets_are_rejected_only_in_compressed_batches() {
         let expected =
             if codec == Codec::None { ErrorCode::None } else { ErrorCode::InvalidRecord };
         check(&bytes, expected);
-        let anew = ValidationRules {
+        let recompressing = ValidationRules {
             compression: TopicCompression::Fixed(
                 if codec == Codec::Lz4 { Codec::Gzip } else { Codec::Lz4 }.into(),
             ),
             ..ValidationRules::default()
         };
-        let valid = validate(&bytes, &anew, NOW).expect("valid");
+        let valid = validate(&bytes, &recompressing, NOW).expect("valid");
         assert_eq!(valid.rewrite, BatchRewrite::Rebuilt);
         let stored = valid.to_bytes(Offset(0), LeaderEpoch(0));
         check(&stored, ErrorCode::None);

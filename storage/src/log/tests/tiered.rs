@@ -117,7 +117,7 @@ fn records_that_were_never_uploaded_still_expire() {
     assert_eq!(log.segments().next().map(|(base, _)| base), Some(Offset(end)));
     let plain = LogSettings { local_retention: None, ..log.settings().clone() };
     log.update_settings(plain);
-    assert_eq!(expired(&log), end, "without a second tier retention does it by itself");
+    assert_eq!(expired(&log), end, "without tiered storage retention does it by itself");
 }
 
 #[test]

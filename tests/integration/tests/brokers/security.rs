@@ -284,7 +284,7 @@ async fn failed_authentication_closes_the_connection() {
     let began = Instant::now();
     let refused = call(&mut ann, 2, &word("\0admin\0falsch")).await;
     assert_eq!(refused.error_code, ErrorCode::SaslAuthenticationFailed.code());
-    assert!(began.elapsed() >= Duration::from_millis(50), "whoever guesses waits");
+    assert!(began.elapsed() >= Duration::from_millis(50), "a failed login is delayed");
     assert_eq!(ann.read(&mut [0; 1]).await.unwrap(), 0, "nobody tries passwords on it");
     broker.shutdown().await;
     let text = std::fs::read_to_string(&path).unwrap();

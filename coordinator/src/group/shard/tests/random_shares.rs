@@ -212,7 +212,7 @@ impl World {
             }
             assert!(
                 !self.read.contains_key(&entry),
-                "{entry:?} begins anew while it is read: {init:?}"
+                "{entry:?} is reinitialized while it is read: {init:?}"
             );
             self.state_epochs.insert(entry, init.state_epoch);
         }
