@@ -243,8 +243,8 @@ impl ControllerService {
                 match self.metadata.submit(command).await? {
                     Ok(formation) => {
                         tracing::error!(topic = %command.topic_id, partition, leader,
-                            asked_by = %from, number = formation.number, "UNCLEAN ELECTION: restarting a partition's Raft group from one \
-                                 replica");
+                            asked_by = %from, number = formation.number,
+                            "UNCLEAN ELECTION: restarting a partition's Raft group from one replica");
                         CommandResponse::Accepted
                     }
                     Err(error) => error_response(&error),

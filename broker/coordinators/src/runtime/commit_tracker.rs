@@ -135,7 +135,8 @@ impl State {
                 Outcome::Pending | Outcome::Appended(_) => return,
                 Outcome::Committed(_) => None,
                 Outcome::Rejected(error) => {
-                    tracing::warn!(%error, "a coordinator record was rejected; the partition's state will be \
+                    tracing::warn!(%error,
+                        "a coordinator record was rejected; the partition's state will be \
                          reloaded from the log");
                     Some(to_coordinator_error(error.code()))
                 }
