@@ -14,7 +14,42 @@ use serde_json::{Value, json};
 async fn three_brokers() -> TestCluster {
     init_logging();
     let builder = TestCluster::builder().brokers(3);
-    builder.topic_with("t", |topic| topic.partitions(3).replicas(3)).start().await.unwrap()
+    let builder = builder.topic_with("t", |topic| topic.partitions(3).replicas(3));
+    let cluster = builder.start().await.unwrap();
+    wait_until_in_sync(&cluster, "t");
+    cluster
+}
+
+/// Waits until all running brokers name the same leaders and full ISRs, and those leaders serve.
+pub(crate) fn wait_until_in_sync(cluster: &TestCluster, topic: &str) {
+    wait_until("every broker to see the topic in sync", || {
+        let view = |node: i32| in_sync_leaders(cluster.address_of(node), topic);
+        let views = cluster.running().into_iter().map(view).collect::<Option<Vec<_>>>()?;
+        let agree = views.iter().all(|leaders| *leaders == views[0]);
+        let serves = |(index, leader): (usize, &i32)| {
+            is_established_leader(cluster.address_of(*leader), topic, index)
+        };
+        (agree && views[0].iter().enumerate().all(serves)).then_some(())
+    });
+}
+
+/// Each partition's leader according to one broker, if all have a leader and a full ISR.
+fn in_sync_leaders(address: &str, topic: &str) -> Option<Vec<i32>> {
+    let leader = |partition: &Value| {
+        let (id, replicas) = (&partition["LeaderId"], partition["ReplicaNodes"].as_array()?);
+        let is_full = partition["IsrNodes"].as_array()?.len() == replicas.len();
+        i32::try_from(id.as_i64()?).ok().filter(|_| is_full && replicas.contains(id))
+    };
+    let partitions = partitions_of(address, topic);
+    if partitions.is_empty() {
+        return None;
+    }
+    partitions.iter().map(leader).collect()
+}
+
+/// Whether this broker reports a partition's end, which a new leader does only once it knows it (KIP-207).
+pub(crate) fn is_established_leader(address: &str, topic: &str, index: usize) -> bool {
+    list_offset(address, topic, index, -1).is_some()
 }
 
 async fn values(cluster: &TestCluster, topic: &str) -> Vec<String> {
@@ -35,6 +70,7 @@ async fn acknowledged_records_survive_the_loss_of_the_leader() {
     assert_ne!(cluster.leader("t", 0).await.unwrap(), leader);
     cluster.start_node(leader).await.unwrap();
     cluster.produce("t", 0, &[(b"k", b"c")]).await.unwrap();
+    wait_until_in_sync(&cluster, "t");
     assert_eq!(values(&cluster, "t").await, ["a", "b", "c"]);
 }
 
@@ -220,7 +256,12 @@ async fn members_and_their_assignments_outlive_their_coordinator() {
 
 /// A partition's log start offset, or `None` if this broker does not lead it.
 fn log_start(address: &str, topic: &str) -> Option<Value> {
-    let partition = json!({"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": -2});
+    list_offset(address, topic, 0, -2)
+}
+
+fn list_offset(address: &str, topic: &str, index: usize, timestamp: i64) -> Option<Value> {
+    let partition =
+        json!({"PartitionIndex": index, "CurrentLeaderEpoch": -1, "Timestamp": timestamp});
     let body = json!({
         "ReplicaId": -1, "IsolationLevel": 0,
         "Topics": [{"Name": topic, "Partitions": [partition]}],
@@ -326,6 +367,7 @@ async fn a_partition_grows_from_one_replica_to_three_and_shrinks_again() {
     cluster.start_node(first).await.unwrap();
     assert_eq!(values(&cluster, "solo").await, ["a", "b", "c"]);
     reassign(&cluster, &[second]);
+    wait_until_in_sync(&cluster, "solo");
     cluster.produce("solo", 0, &[(b"k", b"d")]).await.unwrap();
     assert_eq!(cluster.leader("solo", 0).await.unwrap(), second);
     assert_eq!(values(&cluster, "solo").await, ["a", "b", "c", "d"]);
@@ -358,12 +400,14 @@ async fn data_survives_a_full_cluster_restart() {
     let id = cluster.cluster_id().to_owned();
     cluster.restart().await.unwrap();
     assert_eq!(cluster.cluster_id(), id);
+    wait_until_in_sync(&cluster, "t");
     assert_eq!(values(&cluster, "t").await, ["v", "v", "v"]);
     for node in cluster.running() {
         cluster.kill(node);
     }
     cluster.start_all().await.unwrap();
     cluster.produce("t", 0, &[(b"k", b"w")]).await.unwrap();
+    wait_until_in_sync(&cluster, "t");
     assert_eq!(values(&cluster, "t").await, ["v", "v", "v", "w"]);
 }
 
@@ -480,12 +524,12 @@ async fn replicated_offsets_are_compacted_on_every_broker() {
 
 /// The leader of each partition of `t`, according to one broker.
 fn leaders(address: &str) -> Vec<i64> {
-    partitions_of_t(address).iter().map(|of| of["LeaderId"].as_i64().unwrap()).collect()
+    partitions_of(address, "t").iter().map(|of| of["LeaderId"].as_i64().unwrap()).collect()
 }
 
-fn metadata_of_t(address: &str) -> Value {
+fn metadata_of(address: &str, topic: &str) -> Value {
     let body = json!({
-        "Topics": [{"Name": "t"}],
+        "Topics": [{"Name": topic}],
         "AllowAutoTopicCreation": false,
         "IncludeClusterAuthorizedOperations": false,
         "IncludeTopicAuthorizedOperations": false,
@@ -493,8 +537,8 @@ fn metadata_of_t(address: &str) -> Value {
     assert_served(address, METADATA, 8, &body)
 }
 
-fn partitions_of_t(address: &str) -> Vec<Value> {
-    let response = metadata_of_t(address);
+fn partitions_of(address: &str, topic: &str) -> Vec<Value> {
+    let response = metadata_of(address, topic);
     let mut all = response["Topics"][0]["Partitions"].as_array().unwrap().clone();
     all.sort_by_key(|of| of["PartitionIndex"].as_i64());
     all
@@ -514,7 +558,7 @@ async fn a_broker_transfers_leadership_before_it_stops() {
     let controller = cluster.controller().await.unwrap();
     assert_ne!(controller, stopped);
     let lists_it = || {
-        let response = metadata_of_t(cluster.address_of(controller));
+        let response = metadata_of(cluster.address_of(controller), "t");
         response["Brokers"].as_array().unwrap().iter().any(|of| of["NodeId"] == stopped)
     };
     // Clients are slow to switch if one Metadata response has both new leaders and a removed broker.
@@ -542,7 +586,8 @@ async fn a_rolling_restart_transfers_leadership_each_time() {
                 of["IsrNodes"].as_array().is_some_and(|isr| isr.len() == 3)
                     && of["LeaderId"].as_i64() > Some(0)
             };
-            let shown = |node: &i32| partitions_of_t(cluster.address_of(*node)).iter().all(in_sync);
+            let shown =
+                |node: &i32| partitions_of(cluster.address_of(*node), "t").iter().all(in_sync);
             cluster.running().iter().all(shown).then_some(())
         });
         cluster.stop_node(stopped);
@@ -558,13 +603,14 @@ async fn leadership_returns_to_the_preferred_replica_automatically() {
     let builder = builder.config("leader.imbalance.check.interval.seconds", "1");
     let builder = builder.topic_with("t", |topic| topic.partitions(3).replicas(3));
     let mut cluster = builder.start().await.unwrap();
-    let first = partitions_of_t(cluster.address_of(1))[0]["ReplicaNodes"][0].as_i64().unwrap();
+    wait_until_in_sync(&cluster, "t");
+    let first = partitions_of(cluster.address_of(1), "t")[0]["ReplicaNodes"][0].as_i64().unwrap();
     let preferred = i32::try_from(first).unwrap();
     cluster.stop_node(preferred);
     assert_ne!(cluster.leader("t", 0).await.unwrap(), preferred);
     cluster.start_node(preferred).await.unwrap();
     wait_until("the balance", || {
-        let all = partitions_of_t(cluster.address_of(preferred));
+        let all = partitions_of(cluster.address_of(preferred), "t");
         all.iter().all(|of| of["LeaderId"] == of["ReplicaNodes"][0]).then_some(())
     });
 }

@@ -8,6 +8,8 @@ use ottla_integration::payload;
 use ottla_integration::{assert_served, group, init_logging, wait_until};
 use serde_json::{Value, json};
 
+use crate::cluster::wait_until_in_sync;
+
 const ALTER_CONFIGS: i16 = 44;
 const ALTER_REASSIGNMENTS: i16 = 45;
 const LIST_REASSIGNMENTS: i16 = 46;
@@ -24,6 +26,11 @@ fn sum(cluster: &TestCluster, series: &str) -> f64 {
     cluster.running().into_iter().map(of).sum()
 }
 
+/// Leadership counters follow the leader's claims, which it publishes in the background.
+fn wait_for_count_above(cluster: &TestCluster, node: i32, series: &str, floor: f64) {
+    wait_until(series, || (metric_value(&scrape(cluster, node), series)? > floor).then_some(()));
+}
+
 #[tokio::test]
 async fn metrics_report_the_state_of_the_cluster() {
     init_logging();
@@ -38,6 +45,8 @@ async fn metrics_report_the_state_of_the_cluster() {
         .await
         .unwrap();
     cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
+    wait_until_in_sync(&cluster, "t");
+    wait_until_in_sync(&cluster, "alone");
     let behind = "kafka_server_replicamanager_underreplicatedpartitions";
     let below = "kafka_server_replicamanager_underminisrpartitioncount";
     let offline = "kafka_controller_kafkacontroller_offlinepartitionscount";
@@ -62,7 +71,7 @@ async fn metrics_report_the_state_of_the_cluster() {
         let told = sum(&cluster, &of_t(name));
         assert_eq!(told, expected, "{name} is told by the leader alone");
     }
-    assert!(metric_value(&at_leader, "ottla_elections_won_total").unwrap() >= 1.0);
+    wait_for_count_above(&cluster, leader, "ottla_elections_won_total", 0.0);
     let controller = cluster.controller().await.unwrap();
     let known = metric_value(&at_leader, "kafka_server_raftmetrics_current_leader");
     assert_eq!(known, Some(f64::from(controller)));
@@ -82,9 +91,8 @@ async fn metrics_report_the_state_of_the_cluster() {
     wait_until("health again", || {
         (sum(&cluster, behind) + sum(&cluster, offline) == 0.0).then_some(())
     });
-    let now = scrape(&cluster, leader);
-    assert!(metric_value(&now, "kafka_server_replicamanager_isrshrinks_total").unwrap() > shrinks);
-    assert!(metric_value(&now, "kafka_server_replicamanager_isrexpands_total").unwrap() > expands);
+    wait_for_count_above(&cluster, leader, "kafka_server_replicamanager_isrshrinks_total", shrinks);
+    wait_for_count_above(&cluster, leader, "kafka_server_replicamanager_isrexpands_total", expands);
 }
 
 #[tokio::test]
@@ -218,6 +226,7 @@ async fn a_throttled_reassignment_waits_until_the_throttle_is_removed() {
     });
     configure(&address, TOPIC, "big", &[(names[0], None), (names[1], None)]);
     wait_until("the end of the move", || (!is_ongoing()).then_some(()));
+    wait_until_in_sync(&cluster, "big");
     assert_eq!(cluster.leader("big", 0).await.unwrap(), to);
     assert_eq!(payload::read_all(&cluster, "big").await.len(), 8);
 }

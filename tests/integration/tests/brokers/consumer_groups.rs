@@ -55,7 +55,7 @@ fn members_keep_their_epoch_across_a_broker_restart() {
 async fn members_survive_coordinator_failover_and_get_new_topics() {
     let mut cluster = ottla_harness::TestCluster::builder().brokers(3).start().await.unwrap();
     let (address, epoch, _) = join(cluster.address_of(1), "later");
-    let (first, _) = coordinator_of(&address).unwrap();
+    let (first, _) = wait_until("the coordinator's id", || coordinator_of(&address));
     cluster.kill(first);
     let survivor = (1..=3).find(|id| *id != first).unwrap();
     let survivor = cluster.address_of(survivor).to_owned();

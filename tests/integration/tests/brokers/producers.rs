@@ -5,6 +5,8 @@ use ottla_harness::{TestCluster, TopicBuilder};
 use ottla_integration::{Client, wait_until};
 use serde_json::{Value, json};
 
+use crate::cluster::wait_until_in_sync;
+
 const PRODUCE: i16 = 0;
 const METADATA: i16 = 3;
 const NOT_ENOUGH_REPLICAS: i64 = 19;
@@ -27,6 +29,7 @@ async fn a_batch_does_not_overtake_a_rejected_one() {
     let all = |topic: TopicBuilder| topic.replicas(3).config("min.insync.replicas", "3");
     let builder = TestCluster::builder().brokers(3).topic_with("t", all);
     let mut cluster = builder.start().await.unwrap();
+    wait_until_in_sync(&cluster, "t");
     let leader = cluster.leader("t", 0).await.unwrap();
     cluster.kill(leader % 3 + 1);
     let mut client = Client::open(cluster.address_of(leader));

@@ -14,6 +14,8 @@ use ottla_storage::fs::SimFileSystem;
 use ottla_storage::fs::sim::SimOptions;
 use serde_json::{Value, json};
 
+use crate::cluster::{is_established_leader, wait_until_in_sync};
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 const METADATA: i16 = 3;
 const CREATE_TOPICS: i16 = 19;
@@ -21,6 +23,7 @@ const DESCRIBE_QUORUM: i16 = 55;
 const UNREGISTER_BROKER: i16 = 64;
 const ADD_RAFT_VOTER: i16 = 80;
 const REMOVE_RAFT_VOTER: i16 = 81;
+const TOPIC_ALREADY_EXISTS: i64 = 36;
 const INVALID_REQUEST: i64 = 42;
 const INCONSISTENT_CLUSTER_ID: i64 = 104;
 const DUPLICATE_VOTER: i64 = 126;
@@ -107,6 +110,13 @@ fn create(address: &str, name: &str, replicas: i16) -> i64 {
     call(address, CREATE_TOPICS, 5, &body)["Topics"][0]["ErrorCode"].as_i64().unwrap()
 }
 
+/// Retries across a change of controller. An attempt that failed may still have created the topic.
+fn create_with_retries(address: &str, name: &str, replicas: i16) {
+    wait_until("a topic", || {
+        matches!(create(address, name, replicas), 0 | TOPIC_ALREADY_EXISTS).then_some(())
+    });
+}
+
 fn free_address() -> String {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
@@ -168,12 +178,14 @@ async fn one_node_grows_into_three_voters_and_shrinks_again() {
     let first_key = voters[0].clone();
     first.stop();
     let at = second.address_of(1).to_owned();
-    wait_until("a topic", || (create(&at, "new", 2) == 0).then_some(()));
+    create_with_retries(&at, "new", 2);
     assert_eq!(remove_voter(&at, &first_key), 0, "its directory is known, so it may follow");
     assert_eq!(nodes(&quorum(&at).0), [2, 3]);
     // The leader can be removed, but the last voter cannot.
     wait_until("one voter", || (remove_voter(&at, &three) == 0).then_some(()));
     wait_until("the rest", || (nodes(&quorum(&at).0) == [2]).then_some(()));
+    // A removed leader rejects voter changes while it transfers its leadership.
+    wait_until("the last voter to lead", || (describe(&at)["LeaderId"] == 2).then_some(()));
     assert_eq!(remove_voter(&at, &two), VOTER_NOT_FOUND);
     assert_eq!(create(&at, "newer", 1), 0);
     third.stop();
@@ -278,7 +290,7 @@ async fn an_emptied_disk_gets_its_vote_only_from_a_majority() {
     let killed = if controller == 3 { 2 } else { controller };
     cluster.kill(killed);
     let at = cluster.address_of(3).to_owned();
-    wait_until("a topic", || (create(&at, "t", 1) == 0).then_some(()));
+    create_with_retries(&at, "t", 1);
 }
 
 #[tokio::test]
@@ -292,6 +304,7 @@ async fn a_failed_directory_is_reported_to_a_remote_controller() {
         .start()
         .await
         .unwrap();
+    wait_until_in_sync(&cluster, "t");
     let controller = cluster.controller().await.unwrap();
     let lost = cluster.running().into_iter().find(|node| *node != controller).unwrap();
     let offline = |node: i32| {
@@ -342,12 +355,12 @@ async fn a_dedicated_controller_serves_broker_only_nodes() {
     let second = start_with_roles(2, "broker", &[plain, bootstrap]).await;
     let at = first.address_of(1).to_owned();
     assert_eq!(create(&at, "t", 2), 0);
-    let partition = || {
+    let leader = wait_until("a leader that serves", || {
         let response = call(&at, METADATA, 8, &all_topics_request());
-        response["Topics"][0]["Partitions"][0]["LeaderId"].as_i64().filter(|leader| *leader >= 0)
-    };
-    let leader = wait_until("a leader", partition);
-    let leader = if leader == 1 { &first } else { &second };
+        let id = response["Topics"][0]["Partitions"][0]["LeaderId"].as_i64()?;
+        let named = if id == 1 { &first } else { &second };
+        (id >= 0 && is_established_leader(named.address_of(1), "t", 0)).then_some(named)
+    });
     assert_eq!(leader.produce("t", 0, &[(b"k", b"v")]).await.unwrap(), 0);
     let (voters, observers) = quorum(second.address_of(1));
     assert_eq!((nodes(&voters), nodes(&observers)), (vec![9], vec![1, 2]));

@@ -247,16 +247,17 @@ fn every_broker_enforces_the_controllers_throttle_time() {
     let mut clients: Vec<Client> = cluster.bootstrap().split(',').map(Client::open).collect();
     set_default_quota(&mut clients[0], "controller_mutation_rate", 1.0);
     assert_eq!(clients.len(), 3);
-    // The first request exceeds the burst of eleven by one, so later clients find the quota exhausted.
-    for (name, (count, client)) in ["a", "b", "c"].iter().zip([12, 1, 1].iter().zip(&mut clients)) {
+    // The first request exceeds the burst of eleven by three, so later clients find the quota exhausted.
+    for (name, (count, client)) in ["a", "b", "c"].iter().zip([14, 3, 3].iter().zip(&mut clients)) {
         let topic = json!({"Name": name, "NumPartitions": count, "ReplicationFactor": 1});
         let body = json!({"Topics": [topic], "timeoutMs": 60_000});
+        // The throttle starts before this thread gets to read the response.
+        let sent_at = Instant::now();
         let response = client.call(CREATE_TOPICS, 5, &body);
-        let responded_at = Instant::now();
         let pause = response["ThrottleTimeMs"].as_u64().unwrap();
         assert!(pause > 500, "{response}");
         client.call(API_VERSIONS, 0, &json!({}));
-        let paused = responded_at.elapsed();
+        let paused = sent_at.elapsed();
         assert!(paused.as_millis() + 50 >= pause.into(), "{paused:?} instead of {pause} ms");
     }
 }
