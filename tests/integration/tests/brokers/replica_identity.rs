@@ -84,7 +84,11 @@ async fn with_two_directories(root: &Path) -> TestCluster {
         let dirs = dirs.map(|dir| dir.display().to_string()).join(",");
         builder = builder.config_of(node, "log.dirs", &dirs);
     }
-    builder.topic_with("t", |topic| topic.replicas(3)).start().await.unwrap()
+    let cluster = builder.topic_with("t", |topic| topic.replicas(3)).start().await.unwrap();
+    for node in 1..=3 {
+        wait_until("a replica on every broker", || replica_dirs(cluster.address_of(node)).pop());
+    }
+    cluster
 }
 
 /// The other directory of a node.
@@ -235,7 +239,9 @@ async fn an_unclean_election_reports_the_loss_and_old_replicas_follow() {
     }
     cluster.produce("t", 0, &[(b"k", b"b")]).await.unwrap();
     assert_eq!(values(&cluster).await, ["a", "b"]);
-    let leader = partition(&bootstrap);
+    let leader = wait_until("a leader in the metadata", || {
+        Some(partition(&bootstrap)).filter(|seen| seen["LeaderId"] != -1)
+    });
     assert_eq!(leader["LeaderId"], 1);
     assert!(leader["LeaderEpoch"].as_i64().unwrap() > before, "{leader} after {before}");
 

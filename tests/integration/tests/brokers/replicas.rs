@@ -29,6 +29,13 @@ fn partition(address: &str, topic: &str) -> Value {
     assert_served(address, METADATA, 8, &body)["Topics"][0]["Partitions"][0].clone()
 }
 
+/// Another broker may name the leader before the leader has loaded the topic.
+fn wait_until_leading(cluster: &TestCluster, node: i32) {
+    wait_until("the leader to name itself", || {
+        (partition(cluster.address_of(node), "t")["LeaderId"] == node).then_some(())
+    });
+}
+
 fn in_sync(address: &str, topic: &str) -> Vec<i64> {
     let mut isr: Vec<i64> =
         serde_json::from_value(partition(address, topic)["IsrNodes"].clone()).unwrap_or_default();
@@ -131,6 +138,7 @@ async fn a_dead_broker_leaves_the_isr_at_once_and_rejoins_after_restart() {
     let mut cluster =
         with_long_timeouts().topic_with("t", |topic| topic.replicas(3)).start().await.unwrap();
     let leader = cluster.leader("t", 0).await.unwrap();
+    wait_until_leading(&cluster, leader);
     assert_eq!(in_sync(cluster.address_of(leader), "t"), [1, 2, 3], "from the beginning");
     cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
     let leader = cluster.leader("t", 0).await.unwrap();
@@ -186,6 +194,7 @@ async fn epochs_end_where_the_next_leader_began() {
     let epoch = |cluster: &TestCluster, leader: i32| {
         partition(cluster.address_of(leader), "t")["LeaderEpoch"].as_i64().unwrap()
     };
+    wait_until_leading(&cluster, first);
     let before = epoch(&cluster, first);
     cluster.produce("t", 0, &[(b"k", b"a"), (b"k", b"b")]).await.unwrap();
     cluster.kill(first);

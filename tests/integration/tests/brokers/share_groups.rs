@@ -113,6 +113,14 @@ impl Member {
         acquired.collect()
     }
 
+    /// Sends one fetch that waits for records long enough for the share partition to load.
+    fn fetch_waiting(&mut self, records: i32) -> Vec<(i64, i64, i64)> {
+        let wait_ms = std::mem::replace(&mut self.wait_ms, 15_000);
+        let acquired = self.fetch(records, &[]);
+        self.wait_ms = wait_ms;
+        acquired
+    }
+
     fn share_fetch(&mut self, records: i32, acks: &[(i64, i64, i8)]) -> Value {
         let acks = acks.iter().map(|(first, last, ack_type)| {
             json!({"FirstOffset": first, "LastOffset": last, "AcknowledgeTypes": [ack_type]})
@@ -138,7 +146,7 @@ async fn a_record_is_acquired_by_one_member_at_a_time() {
     start_at_earliest(&bootstrap);
     payload::produce(&cluster, "t", 0, 10).await;
     let (mut one, mut two) = (Member::join(&bootstrap, "one"), Member::join(&bootstrap, "two"));
-    assert_eq!(one.fetch(4, &[]), [(0, 3, 1)]);
+    assert_eq!(one.fetch_waiting(4), [(0, 3, 1)]);
     assert_eq!(two.fetch(4, &[]), [(4, 7, 1)]);
     // The first member accepts two of its records and releases one.
     assert_eq!(one.fetch(1, &[(0, 1, ACCEPT), (2, 2, RELEASE)]), [(8, 8, 1)]);
@@ -180,7 +188,7 @@ async fn with_full_locks() -> (TestCluster, Member) {
         payload::produce(&cluster, "t", 0, 100).await;
     }
     let mut member = Member::join(&bootstrap, "m");
-    assert_eq!(member.fetch(100, &[]), [(0, 99, 1)]);
+    assert_eq!(member.fetch_waiting(100), [(0, 99, 1)]);
     (cluster, member)
 }
 
@@ -207,7 +215,7 @@ async fn an_offset_reset_takes_effect_after_members_disconnect_uncleanly() {
     start_at_earliest(&bootstrap);
     payload::produce(&cluster, "t", 0, 3).await;
     let mut one = Member::join(&bootstrap, "one");
-    assert_eq!(one.fetch(10, &[]), [(0, 2, 1)]);
+    assert_eq!(one.fetch_waiting(10), [(0, 2, 1)]);
     assert!(one.fetch(10, &[(0, 2, ACCEPT)]).is_empty());
     drop(one);
     wait_until("the end of its session", || {
@@ -220,7 +228,7 @@ async fn an_offset_reset_takes_effect_after_members_disconnect_uncleanly() {
     let left = client.call(HEARTBEAT, 1, &leave);
     assert_eq!(left["ErrorCode"], 0, "{left}");
     seek(&bootstrap, 1);
-    assert_eq!(Member::join(&bootstrap, "two").fetch(10, &[]), [(1, 2, 1)]);
+    assert_eq!(Member::join(&bootstrap, "two").fetch_waiting(10), [(1, 2, 1)]);
 }
 
 #[tokio::test]
@@ -231,7 +239,7 @@ async fn a_group_that_starts_beyond_the_log_end_waits_there() {
     let mut member = Member::join(&bootstrap, "m");
     assert!(member.fetch(10, &[]).is_empty());
     payload::produce(&cluster, "t", 0, 7).await;
-    assert_eq!(member.fetch(10, &[]), [(5, 6, 1)]);
+    assert_eq!(member.fetch_waiting(10), [(5, 6, 1)]);
 }
 
 #[tokio::test]
@@ -278,7 +286,7 @@ async fn oversized_records_still_get_a_dead_letter() {
     configure(&bootstrap, "errors.deadletterqueue.copy.record.enable", "true");
     cluster.produce("t", 0, &[(b"k", b"v"), (b"k", &[b'v'; 2000]), (b"k", b"v")]).await.unwrap();
     let mut member = Member::join(&bootstrap, "m");
-    assert_eq!(member.fetch(10, &[]), [(0, 2, 1)]);
+    assert_eq!(member.fetch_waiting(10), [(0, 2, 1)]);
     assert!(member.fetch(10, &[(0, 2, REJECT)]).is_empty());
     wait_for_dead_letters(&bootstrap, 3);
 }
@@ -333,7 +341,7 @@ async fn a_new_group_supersedes_stale_state_of_the_same_name() {
         let stored = Client::open(&bootstrap).call(INITIALIZE_STATE, 0, &left);
         (stored["Results"][0]["Partitions"][0]["ErrorCode"] == 0).then_some(())
     });
-    assert_eq!(Member::join(&bootstrap, "m").fetch(10, &[]), [(0, 1, 1)]);
+    assert_eq!(Member::join(&bootstrap, "m").fetch_waiting(10), [(0, 1, 1)]);
 }
 
 #[tokio::test]

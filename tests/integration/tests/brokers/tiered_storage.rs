@@ -19,6 +19,7 @@ use tempfile::TempDir;
 use self::consumer::{Isolation, fetch, offset_at, read, visible_offsets};
 
 const PRODUCE: i16 = 0;
+const METADATA: i16 = 3;
 const FIND_COORDINATOR: i16 = 10;
 const DELETE_TOPICS: i16 = 20;
 const DELETE_RECORDS: i16 = 21;
@@ -33,6 +34,7 @@ const OFFSET_OUT_OF_RANGE: i64 = 1;
 const INVALID_CONFIG: i64 = 40;
 const CONCURRENT_TRANSACTIONS: i64 = 51;
 
+const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
@@ -88,12 +90,19 @@ fn fill(address: &str, batches: i64) {
     }
 }
 
+/// Waits until a new leader has loaded the topic and knows its high watermark.
+fn wait_until_serving(address: &str) {
+    offset_at(address, LATEST);
+}
+
 /// Waits until the leader has deleted all closed segments locally, and returns the local start offset.
 fn wait_for_eviction(address: &str) -> i64 {
     wait_until("a local log without closed segments", || {
+        // Checked first, because the offsets move until then.
+        let is_evicted = local_segments(address) == 1;
         let local = offset_at(address, EARLIEST_LOCAL);
         let pending = offset_at(address, EARLIEST_PENDING_UPLOAD);
-        (local > 0 && local == pending && local_segments(address) == 1).then_some(local)
+        (local > 0 && local == pending && is_evicted).then_some(local)
     })
 }
 
@@ -213,6 +222,12 @@ fn a_share_group_gets_each_record_of_both_tiers_once() {
 fn transaction(address: &str, batches: i32, is_committed: bool) -> Vec<i64> {
     let (producer, offsets) = open_transaction(address, batches);
     end_transaction(address, producer, is_committed);
+    // EndTxn responds before the marker is written.
+    let marker = offsets[offsets.len() - 1] + 1;
+    wait_until("the marker", || {
+        let stable = fetch(address, marker, Isolation::Committed)["LastStableOffset"].as_i64()?;
+        (stable > marker).then_some(())
+    });
     offsets
 }
 
@@ -256,10 +271,14 @@ async fn a_new_leader_resumes_uploads_and_a_new_replica_skips_remote_data() {
     let store = TempDir::new().unwrap();
     let mut cluster = with_topic(tiered(store.path()).brokers(3), 2).start().await.unwrap();
     let leader = cluster.leader("t", 0).await.unwrap();
+    wait_until_serving(cluster.address_of(leader));
     fill(cluster.address_of(leader), 30);
     let uploaded = wait_for_eviction(cluster.address_of(leader));
     let before = read(cluster.address_of(leader), 0, Isolation::Uncommitted);
 
+    let body = json!({"Topics": [{"Name": "t"}], "AllowAutoTopicCreation": false});
+    let metadata = assert_served(cluster.address_of(leader), METADATA, 7, &body);
+    let old_replicas = metadata["Topics"][0]["Partitions"][0]["ReplicaNodes"].as_array().unwrap();
     let replicas: Vec<i32> = (1..=3).collect();
     let body = json!({"TimeoutMs": 30_000, "Topics": [{"Name": "t", "Partitions": [
         {"PartitionIndex": 0, "Replicas": replicas},
@@ -276,6 +295,12 @@ async fn a_new_leader_resumes_uploads_and_a_new_replica_skips_remote_data() {
     for next in [leader % 3 + 1, (leader + 1) % 3 + 1] {
         cluster.lead("t", 0, next).await.unwrap();
         let address = cluster.address_of(next).to_owned();
+        wait_until_serving(&address);
+        if old_replicas.contains(&json!(next)) {
+            wait_until("local retention on the old follower", || {
+                (offset_at(&address, EARLIEST_LOCAL) >= uploaded).then_some(())
+            });
+        }
         assert!(
             offset_at(&address, EARLIEST_LOCAL) >= uploaded,
             "broker {next} has what the store lacks"

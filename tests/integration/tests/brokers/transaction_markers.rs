@@ -215,11 +215,13 @@ async fn transaction_state_survives_a_leader_election() {
     let mut cluster = builder.start().await.unwrap();
     let leader = cluster.leader("t", 0).await.unwrap();
     let address = cluster.address_of(leader).to_owned();
-    assert_eq!(produce(&address, Some("x"), (7, 0, 0)), NONE);
-    assert_eq!(Marker::abort(7, 0).write(&address), NONE);
-    assert_eq!(produce(&address, Some("y"), (8, 0, 0)), NONE);
+    write_two_transactions(&address);
     let follower = cluster.address_of(leader % 3 + 1).to_owned();
-    assert_eq!(Marker::abort(8, 0).write(&follower), NOT_LEADER_OR_FOLLOWER);
+    let code = wait_until("the follower to know the topic", || {
+        Some(Marker::abort(8, 0).write(&follower))
+            .filter(|code| *code != UNKNOWN_TOPIC_OR_PARTITION)
+    });
+    assert_eq!(code, NOT_LEADER_OR_FOLLOWER);
     cluster.kill(leader);
     // The other brokers may briefly still report the dead leader.
     let next = loop {

@@ -237,6 +237,11 @@ async fn a_transaction_ends_as_decided_when_its_coordinator_dies() {
     let address = cluster.address_of(node).to_owned();
     let producer = init(&address);
     let leader = cluster.leader("t", 0).await.unwrap();
+    wait_until("the leader serves", || {
+        (last_stable(cluster.address_of(leader)) >= 0).then_some(())
+    });
+    // The leader must know the coordinator to add the partition.
+    coordinator(cluster.address_of(leader), TRANSACTIONS, ID);
     assert_eq!(produce(cluster.address_of(leader), producer, 0), NONE);
     assert_eq!(end(&address, producer, true).0, NONE);
     cluster.kill(node);
@@ -286,6 +291,8 @@ async fn requests_before_the_coordinator_is_ready_get_retriable_errors() {
     });
     for node in 1..=3 {
         let address = cluster.address_of(node);
+        // Waits until this broker knows both topics.
+        coordinator(address, TRANSACTIONS, ID);
         let response = assert_served(address, ADD_PARTITIONS_TO_TXN, 0, &add);
         let code =
             response["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0]["PartitionErrorCode"]

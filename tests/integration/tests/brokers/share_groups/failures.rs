@@ -95,7 +95,7 @@ async fn a_member_over_its_quota_is_throttled_and_uses_up_no_delivery() {
     let throttled = member.share_fetch(10, &[]);
     assert!(throttled["ThrottleTimeMs"] != 0 && acquired(&throttled).is_empty(), "{throttled}");
     set_quota(1e9);
-    assert_eq!(Member::join(&bootstrap, "n").fetch(10, &[]), [(1, 1, 1)]);
+    assert_eq!(Member::join(&bootstrap, "n").fetch_waiting(10), [(1, 1, 1)]);
 }
 
 #[tokio::test]

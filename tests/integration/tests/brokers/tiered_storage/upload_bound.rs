@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use super::{
     LATEST_TIERED, NONE, end_transaction, fill, offset_at, open_transaction, set_configs, tiered,
-    with_topic,
+    wait_until_serving, with_topic,
 };
 
 const BOUND: &str = "ottla.remote.copy.max.lag.ms";
@@ -22,6 +22,7 @@ async fn a_quiet_replicated_partition_is_uploaded() {
         .config("ottla.durability", "page-cache");
     let cluster = with_topic(builder, 3).start().await.unwrap();
     let address = cluster.address_of(cluster.leader("t", 0).await.unwrap());
+    wait_until_serving(address);
     fill(address, 1);
     wait_until("the upload", || (offset_at(address, LATEST_TIERED) == 9).then_some(()));
 }
