@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -207,6 +208,11 @@ async fn every_broker_changes_its_log_levels_while_it_runs() {
     let dir = tempfile::tempdir().unwrap();
     let (_server, addresses) = Server::start(dir.path(), "dev --brokers 2 --port 0").unwrap();
     let client = Client::connect(ClientOptions::to(addresses.split(','))).await.unwrap();
+    // A broker is ready once the controller has unfenced it, which the other broker may learn later.
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while client.metadata(None).await.unwrap().brokers.len() < 2 {
+        assert!(Instant::now() < deadline, "the metadata never has both brokers");
+    }
     let logs_requests = async || {
         let count = || log(dir.path()).matches(r#""api":"Metadata""#).count();
         let before = count();

@@ -63,8 +63,8 @@ fn without_a_majority_the_missing_voters_are_named() {
     await_success(&cluster, "cluster quorum");
     cluster.kill(3);
     let silent = |output: &CommandOutput| output.out.lines().any(|row| row.ends_with("\tsilent"));
-    let two = run_until(&cluster, "cluster quorum --format tsv", silent);
-    assert_eq!(two.code, 0, "two of three decide");
+    // Two of three decide, but only after an election if node 3 was the controller.
+    run_until(&cluster, "cluster quorum --format tsv", |output| silent(output) && output.code == 0);
     cluster.kill(2);
     let started = Instant::now();
     let lost = run_until(&cluster, "cluster quorum", |output| output.err.contains("NO_MAJORITY"));
@@ -81,11 +81,11 @@ fn a_silent_voter_is_reported_even_without_partitions() {
     let mut cluster = three_brokers().start_blocking().unwrap();
     await_success(&cluster, "cluster health");
     cluster.kill(3);
-    let fenced =
-        |output: &CommandOutput| !output.out.contains("cannot be reached") && output.code != 0;
-    let unhealthy = run_until(&cluster, "cluster health --format tsv", fenced);
+    // Other findings come and go until there is a controller and it has fenced the broker.
+    let unhealthy = run_until(&cluster, "cluster health --format tsv", |output| {
+        output.out == "error\tnode 3\tvotes on the metadata, and is silent\n"
+    });
     assert_eq!(unhealthy.code, 3);
-    assert_eq!(unhealthy.out, "error\tnode 3\tvotes on the metadata, and is silent\n");
 }
 
 /// Three brokers; `t` has one record in each of its partitions 0 to 2, of which broker 3 alone holds the

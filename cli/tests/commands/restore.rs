@@ -113,6 +113,20 @@ fn values(cluster: &TestCluster) -> Vec<String> {
     records.into_iter().map(|of| String::from_utf8(of.value.unwrap()).unwrap()).collect()
 }
 
+fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !is_done() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        // Paces a poll.
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Waits until the leader of `orders` has loaded it and knows its high watermark. `values` does not retry.
+fn await_leader(bootstrap: &str) {
+    wait_until("a leader", || run(bootstrap, "topic offsets orders", "").status.success());
+}
+
 fn expected(count: usize) -> Vec<String> {
     (0..count).map(|record| format!("{record:0>100}")).collect()
 }
@@ -168,6 +182,7 @@ fn a_lost_cluster_is_restored_and_its_groups_resume() {
     let restored = stderr_of(&bootstrap, "cluster restore --yes");
     assert!(restored.contains("2 groups, 1 user"), "{restored}");
 
+    await_leader(&bootstrap);
     let recovered = values(&cluster);
     assert!((RECORDS - 60..RECORDS).contains(&recovered.len()), "{} records", recovered.len());
     assert_eq!(recovered, expected(recovered.len()));
@@ -194,6 +209,7 @@ fn a_lost_cluster_is_restored_and_its_groups_resume() {
         cluster.produce("orders", 0, &[(b"k", &[b'x'; 1_000])]).unwrap();
     }
     cluster.restart().unwrap();
+    await_leader(&bootstrap);
     let after = values(&cluster);
     assert_eq!((after.len(), &after[..recovered.len()]), (recovered.len() + 11, &*recovered));
     drop(cluster);

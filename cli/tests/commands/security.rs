@@ -21,7 +21,8 @@ fn run(cluster: &TestCluster, [user, password, mechanism]: [&str; 3], args: &str
         .stderr(Stdio::piped())
         .spawn()
         .expect("the binary");
-    child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("it reads");
+    // A command that is denied may have exited without reading its input.
+    child.stdin.take().expect("piped").write_all(input.as_bytes()).ok();
     child.wait_with_output().expect("it ends")
 }
 

@@ -59,6 +59,11 @@ fn run_until(cluster: &TestCluster, line: &str, wanted: impl Fn(&str) -> bool) -
     }
 }
 
+/// Waits until transaction `a` has its commit markers, which are written after EndTxn is answered.
+fn await_markers(cluster: &TestCluster) {
+    run_until(cluster, "txn list a --format tsv", |out| out.contains("CompleteCommit"));
+}
+
 fn start() -> TestCluster {
     TestCluster::builder().topic("t", 2).topic("u", 1).start_blocking().unwrap()
 }
@@ -77,6 +82,7 @@ fn stdin_is_one_transaction_unless_commit_every_is_set() {
     let (code, _, err) =
         run_with_input(&cluster, "produce t -p 0 --transactional-id a --commit-every 2", lines);
     assert_eq!(code, 0, "{err}");
+    await_markers(&cluster);
     let (_, out, _) = run(&cluster, "consume t:0 -e -f %o\\n --isolation read-committed");
     assert_eq!(out, "0\n1\n2\n4\n5\n7\n8\n10\n");
     let (code, _, err) = run(&cluster, "produce t --commit-every 2");
@@ -91,6 +97,7 @@ fn transactions_follow_each_other_at_once_on_the_same_partitions() {
     let line = "produce t --input json --transactional-id a --commit-every 2";
     let (code, _, err) = run_with_input(&cluster, line, &records);
     assert_eq!(code, 0, "{err}");
+    await_markers(&cluster);
     assert_eq!(run(&cluster, COMMITTED).1.lines().count(), 200);
 }
 

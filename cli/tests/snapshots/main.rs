@@ -279,6 +279,8 @@ fn replicas() {
     session.run("partition rebalance --exclude-broker 2 --format tsv");
     session.run("partition rebalance --exclude-broker 2 --max-moves 1");
     session.run("partition rebalance --exclude-broker 2 --apply --wait --format tsv");
+    // The new leader of snap-r may reach the metadata after the reassignment has ended.
+    session.run_until("cluster health", "exit 0");
     session.run("cluster health");
     session.run("cluster quorum --columns");
     session.run("cluster info --columns");
@@ -297,6 +299,8 @@ fn losses() {
     session.run_until("partition list snap-l --format tsv", "snap-l\t0\t3\t");
     session.kill(3);
     session.run_until("partition list snap-l --format tsv", "\t3\t3\tleaderless");
+    // Node 3 may have been the controller, and the next timeout leaves no time for an election.
+    session.run_until("cluster quorum", "exit 0");
     session.run("partition move snap-l:0 --to 1 --wait --timeout 1s");
     session.run("partition cancel");
     // The replica could move to either of the other brokers, so the output is not compared.

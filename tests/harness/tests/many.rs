@@ -35,7 +35,7 @@ fn hundreds_of_clusters_leak_no_threads_or_files() {
         }
     });
     let deadline = Instant::now() + CLEANUP_TIMEOUT;
-    while (count("task"), count("fd")) > before && Instant::now() < deadline {
+    while (count("task") > before.0 || count("fd") > before.1) && Instant::now() < deadline {
         std::thread::yield_now();
     }
     let after = (count("task"), count("fd"));

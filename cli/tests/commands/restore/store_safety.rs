@@ -2,14 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
 use ottla_harness::Builder;
 use ottla_harness::blocking::TestCluster;
 use tempfile::TempDir;
 
-use super::{brokers, expect_failure, expected, files, ok, run, stderr_of, values};
+use super::{brokers, expect_failure, expected, files, ok, run, stderr_of, values, wait_until};
 
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 
@@ -34,15 +33,6 @@ fn produce(cluster: &TestCluster, values: &[String]) {
         let records: Vec<(&[u8], &[u8])> =
             ten.iter().map(|value| (&b"k"[..], value.as_bytes())).collect();
         cluster.produce("orders", 0, &records).unwrap();
-    }
-}
-
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !is_done() {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        // Paces a poll.
-        thread::sleep(Duration::from_millis(20));
     }
 }
 
