@@ -174,8 +174,7 @@ async fn health(context: &Context) -> Result<Report, Failure> {
     let client = context.client().await?;
     let view = client.metadata(None).await?;
     let controller = controller(&client, &view).await?;
-    let mut found = metadata_findings(&view, controller);
-    found.extend(replication_findings(&view));
+    let mut found = replication_findings(&view);
     found.extend(resilience::check_racks(&view));
     found.extend(resilience::check_free_space(&client, &view).await);
     match voters::describe(&client).await {
@@ -202,6 +201,9 @@ async fn health(context: &Context) -> Result<Report, Failure> {
             finding: format!("{}; {}", problem.cause, problem.hint),
         }));
     }
+    // The checks above wait for a broker that is restarting. The first metadata may predate that restart,
+    // and still list its replicas as in sync.
+    found.splice(..0, metadata_findings(&client.metadata(None).await?, controller));
     Ok(health_report(&found))
 }
 

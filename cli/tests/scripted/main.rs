@@ -469,3 +469,15 @@ fn the_client_honours_the_throttle_time() {
     assert_eq!(code, 0, "{err}");
     assert!(mock.with_state(|state| state.count(ApiKey::Metadata)) > 1);
 }
+
+#[test]
+fn health_reports_a_failure_that_happens_while_it_checks_the_brokers() {
+    let mock = MockCluster::start(2, |state, received| {
+        if received.broker == 2 {
+            state.leader = -1;
+        }
+        None
+    });
+    let (code, out, err) = run(&mock, "cluster health");
+    assert!(code != 0 && out.contains("no leader for partitions 0"), "{code} {out} {err}");
+}
