@@ -1,7 +1,7 @@
 //! Runs the tiered storage work of one partition, one round at a time.
 //!
-//! Each round does the next task that is due: orphan cleanup, the step in progress, deletion, retention or an
-//! upload. The scheduler decides when rounds run.
+//! A check round rolls the active segment if that is due, and picks the next round. Upload rounds and delete
+//! rounds alternate. The scheduler decides when rounds run.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Parses a JSON record for `produce --input json`, in Ottla's format or another [dialect](super::dialect).
+//! Parses a JSON record for `produce --input json`, in Ottla's format or another [dialect].
 //!
 //! The caller reads stdin.
 //! Invariant: a record gets the bytes that its writer meant. If they are lost or ambiguous, there is an error

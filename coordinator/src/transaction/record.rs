@@ -1,7 +1,7 @@
 //! Encodes and decodes the records of `__transaction_state`.
 //!
-//! Writes `TransactionLogKey/Value` as Kafka 4.4 does, and reads every version that Kafka reads. It does not
-//! apply them.
+//! Writes `TransactionLogKey/Value` as Kafka 4.4 does, with one tagged field that Kafka ignores, and reads
+//! every version that Kafka reads. It does not apply them.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Counts the bytes of a peer's in-flight requests, and decides when its connection stops reading.
 //!
-//! Appends that wait for an overdue disk have a separate budget and are rejected beyond it, so that
+//! Appends that wait for an overdue disk have a separate budget, beyond which `server` rejects them, so that
 //! heartbeats and appends for other disks still get through.
 
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! Opens a node's log directories and holds their state.
+//! Opens a node's log directories, finishes interrupted moves, and picks the directory of a new replica.
 //!
-//! That state is their locks, checkpoints, flush threads (one per disk), pending removals and failures. This
-//! module does not open partition logs.
+//! It holds their locks, checkpoints, journals, flush threads (one per disk), pending removals and failures.
+//! This module does not open partition logs.
 //!
 //! Invariant: a failed directory stays offline until the next startup.
 
@@ -467,7 +467,7 @@ fn check_unique_partitions(all: &[Arc<Directory>]) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// A checkpoint that cannot be read only makes recovery scan more.
+/// A checkpoint that cannot be read counts as empty. Without recovery points, recovery scans more.
 fn load_checkpoint(dir: &LogDir, kind: CheckpointKind) -> PartitionOffsets {
     dir.read_checkpoint(kind).unwrap_or_else(|error| {
         tracing::warn!(path = %dir.path().display(), %error, "checkpoint ignored");

@@ -71,7 +71,7 @@ impl IndexSpans {
         }
     }
 
-    /// The index sizes, if the spans are consecutive as in [`Self::of`].
+    /// The index sizes, if the spans are consecutive as in [`Self::from_sizes`].
     #[must_use]
     pub fn sizes(&self) -> Option<IndexSizes> {
         let sizes = IndexSizes {

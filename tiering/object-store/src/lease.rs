@@ -1,4 +1,5 @@
 //! Wraps an object store so that every write and delete requires the broker's store lease.
+//! It also checks the store marker, and fails reads too if the store is wrong or unmounted.
 //!
 //! Tracks when the lease expires; `ottla-backup` renews it. Invariant: no write or delete starts or continues
 //! without a valid lease, so a cluster that was cut off cannot damage the cluster that was restored from its

@@ -71,7 +71,7 @@ pub trait ObjectStore: Debug + Send + Sync {
         Ok(())
     }
     /// Writes or overwrites an object, reading the source one buffer at a time. The object is invisible until
-    /// it is complete, and a failed write leaves nothing behind.
+    /// it is complete, and a failed write leaves no object behind.
     async fn put(&self, name: &str, parts: &mut dyn UploadSource) -> Result<(), StoreError>;
     /// Writes or overwrites an object with one request.
     async fn put_small(&self, name: &str, bytes: Bytes) -> Result<(), StoreError>;

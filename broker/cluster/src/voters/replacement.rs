@@ -1,6 +1,6 @@
 //! Decides how to move a node's metadata vote from a lost disk to the disk that replaced it.
 //!
-//! The decision is pure and does not change the membership. It follows from the Raft membership alone, so a
+//! The decision is pure and does not change the membership. It stores nothing outside the membership, so a
 //! new controller continues where the last one stopped.
 //! Invariant: the set of voting node ids never changes here, so a node that an operator removed stays an
 //! observer.
