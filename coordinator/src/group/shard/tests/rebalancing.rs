@@ -228,7 +228,7 @@ fn a_rebalance_cancels_the_assignment_that_is_awaited() {
 fn members_leave_together_with_one_rebalance() {
     let mut fixture = Fixture::new();
     let ids = fixture.stable(&["a", "b", "c"]);
-    let results = fixture.leave(&[(&ids[0], None), ("stranger", None), (&ids[1], None)]);
+    let results = fixture.leave(&[(&ids[0], None), ("unlisted", None), (&ids[1], None)]);
     assert_eq!(results, [None, Some(GroupError::UnknownMemberId), None]);
     let c = fixture.join(rejoin("c", &ids[2]));
     assert_eq!((fixture.joined(c).generation, &*fixture.joined(c).leader), (2, &*ids[2]));
