@@ -1,0 +1,25 @@
+//! Avro, Protobuf and JSON Schema: parses, prints and compares schemas, and validates, decodes and encodes
+//! payloads.
+//!
+//! [`Schema`] is the interface to all three formats. [`wire`] reads the schema id that serializers put in
+//! front of a payload.
+//!
+//! This crate does no I/O: the caller supplies the text of every referenced schema. No input causes a panic,
+//! and [`limits`] bounds the size, depth and work of every call.
+
+mod avro;
+mod error;
+mod json;
+mod json_schema;
+pub mod limits;
+mod options;
+mod protobuf;
+mod schema;
+mod value;
+pub mod wire;
+
+pub use error::{Incompatibility, PayloadError, SchemaError};
+pub use json::{Json, JsonError};
+pub use options::{Format, Import, Policy, Strictness};
+pub use schema::Schema;
+pub use value::{TimeUnit, Value};

@@ -1,0 +1,184 @@
+//! [`Schema`]: a parsed schema of any format. Checks the size limits and delegates to the format's module.
+
+use crate::avro::AvroSchema;
+use crate::error::{Incompatibility, PayloadError, SchemaError};
+use crate::json::Json;
+use crate::json_schema::JsonSchema;
+use crate::limits;
+use crate::options::{Format, Import, Policy, Strictness};
+use crate::protobuf::ProtobufSchema;
+use crate::value::Value;
+
+/// A parsed schema together with its references.
+///
+/// A `message` argument selects a message of a Protobuf file by its indexes, as in
+/// [`Framed::split`](crate::wire::Framed::split). The other formats ignore it.
+#[derive(Debug)]
+pub struct Schema(Parsed);
+
+#[derive(Debug)]
+enum Parsed {
+    Avro(Box<AvroSchema>),
+    Json(Box<JsonSchema>),
+    Protobuf(Box<ProtobufSchema>),
+}
+
+impl Schema {
+    /// `imports` holds the direct and indirect references, each after the ones that it depends on.
+    pub fn parse(
+        format: Format,
+        text: &str,
+        imports: &[Import<'_>],
+        strictness: Strictness,
+    ) -> Result<Self, SchemaError> {
+        check_size(text, imports)?;
+        Ok(Self(match format {
+            Format::Avro => Parsed::Avro(AvroSchema::parse(text, imports, strictness)?.into()),
+            Format::Json => Parsed::Json(JsonSchema::parse(text, imports, strictness)?.into()),
+            Format::Protobuf => {
+                Parsed::Protobuf(ProtobufSchema::parse(text, imports, strictness)?.into())
+            }
+        }))
+    }
+
+    pub fn format(&self) -> Format {
+        match self.0 {
+            Parsed::Avro(_) => Format::Avro,
+            Parsed::Json(_) => Format::Json,
+            Parsed::Protobuf(_) => Format::Protobuf,
+        }
+    }
+
+    /// The text that the registry stores. It determines the schema's id and GUID.
+    pub fn text(&self) -> String {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.text(),
+            Parsed::Json(schema) => schema.text(),
+            Parsed::Protobuf(schema) => schema.text(),
+        }
+    }
+
+    /// The text that the registry stores with `normalize=true`.
+    pub fn normalized_text(&self) -> Result<String, SchemaError> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.normalized_text(),
+            Parsed::Json(schema) => Ok(schema.normalized_text()),
+            Parsed::Protobuf(schema) => schema.normalized_text(),
+        }
+    }
+
+    /// A text that is equal for equivalent schemas: normalized, and without what code generators add
+    /// (`avro.java.string`, default `json_name`s). It is never stored.
+    pub fn lookup_text(&self) -> String {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.lookup_text(),
+            Parsed::Json(schema) => schema.normalized_text(),
+            Parsed::Protobuf(schema) => schema.lookup_text(),
+        }
+    }
+
+    /// The text for the registry's `format` parameter, such as `resolved` for Avro or `serialized` for
+    /// Protobuf. `None` if this schema's language has no such form.
+    pub fn formatted_text(&self, form: &str) -> Option<Result<String, SchemaError>> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.formatted_text(form),
+            Parsed::Json(_) => None,
+            Parsed::Protobuf(schema) => schema.formatted_text(form),
+        }
+    }
+
+    /// Lists why this schema cannot read data that was written with `writer`. Empty if it can.
+    pub fn incompatibilities(
+        &self,
+        writer: &Self,
+        policy: Policy,
+    ) -> Result<Vec<Incompatibility>, SchemaError> {
+        match (&self.0, &writer.0) {
+            (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.incompatibilities(writer),
+            (Parsed::Json(reader), Parsed::Json(writer)) => reader.incompatibilities(writer, policy),
+            (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => reader.incompatibilities(writer),
+            _ => Ok(vec![format_changed(self.format(), writer.format())]),
+        }
+    }
+
+    /// The name that `RecordNameStrategy` uses: the full name of the record or message, or the `title`.
+    pub fn record_name(&self, message: &[u32]) -> Option<String> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.record_name(),
+            Parsed::Json(schema) => schema.record_name(),
+            Parsed::Protobuf(schema) => schema.record_name(message),
+        }
+    }
+
+    /// The full names and indexes of a Protobuf file's messages, in the file's order.
+    pub fn messages(&self) -> Vec<(String, Vec<u32>)> {
+        match &self.0 {
+            Parsed::Avro(_) | Parsed::Json(_) => Vec::new(),
+            Parsed::Protobuf(schema) => schema.messages(),
+        }
+    }
+
+    /// Checks that `payload` is exactly one value of this schema.
+    pub fn validate(&self, message: &[u32], payload: &[u8]) -> Result<(), PayloadError> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.validate(payload),
+            Parsed::Json(schema) => schema.validate(payload),
+            Parsed::Protobuf(schema) => schema.validate(message, payload),
+        }
+    }
+
+    pub fn decode(&self, message: &[u32], payload: &[u8]) -> Result<Value, PayloadError> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.decode(payload),
+            Parsed::Json(schema) => schema.decode(payload),
+            Parsed::Protobuf(schema) => schema.decode(message, payload),
+        }
+    }
+
+    /// Encodes JSON of the form that [`Value::to_json`] gives. The payload passes [`Self::validate`].
+    pub fn encode(&self, message: &[u32], value: &Json) -> Result<Vec<u8>, PayloadError> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.encode(value),
+            Parsed::Json(schema) => schema.encode(value),
+            Parsed::Protobuf(schema) => schema.encode(message, value),
+        }
+    }
+
+    /// A small value with this schema's fields, as a template for typing a record.
+    pub fn example(&self, message: &[u32]) -> Json {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.example(),
+            Parsed::Json(schema) => schema.example(),
+            Parsed::Protobuf(schema) => schema.example(message),
+        }
+    }
+}
+
+fn check_size(text: &str, imports: &[Import<'_>]) -> Result<(), SchemaError> {
+    let total = text.len() + imports.iter().map(|import| import.text.len()).sum::<usize>();
+    for (bytes, limit) in
+        [(text.len(), limits::SCHEMA_BYTES), (total, limits::SCHEMA_BYTES_WITH_IMPORTS)]
+    {
+        if bytes > limit {
+            return Err(SchemaError::TooLarge { bytes, limit });
+        }
+    }
+    if imports.len() > limits::IMPORTS {
+        let (count, limit) = (imports.len(), limits::IMPORTS);
+        return Err(SchemaError::invalid(format!(
+            "the schema has {count} references, and the limit is {limit}"
+        )));
+    }
+    Ok(())
+}
+
+fn format_changed(reader: Format, writer: Format) -> Incompatibility {
+    let fix = "use another subject, or set the compatibility level to NONE";
+    Incompatibility {
+        kind: "SCHEMA_TYPE_CHANGED",
+        path: String::new(),
+        message: format!("the reader is {} and the writer is {}", reader.name(), writer.name()),
+        reader_fix: fix.to_owned(),
+        writer_fix: fix.to_owned(),
+    }
+}
