@@ -40,7 +40,7 @@ use std::sync::{Arc, mpsc};
 
 use ottla_protocol::model::Offset;
 
-use crate::fs::{File, FileSystem};
+use crate::fs::{File, FileSystem, FlushScheduler, PendingFlushes};
 
 pub use batch::SyncReport;
 pub use queue::FlushQueue;
@@ -181,6 +181,14 @@ impl FlushCoordinator {
         Self { mode: Mode::Manual(Arc::new(queue::InlineRunner::new(fs, disk, policy))) }
     }
 
+    /// Flushes when the file system decides to.
+    #[must_use]
+    pub fn scheduled(fs: &Arc<dyn FlushScheduler>, disk: PathBuf) -> Self {
+        let coordinator = Self::manual(fs.clone(), disk, SyncPolicy::default());
+        fs.schedule(Box::new(coordinator.clone()));
+        coordinator
+    }
+
     fn threaded(shared: Arc<thread::Shared>) -> Self {
         Self { mode: Mode::Thread(shared) }
     }
@@ -286,5 +294,15 @@ impl FlushCoordinator {
             Mode::Inline(runner) | Mode::Manual(runner) => runner.waiting(),
             Mode::Thread(shared) => shared.waiting(),
         }
+    }
+}
+
+impl PendingFlushes for FlushCoordinator {
+    fn is_empty(&self) -> bool {
+        self.waiting() == 0
+    }
+
+    fn flush(&self) {
+        self.flush_pending();
     }
 }

@@ -38,7 +38,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::activity::DiskActivity;
-use crate::flush::FlushCoordinator;
 
 pub use memory::MemoryFileSystem;
 pub use os::OsFileSystem;
@@ -90,6 +89,18 @@ pub struct DiskSpace {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct DiskId(pub u64);
 
+/// A file system that decides when its queued flushes run.
+pub trait FlushScheduler: FileSystem {
+    fn schedule(&self, queue: Box<dyn PendingFlushes>);
+}
+
+/// The queued flushes of one log directory.
+pub trait PendingFlushes: Send + Sync {
+    fn is_empty(&self) -> bool;
+    /// Runs them on the caller's thread.
+    fn flush(&self);
+}
+
 /// Operations on a tree of files and directories.
 pub trait FileSystem: Send + Sync + fmt::Debug {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
@@ -117,9 +128,9 @@ pub trait FileSystem: Send + Sync + fmt::Debug {
     fn is_volatile(&self) -> bool {
         false
     }
-    /// The file system's own flush coordinator for the disk of `path`, for simulations, which have no
-    /// threads. With `None`, each disk gets a flush thread.
-    fn flush_coordinator(&self, _path: &Path) -> Option<FlushCoordinator> {
+    /// Lets a simulation, which has no threads, run the flushes itself. With `None`, each disk gets a flush
+    /// thread.
+    fn flush_scheduler(&self) -> Option<Arc<dyn FlushScheduler>> {
         None
     }
     /// The operations in flight on the log directory that holds `path`, if they are counted.

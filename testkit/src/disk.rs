@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_storage::flush::FlushCoordinator;
 use ottla_storage::fs::{
-    DirEntry, DiskId, DiskSpace, File, FileSystem, LockGuard, MemoryFileSystem, OpenMode,
+    DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, MemoryFileSystem,
+    OpenMode,
 };
 use parking_lot::RwLock;
 use serde::Deserialize;
@@ -182,8 +182,8 @@ impl FileSystem for TestDisk {
         self.inner().is_volatile()
     }
 
-    fn flush_coordinator(&self, path: &Path) -> Option<FlushCoordinator> {
-        self.inner().flush_coordinator(path)
+    fn flush_scheduler(&self) -> Option<Arc<dyn FlushScheduler>> {
+        self.inner().flush_scheduler()
     }
 
     fn boot_id(&self) -> Option<String> {

@@ -354,8 +354,8 @@ impl Flushers {
         if fs.is_volatile() {
             return Ok(FlushCoordinator::inline(Arc::clone(fs), path));
         }
-        if let Some(flusher) = fs.flush_coordinator(&path) {
-            return Ok(flusher);
+        if let Some(scheduler) = fs.flush_scheduler() {
+            return Ok(FlushCoordinator::scheduled(&scheduler, path));
         }
         let io = |error| OpenError::FlushThread { path: path.clone(), error };
         let disk = fs.disk_id(&path).map_err(io)?;

@@ -12,8 +12,9 @@ use std::sync::atomic::Ordering;
 use crate::executor::workers;
 use bytes::Bytes;
 use ottla_storage::activity::DiskActivity;
-use ottla_storage::flush::FlushCoordinator;
-use ottla_storage::fs::{DirEntry, DiskId, DiskSpace, File, FileSystem, LockGuard, OpenMode};
+use ottla_storage::fs::{
+    DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode,
+};
 
 /// Wraps `inner`, unless it has no disk.
 pub(super) fn monitored(inner: Arc<dyn FileSystem>, roots: &[PathBuf]) -> Arc<dyn FileSystem> {
@@ -118,8 +119,8 @@ impl FileSystem for Monitored {
         self.inner.is_volatile()
     }
 
-    fn flush_coordinator(&self, path: &Path) -> Option<FlushCoordinator> {
-        self.inner.flush_coordinator(path)
+    fn flush_scheduler(&self) -> Option<Arc<dyn FlushScheduler>> {
+        self.inner.flush_scheduler()
     }
 
     fn boot_id(&self) -> Option<String> {

@@ -4,15 +4,15 @@
 //! `ottla_storage::fs::sim` decides which data survives a crash.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use ottla_storage::flush::{FlushCoordinator, SyncPolicy};
 use ottla_storage::fs::sim::{Fault, FaultRates, LostBlocks, Op, OpMatcher};
 use ottla_storage::fs::{
-    DirEntry, DiskId, DiskSpace, File, FileSystem, LockGuard, OpenMode, SimFileSystem, SimOptions,
+    DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode,
+    PendingFlushes, SimFileSystem, SimOptions,
 };
 use parking_lot::Mutex;
 
@@ -187,14 +187,20 @@ impl HostDisk {
 }
 
 /// Runs pending flushes, each after this disk's sync latency. The task ends with its host.
-async fn run_flusher(disk: HostDisk, coordinator: FlushCoordinator) {
+async fn run_flusher(disk: HostDisk, queue: Box<dyn PendingFlushes>) {
     loop {
-        if coordinator.waiting() > 0 && !disk.shared.hangs.load(Ordering::Relaxed) {
+        if !queue.is_empty() && !disk.shared.hangs.load(Ordering::Relaxed) {
             tokio::time::sleep(disk.next_sync_latency()).await;
-            coordinator.flush_pending();
+            queue.flush();
         } else {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+    }
+}
+
+impl FlushScheduler for HostDisk {
+    fn schedule(&self, queue: Box<dyn PendingFlushes>) {
+        tokio::spawn(run_flusher(self.clone(), queue));
     }
 }
 
@@ -250,11 +256,8 @@ impl FileSystem for HostDisk {
         self.shared.sim.space(path)
     }
 
-    fn flush_coordinator(&self, path: &Path) -> Option<FlushCoordinator> {
-        let (fs, disk): (Arc<dyn FileSystem>, PathBuf) = (Arc::new(self.clone()), path.to_owned());
-        let coordinator = FlushCoordinator::manual(fs, disk, SyncPolicy::default());
-        tokio::spawn(run_flusher(self.clone(), coordinator.clone()));
-        Some(coordinator)
+    fn flush_scheduler(&self) -> Option<Arc<dyn FlushScheduler>> {
+        Some(Arc::new(self.clone()))
     }
 
     fn boot_id(&self) -> Option<String> {
