@@ -4,13 +4,19 @@
 //! partitions and their log directories. It does not handle the Kafka protocol, client requests or the
 //! segment format.
 //!
+//! Modules, lowest first: `partition` (one log), `model` (Raft's types), `peer` (the network), `raft` (the
+//! groups) and `replicas` (all partitions of this node).
+//!
 //! ```text
 //!   append ──> PartitionLog ──> FlushCoordinator ──> complete ──> high watermark ──> waiters
 //!              (under lock)      (group commit)       (under lock)                (after the lock)
 //! ```
 
+pub mod defects;
 pub mod dir_handle;
+mod disk_frame;
 pub mod executor;
+mod model;
 pub mod partition;
 pub mod peer;
 pub mod raft;

@@ -39,15 +39,14 @@ use ottla_storage::{
 use parking_lot::RwLock;
 
 pub use remote::{RemoteState, RemoteStateError, UploadLag, UploadRange, UploadSource};
-pub use submission::{AckLevel, Outcome, Submission};
+pub use submission::{AckLevel, Outcome, Proposal, Submission};
 pub use watches::WatchGuard;
 
 use self::flushing::{FlushRequest, LogFlush};
 use self::watches::{Wakeups, Watches};
 use crate::dir_handle::LogDirHandle;
 use crate::executor::wait::{Countdown, Watch};
-use crate::raft::{Group, Proposal};
-use group::CommitRule;
+use group::{CommitRule, RunningGroup};
 
 /// The isolation level, which sets the upper bound of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -195,7 +194,7 @@ pub struct Partition {
     recent_reads: corruption::RecentReads,
     rereads: rereads::RereadTracker,
     idle: flushing::IdleTracker,
-    group: RwLock<Option<std::sync::Weak<Group>>>,
+    group: RwLock<Option<std::sync::Weak<dyn RunningGroup>>>,
 }
 
 impl std::fmt::Debug for Partition {
@@ -518,7 +517,7 @@ impl Partition {
     }
 
     /// DeleteRecords for an unreplicated partition: moves the log start to `offset`, which must not exceed
-    /// the high watermark. Replicated partitions use [`Group::delete_records`]. With tiered storage this
+    /// the high watermark. Replicated partitions use `Group::delete_records`. With tiered storage this
     /// blocks on the disk.
     ///
     /// # Errors

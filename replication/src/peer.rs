@@ -73,7 +73,7 @@ use self::server::InboundPeers;
 use self::shared::{Shared, SharedParts};
 use crate::leadership::LeadershipTable;
 use crate::liveness::Liveness;
-use crate::raft::GroupId;
+use crate::model::GroupId;
 
 /// The constructor arguments of [`Peers`].
 pub struct PeerParts {

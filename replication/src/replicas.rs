@@ -362,8 +362,8 @@ impl Replicas {
             ReplicationMode::Single => None,
             ReplicationMode::Raft => directory.journal(&self.fs).ok(),
         };
-        let known = journal.and_then(|journal| journal.group(id));
-        load_remote_state(&RemoteStateFile::new(Arc::clone(&self.fs), &dir), id, known.as_ref())
+        let known = journal.and_then(|journal| journal.group(id)?.remote.as_deref().cloned());
+        load_remote_state(&RemoteStateFile::new(Arc::clone(&self.fs), &dir), id, known)
     }
 
     /// Chooses the log directory for a partition that has no log here.

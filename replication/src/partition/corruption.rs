@@ -54,7 +54,7 @@ impl Partition {
     /// Handles a damaged batch at `base`. If the group can do without this leader, the replica stops and
     /// recovers the batch from its peers. Returns whether it does.
     fn repair_if_dispensable(&self, base: Offset) -> bool {
-        let can_stop = self.group().is_some_and(|group| group.is_dispensable());
+        let can_stop = self.running_group().is_some_and(|group| group.is_dispensable());
         if !can_stop {
             tracing::error!(partition = %self.name, offset = %base, "a batch is damaged");
         }
@@ -64,7 +64,7 @@ impl Partition {
     /// Handles a damaged batch at `base` without which this broker cannot use the log. If the other replicas
     /// can elect a leader, this one stops and recovers the batch from them.
     pub fn repair_from_peers(&self, base: Offset) {
-        if self.group().is_some_and(|group| group.other_voter_count() >= group.majority()) {
+        if self.running_group().is_some_and(|group| group.is_replaceable()) {
             self.report_damage(base);
         }
     }

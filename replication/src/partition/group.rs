@@ -6,7 +6,9 @@
 //!
 //! Invariant: nothing below the high watermark is truncated, except to remove damage.
 
+use std::any::Any;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -21,12 +23,37 @@ use ottla_storage::{
 use parking_lot::MutexGuard;
 
 use super::submission::{AckLevel, Submission};
-use super::{Partition, PartitionError, ServingStatus, State, SubmittedBatch, Wakeups, Watermarks};
+use super::{
+    Partition, PartitionError, Proposal, RemoteState, RemoteStateError, ServingStatus, State,
+    SubmittedBatch, Wakeups, Watermarks,
+};
+use crate::defects::Defect;
 use crate::executor::wait::Countdown;
-use crate::raft::defects::Defect;
-use crate::raft::{Group, GroupLog, Proposal};
 
-/// Callbacks from a partition to its group.
+/// The requests that a partition makes of its running Raft group.
+pub(crate) trait RunningGroup: Any + Send + Sync {
+    fn propose(&self, proposal: Arc<Proposal>);
+    /// Resolves to false if another update came first.
+    fn propose_remote_state(&self, state: RemoteState) -> RemoteStateProposal<'_>;
+    /// This replica is elected, but no entry of its term is committed yet.
+    fn awaits_first_commit(&self) -> bool;
+    /// The other voters are a majority.
+    fn is_replaceable(&self) -> bool;
+    /// This replica leads, and the others can elect a leader and commit without it.
+    fn is_dispensable(&self) -> bool;
+    fn give_up_leadership(&self);
+    /// Deletes the records below `offset` on every replica.
+    fn delete_expired(self: Arc<Self>, offset: Offset);
+    /// Purges the entries below `offset`.
+    fn purge_for_retention(self: Arc<Self>, offset: Offset);
+    /// The same, unless a follower still needs them.
+    fn purge_for_compaction(self: Arc<Self>, offset: Offset);
+}
+
+pub(crate) type RemoteStateProposal<'a> =
+    Pin<Box<dyn Future<Output = Result<bool, RemoteStateError>> + Send + 'a>>;
+
+/// Callbacks from a partition to its group's log.
 pub(crate) trait GroupLogEvents: Send + Sync {
     /// All records below this offset are durable.
     fn on_flushed(&self, flushed: Offset);
@@ -47,13 +74,23 @@ pub(crate) trait GroupLogEvents: Send + Sync {
 pub(super) enum CommitRule {
     /// One replica: flushed records are committed.
     Unreplicated,
-    Group(std::sync::Weak<dyn GroupLogEvents>),
+    Group(GroupListener),
+}
+
+/// The receiver of a partition's [`GroupLogEvents`], while its group runs.
+#[derive(Clone)]
+pub(super) struct GroupListener(Option<std::sync::Weak<dyn GroupLogEvents>>);
+
+impl GroupListener {
+    pub(super) fn upgrade(&self) -> Option<Arc<dyn GroupLogEvents>> {
+        self.0.as_ref()?.upgrade()
+    }
 }
 
 impl CommitRule {
     /// The rule for a group that is not running.
     pub(super) fn stopped_group() -> Self {
-        Self::Group(std::sync::Weak::<GroupLog>::new())
+        Self::Group(GroupListener(None))
     }
 }
 
@@ -76,7 +113,7 @@ impl Partition {
         epoch: Option<LeaderEpoch>,
     ) {
         let mut state = self.state.lock();
-        state.commit_rule = CommitRule::Group(events);
+        state.commit_rule = CommitRule::Group(GroupListener(Some(events)));
         *self.leader.lock() = None;
         state.epoch = epoch.or_else(|| state.log.latest_epoch()).unwrap_or(state.epoch);
         let committed = committed.max(state.log.log_start()).min(state.log.log_end());
@@ -94,8 +131,9 @@ impl Partition {
         self.set_leader(None, None);
     }
 
-    pub(crate) fn set_group(&self, group: &Arc<Group>) {
-        *self.group.write() = Some(Arc::downgrade(group));
+    pub(crate) fn set_group(&self, group: &Arc<impl RunningGroup>) {
+        let group = Arc::downgrade(group);
+        *self.group.write() = Some(group);
     }
 
     /// Detaches a stopped group: the partition has no leader and rejects appends.
@@ -104,9 +142,7 @@ impl Partition {
         self.set_leader(None, None);
     }
 
-    /// The group of this partition, unless it has one replica.
-    #[must_use]
-    pub fn group(&self) -> Option<Arc<Group>> {
+    pub(crate) fn running_group(&self) -> Option<Arc<dyn RunningGroup>> {
         self.group.read().as_ref()?.upgrade()
     }
 
@@ -136,10 +172,7 @@ impl Partition {
     #[must_use]
     pub fn reported_watermarks(&self, marks: Watermarks) -> Watermarks {
         let commit_unknown = marks.high_watermark < marks.log_end
-            && self.group().is_some_and(|group| {
-                let leadership = group.leadership();
-                leadership.leader == Some(group.replica()) && !leadership.leads_here
-            });
+            && self.running_group().is_some_and(|group| group.awaits_first_commit());
         if !commit_unknown {
             return marks;
         }
@@ -316,9 +349,9 @@ impl Partition {
         // A segment that was rolled for its upload has to be durable first.
         self.flush_closed();
         if wanted > cleanable_end
-            && let Some(group) = self.group()
+            && let Some(group) = self.running_group()
         {
-            group.purge_below(wanted);
+            group.purge_for_retention(wanted);
         }
         Ok(deleted)
     }
@@ -331,8 +364,8 @@ impl Partition {
         if end <= start {
             return Ok(());
         }
-        match self.group() {
-            Some(group) if self.is_leader() => group.expire(end),
+        match self.running_group() {
+            Some(group) if self.is_leader() => group.delete_expired(end),
             None if !self.is_replicated() => {
                 self.delete_records(end)?;
             }
@@ -344,7 +377,7 @@ impl Partition {
     /// Makes the group purge the entries in the closed segments of a compacted topic. The segments can be
     /// compacted once it has.
     pub(crate) fn purge_closed_segments(&self) {
-        let Some(group) = self.group() else { return };
+        let Some(group) = self.running_group() else { return };
         let wanted = self.inspect(|log, marks| {
             let closed = log.segments().last().map_or(Offset::ZERO, |(active, _)| active);
             (log.settings().cleanup.compacts() && closed <= marks.high_watermark.min(log.flushed()))
@@ -353,7 +386,7 @@ impl Partition {
         if let Ok(Some(wanted)) = wanted
             && wanted > self.cleanable_end()
         {
-            group.purge_if_replicated(wanted);
+            group.purge_for_compaction(wanted);
         }
     }
 
@@ -511,7 +544,7 @@ impl Partition {
     }
 
     pub(super) fn propose(&self, proposal: Arc<Proposal>) {
-        match self.group() {
+        match self.running_group() {
             Some(group) => group.propose(proposal),
             None => proposal.submission.mark_not_leader(),
         }

@@ -11,13 +11,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use ottla_protocol::model::{LeaderEpoch, Now, Offset};
+use ottla_leaders::GroupId;
+use ottla_protocol::model::{LeaderEpoch, Now, Offset, PartitionId, Uuid};
 use ottla_storage::leader_epoch::EpochEntry;
 use ottla_storage::{AbortedTxn, ClosedRange, LogError, LogSlice, RemoteStateFile, TieredRange};
 
 use super::{Partition, PartitionError, State};
-use crate::raft::journal::{self, GroupRecords};
-use crate::raft::{GroupError, GroupId};
+use crate::disk_frame;
 
 /// The tiered storage state that a partition's replicas agree on. The newest generation is in effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,7 +48,7 @@ pub enum RemoteStateError {
     Partition(#[from] PartitionError),
     /// The group did not respond or has another leader. The update may still take effect later.
     #[error(transparent)]
-    Group(#[from] GroupError),
+    Group(Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl RemoteState {
@@ -186,7 +186,7 @@ impl Partition {
             self.check_writable(&state)?;
             remote.check(state.remote.as_ref(), state.high_watermark)?;
         }
-        let Some(group) = self.group() else {
+        let Some(group) = self.running_group() else {
             return Err(PartitionError::NotLeader(self.name.clone()).into());
         };
         if group.propose_remote_state(remote).await? {
@@ -379,13 +379,37 @@ impl State {
     }
 }
 
+/// The first byte of the remote state file's frame.
+const FILE_TAG: u8 = 17;
+
+/// Encodes the remote state file: one frame with the tag, the group and the length-prefixed state.
+fn encode_remote_state(group: GroupId, remote: &RemoteState) -> Vec<u8> {
+    let (mut file, mut body, state) = (Vec::new(), vec![FILE_TAG], remote.encoded());
+    body.put_slice(group.topic.as_bytes());
+    body.put_i32_le(group.partition.get());
+    body.put_u16_le(state.len() as u16);
+    body.put_slice(&state);
+    disk_frame::push(&mut file, 0, 0, &body);
+    file
+}
+
+/// Decodes the output of [`encode_remote_state`]; `None` if it is corrupt.
+fn decode_remote_state(file: &[u8]) -> Option<(GroupId, RemoteState)> {
+    let frame = disk_frame::parse(file, 0).filter(|frame| frame.end == file.len())?;
+    let (topic, mut rest) = frame.body.strip_prefix(&[FILE_TAG])?.split_first_chunk()?;
+    let partition = PartitionId(rest.try_get_i32_le().ok()?);
+    let length = usize::from(rest.try_get_u16_le().ok()?);
+    let remote = RemoteState::decode(rest).filter(|_| rest.len() == length)?;
+    Some((GroupId { topic: Uuid::from_bytes(*topic), partition }, remote))
+}
+
 /// Writes the remote state file in a log's directory. Durable on return.
 pub(crate) fn write_remote_state_file(
     file: &RemoteStateFile,
     group: GroupId,
     remote: &RemoteState,
 ) -> Result<(), LogError> {
-    file.write(&journal::encode_remote_state(group, remote))
+    file.write(&encode_remote_state(group, remote))
 }
 
 /// Loads the remote state before the log is opened. For a group the journal has it, unless the log came from
@@ -396,9 +420,8 @@ pub(crate) fn write_remote_state_file(
 pub(crate) fn load_remote_state(
     file: &RemoteStateFile,
     group: GroupId,
-    known: Option<&GroupRecords>,
+    known: Option<RemoteState>,
 ) -> Result<Option<RemoteState>, LogError> {
-    let known = known.and_then(|known| known.remote.as_deref().cloned());
     Ok(read_remote_state_file(file, group)?
         .into_iter()
         .chain(known)
@@ -411,7 +434,7 @@ fn read_remote_state_file(
     group: GroupId,
 ) -> Result<Option<RemoteState>, LogError> {
     let Some(bytes) = file.read()? else { return Ok(None) };
-    let found = journal::decode_remote_state(&bytes);
+    let found = decode_remote_state(&bytes);
     // The file of an older topic with the same name is moved away with its log.
     let found = found.map(|(owner, remote)| (owner == group).then_some(remote));
     found.ok_or_else(|| LogError::Io {

@@ -9,33 +9,15 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_protocol::model::{Now, Offset, Uuid};
+use ottla_protocol::model::{Now, Uuid};
 use ottla_storage::log_dir::{DirStage, PartitionDirName};
-use ottla_storage::{
-    IncomingLog, IncomingLogError, LogError, LogManifest, OutgoingLog, ReplaceLogError,
-};
+use ottla_storage::{IncomingLog, IncomingLogError, LogError, LogManifest, ReplaceLogError};
 
+use super::Partition;
 use super::flushing::LogFlush;
-use super::{Partition, RemoteState};
-use crate::raft::SnapshotProvider;
 
 /// File names have at most 255 bytes, and a truncated topic name would be mistaken for another topic.
 const NAME_BYTES_MAX: usize = 255;
-
-impl SnapshotProvider for Partition {
-    fn open_transfer(&self, next: Offset) -> io::Result<OutgoingLog> {
-        let shipment = self.inspect(|log, _| log.outgoing(next)).map_err(io::Error::other)?;
-        shipment.map_err(io::Error::other)
-    }
-
-    fn local_start(&self) -> Offset {
-        self.watermarks().local_start
-    }
-
-    fn remote_state(&self) -> Option<RemoteState> {
-        Self::remote_state(self)
-    }
-}
 
 impl Partition {
     /// Starts receiving a log in an unused directory next to the current log. Transfers before the last

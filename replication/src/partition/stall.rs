@@ -51,7 +51,7 @@ impl Partition {
     }
 
     pub(super) fn lock_unless_suspended(&self) -> Result<MutexGuard<'_, State>, PartitionError> {
-        self.state.lock_unless(|| self.is_suspended()).ok_or_else(|| match self.group() {
+        self.state.lock_unless(|| self.is_suspended()).ok_or_else(|| match self.running_group() {
             Some(_) => PartitionError::NotLeader(self.name.clone()),
             None => PartitionError::Suspended(self.name.clone()),
         })
@@ -73,7 +73,7 @@ impl Partition {
         let before = samples.load(Ordering::Relaxed);
         let locked = if needs_syncs.is_none() { before.saturating_add(1) } else { 0 };
         samples.store(locked, Ordering::Relaxed);
-        let group = self.group().filter(|group| group.is_replaceable());
+        let group = self.running_group().filter(|group| group.is_replaceable());
         if only_syncs && locked < LOCKED_SAMPLES && (group.is_none() || needs_syncs != Some(true)) {
             return;
         }

@@ -2,17 +2,38 @@
 //!
 //! The outcome advances in steps, which the partition and its group decide.
 //!
-//! Invariant: a batch is `CommittedLeaderId` only if the leader that appended it saw it commit. If the
-//! leadership ends first, the batch stays `PendingGuard`, whatever the log holds later.
+//! Invariant: a batch is `Committed` only if the leader that appended it saw it commit. If the
+//! leadership ends first, the batch stays `Unknown`, whatever the log holds later.
 
 use std::sync::Arc;
 
-use ottla_protocol::model::Offset;
-use ottla_storage::AppendInfo;
+use ottla_protocol::model::{LeaderEpoch, Now, Offset};
+use ottla_storage::{AppendInfo, AppendOrigin, LeaderBatch};
 use parking_lot::Mutex;
 
 use super::PartitionError;
 use crate::executor::wait::Countdown;
+
+/// A batch that a producer submitted to the leader.
+#[derive(Debug)]
+pub struct Proposal {
+    pub batch: LeaderBatch,
+    pub origin: AppendOrigin,
+    /// How many bytes of memory the payload keeps alive: the request frame's length.
+    pub frame_bytes: usize,
+    pub now: Now,
+    /// The only epoch in which it may be appended, if there is one.
+    pub epoch: Option<LeaderEpoch>,
+    /// Receives the outcome.
+    pub submission: Arc<Submission>,
+}
+
+impl Drop for Proposal {
+    /// A proposal that is dropped while pending never reached the log.
+    fn drop(&mut self) {
+        self.submission.mark_not_leader();
+    }
+}
 
 /// The stage that a batch must reach before its producer is notified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

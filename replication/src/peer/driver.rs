@@ -17,7 +17,7 @@ use crate::elections::{
 };
 use crate::leadership::Claim;
 use crate::liveness::{FailureDetector, Liveness, LivenessEvent};
-use crate::raft::GroupId;
+use crate::model::GroupId;
 
 /// The interval of liveness checks. Well below the suspicion timeout, and equal to the heartbeat interval, so
 /// that an idle process wakes once for both.

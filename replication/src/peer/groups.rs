@@ -22,7 +22,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::raft_codec::SnapshotMeta;
-use crate::raft::{GroupId, ReplicaId, TypeConfig, Vote};
+use crate::model::{GroupId, ReplicaId, TypeConfig, Vote};
 
 /// A group's leader according to its local replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

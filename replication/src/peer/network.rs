@@ -35,7 +35,7 @@ use super::link::{Connection, await_response};
 use super::links::Links;
 use super::raft_codec::{self as codec, AppendPart};
 use crate::leadership::Claim;
-use crate::raft::{GroupId, ReplicaId, TypeConfig, Vote};
+use crate::model::{GroupId, ReplicaId, TypeConfig, Vote};
 
 /// Makes the clients of one group. `S` is the snapshot that the group sends.
 pub struct GroupNetwork<S> {

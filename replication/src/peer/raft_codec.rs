@@ -20,10 +20,10 @@ use openraft::raft::{
 };
 use ottla_protocol::model::Offset;
 
-use crate::partition::remote::RemoteState;
-use crate::raft::{
+use crate::model::{
     Batch, CommittedLeaderId, Entry, LogId, Membership, Payload, ReplicaId, TypeConfig, Vote,
 };
+use crate::partition::remote::RemoteState;
 
 /// The last entry and the membership of a snapshot.
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;

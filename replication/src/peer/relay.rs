@@ -16,8 +16,8 @@ use ottla_protocol::model::NodeId;
 use super::connect::{Connected, connect, connect_via};
 use super::dial::PeerStream;
 use super::shared::{PeerContact, Shared};
+use crate::defects::Defect;
 use crate::liveness::Liveness;
-use crate::raft::defects::Defect;
 
 /// The maximum interval between attempts to find a relay, and the interval between checks of the direct
 /// route.

@@ -34,7 +34,7 @@ use super::outbound::{Outbound, write_all};
 use super::raft_codec as codec;
 use super::relay;
 use super::shared::{PeerContact, PeerProblem, ProblemKind, Shared};
-use crate::raft::GroupId;
+use crate::model::GroupId;
 
 /// The head of a response, or an error.
 type Outcome = Result<Vec<u8>, Fault>;

@@ -20,7 +20,6 @@ use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset};
 use ottla_storage::activity::DiskActivity;
 use parking_lot::Mutex;
 
-use super::defects::Defect;
 use super::group_log::{Clock, GroupLog, GroupLogParts, RecoverError};
 use super::journal::{Point, Record};
 use super::log_store::LogStore;
@@ -30,6 +29,7 @@ use super::{
     Batch, GroupId, Journal, Leadership, LeadershipListener, Membership, Proposal, Raft, ReplicaId,
     SnapshotContent, StateMachine, StoredMembership, TypeConfig, Vote,
 };
+use crate::defects::Defect;
 use crate::executor::task_group::TaskGroup;
 use crate::partition::Partition;
 use crate::peer::GroupNetwork;

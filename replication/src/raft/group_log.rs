@@ -24,7 +24,6 @@ use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Now, Offset};
 
-use super::defects::Defect;
 use super::entry_map::EntryMap;
 use super::journal::{
     GroupRecords, Journal, JournalPosition, Point, Record, Recordless, RecordlessKind,
@@ -33,6 +32,7 @@ use super::{
     Batch, Entry, GroupId, InFlightProposal, LogId, Payload, ReplicaId, StoredMembership,
     TypeConfig, Vote,
 };
+use crate::defects::Defect;
 use crate::partition::group::GroupLogEvents;
 use crate::partition::{Partition, PartitionError};
 use recovery::LogRecovery;

@@ -10,7 +10,6 @@
 //! could vote twice.
 
 mod anchors;
-mod frame;
 mod record;
 mod state;
 #[cfg(test)]
@@ -34,8 +33,7 @@ pub use state::GroupRecords;
 
 use super::GroupId;
 use crate::dir_handle::LogDirHandle;
-use crate::partition::remote::RemoteState;
-use frame::Tail;
+use crate::disk_frame::{self, Tail};
 use state::State;
 
 /// The journal's file name, next to the partition directories.
@@ -142,12 +140,12 @@ impl Journal {
             .read_bytes_at(0, usize::try_from(len).unwrap_or(usize::MAX))
             .map_err(io("read"))?;
         let mut state = State::default();
-        let tail = frame::walk(&bytes, |frame| {
+        let tail = disk_frame::walk(&bytes, |frame| {
             if frame.body.is_empty() {
                 return Ok(());
             }
             record::decode_all(frame.body, |record| state.apply(record))
-                .ok_or(frame.end - frame::HEADER_BYTES)
+                .ok_or(frame.end - disk_frame::HEADER_BYTES)
         });
         let damaged = |position| JournalError::Damaged { path: path.clone(), position };
         let len = match tail.map_err(damaged)? {
@@ -288,7 +286,7 @@ impl Journal {
         if !records.is_empty() {
             let mut body = Vec::new();
             record::encode_all(records, &mut body);
-            frame::push(&mut bytes, inner.len, inner.synced, &body);
+            disk_frame::push(&mut bytes, inner.len, inner.synced, &body);
         }
         let write = || inner.file.write_all_at(&[IoSlice::new(&bytes)], inner.len);
         let written = write().or_else(|error| match error.kind() {
@@ -385,7 +383,7 @@ impl Journal {
         for record in inner.state.records() {
             body.clear();
             record.encode(&mut body);
-            frame::push(&mut bytes, 0, 0, &body);
+            disk_frame::push(&mut bytes, 0, 0, &body);
         }
         let (temp_path, path) = (self.dir.join(TEMP_FILE_NAME), self.dir.join(FILE_NAME));
         let file = self.write_temp_file(&temp_path, &bytes).map_err(RewriteError::Unchanged)?;
@@ -444,12 +442,12 @@ const fn rewrite_threshold(len: u64) -> u64 {
 }
 
 /// Encodes records as checksummed frames.
-pub(super) fn encode_frames(records: &[Record]) -> Vec<u8> {
+pub(crate) fn encode_frames(records: &[Record]) -> Vec<u8> {
     let (mut bytes, mut body) = (Vec::new(), Vec::new());
     for record in records {
         body.clear();
         record.encode(&mut body);
-        frame::push(&mut bytes, 0, 0, &body);
+        disk_frame::push(&mut bytes, 0, 0, &body);
     }
     bytes
 }
@@ -459,38 +457,11 @@ pub(super) fn decode_frames(bytes: &[u8]) -> Option<Vec<Record>> {
     let mut records = Vec::new();
     let mut at = 0;
     while at < bytes.len() {
-        let frame = frame::parse(bytes, at)?;
+        let frame = disk_frame::parse(bytes, at)?;
         records.push(Record::decode(frame.body)?);
         at = frame.end;
     }
     Some(records)
-}
-
-/// Encodes a record as a checksummed frame.
-pub(super) fn encode_frame(record: &Record) -> Vec<u8> {
-    let (mut bytes, mut body) = (Vec::new(), Vec::new());
-    record.encode(&mut body);
-    frame::push(&mut bytes, 0, 0, &body);
-    bytes
-}
-
-/// Decodes the output of [`encode_frame`]; `None` if it is corrupt.
-pub(super) fn decode_frame(bytes: &[u8]) -> Option<Record> {
-    let frame = frame::parse(bytes, 0).filter(|frame| frame.end == bytes.len())?;
-    Record::decode(frame.body)
-}
-
-/// Encodes the remote state file that an unreplicated partition keeps in its directory.
-pub(crate) fn encode_remote_state(group: GroupId, remote: &RemoteState) -> Vec<u8> {
-    encode_frame(&Record::Remote(group, Arc::new(remote.clone())))
-}
-
-/// Decodes the output of [`encode_remote_state`]; `None` if it is corrupt.
-pub(crate) fn decode_remote_state(bytes: &[u8]) -> Option<(GroupId, RemoteState)> {
-    match decode_frame(bytes)? {
-        Record::Remote(group, remote) => Some((group, remote.as_ref().clone())),
-        _ => None,
-    }
 }
 
 fn failed_error(kind: io::ErrorKind) -> io::Error {
@@ -579,7 +550,7 @@ impl Inner {
             return;
         }
         let mut bytes = Vec::new();
-        frame::push(&mut bytes, self.len, self.synced, &[]);
+        disk_frame::push(&mut bytes, self.len, self.synced, &[]);
         match self.file.write_all_at(&[IoSlice::new(&bytes)], self.len) {
             Ok(()) => self.len += bytes.len() as u64,
             Err(error) if is_out_of_descriptors(&error) => {}

@@ -14,7 +14,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ottla_protocol::model::Offset;
 use ottla_storage::{IncomingLog, LogManifest, OutgoingLog};
 
-use crate::partition::remote::RemoteState;
+use crate::partition::{Partition, RemoteState};
 use crate::peer::SnapshotSource;
 
 /// The log below a snapshot's point.
@@ -54,6 +54,21 @@ pub(crate) trait SnapshotProvider: std::fmt::Debug + Send + Sync {
     fn open_transfer(&self, next: Offset) -> io::Result<OutgoingLog>;
     fn local_start(&self) -> Offset;
     fn remote_state(&self) -> Option<RemoteState>;
+}
+
+impl SnapshotProvider for Partition {
+    fn open_transfer(&self, next: Offset) -> io::Result<OutgoingLog> {
+        let outgoing = self.inspect(|log, _| log.outgoing(next)).map_err(io::Error::other)?;
+        outgoing.map_err(io::Error::other)
+    }
+
+    fn local_start(&self) -> Offset {
+        self.watermarks().local_start
+    }
+
+    fn remote_state(&self) -> Option<RemoteState> {
+        Self::remote_state(self)
+    }
 }
 
 const VERSION: u8 = 1;

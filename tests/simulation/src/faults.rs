@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_protocol::records::Batch;
-use ottla_replication::raft::defects::Defect;
+use ottla_replication::defects::Defect;
 use ottla_storage::fs::sim::{DiskError, Fault, FaultRates, Op, OpMatcher};
 use ottla_storage::fs::{FileSystem as _, OpenMode};
 use turmoil::Sim;

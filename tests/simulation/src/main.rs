@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_coordinator::transaction::PlantedBug as EndDefect;
-use ottla_replication::raft::defects::Defect;
+use ottla_replication::defects::Defect;
 use ottla_share::PlantedBug as QueueDefect;
 use ottla_simulation::check;
 use ottla_simulation::churn::Churn;

@@ -4,15 +4,16 @@ use ottla_protocol::model::{PartitionId, Uuid};
 use proptest::prelude::*;
 
 use super::*;
+use crate::raft::journal::{Record, encode_frames};
 
 const GROUP: GroupId = GroupId { topic: Uuid::from_u128(4), partition: PartitionId(2) };
 
 fn any_state() -> impl Strategy<Value = RemoteState> {
-    let note = prop::collection::vec(any::<u8>(), 0..=RemoteState::UPLOAD_STATE_BYTES_MAX);
-    (1..=u64::MAX, 0..=i64::MAX, 0..=i64::MAX, note).prop_map(
-        |(generation, start, uploaded, note)| {
+    let upload = prop::collection::vec(any::<u8>(), 0..=RemoteState::UPLOAD_STATE_BYTES_MAX);
+    (1..=u64::MAX, 0..=i64::MAX, 0..=i64::MAX, upload).prop_map(
+        |(generation, start, uploaded, upload)| {
             let (start, uploaded) = (Offset(start), Offset(uploaded));
-            RemoteState { generation, start, uploaded, upload_state: note.into() }
+            RemoteState { generation, start, uploaded, upload_state: upload.into() }
         },
     )
 }
@@ -28,29 +29,31 @@ fn remote_state(generation: u64, start: i64, copied: i64) -> RemoteState {
 
 proptest! {
     #[test]
-    fn a_remote_state_round_trips(mark in any_state()) {
-        let bytes = mark.encoded();
-        prop_assert_eq!(RemoteState::decode(&bytes), Some(mark.clone()));
-        let framed = journal::encode_remote_state(GROUP, &mark);
-        prop_assert_eq!(journal::decode_remote_state(&framed), Some((GROUP, mark)));
+    fn a_remote_state_round_trips(state in any_state()) {
+        let bytes = state.encoded();
+        prop_assert_eq!(RemoteState::decode(&bytes), Some(state.clone()));
+        let framed = encode_remote_state(GROUP, &state);
+        // Released versions read and write the file as a journal record.
+        prop_assert_eq!(&framed, &encode_frames(&[Record::Remote(GROUP, state.clone().into())]));
+        prop_assert_eq!(decode_remote_state(&framed), Some((GROUP, state)));
     }
 
     #[test]
     fn invalid_bytes_are_rejected(bytes in prop::collection::vec(any::<u8>(), 0..2_000)) {
-        if let Some(mark) = RemoteState::decode(&bytes) {
-            prop_assert_eq!(&mark.encoded()[..], &bytes[..]);
+        if let Some(state) = RemoteState::decode(&bytes) {
+            prop_assert_eq!(&state.encoded()[..], &bytes[..]);
         }
-        prop_assert_eq!(journal::decode_remote_state(&bytes), None);
+        prop_assert_eq!(decode_remote_state(&bytes), None);
     }
 
     #[test]
-    fn a_flipped_bit_is_detected(mark in any_state(), bit in any::<prop::sample::Index>()) {
-        let mut framed = journal::encode_remote_state(GROUP, &mark);
+    fn a_flipped_bit_is_detected(state in any_state(), bit in any::<prop::sample::Index>()) {
+        let mut framed = encode_remote_state(GROUP, &state);
         // Padding may follow the body.
-        let len = 24 + 1 + 20 + 2 + mark.encoded().len();
+        let len = 24 + 1 + 20 + 2 + state.encoded().len();
         let bit = bit.index(len * 8);
         framed[bit / 8] ^= 1 << (bit % 8);
-        prop_assert_eq!(journal::decode_remote_state(&framed), None);
+        prop_assert_eq!(decode_remote_state(&framed), None);
     }
 }
 
@@ -79,7 +82,7 @@ fn the_start_never_goes_back() {
 fn an_invalid_state_is_not_proposed() {
     let high_watermark = Offset(10);
     let current = remote_state(1, 0, 5);
-    let check = |mark: &RemoteState| mark.check(Some(&current), high_watermark);
+    let check = |state: &RemoteState| state.check(Some(&current), high_watermark);
     check(&remote_state(2, 0, 10)).unwrap();
     assert!(matches!(check(&remote_state(3, 0, 10)), Err(RemoteStateError::Stale(Some(_)))));
     assert!(matches!(check(&remote_state(1, 0, 10)), Err(RemoteStateError::Stale(Some(_)))));

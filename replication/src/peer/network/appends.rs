@@ -35,11 +35,11 @@ use ottla_protocol::model::MonoTime;
 use tokio::time::Sleep;
 
 use super::{AppendResult, ReplicaClient, RpcError, rpc_error};
+use crate::defects::Defect;
+use crate::model::{Batch, Entry, LogId, Payload, Probe, TypeConfig};
 use crate::peer::calls::{CallResult, ResponseReceiver};
 use crate::peer::groups::SnapshotSource;
 use crate::peer::raft_codec::{self as codec, APPEND_ENTRIES_MAX, AppendPart};
-use crate::raft::defects::Defect;
-use crate::raft::{Batch, Entry, LogId, Payload, Probe, TypeConfig};
 
 type Request = AppendEntriesRequest<TypeConfig>;
 

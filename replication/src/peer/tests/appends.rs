@@ -14,8 +14,8 @@ use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use ottla_protocol::model::Offset;
 
 use super::fixture::*;
+use crate::model::{Batch, CommittedLeaderId, Entry, LogId, Payload, TypeConfig};
 use crate::peer::network::ReplicaClient;
-use crate::raft::{Batch, CommittedLeaderId, Entry, LogId, Payload, TypeConfig};
 
 pub(super) async fn client(node: &Node, group: i32, target: i32) -> ReplicaClient<FakeSource> {
     let mut network = node.peers.network::<FakeSource>(group_id(group));

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::appends::{append, log_id, option, pair};
 use super::fixture::*;
+use crate::model::TypeConfig;
 use crate::peer::network::ReplicaClient;
-use crate::raft::TypeConfig;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 

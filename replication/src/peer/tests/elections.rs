@@ -10,7 +10,7 @@ use openraft::raft::VoteRequest;
 use ottla_protocol::model::NodeId;
 
 use super::fixture::*;
-use crate::raft::Vote;
+use crate::model::Vote;
 
 /// Group `n` on all three nodes.
 fn replicas(nodes: &[Node], n: i32, preference: &[i32]) -> Vec<Arc<FakeGroup>> {

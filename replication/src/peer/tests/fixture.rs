@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::watch;
 
 use super::super::*;
-use crate::raft::{ReplicaId, TypeConfig, Vote};
+use crate::model::{ReplicaId, TypeConfig, Vote};
 
 /// The condition of the network from one node to another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -413,7 +413,7 @@ impl GroupRpc for FakeGroup {
         Box::pin(async move {
             appended.lock().push(request.entries.first().map_or(0, |entry| entry.index));
             for entry in &request.entries {
-                if let crate::raft::Payload::Batch(crate::raft::Batch::Received(batch)) =
+                if let crate::model::Payload::Batch(crate::model::Batch::Received(batch)) =
                     &entry.payload
                 {
                     bytes.fetch_add(batch.len(), Ordering::Relaxed);

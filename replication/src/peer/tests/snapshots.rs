@@ -15,7 +15,7 @@ use super::fixture::*;
 use crate::peer::{PeerSettings, SnapshotMeta};
 use crate::raft::SNAPSHOT_STEP_TIMEOUT;
 
-fn snapshot(len: u64) -> openraft::alias::SnapshotOf<crate::raft::TypeConfig, FakeSource> {
+fn snapshot(len: u64) -> openraft::alias::SnapshotOf<crate::model::TypeConfig, FakeSource> {
     openraft::Snapshot { meta: SnapshotMeta::default(), snapshot: FakeSource { len } }
 }
 

@@ -13,7 +13,7 @@ use ottla_protocol::model::Offset;
 use ottla_storage::{LogError, LogHealth, PartitionLog};
 
 use super::{GroupLogParts, RecoverError};
-use crate::raft::defects::Defect;
+use crate::defects::Defect;
 use crate::raft::entry_map::{EntryMap, EntryMapBuilder};
 use crate::raft::journal::{GroupRecords, Point, Record};
 

@@ -11,6 +11,7 @@ use ottla_storage::log_dir::DirHealth;
 
 use super::state::State;
 use super::*;
+use crate::partition::RemoteState;
 use crate::raft::{Membership, ReplicaId, StoredMembership, Vote};
 
 const GROUPS: i32 = 2;

@@ -237,7 +237,8 @@ impl Cluster {
         // As in `Replicas`, a missing log has no recovery point.
         let known = journal.group(GROUP).filter(|_| fs.exists(&path).unwrap_or(false));
         let file = RemoteStateFile::new(Arc::clone(&fs), &path);
-        let remote = load_remote_state(&file, GROUP, known.as_ref());
+        let journaled = known.as_ref().and_then(|known| known.remote.as_deref().cloned());
+        let remote = load_remote_state(&file, GROUP, journaled);
         let remote = remote.map_err(|error| std::io::Error::other(error.to_string()))?;
         let context = OpenContext {
             tiered_range: remote.map(|remote| remote.tier()),

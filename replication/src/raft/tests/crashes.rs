@@ -16,8 +16,8 @@ use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
 use ottla_storage::{LogResources, LogSettings, OpenContext, PartitionLog, UnsyncedDamage};
 
 use super::cluster::{GROUP, batch, dir_handle, replica, simulate};
+use crate::defects::Defect;
 use crate::partition::{Partition, PartitionParts, ReplicationMode};
-use crate::raft::defects::Defect;
 use crate::raft::group_log::{GroupLog, GroupLogParts};
 use crate::raft::journal::{Journal, Point, Record};
 use crate::raft::{Batch, CommittedLeaderId, Entry, GroupId, Payload, TypeConfig, Vote};

@@ -10,8 +10,8 @@ use ottla_protocol::model::Offset;
 
 use super::cluster::{Cluster, batch, simulate, submit};
 use super::network::SeededRng;
+use crate::defects::Defect;
 use crate::partition::{AckLevel, Outcome};
-use crate::raft::defects::Defect;
 
 /// The requests and acknowledgements of all producers.
 #[derive(Default)]

@@ -9,10 +9,10 @@ use ottla_protocol::model::Offset;
 use ottla_storage::LogSettings;
 
 use super::cluster::{Cluster, batch, replica, simulate, submit};
+use crate::defects::Defect;
 use crate::partition::{AckLevel, Outcome};
 use crate::peer::GroupRpc;
 use crate::raft::Vote;
-use crate::raft::defects::Defect;
 
 #[test]
 fn three_replicas_commit_and_hold_the_same() {

@@ -48,15 +48,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Existing cycles that are still to be removed: the directory, and the modules that may be involved. Do not
-/// add any.
-const KNOWN_CYCLES: &[(&str, &str)] =
-    &[("replication/src", "partition peer raft"), ("storage/src", "flush fs")];
-
 /// Returns all forbidden imports between files.
 pub(super) fn check(imports: &[Import]) -> Vec<String> {
     let mut problems = check_layers(imports);
-    problems.extend(check_cycles(imports, KNOWN_CYCLES));
+    problems.extend(check_cycles(imports));
     problems
 }
 
@@ -67,12 +62,12 @@ fn check_layers(imports: &[Import]) -> Vec<String> {
         let (Some(own), Some(other)) = (layer_of(from), layer_of(to)) else {
             let unassigned = if layer_of(from).is_none() { from } else { to };
             return Some(format!(
-                "{unassigned} stands on no floor: give it one in tests/xtask/src/layering/files.rs"
+                "{unassigned} has no layer: give it one in tests/xtask/src/layering/files.rs"
             ));
         };
         (other < own).then(|| {
             format!(
-                "{from}:{line}: takes {name} of {to}, which stands above ({} over {}): pass it in as \
+                "{from}:{line}: imports {name} from {to}, which is higher ({} over {}): pass it in as \
                  an argument, or move down what both need",
                 LAYERS[other].0, LAYERS[own].0
             )
@@ -101,42 +96,28 @@ fn layer_of(path: &str) -> Option<usize> {
 /// One example import for each pair of importing and imported module.
 type Edges<'a> = BTreeMap<(&'a str, &'a str), &'a Import>;
 
-fn check_cycles(imports: &[Import], known: &[(&str, &str)]) -> Vec<String> {
+fn check_cycles(imports: &[Import]) -> Vec<String> {
     let mut dirs: BTreeMap<String, Edges<'_>> = BTreeMap::new();
     for import in imports {
         if let Some((dir, pair)) = sibling_modules(&import.from, &import.to) {
             dirs.entry(dir).or_default().entry(pair).or_insert(import);
         }
     }
-    let mut stale: BTreeSet<_> = known.iter().collect();
     let mut problems = Vec::new();
     for (dir, edges) in &dirs {
         for cycle in find_cycles(edges) {
-            let is_known = |(of, modules): &&(&str, &str)| {
-                of == dir
-                    && cycle.iter().all(|module| modules.split(' ').any(|known| known == *module))
-            };
-            if let Some(known) = known.iter().find(is_known) {
-                stale.remove(known);
-                continue;
-            }
             let steps = shortest_cycle(edges, cycle[0]).into_iter().map(|import| {
                 let Import { from, line, to, name } = import;
-                format!("{from}:{line} takes {name} of {to}")
+                format!("{from}:{line} imports {name} from {to}")
             });
             problems.push(format!(
-                "{dir}: {} use each other in a circle: {}. Cut one of these arrows: pass it in as \
+                "{dir}: {} form an import cycle: {}. Remove one import: pass it in as \
                  an argument, or move what both need to a file below them",
                 cycle.join(", "),
                 steps.collect::<Vec<_>>().join("; ")
             ));
         }
     }
-    problems.extend(stale.into_iter().map(|(dir, modules)| {
-        format!(
-            "{dir}: {modules} no longer form a cycle: remove them from the list of known cycles"
-        )
-    }));
     problems
 }
 
@@ -217,12 +198,12 @@ mod tests {
             ("api/context.rs", "api/fetch.rs"),
             ("api/api_versions.rs", "api.rs"),
             ("api/dispatch.rs", "connections/listener.rs"),
-            ("http.rs", "wiring/floors.rs"),
+            ("http.rs", "wiring/layers.rs"),
         ] {
             assert_eq!(layer_problems(upper, lower), Vec::<String>::new(), "{upper} -> {lower}");
             let found = layer_problems(lower, upper);
             let begins = format!(
-                "{BROKER_SRC}{lower}:7: takes X of {BROKER_SRC}{upper}, which stands above"
+                "{BROKER_SRC}{lower}:7: imports X from {BROKER_SRC}{upper}, which is higher"
             );
             assert!(found.len() == 1 && found[0].starts_with(&begins), "{found:?}");
         }
@@ -230,9 +211,9 @@ mod tests {
 
     #[test]
     fn a_file_without_a_layer_is_found() {
-        let found = layer_problems("attic.rs", "services.rs");
-        assert!(found.len() == 1 && found[0].starts_with("broker/src/attic.rs stands on no floor"));
-        assert_eq!(check_layers(&[import("cli/src/attic.rs", "cli/src/args.rs")]).len(), 0);
+        let found = layer_problems("unlisted.rs", "services.rs");
+        assert!(found.len() == 1 && found[0].starts_with("broker/src/unlisted.rs has no layer"));
+        assert_eq!(check_layers(&[import("cli/src/unlisted.rs", "cli/src/args.rs")]).len(), 0);
     }
 
     #[test]
@@ -243,18 +224,16 @@ mod tests {
             import("a/src/z.rs", "a/src/x.rs"),
             import("a/src/w.rs", "a/src/x.rs"),
         ];
-        let found = check_cycles(&edges, &[]);
+        let found = check_cycles(&edges);
         assert_eq!(found.len(), 1);
-        assert!(found[0].starts_with("a/src: x, y, z use each other in a circle: "), "{found:?}");
-        assert!(found[0].contains("a/src/z.rs:7 takes X of a/src/x.rs"), "{found:?}");
-        assert_eq!(check_cycles(&edges[1..], &[]), Vec::<String>::new());
-        assert_eq!(check_cycles(&edges, &[("a/src", "v x y z")]), Vec::<String>::new());
-        assert_eq!(check_cycles(&edges, &[("a/src", "x y")]).len(), 2, "it has grown, and is gone");
+        assert!(found[0].starts_with("a/src: x, y, z form an import cycle: "), "{found:?}");
+        assert!(found[0].contains("a/src/z.rs:7 imports X from a/src/x.rs"), "{found:?}");
+        assert_eq!(check_cycles(&edges[1..]), Vec::<String>::new());
     }
 
     #[test]
     fn a_module_and_its_submodules_may_use_each_other() {
         let edges = [import("a/src/x.rs", "a/src/x/y.rs"), import("a/src/x/y.rs", "a/src/x.rs")];
-        assert_eq!(check_cycles(&edges, &[]), Vec::<String>::new());
+        assert_eq!(check_cycles(&edges), Vec::<String>::new());
     }
 }

@@ -1,4 +1,4 @@
-//! The journal's on-disk frames: encoding, checksums, and distinguishing damage from a torn tail.
+//! The checksummed frames of the replica journal and the remote state file. Tells damage from a torn tail.
 //!
 //! This module neither interprets records nor modifies files.
 //!
@@ -13,22 +13,22 @@
 /// "OJR1", little-endian.
 const MAGIC: u32 = u32::from_le_bytes(*b"OJR1");
 const VERSION: u32 = 1;
-pub(super) const HEADER_BYTES: usize = 24;
+pub(crate) const HEADER_BYTES: usize = 24;
 /// The maximum body size. A membership of a few hundred replicas is far smaller.
-pub(super) const BODY_MAX: usize = 1 << 20;
+pub(crate) const BODY_MAX: usize = 1 << 20;
 
 /// One frame of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Frame<'a> {
-    pub(super) synced: u64,
-    pub(super) body: &'a [u8],
+pub(crate) struct Frame<'a> {
+    pub(crate) synced: u64,
+    pub(crate) body: &'a [u8],
     /// Where the next frame begins.
-    pub(super) end: usize,
+    pub(crate) end: usize,
 }
 
 /// How a journal file ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Tail {
+pub(crate) enum Tail {
     Intact,
     /// Nothing from this position on was acknowledged as durable.
     Torn(usize),
@@ -37,7 +37,7 @@ pub(super) enum Tail {
 }
 
 /// Appends a frame to `out`, whose first byte goes to position `start` of the file.
-pub(super) fn push(out: &mut Vec<u8>, start: u64, synced: u64, body: &[u8]) {
+pub(crate) fn push(out: &mut Vec<u8>, start: u64, synced: u64, body: &[u8]) {
     debug_assert!(body.len() <= BODY_MAX, "records are small");
     let position = start + out.len() as u64;
     let len = body.len() as u32;
@@ -64,7 +64,7 @@ fn checksum(position: u64, len: u32, synced: u64, body: &[u8]) -> u32 {
 }
 
 /// Parses the frame at `position`, if it is valid.
-pub(super) fn parse(file: &[u8], position: usize) -> Option<Frame<'_>> {
+pub(crate) fn parse(file: &[u8], position: usize) -> Option<Frame<'_>> {
     let head = file.get(position..position.checked_add(HEADER_BYTES)?)?;
     let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
     if word(0) != MAGIC || word(12) != VERSION {
@@ -83,7 +83,7 @@ pub(super) fn parse(file: &[u8], position: usize) -> Option<Frame<'_>> {
 }
 
 /// Visits each frame up to the first invalid one, and classifies the rest of the file.
-pub(super) fn walk<E>(
+pub(crate) fn walk<E>(
     file: &[u8],
     mut visit: impl FnMut(&Frame<'_>) -> Result<(), E>,
 ) -> Result<Tail, E> {

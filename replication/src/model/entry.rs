@@ -12,12 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use openraft::entry::{RaftEntry, RaftPayload};
 use openraft::impls::EmptyNode;
-use ottla_protocol::model::{LeaderEpoch, Now, Offset};
-use ottla_storage::{AppendOrigin, LeaderBatch};
+use ottla_protocol::model::Offset;
 
 use super::{CommittedLeaderId, LogId, Membership, ReplicaId};
 use crate::executor::wait::Countdown;
-use crate::partition::Submission;
+use crate::partition::Proposal;
 use crate::partition::remote::RemoteState;
 
 /// A Raft log entry.
@@ -80,29 +79,8 @@ impl Probe {
         self.confirmed.store(true, Ordering::Release);
     }
 
-    pub(super) fn is_confirmed(&self) -> bool {
+    pub(crate) fn is_confirmed(&self) -> bool {
         self.confirmed.load(Ordering::Acquire)
-    }
-}
-
-/// A batch that a producer submitted to the leader.
-#[derive(Debug)]
-pub struct Proposal {
-    pub batch: LeaderBatch,
-    pub origin: AppendOrigin,
-    /// How many bytes of memory the payload keeps alive: the request frame's length.
-    pub frame_bytes: usize,
-    pub now: Now,
-    /// The only epoch in which it may be appended, if there is one.
-    pub epoch: Option<LeaderEpoch>,
-    /// Receives the outcome.
-    pub submission: Arc<Submission>,
-}
-
-impl Drop for Proposal {
-    /// A proposal that is dropped while pending never reached the log.
-    fn drop(&mut self) {
-        self.submission.mark_not_leader();
     }
 }
 
@@ -110,7 +88,7 @@ impl Drop for Proposal {
 #[derive(Debug)]
 pub struct InFlightProposal {
     pub proposal: Arc<Proposal>,
-    pub(super) countdown: Arc<Countdown>,
+    pub(crate) countdown: Arc<Countdown>,
 }
 
 impl Drop for InFlightProposal {

@@ -1,0 +1,61 @@
+//! Connects a partition to its Raft group. `partition` is the lower module and knows only [`RunningGroup`].
+
+use std::any::Any;
+use std::sync::Arc;
+
+use ottla_protocol::model::Offset;
+
+use super::Group;
+use crate::partition::group::{RemoteStateProposal, RunningGroup};
+use crate::partition::{Partition, Proposal, RemoteState, RemoteStateError};
+
+impl Partition {
+    /// The group of this partition, unless it has one replica.
+    #[must_use]
+    pub fn group(&self) -> Option<Arc<Group>> {
+        let group: Arc<dyn Any + Send + Sync> = self.running_group()?;
+        group.downcast().ok()
+    }
+}
+
+impl RunningGroup for Group {
+    fn propose(&self, proposal: Arc<Proposal>) {
+        Self::propose(self, proposal);
+    }
+
+    fn propose_remote_state(&self, state: RemoteState) -> RemoteStateProposal<'_> {
+        Box::pin(async move {
+            let accepted = Self::propose_remote_state(self, state).await;
+            accepted.map_err(|error| RemoteStateError::Group(error.into()))
+        })
+    }
+
+    fn awaits_first_commit(&self) -> bool {
+        let leadership = self.leadership();
+        leadership.leader == Some(self.replica()) && !leadership.leads_here
+    }
+
+    fn is_replaceable(&self) -> bool {
+        Self::is_replaceable(self)
+    }
+
+    fn is_dispensable(&self) -> bool {
+        Self::is_dispensable(self)
+    }
+
+    fn give_up_leadership(&self) {
+        Self::give_up_leadership(self);
+    }
+
+    fn delete_expired(self: Arc<Self>, offset: Offset) {
+        self.expire(offset);
+    }
+
+    fn purge_for_retention(self: Arc<Self>, offset: Offset) {
+        self.purge_below(offset);
+    }
+
+    fn purge_for_compaction(self: Arc<Self>, offset: Offset) {
+        self.purge_if_replicated(offset);
+    }
+}
