@@ -162,18 +162,49 @@ def hanging_disk(run: Run, device: bool, second: bool) -> None:
     cluster.wait_in_sync()
 
 
-def recompression(run: Run) -> None:
-    """One producer for each core, so that no worker thread is left over. A debug build compresses so slowly that it needs --slack."""
+def expensive(run: Run, request: Callable[[], object]) -> None:
+    """One client for each core, so that no worker thread is left over. A debug build is so slow that it needs --slack."""
     def epochs() -> dict[tuple[str, int], int]:
         return {name: partition.epoch for name, partition in run.cluster.metadata(2).partitions.items()}
 
-    run.start()
-    run.create("zstd --assignment 1,2,3 -c compression.type=zstd -c compression.zstd.level=19")
     before = epochs()
     cores = len(os.sched_getaffinity(0))
-    with run.live(STALL_BOUND), ThreadPoolExecutor(cores) as producers:
-        list(producers.map(lambda _: run.workload.fill("zstd", 300, 10_000), range(cores)))
-    run.expect(epochs() == before, "recompression caused an election")
+    with run.live(STALL_BOUND), ThreadPoolExecutor(cores) as clients:
+        list(clients.map(lambda _: request(), range(cores)))
+    run.expect(epochs() == before, "the expensive requests caused an election")
+
+
+def recompression(run: Run) -> None:
+    run.start()
+    run.create("zstd --assignment 1,2,3 -c compression.type=zstd -c compression.zstd.level=19")
+    expensive(run, partial(run.workload.fill, "zstd", 300, 10_000))
+
+
+def huge_batches(run: Run) -> None:
+    """Batches of 32 MB share the links and disks with the other topics."""
+    run.start()
+    run.create("huge --assignment 1,2,3 -c max.message.bytes=50000000 -c segment.bytes=200000000")
+    expensive(run, partial(run.cluster.cli, "bench produce --topic huge --size 100 --batch 32000000 --in-flight 1 --duration 6s"))
+
+
+def search(run: Run) -> None:
+    """The console searches 200 MB, again and again, for a text that no record has."""
+    def scan() -> None:
+        end, scanned = time.monotonic() + 8, 0
+        while time.monotonic() < end:
+            query = {"topic": "bulk", "find": {"text": "not in any record"}}
+            page = run.cluster.console(1, "position", {**query, "from": "start"})
+            while not page.get("over"):
+                page = run.cluster.console(1, "records", {**query, "at": page["at"], "limit": 50})
+                scanned += page["seen"]
+        run.expect(scanned >= records, f"the search scanned only {scanned} records")
+
+    records = 20_000
+    run.start()
+    run.create("bulk --assignment 1,2,3 -c compression.type=lz4")
+    run.workload.job("fill", "bulk", records, 10_000)
+    run.cluster.console(1, "sign-in", {"key": re.findall(r"key=([\w-]+)", run.cluster.log(1))[-1]})
+    expensive(run, scan)
 
 
 def returning_replica(run: Run) -> None:
@@ -365,6 +396,8 @@ CASES: dict[str, Callable[[Run], None]] = {
     "hanging-writes": partial(hanging_disk, device=False, second=False),
     "hanging-second-disk": partial(hanging_disk, device=True, second=True),
     "recompression": recompression,
+    "huge-batches": huge_batches,
+    "search": search,
     "returning-replica": returning_replica,
     "replaced-disks": replaced_disks,
     "majority-lost": majority_lost,

@@ -10,6 +10,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import metadata
 from brokers import Network, Node
@@ -59,6 +60,7 @@ class Cluster:
         self.network = MovableNetwork(True)
         cleanup.callback(self.network.remove)
         self.running: dict[int, Node] = {}
+        self.console_cookie = ""
         # A case may change these three; they apply from a broker's next start.
         self.binaries = dict.fromkeys(NODES, ottla)
         self.log_dirs = {n: [work / f"n{n}"] for n in NODES}
@@ -71,6 +73,7 @@ class Cluster:
             "controller.quorum.bootstrap.servers": ",".join(f"{host(m)}:{CONTROLLER_PORT}" for m in NODES),
             "log.dirs": ",".join(map(str, self.log_dirs[n])),
             "ottla.http.listener": f"{host(n)}:{HTTP_PORT}",
+            "ottla.console": "read",
             "default.replication.factor": 3,
             "min.insync.replicas": 2,
         }
@@ -117,6 +120,18 @@ class Cluster:
             response = connection.getresponse()
             return response.read().decode() if response.status == 200 else None
         return None
+
+    def console(self, n: int, query: str, arguments: object) -> dict[str, Any]:
+        """The response to a query of the console's API."""
+        address = f"{self.network.host(n)}:{HTTP_PORT}"
+        headers = {"Content-Type": "application/json", "Origin": f"http://{address}", "Cookie": self.console_cookie}
+        with contextlib.closing(http.client.HTTPConnection(address, timeout=TIMEOUT * self.slack)) as connection:
+            connection.request("POST", f"/console/api/{query}", json.dumps(arguments), headers)
+            response = connection.getresponse()
+            if response.status != 200:
+                raise Failure(f"the console's {query} failed: {response.status} {response.read().decode()}")
+            self.console_cookie = response.getheader("Set-Cookie", self.console_cookie).split(";")[0]
+            return dict(json.load(response))
 
     def is_ready(self, n: int) -> bool:
         return self.get(n, "/readyz") is not None
