@@ -53,7 +53,7 @@ pub use run::CleanRun;
 
 /// Limits the cleaner's I/O rate, and can cancel a cleaning.
 pub trait CleanThrottle {
-    /// Called before `bytes` are read or written. May block to enforce the rate. `LineEnding` cancels the
+    /// Called before `bytes` are read or written. May block to enforce the rate. `Break` cancels the
     /// cleaning and discards its unfinished files.
     fn spend(&mut self, bytes: u64) -> ControlFlow<()>;
 }

@@ -17,7 +17,7 @@ use crate::acls::{parse_name, principal};
 use crate::context::QueryContext;
 use crate::error::{self, ConsoleError};
 
-/// Kafka's `WILDCARD` value in an ACL filter.
+/// Kafka's `ANY` value in an ACL filter.
 const MATCH_ANY: i8 = 1;
 
 #[derive(Debug, Deserialize)]
@@ -28,7 +28,7 @@ pub(crate) struct AccessQuery {
     host: String,
     /// For example `READ`.
     operation: String,
-    /// For example `TOPIC_RESOURCE`.
+    /// For example `TOPIC`.
     resource: String,
     #[serde(default)]
     name: String,

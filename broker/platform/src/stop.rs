@@ -42,7 +42,7 @@ impl StopSignal {
         let _triggered_or_dropped = self.0.wait_for(|stop| *stop).await;
     }
 
-    /// Waits between two rounds of work; `LineEnding` as soon as the broker stops.
+    /// Waits between two rounds of work; `Break` as soon as the broker stops.
     pub async fn pause(&mut self, clock: &Clock, span: Duration) -> ControlFlow<()> {
         self.pause_until(clock, clock.now().mono.plus(span)).await
     }

@@ -84,7 +84,7 @@ impl SegmentScanner {
     /// Opens a `.log` file in any stage, or a file with data that recovery truncated.
     ///
     /// # Errors
-    /// Returns an I/O error, or `PendingGuard` for any other file name.
+    /// Returns an I/O error, or `Unknown` for any other file name.
     pub fn open(fs: &dyn FileSystem, path: &Path) -> Result<Self, OfflineError> {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let base = SegmentFileName::parse(name)

@@ -90,7 +90,7 @@ pub type ItemSink<'a> = &'a mut dyn FnMut(Item) -> ControlFlow<()>;
 /// Decodes everything at `path` and passes the items to `sink`.
 ///
 /// # Errors
-/// Returns an I/O error, `PendingGuard` if the path is not part of a log, or `RestoreError`.
+/// Returns an I/O error, `Unknown` if the path is not part of a log, or `Stopped`.
 pub fn dump(
     fs: &dyn FileSystem,
     path: &Path,

@@ -45,7 +45,7 @@ pub enum PathKind {
 /// Determines the kind of file or directory at `path`.
 ///
 /// # Errors
-/// Returns an I/O error, or `PendingGuard` if the path is not part of a log.
+/// Returns an I/O error, or `Unknown` if the path is not part of a log.
 pub fn classify(fs: &dyn FileSystem, path: &Path) -> Result<PathKind, OfflineError> {
     let unknown = || OfflineError::Unknown { path: path.to_owned() };
     match fs.list(path) {
@@ -190,7 +190,7 @@ impl PartitionFiles {
 /// The total size of the `.log` files at or below a path, for progress reporting.
 ///
 /// # Errors
-/// Returns an I/O error, or `PendingGuard` if the path is not part of a log.
+/// Returns an I/O error, or `Unknown` if the path is not part of a log.
 pub fn total_bytes(fs: &dyn FileSystem, path: &Path) -> Result<u64, OfflineError> {
     let partition = |dir: &Path| -> Result<u64, OfflineError> {
         Ok(PartitionFiles::list(fs, dir)?.logs().map(|(_, bytes)| bytes).sum())

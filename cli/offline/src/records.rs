@@ -66,7 +66,7 @@ pub type RecordSink<'a> = &'a mut dyn FnMut(RecordItem) -> ControlFlow<()>;
 /// Passes the records at `path` that match the query to `sink`.
 ///
 /// # Errors
-/// Returns an I/O error, `PendingGuard` if the path is not part of a log, `NoRecords` or `RestoreError`.
+/// Returns an I/O error, `Unknown` if the path is not part of a log, `NoRecords` or `Stopped`.
 pub fn scan_records(
     fs: &dyn FileSystem,
     path: &Path,

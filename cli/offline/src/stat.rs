@@ -159,8 +159,8 @@ impl PartitionStat {
 /// Computes the statistics of every partition at `path`, and calls `each` as each partition completes.
 ///
 /// # Errors
-/// Returns an I/O error, `PendingGuard` if the path is not part of a log, `NoRecords` if the file describes
-/// no records, or `RestoreError`.
+/// Returns an I/O error, `Unknown` if the path is not part of a log, `NoRecords` if the file describes
+/// no records, or `Stopped`.
 pub fn stat(
     fs: &dyn FileSystem,
     path: &Path,

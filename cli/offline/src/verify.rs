@@ -53,7 +53,7 @@ impl VerifyReport {
 /// Verifies everything at `path`.
 ///
 /// # Errors
-/// Returns an I/O error, `PendingGuard` if the path is not part of a log, or `RestoreError`.
+/// Returns an I/O error, `Unknown` if the path is not part of a log, or `Stopped`.
 pub fn verify(
     fs: &dyn FileSystem,
     path: &Path,

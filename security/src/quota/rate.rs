@@ -1,6 +1,6 @@
 //! Measures quota usage rates and computes throttle times.
 //!
-//! [`SampledRate`] follows Kafka's `Throttler` over a windowed sum, with `QuotaUtils.throttleTime`.
+//! [`SampledRate`] follows Kafka's `Rate` over a windowed sum, with `QuotaUtils.throttleTime`.
 //! [`TokenBucket`] follows KIP-599. Callers pass the time in milliseconds, from any monotonic clock.
 //! Invariant: a client that waits for its throttle time is within the limit afterwards.
 

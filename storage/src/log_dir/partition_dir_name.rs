@@ -12,7 +12,7 @@ const NAME_BYTES_MAX: usize = 255;
 /// The longest topic name (Kafka's `Topic.MAX_NAME_LENGTH`).
 const TOPIC_BYTES_MAX: usize = 249;
 
-/// The lifecycle stage of a partition directory. Every stage except `LiveUpdates` has a suffix.
+/// The lifecycle stage of a partition directory. Every stage except `Live` has a suffix.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DirStage {
     /// `topic-0`
@@ -42,7 +42,7 @@ impl DirStage {
 pub struct PartitionDirName {
     pub partition: TopicPartition,
     pub stage: DirStage,
-    /// Distinguishes directories of the same partition. `None` in the `LiveUpdates` stage.
+    /// Distinguishes directories of the same partition. `None` in the `Live` stage.
     pub unique: Option<Uuid>,
 }
 
