@@ -14,6 +14,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::balance::BalanceConfig;
 use crate::console::ConsoleConfig;
 use crate::error::ConfigError;
 use crate::key::Scope;
@@ -38,6 +39,7 @@ pub struct BrokerConfig {
     pub connections: ConnectionsConfig,
     pub http: Option<HttpListener>,
     pub console: ConsoleConfig,
+    pub balance: BalanceConfig,
     pub fetch: FetchConfig,
     pub log: LogConfig,
     pub topics: TopicsConfig,
@@ -256,6 +258,7 @@ impl BrokerConfig {
             listeners,
             http: HttpListener::parse(&typed.text("ottla.http.listener")?)?,
             console: ConsoleConfig::from_typed(typed)?,
+            balance: BalanceConfig::from_typed(typed)?,
             fetch: FetchConfig {
                 bytes_max: typed.bytes("fetch.max.bytes")?,
                 session_slots_max: typed.count("max.incremental.fetch.session.cache.slots")?,

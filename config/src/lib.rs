@@ -19,6 +19,7 @@
 
 pub mod alter;
 pub mod audit;
+pub mod balance;
 pub mod broker;
 pub mod catalog;
 pub mod console;

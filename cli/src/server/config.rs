@@ -23,6 +23,7 @@ const DEV_DEFAULTS: &[(&str, &str)] = &[
     // Every client that reaches the listener gets a working address, also if the broker is in a container.
     ("advertised.listeners", "auto"),
     ("ottla.console", "on"),
+    ("ottla.balance", "off"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),

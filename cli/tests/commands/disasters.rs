@@ -71,6 +71,8 @@ impl Cluster {
                 format!("controller.quorum.bootstrap.servers={}", controllers.join(",")),
                 "controller.listener.names=CONTROLLER\nottla.http.listener=".to_owned(),
                 "offsets.topic.num.partitions=1".to_owned(),
+                // These tests change the voters by hand.
+                "ottla.balance=off".to_owned(),
             ];
             fs::write(self.path(format!("{id}.properties")), lines.join("\n")).unwrap();
         }

@@ -17,6 +17,37 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Destination of the audit log, which records client authentication and operations as \
          JSON: `stderr`, `file:/PATH` or `topic:NAME`; empty disables it.",
     ),
+    broker("ottla.balance", String).one_of(&["on", "repair", "off"]).high().cluster_wide().used(
+        "Automatic placement of replicas, leaders and metadata voters. `repair` only restores \
+         fault tolerance and relieves full disks; `on` also evens out the load. If unset, it is \
+         `on`, except in a cluster that was created with `off` or by a release without this key.",
+    ),
+    broker("ottla.balance.absent.ms", Long)
+        .default("900000")
+        .at_least(1_000)
+        .cluster_wide()
+        .used("How long a broker may be down before its replicas are rebuilt on other brokers."),
+    broker("ottla.balance.bytes.per.second", Long)
+        .default("52428800")
+        .at_least(16_384)
+        .cluster_wide()
+        .used(
+            "Rate at which automatic moves copy existing data into each broker. Records that are \
+             produced during a move do not count.",
+        ),
+    broker("ottla.balance.disk.percent", Int)
+        .default("80")
+        .between(10, 100)
+        .cluster_wide()
+        .used("Disk usage in percent above which replicas move to brokers with more space."),
+    broker("ottla.balance.interval.ms", Long)
+        .default("10000")
+        .between(100, 3_600_000)
+        .cluster_wide()
+        .used(
+            "How often the controller checks the balance. The waits after a broker starts and \
+             after a move are multiples of it.",
+        ),
     broker("ottla.cluster.allow.unauthenticated", Boolean).default("false").used(
         "Allows a new cluster with an authorizer to start without authentication on its \
          controller listener. Anyone who reaches that listener can then join as a broker and \

@@ -18,9 +18,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("controlled.shutdown.enable", Boolean)
         .default("true")
         .used("Whether this broker transfers leadership to other brokers before it shuts down."),
-    broker("default.replication.factor", Int)
-        .default("1")
-        .used("Default replication factor for new topics."),
+    broker("default.replication.factor", Int).default("1").used(
+        "Default replication factor for new topics. If unset in a cluster that was created \
+             with `ottla.balance` enabled, they have three replicas once there are three brokers.",
+    ),
     broker("delete.topic.enable", Boolean)
         .default("true")
         .high()

@@ -22,12 +22,14 @@ use crate::cluster::TestCluster;
 use crate::error::HarnessError;
 
 /// Settings that differ from production, each because tests would wait or idle otherwise.
-const DEFAULTS: [(&str, &str); 6] = [
+const DEFAULTS: [(&str, &str); 7] = [
     ("listeners", "PLAINTEXT://127.0.0.1:0"),
     // No HTTP listener unless the test configures one.
     ("ottla.http.listener", ""),
     // Kafka waits three seconds for more members. Test wrappers in every language turn that off.
     ("group.initial.rebalance.delay.ms", "0"),
+    // Replicas and leaders stay where the test put them.
+    ("ottla.balance", "off"),
     ("group.min.session.timeout.ms", "100"),
     ("offsets.topic.num.partitions", "1"),
     ("offsets.topic.replication.factor", "1"),

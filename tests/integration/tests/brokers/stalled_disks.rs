@@ -63,6 +63,7 @@ fn start(count: usize, dirs: &str) -> Vec<Node> {
             format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://{}", ports[id].0),
             format!("controller.quorum.voters={}", voters.join(",")),
             "controller.listener.names=CONTROLLER".to_owned(),
+            "ottla.balance=off".to_owned(),
             "ottla.http.listener=127.0.0.1:0".to_owned(),
         ];
         let config = loader::load(&Sources { settings, ..Sources::default() }).unwrap().layers();

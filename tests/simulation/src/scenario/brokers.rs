@@ -634,6 +634,7 @@ fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error
         "offsets.topic.num.partitions=2".to_owned(),
         "group.min.session.timeout.ms=100".to_owned(),
         "group.initial.rebalance.delay.ms=100".to_owned(),
+        "ottla.balance=off".to_owned(),
         format!("offsets.topic.replication.factor={}", config.voters()),
         "transaction.state.log.num.partitions=2".to_owned(),
         format!("transaction.state.log.replication.factor={}", config.voters()),
