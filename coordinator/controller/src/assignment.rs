@@ -63,16 +63,24 @@ pub(super) fn place(
     factor: i16,
     random: &mut Random,
 ) -> Result<Vec<Vec<NodeId>>, PlacementError> {
-    let mut brokers: Vec<UsableBroker> = image
+    let is_stopping =
+        |id| image.broker(id).is_some_and(|it| !it.fenced && it.in_controlled_shutdown);
+    let (mut reserve, mut brokers): (Vec<UsableBroker>, Vec<UsableBroker>) = image
         .brokers()
         .filter(|broker| !image.is_cordoned(broker.registration.id))
-        .filter(|broker| broker.fenced || !broker.in_controlled_shutdown)
+        .filter(|broker| image.has_balanced_defaults() || !is_stopping(broker.registration.id))
         .map(|broker| UsableBroker {
             id: broker.registration.id,
             rack: broker.registration.rack.clone(),
-            fenced: broker.fenced,
+            fenced: !broker.is_active(),
         })
-        .collect();
+        .partition(|broker| is_stopping(broker.id) || image.is_in_maintenance(broker.id));
+    // Planned work on one of three brokers must not stop the creation of topics.
+    let has_leader = brokers.iter().any(|broker| !broker.fenced);
+    if !has_leader || brokers.len() < usize::from(factor.unsigned_abs()) {
+        reserve.iter_mut().for_each(|broker| broker.fenced |= has_leader);
+        brokers.append(&mut reserve);
+    }
     // A broker with a full disk is the last choice, like a fenced one, unless there is no better one.
     if brokers.iter().any(|broker| !broker.fenced && !image.has_full_disk(broker.id)) {
         brokers.iter_mut().for_each(|broker| broker.fenced |= image.has_full_disk(broker.id));

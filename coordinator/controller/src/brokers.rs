@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::model::{NodeId, Uuid};
 
+use super::balance_state::balanced_defaults_record;
 use super::capacity::is_limit;
 use super::decide::{Command, DecideContext, Decision};
 use super::elections::changes_for_broker;
@@ -17,7 +18,7 @@ use super::identity_records::{self, INCARNATION};
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, ResourceType};
 
-/// KIP-1066; `ottla broker remove` sets it to `*`.
+/// KIP-1066; `*` keeps new replicas off a broker.
 pub(super) const CORDONED: &str = "cordoned.log.dirs";
 
 /// Initializes a cluster: its id, its features and the configs they need. Writes nothing if the cluster
@@ -55,6 +56,7 @@ impl Command for FormCluster {
             value: Some(value.to_owned()),
         });
         records.push(identity_records::record(INCARNATION, context.random.next_u64()));
+        records.extend(context.settings.forms_balanced_cluster.then(balanced_defaults_record));
         Decision { records, reply: id }
     }
 }
@@ -245,6 +247,7 @@ impl Command for UnregisterBroker {
             key: CORDONED.to_owned(),
             value: None,
         }));
+        records.extend(image.forget_broker_records(self.id));
         records.push(MetadataRecord::BrokerRemoved { id: self.id });
         Decision { records, reply: Ok(()) }
     }

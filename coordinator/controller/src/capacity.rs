@@ -79,7 +79,17 @@ impl BrokerLimits {
         })
     }
 
-    fn from_features(features: &Features) -> Self {
+    /// How many replicas of replicated partitions fit within the limits.
+    #[must_use]
+    pub fn replicas_max(self) -> Option<u64> {
+        let memory = self.memory_mib.map(|total| total / 2 * 1_024 / REPLICATED_KIB);
+        let maps = self.memory_maps.map(|max| max / REPLICATED_MAPS);
+        [self.replicas, memory, maps].into_iter().flatten().min()
+    }
+
+    /// The limits in a registration's feature map.
+    #[must_use]
+    pub fn from_features(features: &Features) -> Self {
         let digit = |value: &i16| u64::from(value.unsigned_abs());
         let limit = |name| features.get(name).map(|(high, low)| digit(high) * BASE + digit(low));
         Self { replicas: limit(REPLICAS), memory_mib: limit(MEMORY), memory_maps: limit(MAPS) }
@@ -132,13 +142,32 @@ impl CapacityTracker {
     pub(super) fn admit<'a>(
         &mut self,
         partitions: &[Vec<NodeId>],
+        topics: impl Iterator<Item = impl ExactSizeIterator<Item = &'a Vec<NodeId>>> + Clone,
+        features_of: impl Fn(NodeId) -> Option<&'a Features>,
+    ) -> Result<(), BrokerFull> {
+        self.admit_loads(count(partitions.iter()), topics, features_of)
+    }
+
+    /// As [`Self::admit`], for the replicas that a reassignment adds to one partition.
+    pub(super) fn admit_replicas<'a>(
+        &mut self,
+        adding: &[NodeId],
+        topics: impl Iterator<Item = impl ExactSizeIterator<Item = &'a Vec<NodeId>>> + Clone,
+        features_of: impl Fn(NodeId) -> Option<&'a Features>,
+    ) -> Result<(), BrokerFull> {
+        let new = adding.iter().map(|node| (*node, Load { single: 0, replicated: 1 }));
+        self.admit_loads(new.collect(), topics, features_of)
+    }
+
+    fn admit_loads<'a>(
+        &mut self,
+        mut new: BTreeMap<NodeId, Load>,
         mut topics: impl Iterator<Item = impl ExactSizeIterator<Item = &'a Vec<NodeId>>> + Clone,
         features_of: impl Fn(NodeId) -> Option<&'a Features>,
     ) -> Result<(), BrokerFull> {
         let all = || topics.clone().map(|partitions| partitions.len() as u64).sum();
         let at_most =
             Load { single: 0, replicated: *self.partitions_before.get_or_insert_with(all) };
-        let mut new = count(partitions.iter());
         for (&broker, added) in &mut new {
             *added = added.plus(self.added.get(&broker));
             let Some(limits) = features_of(broker).map(BrokerLimits::from_features) else {

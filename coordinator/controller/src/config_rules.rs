@@ -240,6 +240,10 @@ pub(super) fn check_broker(
         "These security configs can be dynamically updated only per-listener using the listener prefix",
         &|name| name.starts_with("ssl.") && mode(name) == Some(UpdateMode::PerBroker),
     )?;
+    // A value for one broker would apply only while that broker is the controller.
+    reject("These configs can be set only for all brokers", &|name| {
+        name.starts_with("ottla.balance") && !resource.name.is_empty() && values.contains_key(name)
+    })?;
     // Resolving them would let an administrator read the broker's files and environment remotely.
     reject(
         "Config providers and their placeholders work only in the broker's own file, environment and \

@@ -51,6 +51,18 @@ impl<'a> DecideContext<'a> {
         self.capacity.admit(partitions, topics, features_of)
     }
 
+    /// As [`Self::admit`], for the replicas that a reassignment adds.
+    pub(super) fn admit_replicas(
+        &mut self,
+        image: &MetadataImage,
+        adding: &[NodeId],
+    ) -> Result<(), BrokerFull> {
+        let topics =
+            image.topics.values().map(|topic| topic.partitions.iter().map(|it| &it.replicas));
+        let features_of = |node| image.broker(node).map(|broker| &broker.registration.features);
+        self.capacity.admit_replicas(adding, topics, features_of)
+    }
+
     /// Picks the node's log directory with the fewest replicas for a new replica.
     pub(super) fn choose_directory(&mut self, image: &MetadataImage, node: NodeId) -> Uuid {
         let known = image.broker(node).map(|broker| broker.registration.directories.as_slice());

@@ -5,6 +5,7 @@
 
 use ottla_protocol::model::NodeId;
 
+use super::balance_state::AdminState;
 use super::brokers::CORDONED;
 use super::decide::{Command, DecideContext, Decision};
 use super::identity_records::RESOURCE;
@@ -25,9 +26,11 @@ fn config(name: String, key: String, value: Option<&str>) -> MetadataRecord {
 }
 
 impl MetadataImage {
+    /// Whether the broker gets no new replicas, by its config or because it is leaving.
     #[must_use]
     pub fn is_cordoned(&self, broker: NodeId) -> bool {
         self.config(&ConfigResource::broker(broker), CORDONED) == Some("*")
+            || self.admin_state(broker) == AdminState::Leaving
     }
 
     /// Whether the broker's last heartbeat reported a log directory that rejects producers.

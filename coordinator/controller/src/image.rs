@@ -133,9 +133,12 @@ impl TopicImage {
     }
 
     /// The replica count of the first partition, which Kafka treats as the topic's replication factor.
+    /// Replicas that a reassignment removes do not count.
     #[must_use]
     pub fn replication_factor(&self) -> usize {
-        self.partitions.first().map_or(0, |partition| partition.replicas.len())
+        self.partitions
+            .first()
+            .map_or(0, |first| first.replicas.len().saturating_sub(first.removing.len()))
     }
 }
 

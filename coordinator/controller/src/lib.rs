@@ -17,6 +17,8 @@ mod acls;
 mod apply;
 mod assignment;
 mod backup;
+mod balance_commands;
+mod balance_state;
 mod brokers;
 mod capacity;
 mod config_rules;
@@ -60,6 +62,10 @@ mod voters;
 
 pub use acls::{AclBinding, CreateAcls, DeleteAcls, DeleteAclsReply};
 pub use backup::{Backup, BackupError};
+pub use balance_commands::{
+    ApplyPlan, CompleteRemoval, KeepAsObserver, PlannedChange, SetAdminState, UnpinPartitions,
+};
+pub use balance_state::{AdminState, BalancerMove};
 pub use brokers::{BrokerState, ChangeBrokerState, FormCluster, RegisterBroker, UnregisterBroker};
 pub use capacity::{BrokerFull, BrokerLimits, ExceededLimit};
 pub use config_rules::EffectiveConfig;

@@ -103,12 +103,15 @@ fn grow(
     };
     context.admit(image, &replicas)?;
     let first = i32::try_from(partitions).unwrap_or(i32::MAX);
+    let added = (first..request.count).map(PartitionId);
+    let pinned = request.assignments.as_ref().and_then(|_| image.pin_record(topic.id, added));
     Ok((first..)
         .map(PartitionId)
         .zip(replicas)
         .map(|(partition, nodes)| {
             assignment::new_partition(image, context, topic.id, partition, nodes)
         })
+        .chain(pinned)
         .collect())
 }
 

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 
-use super::assignment;
 use super::decide::{Command, DecideContext, Decision};
 use super::elections::{Goal, as_set, choose_leader};
 use super::error::ControllerError;
 use super::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use super::record::{MetadataRecord, PartitionChange};
+use super::{assignment, topic_name};
 
 /// Starts, changes or cancels reassignments (AlterPartitionReassignments).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,10 +102,9 @@ impl Command for AlterPartitionReassignments {
         for TopicReassignments { topic, partitions } in self.topics {
             let mut results = Vec::with_capacity(partitions.len());
             for (partition, target) in partitions {
-                let wanted = alter(image, &topic, partition, target.as_deref(), self.factor_change);
-                let result = wanted.map(|(id, state, wanted)| {
-                    let change = PartitionChange::new(id, partition);
-                    let change = wanted.change(image, context, state, change);
+                let name = (topic.as_str(), partition);
+                let change = reassign(image, context, name, target.as_deref(), self.factor_change);
+                let result = change.map(|change| {
                     // If a partition is named twice, the last entry wins: each is decided on the same image.
                     changes.insert((change.topic_id, partition), change);
                 });
@@ -113,22 +112,29 @@ impl Command for AlterPartitionReassignments {
             }
             reply.push((topic, results));
         }
-        let records = changes
-            .into_values()
-            .filter(|change| !change.is_empty())
-            .map(MetadataRecord::PartitionChange)
-            .collect();
+        let mut records = Vec::new();
+        // A person chose these replicas, so the balancer leaves them alone from now on.
+        let mut pinned: BTreeMap<Uuid, Vec<PartitionId>> = BTreeMap::new();
+        for ((topic, partition), change) in changes {
+            if !change.is_empty() {
+                records.push(MetadataRecord::PartitionChange(change));
+            }
+            records.extend(image.move_record(topic, partition, None));
+            pinned.entry(topic).or_default().push(partition);
+        }
+        records.extend(pinned.into_iter().filter_map(|(id, more)| image.pin_record(id, more)));
         Decision { records, reply }
     }
 }
 
-fn alter<'a>(
-    image: &'a MetadataImage,
-    topic: &str,
-    partition: PartitionId,
+/// The change that starts a reassignment to `target`, or without one cancels the ongoing reassignment.
+pub(super) fn reassign(
+    image: &MetadataImage,
+    context: &mut DecideContext<'_>,
+    (topic, partition): (&str, PartitionId),
     target: Option<&[NodeId]>,
     factor_change: FactorChange,
-) -> Result<(Uuid, &'a PartitionImage, Target), ControllerError> {
+) -> Result<PartitionChange, ControllerError> {
     let known = image
         .topic(topic)
         .ok_or_else(|| ControllerError::ReassignedTopicUnknown(topic.to_owned()))?;
@@ -139,7 +145,11 @@ fn alter<'a>(
         Some(target) => start(image, state, target, factor_change)?,
         None => revert(state, topic, partition)?,
     };
-    Ok((known.id, state, wanted))
+    // Groups and transactions need their replicas on a full cluster too.
+    if !topic_name::is_internal(topic) {
+        context.admit_replicas(image, &wanted.adding)?;
+    }
+    Ok(wanted.change(image, context, state, PartitionChange::new(known.id, partition)))
 }
 
 /// Completes a reassignment once the leader reports that its group has the target replicas.
@@ -168,8 +178,9 @@ impl Command for CompleteReassignment {
         let isr = replicas.clone();
         let target = Target { replicas, isr, adding: Vec::new(), removing: Vec::new() };
         let change = PartitionChange::new(self.topic_id, self.partition);
-        let records =
+        let mut records =
             vec![MetadataRecord::PartitionChange(target.change(image, context, state, change))];
+        records.extend(image.move_record(self.topic_id, self.partition, None));
         Decision { records, reply: true }
     }
 }

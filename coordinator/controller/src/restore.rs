@@ -12,6 +12,7 @@ use ottla_config::topic::uses_tiered_storage;
 use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Timestamp, TopicName, Uuid};
 
 use super::assignment;
+use super::balance_state::SAFE_FACTOR;
 use super::config_rules;
 use super::decide::{Command, DecideContext, Decision, Validation};
 use super::error::ControllerError;
@@ -130,6 +131,7 @@ fn create(
     topic_name::check(&topic.name)?;
     config_rules::check_topic(image, context.settings, &topic.configs)?;
     let wanted = match topic.replication_factor {
+        -1 if context.settings.has_automatic_factor(image) => SAFE_FACTOR,
         -1 => context.settings.default_replication_factor,
         factor => factor,
     };
@@ -155,6 +157,9 @@ fn create(
                 records.push(MetadataRecord::PartitionBegins { topic_id, partition, at });
             }
         }
+    }
+    if factor < wanted && image.has_balanced_defaults() {
+        records.extend(image.automatic_factor_record(id, wanted));
     }
     Ok((records, factor))
 }

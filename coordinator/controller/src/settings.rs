@@ -2,11 +2,13 @@
 //!
 //! Dynamic configs are in the image.
 
+use ottla_config::balance::BalanceMode;
 use ottla_config::layers::Values;
 use ottla_config::security::DelegationConfig;
 use ottla_config::{BrokerConfig, ConfigError, ConfigLayers};
 use ottla_protocol::model::NodeId;
 
+use super::balance_state::SAFE_FACTOR;
 use super::image::{ConfigResource, MetadataImage};
 use super::new_topic::NewTopic;
 use super::topic_name;
@@ -23,6 +25,8 @@ pub struct ControllerSettings {
     pub delete_topic_enable: bool,
     /// `delegation.token.…`
     pub delegation: Option<DelegationConfig>,
+    /// False if the node was started with `ottla.balance=off`.
+    pub(super) forms_balanced_cluster: bool,
     offsets: InternalTopic,
     transactions: InternalTopic,
     /// `transaction.state.log.min.isr`
@@ -51,6 +55,7 @@ impl ControllerSettings {
             default_replication_factor: config.topics.replication_factor_default,
             delete_topic_enable: config.topics.delete_enabled,
             delegation: config.security.delegation.clone(),
+            forms_balanced_cluster: config.balance.mode != Some(BalanceMode::Off),
             offsets: InternalTopic {
                 partitions: config.offsets.topic_partitions,
                 replication_factor: config.offsets.topic_replication_factor,
@@ -101,6 +106,12 @@ impl ControllerSettings {
         &self.static_layers.static_values
     }
 
+    /// Whether the number of brokers decides the replication factor of a topic that names none.
+    pub(super) fn has_automatic_factor(&self, image: &MetadataImage) -> bool {
+        image.has_balanced_defaults()
+            && !self.static_values().contains_key("default.replication.factor")
+    }
+
     /// Whether share groups may auto-create a dead letter topic with this name.
     fn is_auto_dead_letter_topic(&self, image: &MetadataImage, name: &str) -> bool {
         let config = BrokerConfig::from_layers(&self.layers(image, self.node_id));
@@ -137,6 +148,10 @@ impl ControllerSettings {
             }
             return topic;
         };
+        // Two replicas are less available than one, and the balancer adds the rest later.
+        let is_raised_later =
+            image.has_balanced_defaults() && topic.replication_factor >= SAFE_FACTOR;
+        let brokers = if is_raised_later && brokers == 2 { 1 } else { brokers };
         let max_factor = i16::try_from(brokers.max(1)).unwrap_or(i16::MAX);
         // A share partition's state is spread over several records with the same key.
         let is_compacted = name != topic_name::SHARE_GROUP_STATE;

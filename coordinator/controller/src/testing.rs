@@ -24,10 +24,11 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// A formed cluster of active brokers 0.. with these static settings.
+    /// A formed cluster of active brokers 0.. with these static settings, and otherwise Kafka's defaults.
     pub(super) fn with_settings(brokers: i32, settings: &[(&str, &str)]) -> Self {
+        let settings = [("ottla.balance", "off")].iter().chain(settings);
         let values =
-            settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            settings.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let mut cluster = Self {
             image: MetadataImage::default(),
             settings: ControllerSettings::from_static(values).unwrap(),

@@ -76,6 +76,7 @@ impl Command for DeleteTopics {
         let mut records = Vec::with_capacity(to_delete.len());
         for (id, name) in to_delete {
             records.extend(remote_deletion::pending_record(image, id));
+            records.extend(image.forget_topic_records(id));
             records.push(MetadataRecord::TopicRemoved { id });
             reply.push(DeletedTopic { name: Some(name), id, result: Ok(()) });
         }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
 
 use super::assignment;
+use super::balance_state::SAFE_FACTOR;
 use super::config_rules::{self, EffectiveConfig};
 use super::decide::{Command, DecideContext, Decision, RECORDS_PER_COMMAND_MAX, Validation};
 use super::error::ControllerError;
@@ -50,6 +51,8 @@ impl Command for CreateTopics {
     ) -> Decision<CreateTopicsReply> {
         let (unique, rejected) = split_duplicates(self.topics);
         let mut records = Vec::new();
+        // These do not count towards Kafka's limit on a request's records.
+        let mut for_balancer = Vec::new();
         let mut reply = CreateTopicsReply::default();
         let too_many = total_partitions(&unique, context) > RECORDS_PER_COMMAND_MAX;
         let names = ExistingNames::new(image, &unique);
@@ -61,18 +64,39 @@ impl Command for CreateTopics {
                     .check(image, &topic.name)
                     .and_then(|()| create(image, context, &topic, &mut records))
             };
+            if let Ok(created) = &result {
+                for_balancer.extend(balancer_record(image, context, &topic, created));
+            }
             reply.topics.push((topic.name, result));
         }
         if records.len() > RECORDS_PER_COMMAND_MAX {
             // As in Kafka, an oversized request creates none of its topics.
             records.clear();
+            for_balancer.clear();
             for (_, result) in &mut reply.topics {
                 *result = Err(ControllerError::BatchTooLarge);
             }
         }
+        records.extend(for_balancer);
         reply.topics.extend(rejected);
         Decision { records, reply }.validated(self.validation)
     }
+}
+
+/// Tells the balancer to leave a manual assignment alone, or to add replicas once there are enough brokers.
+fn balancer_record(
+    image: &MetadataImage,
+    context: &DecideContext<'_>,
+    topic: &NewTopic,
+    created: &CreatedTopic,
+) -> Option<MetadataRecord> {
+    if !topic.assignments.is_empty() {
+        return image.pin_record(created.id, (0..created.partitions).map(PartitionId));
+    }
+    let is_raised_later = topic.replication_factor == -1
+        && created.replication_factor < SAFE_FACTOR
+        && context.settings.has_automatic_factor(image);
+    image.automatic_factor_record(created.id, SAFE_FACTOR).filter(|_| is_raised_later)
 }
 
 type Rejected = Vec<(String, Result<CreatedTopic, ControllerError>)>;
@@ -253,6 +277,11 @@ fn place_replicas(
     topic: &NewTopic,
 ) -> Result<Vec<Vec<NodeId>>, ControllerError> {
     let factor = match topic.replication_factor {
+        -1 if context.settings.has_automatic_factor(image) => {
+            let usable = image.brokers().filter(|it| !image.is_cordoned(it.registration.id));
+            // Never two: both would be needed for a majority.
+            if usable.count() >= usize::from(SAFE_FACTOR.unsigned_abs()) { SAFE_FACTOR } else { 1 }
+        }
         -1 => context.settings.default_replication_factor,
         factor if factor > 0 => factor,
         _ => return Err(ControllerError::ReplicationFactorNotPositive),
