@@ -58,6 +58,7 @@ pub use groups::{
     IncomingSnapshot, SnapshotSink, SnapshotSource,
 };
 pub use network::GroupNetwork;
+pub use ottla_leaders::move_throttle::{MoveThrottle, NewReplica};
 pub use ottla_leaders::throttle::{Throttle, ThrottleSettings, ThrottledReplicas};
 pub use raft_codec::SnapshotMeta;
 pub use settings::PeerSettings;
@@ -351,6 +352,12 @@ impl Peers {
     #[must_use]
     pub fn throttle(&self) -> &Throttle {
         &self.shared.throttle
+    }
+
+    /// The throttle for the balancer's moves.
+    #[must_use]
+    pub fn move_throttle(&self) -> &MoveThrottle {
+        &self.shared.move_throttle
     }
 
     /// The latest heartbeat round-trip time of each peer.

@@ -7,6 +7,7 @@ pub mod elections;
 pub mod isr;
 pub mod leadership;
 pub mod liveness;
+pub mod move_throttle;
 pub mod spare;
 pub mod throttle;
 pub mod token_bucket;

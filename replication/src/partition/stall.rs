@@ -61,6 +61,19 @@ impl Partition {
         Arc::clone(self.state.lock().dir_handle.health.activity())
     }
 
+    /// The bytes appended since the log was opened; `None` while the lock is taken.
+    pub(crate) fn appended_bytes(&self) -> Option<u64> {
+        Some(self.state.try_lock()?.bytes_appended)
+    }
+
+    /// The log's local size, and the bytes appended since it was opened; `None` if it cannot be read.
+    #[must_use]
+    pub fn size_and_appended_bytes(&self) -> Option<(u64, u64)> {
+        let state = self.lock_unless_suspended().ok()?;
+        self.check_readable(&state).ok()?;
+        Some((state.log.size_bytes(), state.bytes_appended))
+    }
+
     /// Whether commits wait for syncs; `None` while the lock is taken.
     pub(crate) fn needs_syncs(&self) -> Option<bool> {
         Some(self.state.try_lock()?.durability != Durability::PageCache)

@@ -117,6 +117,11 @@ pub trait GroupRpc: Send + Sync + 'static {
         self.voters()
     }
 
+    /// The running total of bytes appended to the log; `None` if it cannot be read without waiting.
+    fn appended_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// The voter sets in each of which a leader needs a majority: two during a membership change.
     fn voter_sets(&self) -> Vec<Vec<NodeId>> {
         vec![self.voters()]

@@ -151,6 +151,13 @@ impl<S: SnapshotSource> ReplicaClient<S> {
             return;
         }
         shared.throttle.wait(&self.group, node, bytes as u64, || shared.now()).await;
+        self.throttle_move(bytes).await;
+    }
+
+    async fn throttle_move(&self, bytes: usize) {
+        let (shared, to) = (&self.links.shared, (self.group, self.target.node));
+        let appended = shared.groups.get(&self.group).and_then(|group| group.appended_bytes());
+        shared.move_throttle.wait(to, bytes as u64, appended, || shared.now()).await;
     }
 
     /// How long records may be held for a spare follower: zero if followers act on committed records.
@@ -320,6 +327,8 @@ impl<S: SnapshotSource> ReplicaClient<S> {
                 ));
             }
             at += chunk.len() as u64;
+            self.throttle_move(chunk.len()).await;
+            shared.move_throttle.set_snapshot_bytes(&(self.group, self.target.node), at);
             self.links.throttle_bulk(self.target.node, chunk.len()).await;
             link.touch(shared.now());
             let step = connection.follow_up(FrameKind::SnapshotChunk, correlation, chunk);

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::wire::error::{HandshakeRejection, LinkError};
 use crate::wire::handshake::PeerInfo;
+use ottla_leaders::move_throttle::MoveThrottle;
 use ottla_leaders::throttle::Throttle;
 use ottla_protocol::model::{MonoTime, NodeId, Timestamp, Uuid};
 use parking_lot::{Mutex, RwLock};
@@ -183,6 +184,7 @@ pub(crate) struct Shared {
     pub(crate) runtime: Handle,
     pub(crate) table: Arc<LeadershipTable>,
     pub(crate) throttle: Throttle,
+    pub(crate) move_throttle: MoveThrottle,
     pub(crate) traffic: Arc<TrafficCounters>,
     pub(crate) liveness: Mutex<FailureDetector>,
     wall: WallClock,
@@ -240,6 +242,7 @@ impl Shared {
             control: parts.control,
             table: Arc::new(LeadershipTable::new(parts.me)),
             throttle: Throttle::new(parts.me),
+            move_throttle: MoveThrottle::default(),
             traffic: Arc::default(),
             liveness: Mutex::new(FailureDetector::new(parts.settings.liveness)),
             settings: parts.settings,

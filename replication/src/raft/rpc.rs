@@ -148,6 +148,10 @@ impl GroupRpc for Group {
         self.log.with_map(|map| map.last().map(|point| point.index))
     }
 
+    fn appended_bytes(&self) -> Option<u64> {
+        self.partition().appended_bytes()
+    }
+
     fn is_new(&self) -> bool {
         Self::leadership(self).epoch <= LeaderEpoch(1) || self.partition().log_end() == Offset::ZERO
     }
