@@ -1,7 +1,7 @@
 //! The HTTP server for health checks, metrics and the console.
 //!
-//! Serves `/livez`, `/readyz` and `/metrics` as soon as the port is bound, with optional TLS and a small
-//! connection limit. It changes no broker state itself: the console sends Kafka requests as its users.
+//! Serves `/livez`, `/readyz`, `/may-stop` and `/metrics` as soon as the port is bound, with optional TLS and
+//! a small connection limit. It changes no state itself: the console sends Kafka requests as its users.
 //! Invariant: health checks get a response however many or slow the other clients are.
 
 mod write_timeout;
@@ -234,13 +234,17 @@ impl HttpServer {
         match request.uri().path() {
             "/livez" | "/healthz" => text(StatusCode::OK, "live\n".into()),
             "/readyz" | "/v1/status/ready" => self.readiness(request.uri().query()),
+            "/may-stop" => match self.startup.services() {
+                Ok(services) => may_stop(services).await,
+                Err(awaited) => not_ready(&awaited),
+            },
             "/metrics" => match self.startup.services() {
                 Ok(services) => self.metrics(services, request.headers()).await,
                 Err(awaited) => not_ready(&awaited),
             },
             path => text(
                 StatusCode::NOT_FOUND,
-                format!("nothing at {path}; served are /livez, /readyz and /metrics\n"),
+                format!("nothing at {path}; served are /may-stop, /livez, /readyz and /metrics\n"),
             ),
         }
     }
@@ -271,6 +275,7 @@ impl HttpServer {
         let gzip = quality(&joined_header(headers, &ACCEPT_ENCODING), "gzip") > 0.0;
         let (mut scraper, services) =
             (Arc::clone(&self.scraper).lock_owned().await, Arc::clone(services));
+        services.balancer.refresh_report().await;
         let lag = GroupLag::collect(&services).await;
         let task = tokio::task::spawn_blocking(move || {
             let text = scraper.scrape(&services, &lag.map_err(io::Error::other)?, format);
@@ -288,6 +293,21 @@ impl HttpServer {
         }
         response
     }
+}
+
+/// Whether this broker can stop without an outage. It waits for other brokers, so unlike a health check it
+/// counts as an active connection.
+async fn may_stop(services: &Services) -> Response<Full<Bytes>> {
+    let verdict = services.balancer.may_stop().await;
+    let (status, answer) = if verdict.may_stop {
+        (StatusCode::OK, "may stop")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "must not stop")
+    };
+    let mut lines = vec![answer.to_owned()];
+    lines.extend(verdict.reasons);
+    lines.extend(verdict.warnings.iter().map(|warning| format!("warning: {warning}")));
+    text(status, lines.join("\n") + "\n")
 }
 
 /// Joins all values of a header that may be repeated.

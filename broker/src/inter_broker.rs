@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
-use ottla_replication::peer::ControlError;
+use ottla_replication::peer::{ControlError, ControlKind};
 
 use crate::api::dispatch;
 use crate::api::forwarding::{ForwardedRequest, console, encode_response};
@@ -49,6 +49,10 @@ impl RequestHandler for Services {
             }
             encode_response(&ctx, supports_throttle, outcome).await
         })
+    }
+
+    fn handle_balancer_call(self: Arc<Self>, kind: ControlKind, body: Bytes) -> ResponseFuture {
+        Arc::clone(&self.balancer).serve(kind, body)
     }
 
     fn serve_client(

@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ottla_backup::{BackupWriter, Restorer};
+use ottla_broker_balancer::Balancer;
 use ottla_faults::Faults;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_replication::replicas::Replicas;
@@ -77,6 +78,7 @@ pub(crate) struct Services {
     pub(crate) catch_up: CatchUp,
     pub commands: Arc<ControllerClient>,
     pub voters: Voters,
+    pub(crate) balancer: Arc<Balancer>,
     pub groups: Arc<GroupService>,
     pub transactions: Arc<TransactionService>,
     pub share_state: Arc<ShareStateService>,

@@ -374,6 +374,7 @@ impl Broker {
         tasks.spawn(Arc::clone(&services.share_state).prune(stopped.clone()));
         tasks.spawn(movable(Arc::clone(&services.share_partitions).run(stopped.clone())));
         tasks.spawn(movable(layers.markers().run(stopped.clone())));
+        tasks.spawn(movable(Arc::clone(&services.balancer).run(stopped.clone())));
         tasks.spawn(layers.token_expiry().run(stopped.clone()));
         if let (Some(tiered), Some(backup)) = (&services.tiered_storage.handles, &services.backup) {
             tiered.tiering.set_purge_queue(Arc::new(layers.deleted_topics(backup)));
@@ -594,6 +595,7 @@ fn services(
     access.set_metadata(&layers.metadata, layers.replicas.defaults());
     let base = &layers.base;
     let config = &base.config.get().broker;
+    let backup = layers.backup();
     let services = Arc::new(Services {
         config: Arc::clone(&base.config),
         node_id: base.node_id,
@@ -629,7 +631,8 @@ fn services(
         creations: AutoCreations::default(),
         rejected_batches: RejectedBatches::default(),
         restorer: layers.restorer(),
-        backup: layers.backup(),
+        balancer: layers.balancer(backup.clone()),
+        backup,
         faults,
         log_filter,
     });

@@ -16,7 +16,8 @@ use crate::controller::ControllerService;
 use crate::leaders::Leaders;
 use crate::request_handler::{RequestHandler, ResponseFuture, control_error};
 use crate::{
-    BROKER_REQUEST, COMMAND, Cluster, FORWARD, REPLICA_STATUS, TRANSFER, groups, unclean_election,
+    BALANCER_REQUEST, BROKER_REQUEST, COMMAND, Cluster, FORWARD, NODE_STATUS, REPLICA_STATUS,
+    TRANSFER, groups, unclean_election,
 };
 
 /// The handlers of control calls. The references are weak, because the peer links hold them and must not keep
@@ -82,6 +83,7 @@ impl ControlHandlers {
             match kind {
                 BROKER_REQUEST => requests.handle_request(from, body).await,
                 FORWARD => requests.handle_forwarded(body).await,
+                NODE_STATUS | BALANCER_REQUEST => requests.handle_balancer_call(kind, body).await,
                 COMMAND => controller.serve(from, &body).await,
                 TRANSFER => groups::serve_transfer(&cluster, &body).await,
                 REPLICA_STATUS => unclean_election::serve(&cluster, &leaders.image(), &body),

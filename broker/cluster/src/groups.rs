@@ -28,15 +28,15 @@ use parking_lot::Mutex;
 
 pub use members::run as run_members;
 pub use transfers::{
-    LeaderTransfer, TransferResult, rebalance_leaders, request_transfers, transfer_all,
+    LeaderTransfer, TransferResult, preferred_transfer, rebalance_leaders, request_transfers,
+    transfer_all,
 };
 pub(crate) use transfers::{serve_transfer, transfer_leadership};
 
 use ottla_platform::clock::Clock;
 
 /// The metadata log's group.
-pub(crate) const METADATA_GROUP: GroupId =
-    GroupId { topic: METADATA_TOPIC_ID, partition: PartitionId(0) };
+pub const METADATA_GROUP: GroupId = GroupId { topic: METADATA_TOPIC_ID, partition: PartitionId(0) };
 
 /// Describes a group that should run on this node.
 #[derive(Clone, Debug)]
@@ -155,7 +155,7 @@ impl LocalGroups {
     }
 
     /// Groups that this node leads.
-    pub(crate) fn led(&self) -> Vec<Arc<Group>> {
+    pub fn led(&self) -> Vec<Arc<Group>> {
         let mut all = self.all();
         all.retain(|group| group.leadership().leader == Some(group.replica()));
         all

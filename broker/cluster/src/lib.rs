@@ -66,6 +66,10 @@ pub(crate) const TRANSFER: ControlKind = ControlKind(3);
 pub(crate) const REPLICA_STATUS: ControlKind = ControlKind(4);
 /// Carries a Kafka request that a broker sends on its own behalf.
 pub const BROKER_REQUEST: ControlKind = ControlKind(5);
+/// Queries a node's disks, replica sizes and traffic for the balancer.
+pub const NODE_STATUS: ControlKind = ControlKind(6);
+/// Carries an operator's request to the balancer on the active controller.
+pub const BALANCER_REQUEST: ControlKind = ControlKind(7);
 
 /// The active controller: the leader of the metadata log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -147,7 +151,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn controller_changes(&self) -> watch::Receiver<ControllerInfo> {
+    pub fn controller_changes(&self) -> watch::Receiver<ControllerInfo> {
         self.controller.clone()
     }
 
@@ -160,7 +164,7 @@ impl Cluster {
 
     /// Whether a node is alive. A node that has not sent a heartbeat yet does not count: a local replica may
     /// remember it as the leader from before this broker started.
-    pub(crate) fn is_alive(&self, node: NodeId) -> bool {
+    pub fn is_alive(&self, node: NodeId) -> bool {
         node == self.me || self.peers.liveness(node) == Liveness::Alive
     }
 

@@ -11,7 +11,7 @@ use ottla_platform::sockets::{BoundListener, Incoming};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
-use ottla_replication::peer::ControlError;
+use ottla_replication::peer::{ControlError, ControlKind};
 
 /// A pending response to another broker.
 pub type ResponseFuture = BoxFuture<'static, Result<Bytes, ControlError>>;
@@ -27,6 +27,8 @@ pub trait RequestHandler: Send + Sync + fmt::Debug {
     fn handle_request(self: Arc<Self>, from: NodeId, encoded: Bytes) -> ResponseFuture;
     /// Handles a client request that another broker forwarded ([`crate::FORWARD`]).
     fn handle_forwarded(self: Arc<Self>, encoded: Bytes) -> ResponseFuture;
+    /// Handles a call of another node's balancer ([`crate::NODE_STATUS`], [`crate::BALANCER_REQUEST`]).
+    fn handle_balancer_call(self: Arc<Self>, kind: ControlKind, body: Bytes) -> ResponseFuture;
     /// Serves a client that connected to an inter-broker listener, starting with the bytes already read.
     fn serve_client(
         self: Arc<Self>,

@@ -2,12 +2,14 @@
 //!
 //! Converts `leader.replication.throttled.rate`, `follower.replication.throttled.rate` and the topics'
 //! `*.replication.throttled.replicas` into settings of the peer links, which enforce them.
+//! It also divides `ottla.balance.bytes.per.second` among the balancer's moves into each broker.
 
 use std::collections::BTreeMap;
 
 use ottla_coordinator::metadata::{ConfigResource, MetadataImage, ResourceType};
 use ottla_protocol::model::{NodeId, PartitionId, Uuid};
-use ottla_replication::peer::{ThrottleSettings, ThrottledReplicas};
+use ottla_replication::peer::{NewReplica, ThrottleSettings, ThrottledReplicas};
+use ottla_replication::raft::GroupId;
 
 use crate::Cluster;
 
@@ -15,10 +17,39 @@ const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const LEADERS: &str = "leader.replication.throttled.replicas";
 const FOLLOWERS: &str = "follower.replication.throttled.replicas";
+/// A repair gets this many times the bandwidth of another move into the same broker.
+const REPAIR_WEIGHT: u64 = 10;
+/// At a lower rate, the connection for a snapshot would be closed as idle between two chunks.
+const MOVE_RATE_MIN: u64 = 16 << 10;
 
 /// Applies the throttle configs of the image.
 pub(crate) fn apply(cluster: &Cluster, image: &MetadataImage) {
     cluster.peers.throttle().set(settings(image, cluster.me));
+}
+
+/// Throttles the balancer's moves. Every leader derives the same shares from the metadata, so together they
+/// keep to the rate.
+pub(crate) fn apply_to_moves(cluster: &Cluster, image: &MetadataImage, bytes_per_second: u64) {
+    let mut weights = Vec::new();
+    for (topic, partition, ongoing) in image.balancer_moves() {
+        let state = image.topic_by_id(topic).and_then(|known| known.partition(partition));
+        let weight = if ongoing.is_repair { REPAIR_WEIGHT } else { 1 };
+        let adding = state.into_iter().flat_map(|state| &state.adding);
+        weights.extend(adding.map(|node| ((GroupId { topic, partition }, *node), weight)));
+    }
+    cluster.peers.move_throttle().set(shares(&weights, bytes_per_second));
+}
+
+fn shares(weights: &[(NewReplica, u64)], bytes_per_second: u64) -> BTreeMap<NewReplica, u64> {
+    let mut totals: BTreeMap<NodeId, u64> = BTreeMap::new();
+    for ((_, node), weight) in weights {
+        *totals.entry(*node).or_default() += weight;
+    }
+    let share = |&(replica, weight): &(NewReplica, u64)| {
+        let total = totals.get(&replica.1).copied().unwrap_or(weight);
+        (replica, (bytes_per_second / total * weight).max(MOVE_RATE_MIN))
+    };
+    weights.iter().map(share).collect()
 }
 
 fn settings(image: &MetadataImage, me: NodeId) -> ThrottleSettings {
@@ -69,6 +100,15 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn moves_into_one_broker_share_its_rate() {
+        let to = |index, node| {
+            (GroupId { topic: Uuid::nil(), partition: PartitionId(index) }, NodeId(node))
+        };
+        let rates = shares(&[(to(0, 1), REPAIR_WEIGHT), (to(1, 1), 1), (to(2, 2), 1)], 11 << 20);
+        assert_eq!(rates.into_values().collect::<Vec<_>>(), [10 << 20, 1 << 20, 11 << 20]);
+    }
 
     #[test]
     fn replicas_are_all_or_pairs() {

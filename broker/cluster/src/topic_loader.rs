@@ -82,6 +82,8 @@ impl TopicLoader {
         self.coordinators.iter().for_each(|coordinator| coordinator.image_changed(image, now));
         if let Some(cluster) = self.cluster.as_ref().filter(|_| !delta.configs.is_empty()) {
             throttle::apply(cluster, image);
+            let rate = self.config.get().broker.balance.bytes_per_second;
+            throttle::apply_to_moves(cluster, image, rate);
         }
         let changed = changed_topics(image, delta);
         if changed.is_empty() {

@@ -13,11 +13,13 @@ use std::time::Duration;
 
 use ottla_broker_metadata::service::{METADATA_TOPIC, MetadataService};
 use ottla_config::BrokerConfig;
+use ottla_config::balance::BalanceMode;
 use ottla_config::listener::ListenerRole;
-use ottla_coordinator::metadata::{KRAFT_VERSION, Quorum, VoterError, VoterKey};
+use ottla_coordinator::metadata::{KRAFT_VERSION, KeepAsObserver, Quorum, VoterError, VoterKey};
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::stop::StopSignal;
+use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, NodeId, TopicPartition};
 use ottla_replication::raft::{Group, GroupError, RemovedVoters, ReplicaId};
 use ottla_replication::replicas::Replicas;
@@ -142,6 +144,27 @@ impl Voters {
                 Ok(())
             }
         }
+    }
+
+    /// Removes a voter for an operator, and keeps the balancer from adding it again.
+    ///
+    /// # Errors
+    /// As [`Self::remove`].
+    pub async fn remove_permanently(
+        &self,
+        key: VoterKey,
+        cluster_id: Option<&str>,
+    ) -> Result<(), VoterChangeError> {
+        let mode = self.metadata.image().balance_mode(&self.config.get().broker.balance);
+        // First, because a controller that has removed itself can write nothing.
+        if mode != BalanceMode::Off && self.quorum().without_voter(key, cluster_id).is_ok() {
+            match self.metadata.submit(KeepAsObserver { node: key.node }).await {
+                Ok(()) => {}
+                Err(ErrorCode::NotController) => return Err(VoterChangeError::NotLeader),
+                Err(_) => return Err(VoterError::NotCommitted.into()),
+            }
+        }
+        self.remove(key, cluster_id).await
     }
 
     /// Removes a voter. It remains a learner if its directory is still in use.

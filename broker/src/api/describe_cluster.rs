@@ -3,8 +3,10 @@
 //! Behaviour: returns the brokers' addresses for the client's listener, the controller and the cluster id
 //! (KIP-700). This is a broker endpoint, so a request for a controller endpoint (KIP-919) gets an error.
 //! Version 2 can include fenced brokers (KIP-1073). An Ottla tagged field requests the status of this
-//! broker's metadata backup (`ottla_backup::status`).
+//! broker's metadata backup (`ottla_backup::status`), and another carries a request for the balancer.
 //! Differences from Apache Kafka: none intended.
+
+mod balancer;
 
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
@@ -29,18 +31,7 @@ impl ApiHandler for DescribeCluster {
         ctx: &RequestContext,
         request: DescribeClusterRequest,
     ) -> Reply<DescribeClusterResponse> {
-        let error = match request.endpoint_type {
-            BROKERS => None,
-            CONTROLLERS => Some((
-                ErrorCode::MismatchedEndpointType,
-                "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER".to_owned(),
-            )),
-            other => Some((
-                ErrorCode::UnsupportedEndpointType,
-                format!("Unsupported endpoint type {other}"),
-            )),
-        };
-        if let Some((code, message)) = error {
+        if let Some((code, message)) = endpoint_error(request.endpoint_type) {
             return Reply::message(
                 DescribeClusterResponse::default()
                     .with_error_code(code.code())
@@ -87,12 +78,28 @@ impl ApiHandler for DescribeCluster {
         {
             backup.status().add_to(&mut response);
         }
-        Reply::message(
-            response
-                .with_cluster_id(wire::text(image.cluster_id()))
-                .with_controller_id(BrokerId(ctx.services.controller_id().0))
-                .with_brokers(brokers)
-                .with_cluster_authorized_operations(operations),
-        )
+        let response = response
+            .with_cluster_id(wire::text(image.cluster_id()))
+            .with_controller_id(BrokerId(ctx.services.controller_id().0))
+            .with_brokers(brokers)
+            .with_cluster_authorized_operations(operations);
+        match request.unknown_tagged_fields.get(&ottla_balancer::admin::TAG) {
+            Some(field) => balancer::respond(ctx, field, response),
+            None => Reply::message(response),
+        }
+    }
+}
+
+fn endpoint_error(endpoint_type: i8) -> Option<(ErrorCode, String)> {
+    match endpoint_type {
+        BROKERS => None,
+        CONTROLLERS => Some((
+            ErrorCode::MismatchedEndpointType,
+            "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER".to_owned(),
+        )),
+        other => Some((
+            ErrorCode::UnsupportedEndpointType,
+            format!("Unsupported endpoint type {other}"),
+        )),
     }
 }

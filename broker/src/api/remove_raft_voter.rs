@@ -31,7 +31,7 @@ impl ApiHandler for RemoveRaftVoter {
         Reply::staged(async move {
             let cluster_id = request.cluster_id.as_deref();
             let (code, message) = match controller.services() {
-                Ok(services) => outcome(services.voters.remove(key, cluster_id).await),
+                Ok(services) => outcome(services.voters.remove_permanently(key, cluster_id).await),
                 Err(code) => (code, None),
             };
             respond(code, message)

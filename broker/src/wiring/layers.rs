@@ -3,8 +3,10 @@
 //! Decides which handles each component gets, but not what it does or when it starts.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_backup::{self as backup, Restorer};
+use ottla_broker_balancer::{BackupAge, Balancer, BalancerParts};
 use ottla_protocol::model::NodeId;
 use ottla_replication::replicas::Replicas;
 use ottla_tiering::{Tiering, TieringParts};
@@ -265,6 +267,26 @@ impl Layers {
             host: self.base.host.clone(),
             backup_state: Arc::default(),
         }))
+    }
+
+    pub(super) fn balancer(&self, writer: Option<Arc<backup::BackupWriter>>) -> Arc<Balancer> {
+        let backup_age = writer.map(|writer| -> BackupAge {
+            Box::new(move || Duration::from_secs(writer.status().backup_age_seconds))
+        });
+        Balancer::new(BalancerParts {
+            me: self.base.node_id,
+            metadata: Arc::clone(&self.metadata),
+            cluster: self.cluster.clone(),
+            leaders: Arc::clone(&self.leaders),
+            voters: self.voters(),
+            replicas: Arc::clone(&self.replicas),
+            topics: Arc::clone(&self.topics),
+            backup_age,
+            backup_age_max: backup::status::BACKUP_AGE_MAX,
+            config: Arc::clone(&self.base.config),
+            clock: Arc::clone(&self.base.clock),
+            host: self.base.host.clone(),
+        })
     }
 
     pub(super) fn voters(&self) -> Voters {

@@ -17,6 +17,7 @@ const PROTOCOL: &str = "ottla-protocol";
 const CONFIG: &str = "ottla-config";
 const STORAGE: &str = "ottla-storage";
 const CONTROLLER: &str = "ottla-controller";
+const BALANCER: &str = "ottla-balancer";
 const REGEX: &str = "ottla-regex";
 const COORDINATOR: &str = "ottla-coordinator";
 const SHARE: &str = "ottla-share";
@@ -31,6 +32,7 @@ const TIERING: &str = "ottla-tiering";
 const BACKUP: &str = "ottla-backup";
 const METADATA: &str = "ottla-broker-metadata";
 const CLUSTER: &str = "ottla-broker-cluster";
+const BROKER_BALANCER: &str = "ottla-broker-balancer";
 const COORDINATORS: &str = "ottla-broker-coordinators";
 const MAINTENANCE: &str = "ottla-broker-maintenance";
 const AUTHENTICATION: &str = "ottla-authentication";
@@ -49,6 +51,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (STORAGE, &[PROTOCOL, CONFIG]),
     (TIERING_MODEL, &[PROTOCOL]),
     (REGEX, &[]),
+    (BALANCER, &[]),
     (SECURITY, &[REGEX]),
     (CONTROLLER, &[PROTOCOL, CONFIG, SECURITY]),
     (COORDINATOR, &[PROTOCOL, CONTROLLER, REGEX]),
@@ -83,6 +86,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (MAINTENANCE, &[PROTOCOL, CONFIG, STORAGE, REPLICATION, PLATFORM, METADATA]),
     (CLUSTER, &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, REPLICATION, PLATFORM, METADATA]),
     (
+        BROKER_BALANCER,
+        &[PROTOCOL, CONFIG, BALANCER, COORDINATOR, REPLICATION, PLATFORM, METADATA, CLUSTER],
+    ),
+    (
         COORDINATORS,
         &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, SHARE, REPLICATION, PLATFORM, METADATA, CLUSTER],
     ),
@@ -100,6 +107,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             PLATFORM,
             METADATA,
             MAINTENANCE,
+            BALANCER,
+            BROKER_BALANCER,
             CLUSTER,
             COORDINATORS,
             AUTHENTICATION,
@@ -113,7 +122,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             BACKUP,
         ],
     ),
-    (CONSOLE, &[PROTOCOL, SECURITY, COORDINATOR, PLATFORM]),
+    (CONSOLE, &[PROTOCOL, BALANCER, SECURITY, COORDINATOR, PLATFORM]),
     (AUTHENTICATION, &[PROTOCOL, CONFIG, SECURITY, PLATFORM]),
     (AUTHORIZATION, &[PROTOCOL, SECURITY]),
     (FAULTS, &[PROTOCOL, SECURITY, AUTHORIZATION]),
@@ -131,6 +140,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             REPLICATION,
             AUTHENTICATION,
             OBJECT_STORE,
+            BALANCER,
             BROKER,
             OFFLINE,
             CLIENT,
@@ -141,8 +151,18 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that must not use a runtime, sockets, a clock or randomness.
-const PURE: &[&str] =
-    &[PROTOCOL, CONFIG, STORAGE, TIERING_MODEL, REGEX, SECURITY, CONTROLLER, COORDINATOR, SHARE];
+const PURE: &[&str] = &[
+    PROTOCOL,
+    CONFIG,
+    STORAGE,
+    TIERING_MODEL,
+    REGEX,
+    SECURITY,
+    BALANCER,
+    CONTROLLER,
+    COORDINATOR,
+    SHARE,
+];
 
 /// Packages that provide a runtime, sockets, a clock or randomness. `rand_core`, which ciphers and hashes
 /// depend on, is allowed because it only defines traits. The implementations, `getrandom` and `rand`, are

@@ -18,7 +18,7 @@ use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage, TopicImage};
 use ottla_platform::clock::Clock;
 use ottla_platform::stop::StopSignal;
-use ottla_protocol::model::{MonoTime, Offset, PartitionId};
+use ottla_protocol::model::{MonoTime, NodeId, Offset, PartitionId};
 use ottla_replication::raft::{Group, GroupError, GroupId, RemovedVoters, ReplicaId};
 
 use self::steps::{Members, Step, is_reconciled, next_step};
@@ -38,6 +38,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How many groups are changed concurrently.
 const CONCURRENCY: usize = 32;
+/// How many leaderships a broker in maintenance transfers concurrently. Each transfer pauses its partition.
+const DRAIN_CONCURRENCY: usize = 16;
 
 /// Reconciles the groups until the broker stops.
 pub async fn run(
@@ -49,7 +51,8 @@ pub async fn run(
 ) {
     let mut in_flight = InFlight::default();
     loop {
-        let busy = reconcile(&cluster, &metadata.image(), &client, &mut in_flight);
+        let draining = transfer_for_maintenance(&cluster, &metadata.image(), &mut in_flight);
+        let busy = reconcile(&cluster, &metadata.image(), &client, &mut in_flight) || draining;
         let pause = if busy { BUSY_INTERVAL } else { IDLE_INTERVAL };
         let mut sleep = std::pin::pin!(stopping.pause(&clock, pause));
         loop {
@@ -130,6 +133,7 @@ fn reconcile(
         let voters = group.membership().voter_ids().collect();
         // The common case, which avoids querying the followers' progress.
         if !group.is_joint() && is_reconciled(group.replica(), &voters, state) {
+            settled &= !remove_learners(group, in_flight);
             continue;
         }
         let Some(step) = next_step(&members(&group, voters), state) else {
@@ -153,6 +157,57 @@ fn reconcile(
     busy
 }
 
+/// Removes the learners that a cancelled reassignment left in a group that has its target voters. Returns
+/// whether there are any.
+fn remove_learners(group: Arc<Group>, in_flight: &mut InFlight) -> bool {
+    let learners: BTreeSet<ReplicaId> = group.membership().learner_ids().collect();
+    if learners.is_empty() {
+        return false;
+    }
+    in_flight.begin(group.id(), async move {
+        if let Err(error) = group.remove_learners(learners).await {
+            tracing::debug!(group = %group.id(), %error, "cannot remove the group's learners yet");
+        }
+    });
+    true
+}
+
+/// While this broker is in maintenance, transfers each leadership that an in-sync replica can take. Returns
+/// whether there is one. The broker still campaigns, because it may be the only one that can win.
+fn transfer_for_maintenance(
+    cluster: &Cluster,
+    image: &MetadataImage,
+    in_flight: &mut InFlight,
+) -> bool {
+    if !image.is_in_maintenance(cluster.me) {
+        return false;
+    }
+    let mut draining = false;
+    for group in cluster.groups.led() {
+        let id = group.id();
+        let isr = cluster.leadership(&id).map(|claim| claim.isr).unwrap_or_default();
+        let may_lead = |node: NodeId| {
+            isr.contains(&node)
+                && image.is_active(node)
+                && !image.is_in_maintenance(node)
+                && !image.has_full_disk(node)
+        };
+        let Some(target) = group.transfer_target(may_lead) else { continue };
+        draining = true;
+        if in_flight.groups.len() >= DRAIN_CONCURRENCY {
+            break;
+        }
+        if !in_flight.groups.contains(&id) {
+            in_flight.begin(id, async move {
+                if let Err(error) = group.transfer_leadership(target).await {
+                    tracing::debug!(group = %id, %error, "cannot transfer leadership for maintenance");
+                }
+            });
+        }
+    }
+    draining
+}
+
 /// Moves leadership from a full disk to a broker that has space, so that producers can go on.
 fn transfer_from_full_disks(cluster: &Cluster, image: &MetadataImage, in_flight: &mut InFlight) {
     let Some(replicas) = cluster.groups.replicas().filter(|all| all.has_full_disk()) else {
@@ -162,8 +217,12 @@ fn transfer_from_full_disks(cluster: &Cluster, image: &MetadataImage, in_flight:
     if !image.has_full_disk(cluster.me) {
         return;
     }
-    let has_space =
-        |node| image.is_active(node) && cluster.is_alive(node) && !image.has_full_disk(node);
+    let has_space = |node| {
+        image.is_active(node)
+            && cluster.is_alive(node)
+            && !image.has_full_disk(node)
+            && !image.is_in_maintenance(node)
+    };
     for group in cluster.groups.led() {
         let id = group.id();
         if in_flight.groups.len() < CONCURRENCY

@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream;
 use ottla_broker_metadata::service::MetadataService;
+use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
 use ottla_platform::clock::Clock;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
@@ -162,7 +163,9 @@ async fn transfer_away(cluster: &Cluster, metadata: &MetadataService, group: &Ar
         let stays = |node| image.broker(node).is_none_or(|broker| broker.is_active());
         let eligible =
             |node| cluster.peers.is_connected(node) && stays(node) && !failed.contains(&node);
-        let Some(heir) = group.transfer_target(eligible) else { return };
+        let in_service =
+            group.transfer_target(|node| eligible(node) && !image.is_in_maintenance(node));
+        let Some(heir) = in_service.or_else(|| group.transfer_target(eligible)) else { return };
         if let Err(error) = group.transfer_leadership(heir).await {
             tracing::debug!(group = %group.id(), %heir, %error, "leadership stays");
             failed.push(heir.node);
@@ -180,6 +183,26 @@ pub(crate) async fn transfer_leadership(
     transfer_away(cluster, metadata, &group).await;
 }
 
+/// The transfer that gives a partition to its preferred leader, if that is needed and possible.
+#[must_use]
+pub fn preferred_transfer(
+    leaders: &Leaders,
+    image: &MetadataImage,
+    id: GroupId,
+    state: &PartitionImage,
+) -> Option<LeaderTransfer> {
+    let preferred = state.preferred_leader()?;
+    let view = leaders.view(id.topic, id.partition, state);
+    let is_due = view.leader != Some(preferred)
+        && !state.is_reassigning()
+        && view.isr.contains(&preferred)
+        && image.is_active(preferred)
+        && !image.has_full_disk(preferred)
+        && !image.is_in_maintenance(preferred);
+    let (topic, partition) = (id.topic.as_u128(), id.partition.get());
+    is_due.then_some(LeaderTransfer { topic, partition, to: preferred.0 })
+}
+
 /// Periodically transfers the partitions that this node leads back to their preferred leaders.
 pub async fn rebalance_leaders(
     cluster: Arc<Cluster>,
@@ -193,18 +216,9 @@ pub async fn rebalance_leaders(
         let mut transfers = Vec::new();
         for group in cluster.groups.led() {
             let id = group.id();
-            let topic = image.topic_by_id(id.topic);
-            let Some(state) = topic.and_then(|topic| topic.partition(id.partition)) else {
-                continue;
-            };
-            let Some(preferred) = state.preferred_leader() else { continue };
-            let view = leaders.view(id.topic, id.partition, state);
-            let eligible = image.is_active(preferred)
-                && view.isr.contains(&preferred)
-                && !image.has_full_disk(preferred);
-            if eligible && preferred != cluster.me && !state.is_reassigning() {
-                let (topic, partition) = (id.topic.as_u128(), id.partition.get());
-                transfers.push(LeaderTransfer { topic, partition, to: preferred.0 });
+            let state = image.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
+            if let Some(state) = state.filter(|it| it.preferred_leader() != Some(cluster.me)) {
+                transfers.extend(preferred_transfer(&leaders, &image, id, state));
             }
         }
         if !transfers.is_empty() {

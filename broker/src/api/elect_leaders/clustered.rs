@@ -139,6 +139,9 @@ fn choose_action(
         }
         ElectionType::Unclean => Err(ControllerError::EligibleLeadersNotAvailable),
         _ if view.leader == preferred => Err(ControllerError::ElectionNotNeeded),
+        _ if preferred.is_some_and(|node| services.metadata.image().is_in_maintenance(node)) => {
+            Err(ControllerError::PreferredLeaderNotAvailable)
+        }
         _ => match preferred.filter(|node| view.leader.is_some() && view.isr.contains(node)) {
             Some(to) => {
                 let (topic, partition) = (topic.id.as_u128(), partition.get());

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
+mod balancing;
 mod classic_groups;
 mod cluster;
 mod cluster_metrics;

@@ -111,13 +111,13 @@ fn create(address: &str, name: &str, replicas: i16) -> i64 {
 }
 
 /// Retries across a change of controller. An attempt that failed may still have created the topic.
-fn create_with_retries(address: &str, name: &str, replicas: i16) {
+pub(crate) fn create_with_retries(address: &str, name: &str, replicas: i16) {
     wait_until("a topic", || {
         matches!(create(address, name, replicas), 0 | TOPIC_ALREADY_EXISTS).then_some(())
     });
 }
 
-fn free_address() -> String {
+pub(crate) fn free_address() -> String {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
 

@@ -1,0 +1,260 @@
+//! Executes operators' requests on this node.
+//!
+//! The API handler has authorized them, and `routing` has chosen the node.
+//! Invariant: a response names only topics that the caller may describe or has named.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_balancer::admin::{Rebalance, Request, Response};
+use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Step};
+use ottla_broker_cluster::groups::{preferred_transfer, request_transfers};
+use ottla_coordinator::metadata::{
+    AdminState, ControllerError, PartitionImage, SetAdminState, UnpinPartitions,
+};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::{NodeId, PartitionId};
+use ottla_replication::raft::GroupId;
+use serde::{Deserialize, Serialize};
+
+use crate::Balancer;
+use crate::snapshot::{Purpose, Snapshot};
+use crate::steps::group_of;
+
+/// The topics that a caller may describe.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum VisibleTopics {
+    All,
+    Only(BTreeSet<String>),
+}
+
+impl VisibleTopics {
+    fn contains(&self, topic: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(topics) => topics.contains(topic),
+        }
+    }
+}
+
+/// Why a request was not carried out.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    Refused(ErrorCode, String),
+    Unsupported,
+}
+
+impl From<ErrorCode> for Failure {
+    fn from(code: ErrorCode) -> Self {
+        Self::Refused(code, code.message().to_owned())
+    }
+}
+
+impl From<ControllerError> for Failure {
+    fn from(error: ControllerError) -> Self {
+        Self::Refused(error.code(), error.to_string())
+    }
+}
+
+impl From<Failure> for Response {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Refused(code, message) => Self::Refused { code: code.code(), message },
+            Failure::Unsupported => Self::Unsupported,
+        }
+    }
+}
+
+/// An earlier release neither reports its disks nor knows maintenance, so the work would never end.
+fn require_support(snapshot: &Snapshot) -> Result<(), Failure> {
+    if snapshot.has_outdated_node { Err(Failure::Unsupported) } else { Ok(()) }
+}
+
+fn require_broker(snapshot: &Snapshot, id: BrokerId) -> Result<(), Failure> {
+    if snapshot.cluster.brokers.iter().any(|broker| broker.id == id) {
+        return Ok(());
+    }
+    Err(ControllerError::BrokerIdNotRegistered(NodeId(id)).into())
+}
+
+fn report(snapshot: &Snapshot, visible: &VisibleTopics) -> Response {
+    let Snapshot { cluster, settings, now, .. } = snapshot;
+    let blockers = ottla_balancer::plan(cluster, settings, *now).blockers;
+    let visible = |topic: &str| visible.contains(topic);
+    Response::Report(ottla_balancer::report(cluster, settings, &blockers, *now, &visible))
+}
+
+fn may_stop(
+    snapshot: &Snapshot,
+    broker: BrokerId,
+    visible: &VisibleTopics,
+) -> Result<Response, Failure> {
+    require_broker(snapshot, broker)?;
+    let visible = |topic: &str| visible.contains(topic);
+    Ok(Response::MayStop(ottla_balancer::may_stop(&snapshot.cluster, broker, &visible)))
+}
+
+/// The changes of assignments that balance the cluster within the scope.
+fn preview(
+    snapshot: &mut Snapshot,
+    scope: &Rebalance,
+    visible: &VisibleTopics,
+) -> Result<Plan, Failure> {
+    require_support(snapshot)?;
+    let named: BTreeSet<&str> = scope.topics.iter().map(String::as_str).collect();
+    for &name in &named {
+        if !visible.contains(name) || snapshot.image.topic(name).is_none() {
+            return Err(ControllerError::NoSuchTopic(name.to_owned()).into());
+        }
+    }
+    for id in &scope.exclude_brokers {
+        require_broker(snapshot, *id)?;
+    }
+    let Snapshot { cluster, settings, now, .. } = snapshot;
+    cluster.topics.retain(|topic| named.is_empty() || named.contains(topic.name.as_str()));
+    for partition in cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        partition.pinned &= !scope.include_pinned;
+    }
+    for broker in cluster.brokers.iter_mut().filter(|it| scope.exclude_brokers.contains(&it.id)) {
+        broker.state = BrokerState::Leaving;
+    }
+    let mut plan = ottla_balancer::preview(cluster, settings, *now);
+    plan.steps.retain(|step| matches!(step.action, Action::Move { .. } | Action::Reorder { .. }));
+    Ok(plan)
+}
+
+fn visible_plan(mut plan: Plan, visible: &VisibleTopics) -> Response {
+    let all = plan.steps.len();
+    let is_visible =
+        |step: &Step| step.action.partition().is_none_or(|(topic, _)| visible.contains(topic));
+    plan.steps.retain(is_visible);
+    Response::Plan { hidden: all - plan.steps.len(), plan }
+}
+
+/// Checks that the removal can finish, unless it has already begun.
+fn check_removal(
+    snapshot: &Snapshot,
+    brokers: &[BrokerId],
+    visible: &VisibleTopics,
+) -> Result<(), Failure> {
+    if brokers.iter().all(|id| snapshot.image.admin_state(NodeId(*id)) == AdminState::Leaving) {
+        return Ok(());
+    }
+    require_support(snapshot)?;
+    let visible = |topic: &str| visible.contains(topic);
+    ottla_balancer::check_removal(&snapshot.cluster, &snapshot.settings, brokers, &visible)
+        .map_err(|error| Failure::Refused(ErrorCode::InvalidRequest, error.to_string()))
+}
+
+impl Balancer {
+    pub(crate) async fn execute(
+        self: &Arc<Self>,
+        request: Request,
+        visible: VisibleTopics,
+    ) -> Response {
+        let _changing =
+            if request.is_read_only() { None } else { Some(self.changing.lock().await) };
+        Box::pin(self.try_execute(request, visible)).await.unwrap_or_else(Response::from)
+    }
+
+    async fn try_execute(
+        self: &Arc<Self>,
+        request: Request,
+        visible: VisibleTopics,
+    ) -> Result<Response, Failure> {
+        match request {
+            Request::Report => {
+                Ok(self.observe(Purpose::Planning, move |it| report(&it, &visible)).await?)
+            }
+            Request::MayStop { broker } => {
+                self.observe(Purpose::Stopping, move |it| may_stop(&it, broker, &visible)).await?
+            }
+            Request::Preview(scope) => {
+                let plan = move |mut snapshot: Snapshot| {
+                    preview(&mut snapshot, &scope, &visible)
+                        .map(|plan| visible_plan(plan, &visible))
+                };
+                self.observe(Purpose::Planning, plan).await?
+            }
+            Request::Apply(scope) => self.apply(scope, visible).await,
+            Request::Drain { broker } => {
+                self.observe(Purpose::Planning, |snapshot| require_support(&snapshot)).await??;
+                self.set_state(&[broker], AdminState::Maintenance).await?;
+                Ok(Response::Done)
+            }
+            Request::Resume { broker } => self.resume(NodeId(broker)).await,
+            Request::Remove { brokers } => self.remove(brokers, visible).await,
+            Request::Unpin { topic, partitions } => {
+                let partitions = partitions.into_iter().map(PartitionId).collect();
+                let command = UnpinPartitions { topic, partitions };
+                Ok(Response::Unpinned { partitions: self.parts.metadata.submit(command).await?? })
+            }
+            Request::Unknown => Err(Failure::Unsupported),
+        }
+    }
+
+    async fn set_state(&self, ids: &[BrokerId], state: AdminState) -> Result<(), Failure> {
+        let brokers = ids.iter().copied().map(NodeId).collect();
+        self.parts.metadata.submit(SetAdminState { brokers, state }).await??;
+        tracing::info!(brokers = ?ids, ?state, "set the state of brokers");
+        Ok(())
+    }
+
+    async fn resume(&self, broker: NodeId) -> Result<Response, Failure> {
+        let was_drained = self.parts.metadata.image().is_in_maintenance(broker);
+        self.set_state(&[broker.0], AdminState::Active).await?;
+        if was_drained && self.parts.config.get().broker.node.leader_rebalance.is_some() {
+            self.elect_preferred(|_, state| state.preferred_leader() == Some(broker));
+        }
+        Ok(Response::Done)
+    }
+
+    async fn remove(
+        self: &Arc<Self>,
+        brokers: Vec<BrokerId>,
+        visible: VisibleTopics,
+    ) -> Result<Response, Failure> {
+        let image = self.parts.metadata.image();
+        let (brokers, not_registered): (Vec<BrokerId>, Vec<BrokerId>) =
+            BTreeSet::from_iter(brokers)
+                .into_iter()
+                .partition(|id| image.broker(NodeId(*id)).is_some());
+        let check = move |snapshot: Snapshot| {
+            check_removal(&snapshot, &brokers, &visible).map(|()| brokers)
+        };
+        let brokers = self.observe(Purpose::Planning, check).await??;
+        self.set_state(&brokers, AdminState::Leaving).await?;
+        Ok(Response::Removing { not_registered })
+    }
+
+    async fn apply(
+        self: &Arc<Self>,
+        scope: Rebalance,
+        visible: VisibleTopics,
+    ) -> Result<Response, Failure> {
+        let plan = move |mut snapshot: Snapshot| {
+            preview(&mut snapshot, &scope, &visible).map(|plan| (plan, snapshot.image, visible))
+        };
+        let (mut plan, image, visible) = self.observe(Purpose::Planning, plan).await??;
+        plan.steps = self.reassign(&image, &plan.steps).await?;
+        let changed: BTreeSet<GroupId> =
+            plan.steps.iter().filter_map(|step| group_of(&image, step)).collect();
+        self.elect_preferred(|id, _| changed.contains(&id));
+        Ok(visible_plan(plan, &visible))
+    }
+
+    /// Starts transfers to the preferred leaders of these partitions, also with balancing off.
+    fn elect_preferred(&self, is_chosen: impl Fn(GroupId, &PartitionImage) -> bool) {
+        let Some(cluster) = self.parts.cluster.clone() else { return };
+        let (image, mut transfers) = (self.parts.metadata.image(), Vec::new());
+        for topic in image.topics() {
+            for (partition, state) in topic.iter() {
+                let id = GroupId { topic: topic.id, partition };
+                if is_chosen(id, state) {
+                    transfers.extend(preferred_transfer(&self.parts.leaders, &image, id, state));
+                }
+            }
+        }
+        tokio::spawn(async move { request_transfers(&cluster, transfers).await });
+    }
+}

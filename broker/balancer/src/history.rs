@@ -1,0 +1,186 @@
+//! What the balancer remembers between observations: rates, and when brokers and partitions last changed.
+//!
+//! Time is an argument. A new controller starts with an empty history.
+//! Invariant: a broker counts as down only from the first observation that shows it, never from earlier.
+
+use std::collections::BTreeMap;
+
+use ottla_balancer::{
+    Broker, BrokerId, BrokerState, Cluster, Liveness, Millis, Partition, Settings,
+};
+use ottla_replication::raft::GroupId;
+
+/// Over a shorter time, a rate would show single batches.
+const SAMPLE_MIN: Millis = 1_000;
+/// A partition's write rate is averaged over about this many intervals.
+const AVERAGED_INTERVALS: u64 = 6;
+
+/// The rate of a running total.
+#[derive(Clone, Copy, Debug, Default)]
+struct Rate {
+    /// The epoch of the broker that counted, its total, and the time.
+    sample: Option<(i64, u64, Millis)>,
+    per_second: Option<u64>,
+}
+
+impl Rate {
+    fn update(&mut self, (source, total): (i64, u64), window: Millis, now: Millis) {
+        // The total of another process, or one that a topic's deletion has lowered, starts a new sample.
+        if let Some((known, before, at)) = self.sample
+            && known == source
+            && before <= total
+        {
+            let elapsed = now.saturating_sub(at);
+            if elapsed < SAMPLE_MIN {
+                return;
+            }
+            let kept = self.per_second.map_or(0, |_| window.saturating_sub(elapsed));
+            let old = self.per_second.unwrap_or(0).saturating_mul(kept);
+            let new = (total - before).saturating_mul(1_000);
+            self.per_second = Some(old.saturating_add(new) / (kept + elapsed));
+        }
+        self.sample = Some((source, total, now));
+    }
+}
+
+/// A value, and since when it has been the same.
+#[derive(Clone, Copy, Debug)]
+struct Unchanged<T>(T, Millis);
+
+impl<T: PartialEq> Unchanged<T> {
+    fn since(&mut self, value: T, now: Millis) -> Millis {
+        if self.0 != value {
+            *self = Self(value, now);
+        }
+        self.1
+    }
+}
+
+#[derive(Debug)]
+struct BrokerHistory {
+    /// The broker epoch shows a restart between two observations.
+    process: Unchanged<(i64, Liveness)>,
+    state: Unchanged<BrokerState>,
+    bytes_in: Rate,
+    bytes_out: Rate,
+}
+
+#[derive(Debug, Default)]
+struct PartitionHistory {
+    written: Rate,
+    copied: Option<Unchanged<u64>>,
+    moved_at: Option<Millis>,
+}
+
+#[derive(Debug)]
+pub(crate) struct History {
+    /// When this node started, or last became the controller.
+    pub(crate) since: Millis,
+    has_observed: bool,
+    brokers: BTreeMap<BrokerId, BrokerHistory>,
+    /// Only partitions that were written or moved.
+    partitions: BTreeMap<GroupId, PartitionHistory>,
+}
+
+impl History {
+    pub(crate) fn new(since: Millis) -> Self {
+        Self { since, has_observed: false, brokers: BTreeMap::new(), partitions: BTreeMap::new() }
+    }
+
+    /// Fills in a broker's times and rates.
+    pub(crate) fn observe_broker(
+        &mut self,
+        broker: &mut Broker,
+        epoch: i64,
+        traffic: Option<(u64, u64)>,
+        now: Millis,
+    ) {
+        // With balancing off, the first observation may come long after the election.
+        let is_settled = !self.has_observed && broker.liveness == Liveness::Up;
+        let first = if is_settled { self.since } else { now };
+        let known = self.brokers.entry(broker.id).or_insert_with(|| BrokerHistory {
+            process: Unchanged((epoch, broker.liveness), first),
+            state: Unchanged(broker.state, now),
+            bytes_in: Rate::default(),
+            bytes_out: Rate::default(),
+        });
+        broker.changed_at = known.process.since((epoch, broker.liveness), now);
+        broker.state_since = known.state.since(broker.state, now);
+        if let Some((bytes_in, bytes_out)) = traffic {
+            known.bytes_in.update((epoch, bytes_in), 0, now);
+            known.bytes_out.update((epoch, bytes_out), 0, now);
+            broker.bytes_in_per_second = known.bytes_in.per_second;
+            broker.bytes_out_per_second = known.bytes_out.per_second;
+        }
+    }
+
+    /// Fills in a partition's times and rate. `appended` is its leader's broker epoch and running total.
+    pub(crate) fn observe_partition(
+        &mut self,
+        id: GroupId,
+        partition: &mut Partition,
+        appended: Option<(i64, u64)>,
+        settings: &Settings,
+        now: Millis,
+    ) {
+        let is_idle = partition.reassignment.is_none() && appended.is_none_or(|(_, all)| all == 0);
+        if is_idle && !self.partitions.contains_key(&id) {
+            return;
+        }
+        let known = self.partitions.entry(id).or_default();
+        if let Some(appended) = appended {
+            known.written.update(appended, settings.interval_ms * AVERAGED_INTERVALS, now);
+        }
+        if let Some(moving) = &mut partition.reassignment {
+            let copied = known.copied.get_or_insert(Unchanged(moving.copied_bytes, now));
+            moving.progressed_at = copied.since(moving.copied_bytes, now);
+        } else if known.copied.take().is_some() {
+            known.moved_at = Some(now);
+        }
+        partition.written_bytes_per_second = known.written.per_second.unwrap_or(0);
+        partition.moved_at = known.moved_at;
+    }
+
+    /// Ends an observation, and forgets removed brokers and deleted partitions.
+    pub(crate) fn finish(&mut self, cluster: &Cluster, exists: impl Fn(&GroupId) -> bool) {
+        self.has_observed = true;
+        self.brokers.retain(|id, _| cluster.brokers.iter().any(|broker| broker.id == *id));
+        self.partitions.retain(|id, _| exists(id));
+    }
+
+    /// Records a change of the assignment, which may be complete before the next observation.
+    pub(crate) fn record_move(&mut self, id: GroupId, now: Millis) {
+        let known = self.partitions.entry(id).or_default();
+        (known.copied, known.moved_at) = (None, Some(now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_is_averaged_and_survives_a_change_of_leader() {
+        let mut rate = Rate::default();
+        let mut update = |source, total, now| {
+            rate.update((source, total), 4_000, now);
+            rate.per_second
+        };
+        assert_eq!(update(1, 500, 0), None);
+        assert_eq!(update(1, 900, 1_000), Some(400));
+        assert_eq!(update(2, 1 << 40, 2_000), Some(400));
+        assert_eq!(update(2, 1 << 40, 3_000), Some(300));
+        assert_eq!(update(2, 1 << 40, 9_000), Some(0));
+    }
+
+    #[test]
+    fn an_absence_counts_from_its_first_observation_and_a_restart_ends_it() {
+        let mut history = History::new(0);
+        let mut down_since = |epoch, now| {
+            let mut broker = Broker { liveness: Liveness::Down, ..Broker::default() };
+            history.observe_broker(&mut broker, epoch, None, now);
+            broker.changed_at
+        };
+        assert_eq!([down_since(1, 50), down_since(1, 60), down_since(2, 70)], [50, 50, 70]);
+    }
+}

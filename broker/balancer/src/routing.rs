@@ -1,0 +1,96 @@
+//! Takes an operator's request to the node that can answer it, and serves the calls of other nodes.
+//!
+//! Changes need the active controller. It also makes the best report, because it has the history; without it,
+//! this node reports what it can see.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use ottla_balancer::admin::{Request, Response};
+use ottla_broker_cluster::request_handler::{ResponseFuture, control_error};
+use ottla_broker_cluster::{BALANCER_REQUEST, Cluster, NODE_STATUS};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_replication::peer::ControlKind;
+use serde::{Deserialize, Serialize};
+
+use crate::Balancer;
+use crate::admin::{Failure, VisibleTopics};
+use crate::status::is_unsupported;
+
+/// Enough for an observation that waits for a node, and a commit.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a request waits for the election of a controller.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Forwarded {
+    request: Request,
+    visible: VisibleTopics,
+}
+
+/// Returns `None` if no controller responded.
+async fn forward(cluster: &Cluster, forwarded: &Forwarded) -> Option<Response> {
+    let node = cluster.controller().node.filter(|node| *node != cluster.me)?;
+    let body = Bytes::from(serde_json::to_vec(forwarded).ok()?);
+    match cluster.peers.call_unless_down(node, BALANCER_REQUEST, body, CALL_TIMEOUT).await {
+        Ok(response) => serde_json::from_slice(&response).ok(),
+        Err(error) => is_unsupported(&error).then_some(Response::Unsupported),
+    }
+}
+
+impl Balancer {
+    /// Answers a request that the caller is authorized to make.
+    pub fn handle(
+        self: Arc<Self>,
+        request: Request,
+        visible: VisibleTopics,
+    ) -> BoxFuture<'static, Response> {
+        Box::pin(async move {
+            let forwarded = Forwarded { request, visible };
+            match self.ask_controller(&forwarded).await {
+                Some(response) => response,
+                None => self.execute(forwarded.request, forwarded.visible).await,
+            }
+        })
+    }
+
+    /// Returns `None` if this node should answer.
+    async fn ask_controller(&self, forwarded: &Forwarded) -> Option<Response> {
+        let (cluster, clock) = (self.parts.cluster.as_deref()?, &self.parts.clock);
+        let deadline = clock.now().mono.plus(ELECTION_TIMEOUT);
+        while !self.is_controller() {
+            let response = forward(cluster, forwarded).await;
+            if matches!(forwarded.request, Request::Report | Request::MayStop { .. }) {
+                return response.filter(|response| *response != Response::Unsupported);
+            }
+            if response.is_some() {
+                return response;
+            }
+            if clock.now().mono >= deadline {
+                let message = "no controller responds; `ottla cluster quorum` shows the voters";
+                return Some(Failure::Refused(ErrorCode::NotController, message.to_owned()).into());
+            }
+            clock.sleep_until(clock.now().mono.plus(RETRY_BACKOFF)).await;
+        }
+        None
+    }
+
+    /// Serves a call that arrived over a peer link.
+    pub fn serve(self: Arc<Self>, kind: ControlKind, body: Bytes) -> ResponseFuture {
+        Box::pin(async move {
+            if kind == NODE_STATUS {
+                return Ok(self.local_status().await);
+            }
+            if !self.is_controller() || !self.parts.metadata.is_loaded() {
+                return Err(control_error(ErrorCode::NotController, "not the active controller"));
+            }
+            let Forwarded { request, visible } = serde_json::from_slice(&body)
+                .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
+            let response = self.execute(request, visible).await;
+            Ok(Bytes::from(serde_json::to_vec(&response).unwrap_or_default()))
+        })
+    }
+}

@@ -1,0 +1,251 @@
+//! Builds the planner's input from the metadata, the leadership claims and the nodes' statuses.
+//!
+//! It changes nothing in the cluster. What no node reported stays unknown.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_balancer::{
+    Backup, Broker, BrokerState, Cluster, Liveness, Millis, Mode, Partition, Reassignment,
+    Settings, Topic,
+};
+use ottla_broker_cluster::groups::METADATA_GROUP;
+use ottla_config::balance::BalanceMode;
+use ottla_coordinator::metadata::{
+    AdminState, BrokerLimits, KRAFT_VERSION, MetadataImage, PartitionImage, TopicImage, topic_name,
+};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::NodeId;
+use ottla_replication::raft::GroupId;
+
+use crate::history::History;
+use crate::status::{NodeStatus, ReplicaStatus};
+use crate::{Balancer, BalancerParts, millis, planner_time};
+
+/// What a snapshot is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Planning,
+    /// A replica is in sync only if its node responded just now and its leader sees it keep up.
+    Stopping,
+}
+
+/// The cluster at one moment.
+#[derive(Debug)]
+pub(crate) struct Snapshot {
+    pub(crate) cluster: Cluster,
+    pub(crate) settings: Settings,
+    pub(crate) now: Millis,
+    pub(crate) image: Arc<MetadataImage>,
+    /// A running node has a release without the balancer.
+    pub(crate) has_outdated_node: bool,
+}
+
+impl Balancer {
+    /// Takes a snapshot, and evaluates it off the threads that serve clients.
+    pub(crate) async fn observe<T: Send + 'static>(
+        self: &Arc<Self>,
+        purpose: Purpose,
+        evaluate: impl FnOnce(Snapshot) -> T + Send + 'static,
+    ) -> Result<T, ErrorCode> {
+        let mut history = Arc::clone(&self.history).lock_owned().await;
+        let encoded = self.collect_statuses().await;
+        let balancer = Arc::clone(self);
+        let work = move || {
+            let statuses = encoded.into_iter().filter_map(|(node, status)| {
+                Some((node, serde_json::from_slice::<NodeStatus>(&status).ok()?))
+            });
+            evaluate(Sources::new(&balancer.parts, purpose, statuses.collect()).build(&mut history))
+        };
+        self.compute(work).await
+    }
+}
+
+struct Sources<'a> {
+    parts: &'a BalancerParts,
+    purpose: Purpose,
+    statuses: BTreeMap<NodeId, NodeStatus>,
+    image: Arc<MetadataImage>,
+    settings: Settings,
+    now: Millis,
+}
+
+fn ids(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.0).collect()
+}
+
+impl<'a> Sources<'a> {
+    fn new(
+        parts: &'a BalancerParts,
+        purpose: Purpose,
+        statuses: BTreeMap<NodeId, NodeStatus>,
+    ) -> Self {
+        let (image, config) = (parts.metadata.image(), parts.config.get().broker.balance);
+        let settings = Settings {
+            mode: match image.balance_mode(&config) {
+                BalanceMode::On => Mode::On,
+                BalanceMode::Repair => Mode::Repair,
+                BalanceMode::Off => Mode::Off,
+            },
+            absent_ms: millis(config.absent),
+            disk_percent: config.disk_percent,
+            bytes_per_second: config.bytes_per_second,
+            interval_ms: millis(config.interval),
+        };
+        Self { parts, purpose, statuses, image, settings, now: planner_time(&parts.clock) }
+    }
+
+    fn build(self, history: &mut History) -> Snapshot {
+        let (me, member) = (self.parts.me, self.parts.cluster.as_deref());
+        let voters: BTreeSet<NodeId> = match member {
+            Some(member) => member.metadata.membership().voter_ids().map(|it| it.node).collect(),
+            None => BTreeSet::from([me]),
+        };
+        let controller = member.map_or(Some(me), |member| member.controller().node);
+        let mut nodes: BTreeSet<NodeId> =
+            self.image.brokers().map(|it| it.registration.id).collect();
+        nodes.extend(&voters);
+        let brokers = nodes.into_iter().map(|id| Broker {
+            never_voter: !voters.contains(&id) && !self.may_get_vote(id),
+            metadata_lagging: !self.has_current_metadata(id, controller),
+            ..self.broker(id, history)
+        });
+        let brokers = brokers.collect();
+        let backup_age = self.statuses.values().filter_map(|status| status.backup_age_ms).max();
+        let cluster = Cluster {
+            brokers,
+            topics: self.image.topics().map(|topic| self.topic(topic, history)).collect(),
+            voters: voters.iter().map(|node| node.0).collect(),
+            voters_changing: member.is_some_and(|member| member.metadata.is_joint()),
+            controller: controller.map(|node| node.0),
+            observed_since: history.since,
+            backup: backup_age.map(|age| Backup {
+                succeeded_at: Some(self.now.saturating_sub(age)),
+                max_age_ms: millis(self.parts.backup_age_max),
+            }),
+        };
+        history.finish(&cluster, |id| self.image.topic_name(id.topic).is_some());
+        let has_outdated_node = self.statuses.values().any(|status| status.is_outdated);
+        let Self { settings, now, image, .. } = self;
+        Snapshot { cluster, settings, now, image, has_outdated_node }
+    }
+
+    fn may_get_vote(&self, id: NodeId) -> bool {
+        // A node that is restarting keeps counting towards the number of voters.
+        self.statuses.get(&id).is_none_or(|status| status.may_vote)
+            && !self.image.stays_observer(id)
+            && self.image.feature_level(KRAFT_VERSION) > 0
+    }
+
+    fn has_current_metadata(&self, id: NodeId, controller: Option<NodeId>) -> bool {
+        let Some(member) = &self.parts.cluster else { return true };
+        match controller.and_then(|node| self.statuses.get(&node)?.metadata_in_sync.as_ref()) {
+            Some(in_sync) => in_sync.contains(&id.0),
+            None => member.leadership(&METADATA_GROUP).is_some_and(|claim| claim.isr.contains(&id)),
+        }
+    }
+
+    fn liveness(&self, id: NodeId) -> Liveness {
+        let registered = self.image.broker(id);
+        let hears = |status: &NodeStatus| status.alive.contains(&id.0);
+        let is_heard_here = self.statuses.get(&self.parts.me).is_some_and(hears);
+        let responds =
+            self.statuses.contains_key(&id) || (self.purpose == Purpose::Planning && is_heard_here);
+        if responds && registered.is_none_or(|broker| broker.is_active()) {
+            Liveness::Up
+        } else if self.statuses.values().any(hears) {
+            // Also a broker that is starting, which may take long and must not be replaced meanwhile.
+            let is_stopping = registered.is_some_and(|it| it.in_controlled_shutdown && !it.fenced);
+            if is_stopping { Liveness::Down } else { Liveness::Unreachable }
+        } else {
+            Liveness::Down
+        }
+    }
+
+    fn broker(&self, id: NodeId, history: &mut History) -> Broker {
+        let mut broker = Broker { id: id.0, liveness: self.liveness(id), ..Broker::default() };
+        let Some(registered) = self.image.broker(id) else {
+            return Broker { controller_only: true, ..broker };
+        };
+        let (registration, status) = (&registered.registration, self.statuses.get(&id));
+        broker.rack.clone_from(&registration.rack);
+        broker.state = match self.image.admin_state(id) {
+            AdminState::Active => BrokerState::Active,
+            AdminState::Maintenance => BrokerState::Maintenance,
+            AdminState::Leaving => BrokerState::Leaving,
+        };
+        broker.cordoned = self.image.is_cordoned(id) || self.image.has_full_disk(id);
+        broker.disk = status.and_then(|status| status.disk);
+        broker.max_replicas = BrokerLimits::from_features(&registration.features).replicas_max();
+        let traffic = status.and_then(|status| status.traffic);
+        history.observe_broker(&mut broker, registration.epoch, traffic, self.now);
+        broker
+    }
+
+    fn topic(&self, topic: &TopicImage, history: &mut History) -> Topic {
+        let config = &self.parts.config.get().broker;
+        let wanted = match &*topic.name {
+            topic_name::CONSUMER_OFFSETS => Some(config.offsets.topic_replication_factor),
+            topic_name::TRANSACTION_STATE => Some(config.transactions.topic_replication_factor),
+            topic_name::SHARE_GROUP_STATE => {
+                Some(config.shares.coordinator.topic_replication_factor)
+            }
+            _ => self.image.automatic_factor(topic.id),
+        };
+        let min_isr =
+            self.parts.topics.by_id(topic.id).map_or(1, |it| it.config.min_insync_replicas);
+        let pinned = self.image.pinned_partitions(topic.id);
+        let partitions = topic.iter().map(|(partition, state)| Partition {
+            pinned: pinned.contains(&partition),
+            ..self.partition(GroupId { topic: topic.id, partition }, state, history)
+        });
+        Topic {
+            name: topic.name.to_string(),
+            wanted_replicas: wanted.and_then(|factor| usize::try_from(factor).ok()),
+            min_insync_replicas: usize::try_from(min_isr).unwrap_or(usize::MAX),
+            partitions: partitions.collect(),
+        }
+    }
+
+    fn replica(&self, id: GroupId, node: NodeId) -> Option<&ReplicaStatus> {
+        self.statuses.get(&node)?.replica(id)
+    }
+
+    fn partition(&self, id: GroupId, state: &PartitionImage, history: &mut History) -> Partition {
+        let mut view = self.parts.leaders.view(id.topic, id.partition, state);
+        let led = view.leader.and_then(|node| self.replica(id, node));
+        if self.purpose == Purpose::Stopping {
+            view.isr.retain(|node| {
+                self.statuses.get(node).is_some_and(|it| it.is_outdated || it.replica(id).is_some())
+                    && led.is_none_or(|leader| !leader.lagging.contains(&node.0))
+            });
+        }
+        let size_on = |node: &NodeId| self.replica(id, *node).map(|replica| replica.size);
+        let reassignment = state.is_reassigning().then(|| {
+            let sent_to = |node: &NodeId| led?.sent.get(&node.0).copied();
+            let copied = state.adding.iter().map(|node| size_on(node).max(sent_to(node)));
+            let own = self.image.balancer_move(id.topic, id.partition);
+            Box::new(Reassignment {
+                adding: ids(&state.adding),
+                removing: ids(&state.removing),
+                reason: own.map(|own| serde_json::from_str(&own.reason).unwrap_or_default()),
+                copied_bytes: copied.min().flatten().unwrap_or(0),
+                progressed_at: self.now,
+            })
+        });
+        let largest = || state.replicas.iter().filter_map(size_on).max();
+        let mut partition = Partition {
+            index: id.partition.0,
+            replicas: ids(&state.replicas),
+            reassignment,
+            leader: view.leader.map(|node| node.0),
+            isr: Some(ids(&view.isr)),
+            size_bytes: led.map(|leader| leader.size).or_else(largest),
+            ..Partition::default()
+        };
+        let epoch = view.leader.and_then(|node| Some(self.image.broker(node)?.registration.epoch));
+        let appended = epoch.zip(led.map(|leader| leader.appended));
+        history.observe_partition(id, &mut partition, appended, &self.settings, self.now);
+        partition
+    }
+}

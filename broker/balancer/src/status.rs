@@ -1,0 +1,214 @@
+//! Measures this node for the balancer, and collects the measurements of all nodes.
+//!
+//! A node reports running totals and keeps nothing between two calls; `history` derives the rates.
+//! Invariant: a hanging disk or a dead peer delays a collection by its timeout at most.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use ottla_balancer::{Disk, Millis};
+use ottla_broker_cluster::{Cluster, NODE_STATUS};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::NodeId;
+use ottla_replication::peer::{AddressBook, Fault, PeerError};
+use ottla_replication::raft::{FollowerProgress, Group, GroupId};
+use serde::{Deserialize, Serialize};
+
+use crate::{Balancer, BalancerParts, millis};
+
+const MEASURE_TIMEOUT: Duration = Duration::from_millis(1_500);
+const CALL_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// Under load a follower always lacks the last few records. Leaders check their followers every second.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(2_500);
+
+/// What a node reports. It is JSON, and readers default the fields that they miss.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeStatus {
+    /// Whether `process.roles` lets it be a metadata voter.
+    pub(crate) may_vote: bool,
+    /// The peers that it hears from.
+    pub(crate) alive: BTreeSet<i32>,
+    pub(crate) backup_age_ms: Option<Millis>,
+    /// The bytes that clients have produced and fetched.
+    pub(crate) traffic: Option<(u64, u64)>,
+    pub(crate) disk: Option<Disk>,
+    /// The replicas that can be read, by topic id and partition. Empty if the measurement timed out.
+    pub(crate) replicas: BTreeMap<u128, BTreeMap<i32, ReplicaStatus>>,
+    /// From the active controller: the nodes that have the committed metadata.
+    pub(crate) metadata_in_sync: Option<BTreeSet<i32>>,
+    /// The node responded, but its release has no balancer.
+    pub(crate) is_outdated: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ReplicaStatus {
+    pub(crate) size: u64,
+    pub(crate) appended: u64,
+    /// From the leader: the followers that lack committed records. The ISR keeps them for a while.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lagging: Vec<i32>,
+    /// From the leader: how much of a snapshot each new replica was sent.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) sent: BTreeMap<i32, u64>,
+}
+
+impl NodeStatus {
+    pub(crate) fn replica(&self, id: GroupId) -> Option<&ReplicaStatus> {
+        self.replicas.get(&id.topic.as_u128())?.get(&id.partition.0)
+    }
+
+    fn replica_mut(&mut self, id: GroupId) -> Option<&mut ReplicaStatus> {
+        self.replicas.get_mut(&id.topic.as_u128())?.get_mut(&id.partition.0)
+    }
+
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    /// The part that needs no disk.
+    fn basic(parts: &BalancerParts) -> Self {
+        let alive = parts.cluster.as_deref().map(live_peers).unwrap_or_default();
+        Self {
+            may_vote: parts.config.get().broker.node.quorum.is_controller,
+            alive: alive.into_iter().map(|node| node.0).collect(),
+            backup_age_ms: parts.backup_age.as_ref().map(|age| millis(age())),
+            ..Self::default()
+        }
+    }
+
+    fn measure(parts: &BalancerParts) -> Self {
+        let mut status = Self::basic(parts);
+        let topics = parts.topics.all();
+        status.traffic = Some((
+            topics.iter().map(|topic| topic.metrics.bytes_in.get()).sum(),
+            topics.iter().map(|topic| topic.metrics.bytes_out.get()).sum(),
+        ));
+        for directory in parts.replicas.directories() {
+            // A hanging disk reports no space.
+            let Some(space) = directory.space.filter(|_| directory.offline.is_none()) else {
+                continue;
+            };
+            let disk = status.disk.get_or_insert_default();
+            disk.total_bytes = disk.total_bytes.saturating_add(space.total);
+            disk.used_bytes =
+                disk.used_bytes.saturating_add(space.total.saturating_sub(space.available));
+            for partition in &directory.partitions {
+                let Some((size, appended)) = partition.size_and_appended_bytes() else { continue };
+                let replica = ReplicaStatus { size, appended, ..ReplicaStatus::default() };
+                let topic = status.replicas.entry(partition.topic_id().as_u128()).or_default();
+                topic.insert(partition.name().partition.0, replica);
+            }
+        }
+        if let Some(cluster) = &parts.cluster {
+            status.add_followers(cluster);
+        }
+        status
+    }
+
+    fn add_followers(&mut self, cluster: &Cluster) {
+        for group in cluster.groups.led() {
+            if let Some(replica) = self.replica_mut(group.id()) {
+                let lagging = group.followers().into_iter().filter(|it| !keeps_up(&group, it));
+                replica.lagging = lagging.map(|follower| follower.replica.node.0).collect();
+            }
+        }
+        for ((id, node), bytes) in cluster.peers.move_throttle().snapshot_bytes() {
+            if let Some(replica) = self.replica_mut(id) {
+                replica.sent.insert(node.0, bytes);
+            }
+        }
+        if cluster.controller().is_local {
+            let is_current = |follower: &FollowerProgress| {
+                let replica = follower.replica;
+                keeps_up(&cluster.metadata, follower)
+                    && cluster.peers.has_directory(replica.node, replica.directory) == Some(true)
+            };
+            // A node with a new disk is listed twice until its vote has moved.
+            let (current, behind): (Vec<_>, Vec<_>) =
+                cluster.metadata.followers().into_iter().partition(is_current);
+            let nodes = current.iter().map(|follower| follower.replica.node);
+            let nodes = nodes.filter(|node| behind.iter().all(|other| other.replica.node != *node));
+            self.metadata_in_sync = Some(nodes.chain([cluster.me]).map(|node| node.0).collect());
+        }
+    }
+}
+
+fn keeps_up(group: &Group, follower: &FollowerProgress) -> bool {
+    follower.caught_up.is_some_and(|at| {
+        follower.matched >= group.partition().high_watermark()
+            || group.now().mono.since(at) < CAUGHT_UP_WITHIN
+    })
+}
+
+fn live_peers(cluster: &Cluster) -> Vec<NodeId> {
+    cluster.addresses.nodes().into_iter().filter(|node| cluster.is_alive(*node)).collect()
+}
+
+/// Whether the peer's release does not know the call.
+pub(crate) fn is_unsupported(error: &PeerError) -> bool {
+    let unsupported = ErrorCode::UnsupportedVersion.code().unsigned_abs();
+    matches!(error, PeerError::Fault(Fault::Control { code, .. }) if *code == unsupported)
+}
+
+async fn peer_status(cluster: &Cluster, node: NodeId) -> Option<(NodeId, Bytes)> {
+    match cluster.peers.call_unless_down(node, NODE_STATUS, Bytes::new(), CALL_TIMEOUT).await {
+        Ok(status) => Some((node, status)),
+        Err(error) if is_unsupported(&error) => {
+            Some((node, NodeStatus { is_outdated: true, ..NodeStatus::default() }.encode()))
+        }
+        Err(error) => {
+            tracing::debug!(%node, %error, "a node did not report its status");
+            None
+        }
+    }
+}
+
+impl Balancer {
+    /// This node's encoded status.
+    pub(crate) async fn local_status(self: &Arc<Self>) -> Bytes {
+        let measured = async {
+            let guard = Arc::clone(&self.measuring).lock_owned().await;
+            let balancer = Arc::clone(self);
+            let measure = move || {
+                let _guard = guard;
+                NodeStatus::measure(&balancer.parts).encode()
+            };
+            self.compute(measure).await
+        };
+        match tokio::time::timeout(MEASURE_TIMEOUT, measured).await {
+            Ok(Ok(status)) => status,
+            _ => NodeStatus::basic(&self.parts).encode(),
+        }
+    }
+
+    /// The encoded status of each node that responds.
+    pub(crate) async fn collect_statuses(self: &Arc<Self>) -> Vec<(NodeId, Bytes)> {
+        let mut calls = Vec::new();
+        if let Some(cluster) = &self.parts.cluster {
+            calls.extend(live_peers(cluster).into_iter().map(|node| peer_status(cluster, node)));
+        }
+        let (own, others) = tokio::join!(self.local_status(), join_all(calls));
+        others.into_iter().flatten().chain([(self.parts.me, own)]).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::model::{PartitionId, Uuid};
+
+    use super::*;
+
+    #[test]
+    fn a_status_with_missing_and_unknown_fields_is_read() {
+        let text = format!(r#"{{"later":1,"replicas":{{"{}":{{"2":{{"size":7}}}}}}}}"#, u128::MAX);
+        let status: NodeStatus = serde_json::from_str(&text).unwrap();
+        let again: NodeStatus = serde_json::from_slice(&status.encode()).unwrap();
+        let id = GroupId { topic: Uuid::from_u128(u128::MAX), partition: PartitionId(2) };
+        assert_eq!(again.replica(id).map(|replica| replica.size), Some(7));
+    }
+}

@@ -1,0 +1,97 @@
+//! The requests that the CLI and the console send to the balancer, and their responses.
+//!
+//! They travel as JSON in a tagged field of DescribeCluster, to any broker. Apache Kafka and earlier releases
+//! ignore the field, so a response without it means that nothing was done. Every request may be repeated.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::BrokerId;
+use crate::may_stop::StopVerdict;
+use crate::plan::Plan;
+use crate::report::Report;
+
+/// The field's tag: "ob". Kafka numbers its own tags from 0.
+pub const TAG: i32 = 0x6f62;
+
+/// An operator's request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum Request {
+    Report,
+    MayStop {
+        broker: BrokerId,
+    },
+    /// Plans the moves that balance the cluster.
+    Preview(Rebalance),
+    /// Plans them and starts them, in any mode.
+    Apply(Rebalance),
+    /// Starts maintenance.
+    Drain {
+        broker: BrokerId,
+    },
+    /// Ends maintenance or cancels a removal.
+    Resume {
+        broker: BrokerId,
+    },
+    /// Starts to remove all of these brokers, or none.
+    Remove {
+        brokers: Vec<BrokerId>,
+    },
+    /// Lets the balancer move partitions that a person placed. No topic, or no partitions, means all.
+    Unpin {
+        topic: Option<String>,
+        partitions: Vec<i32>,
+    },
+    /// A request of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+impl Request {
+    /// Whether the permission to describe the cluster is enough. Other requests need that to alter it.
+    #[must_use]
+    pub const fn is_read_only(&self) -> bool {
+        matches!(self, Self::Report | Self::MayStop { .. } | Self::Preview(_))
+    }
+}
+
+/// The scope of a rebalance that an operator asks for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rebalance {
+    /// Empty means all.
+    pub topics: Vec<String>,
+    /// These brokers end up without replicas.
+    pub exclude_brokers: Vec<BrokerId>,
+    /// Whether partitions that a person placed may move too. They stay pinned.
+    pub include_pinned: bool,
+}
+
+/// The response to a [`Request`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum Response {
+    Report(Report),
+    MayStop(StopVerdict),
+    /// The steps that were planned or started, and the number of others, whose topics the caller may not see.
+    Plan {
+        plan: Plan,
+        hidden: usize,
+    },
+    Done,
+    /// The brokers are leaving, except those that are not, or no longer, registered.
+    Removing {
+        not_registered: Vec<BrokerId>,
+    },
+    Unpinned {
+        partitions: usize,
+    },
+    /// A Kafka error code, and a message with the cause and the fix.
+    Refused {
+        code: i16,
+        message: String,
+    },
+    /// The controller or a running broker has a release that does not know the request. Nothing was done.
+    #[serde(other)]
+    Unsupported,
+}
