@@ -86,11 +86,13 @@ impl Json {
             Self::Array(items) => {
                 write_list(f, ['[', ']'], items, depth, |f, item| item.write(f, depth + 1))
             }
-            Self::Object(members) => write_list(f, ['{', '}'], members, depth, |f, (key, value)| {
-                write_string(f, key)?;
-                f.write_str(if f.alternate() { ": " } else { ":" })?;
-                value.write(f, depth + 1)
-            }),
+            Self::Object(members) => {
+                write_list(f, ['{', '}'], members, depth, |f, (key, value)| {
+                    write_string(f, key)?;
+                    f.write_str(if f.alternate() { ": " } else { ":" })?;
+                    value.write(f, depth + 1)
+                })
+            }
         }
     }
 }
@@ -204,7 +206,9 @@ impl Parser<'_> {
         let mut strings =
             serde_json::Deserializer::from_str(&self.text[self.position..]).into_iter::<String>();
         let Some(Ok(string)) = strings.next() else {
-            return Err(self.error("the string is unclosed, or has a bad escape or control character"));
+            return Err(
+                self.error("the string is unclosed, or has a bad escape or control character")
+            );
         };
         self.position += strings.byte_offset();
         Ok(string)

@@ -8,6 +8,7 @@
 //! and [`limits`] bounds the size, depth and work of every call.
 
 mod avro;
+mod datetime;
 mod error;
 mod json;
 mod json_schema;
