@@ -9,6 +9,15 @@ pub const IMPORTS: usize = 1_000;
 /// The most text in a schema and all its references together.
 pub const SCHEMA_BYTES_WITH_IMPORTS: usize = 16 << 20;
 
+/// The longest name, namespace or symbol in an Avro schema.
+pub const AVRO_NAME_BYTES: usize = 1_000;
+
+/// The most digits of an Avro decimal that is encoded from a number. Much longer ones are decoded as bytes.
+pub const AVRO_DECIMAL_DIGITS: usize = 1_000;
+
+/// The most steps for matching the defaults of one Avro schema against their types.
+pub const AVRO_DEFAULT_STEPS: u64 = 1_000_000;
+
 /// The deepest nesting in a JSON document. One level of an Avro record takes up to four.
 pub const JSON_DEPTH: usize = 256;
 

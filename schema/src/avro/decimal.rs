@@ -1,0 +1,91 @@
+//! [`Decimal`]: converts between a number's text and its unscaled value in big-endian two's complement.
+
+use std::iter;
+
+use crate::limits::AVRO_DECIMAL_DIGITS;
+
+/// The conversion takes quadratic time. A byte holds more than two digits.
+pub(super) const BYTES_MAX: usize = AVRO_DECIMAL_DIGITS / 2;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Decimal {
+    pub(super) precision: usize,
+    pub(super) scale: usize,
+}
+
+impl Decimal {
+    /// `None` if there are no bytes, or too many.
+    pub(super) fn format(self, bytes: &[u8]) -> Option<String> {
+        let is_negative = *bytes.first().filter(|_| bytes.len() <= BYTES_MAX)? >= 0x80;
+        let mut magnitude = bytes.to_vec();
+        if is_negative {
+            negate(&mut magnitude);
+        }
+        let mut digits = String::new();
+        while let Some(start) = magnitude.iter().position(|byte| *byte != 0) {
+            let remainder = divide(&mut magnitude[start..], 10_u64.pow(16));
+            digits = format!("{remainder:016}{digits}");
+        }
+        let mut text = format!("{:0>1$}", digits.trim_start_matches('0'), self.scale + 1);
+        if self.scale > 0 {
+            text.insert(text.len() - self.scale, '.');
+        }
+        Some(if is_negative { format!("-{text}") } else { text })
+    }
+
+    /// Gives `size` bytes, or as few as possible. `None` unless `text` is a number that fits exactly.
+    pub(super) fn parse(self, text: &str, size: Option<usize>) -> Option<Vec<u8>> {
+        let digits = self.unscaled_digits(text.strip_prefix('-').unwrap_or(text))?;
+        let length = size.unwrap_or(digits.len() / 2 + 1).min(BYTES_MAX);
+        let mut bytes = vec![0; length];
+        for digit in digits.bytes() {
+            let mut carry = u16::from(digit - b'0');
+            for byte in bytes.iter_mut().rev() {
+                carry += u16::from(*byte) * 10;
+                (*byte, carry) = (carry as u8, carry >> 8);
+            }
+        }
+        if text.starts_with('-') {
+            negate(&mut bytes);
+        }
+        while size.is_none() && matches!(bytes[..], [0, ..0x80, ..] | [0xff, 0x80..=0xff, ..]) {
+            bytes.remove(0);
+        }
+        size.is_none_or(|size| size == length).then_some(bytes)
+    }
+
+    fn unscaled_digits(self, text: &str) -> Option<String> {
+        let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let exponent = i64::from(exponent.parse::<i32>().ok()?);
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let written = [whole, fraction].concat();
+        if written.is_empty() || !written.bytes().all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        let significant = written.trim_matches('0');
+        if significant.is_empty() {
+            return Some(String::new());
+        }
+        let end = written.trim_end_matches('0').len();
+        let zeros =
+            usize::try_from((whole.len() + self.scale) as i64 + exponent - end as i64).ok()?;
+        (significant.len() + zeros <= self.precision)
+            .then(|| significant.chars().chain(iter::repeat_n('0', zeros)).collect())
+    }
+}
+
+fn negate(bytes: &mut [u8]) {
+    let mut carry = true;
+    for byte in bytes.iter_mut().rev() {
+        (*byte, carry) = (!*byte).overflowing_add(carry.into());
+    }
+}
+
+/// Divides in place and returns the remainder.
+fn divide(bytes: &mut [u8], divisor: u64) -> u64 {
+    bytes.iter_mut().fold(0, |remainder, byte| {
+        let dividend = (remainder << 8) | u64::from(*byte);
+        *byte = (dividend / divisor) as u8;
+        dividend % divisor
+    })
+}

@@ -1,0 +1,84 @@
+//! Checks a payload against its schema. It runs for every produced record, and allocates only for an error.
+//!
+//! A logical type is checked as its underlying type.
+
+use super::binary::{Reader, deeper};
+use super::model::{Kind, Model, Record, TypeId};
+use crate::error::PayloadError;
+
+pub(super) fn validate(model: &Model, payload: &[u8]) -> Result<(), PayloadError> {
+    let mut reader = Reader::new(payload);
+    value(model, &mut reader, model.root, 0)?;
+    reader.finish()
+}
+
+/// Inlined into the loops below, so that a scalar or an optional scalar costs no call.
+#[inline(always)]
+fn value(
+    model: &Model,
+    reader: &mut Reader<'_>,
+    mut id: TypeId,
+    depth: usize,
+) -> Result<(), PayloadError> {
+    loop {
+        return match &model[id].kind {
+            Kind::Union(branches) => {
+                id = *reader.choice(branches, "union index")?;
+                continue;
+            }
+            Kind::Null => Ok(()),
+            Kind::Boolean => reader.boolean().map(drop),
+            Kind::Int => reader.int().map(drop),
+            Kind::Long => reader.long().map(drop),
+            Kind::Float => reader.take(4).map(drop),
+            Kind::Double => reader.take(8).map(drop),
+            Kind::Bytes => reader.bytes().map(drop),
+            Kind::String => reader.string_bytes().map(drop),
+            Kind::Fixed(size) => reader.take(*size).map(drop),
+            Kind::Enum(of) => reader.choice(&of.symbols, "enum index").map(drop),
+            Kind::Array(items) => array(model, reader, *items, deeper(depth)?),
+            Kind::Map(values) => map(model, reader, *values, deeper(depth)?),
+            Kind::Record(of) => record(model, reader, of, deeper(depth)?),
+        };
+    }
+}
+
+#[inline(never)]
+fn record(
+    model: &Model,
+    reader: &mut Reader<'_>,
+    of: &Record,
+    depth: usize,
+) -> Result<(), PayloadError> {
+    reader.budget.spend(of.fields.len())?;
+    for field in &of.fields {
+        value(model, reader, field.type_id, depth).map_err(|error| error.in_field(&field.name))?;
+    }
+    Ok(())
+}
+
+#[inline(never)]
+fn array(
+    model: &Model,
+    reader: &mut Reader<'_>,
+    items: TypeId,
+    depth: usize,
+) -> Result<(), PayloadError> {
+    reader.blocks(|reader, index| {
+        value(model, reader, items, depth).map_err(|error| error.at_index(index))
+    })
+}
+
+#[inline(never)]
+fn map(
+    model: &Model,
+    reader: &mut Reader<'_>,
+    values: TypeId,
+    depth: usize,
+) -> Result<(), PayloadError> {
+    reader.blocks(|reader, _| {
+        let key = reader.string_bytes()?;
+        value(model, reader, values, depth)
+            .map_err(|error| error.in_field(&String::from_utf8_lossy(key)))
+    })
+}
