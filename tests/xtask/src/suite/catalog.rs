@@ -208,6 +208,13 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/differential/run", Broker::StartCommand),
     },
     Step {
+        name: "avro-oracle",
+        about: "random Avro schemas and payloads, compared with Apache Avro's Java library",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/schemas/avro-oracle", Broker::None),
+    },
+    Step {
         name: "racks",
         about: "consumers that read from the replica in their rack",
         suite: Suite::Slow,
