@@ -1,0 +1,9 @@
+//! Fuzz target for parsing, printing and comparing schemas. The property is in `schema_entry.rs`.
+
+#![no_main]
+
+#[path = "../schema_entry.rs"]
+#[allow(dead_code, reason = "each target uses its own half")]
+mod entry;
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| entry::schemas(data));
