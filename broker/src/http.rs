@@ -4,8 +4,6 @@
 //! a small connection limit. It changes no state itself: the console sends Kafka requests as its users.
 //! Invariant: health checks get a response however many or slow the other clients are.
 
-mod write_timeout;
-
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::{self, Write as _};
@@ -33,12 +31,12 @@ use ottla_console::{Body, Console, HttpPeer};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
-use write_timeout::WriteTimeout;
 
 use crate::access_control::AccessControl;
 use crate::metrics::{Format, GroupLag, Scraper, quality};
 use crate::platform::clock::Clock;
 use crate::platform::stop::StopSignal;
+use crate::platform::write_timeout::WriteTimeout;
 use crate::services::Services;
 use crate::startup::StartupProgress;
 

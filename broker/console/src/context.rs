@@ -5,13 +5,14 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use ottla_platform::keyed_lock::KeyedLock;
+
 use crate::budget::RecordBudget;
 use crate::client::KafkaClient;
 use crate::connection_limit::ConnectionLimit;
 use crate::error::ConsoleError;
 use crate::history::CommitHistory;
 use crate::host::Host;
-use crate::keyed_lock::KeyedLock;
 use crate::sample::Sample;
 use crate::sampler::Sampler;
 

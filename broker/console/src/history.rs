@@ -17,6 +17,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, MetadataRequest, TopicName};
 use ottla_coordinator::group::{OffsetValue, RecordKey};
 use ottla_coordinator::shard::partition_for;
+use ottla_platform::keyed_lock::KeyedLock;
 use ottla_protocol::model::MonoTime;
 use ottla_protocol::records::BatchIter;
 use parking_lot::Mutex;
@@ -25,7 +26,6 @@ use tokio::sync::Semaphore;
 use crate::budget::RecordBudget;
 use crate::client::{DEBUG_REPLICA_ID, KafkaClient, text};
 use crate::error::{self, ConsoleError};
-use crate::keyed_lock::KeyedLock;
 use crate::offsets::offsets_at;
 use crate::sample::{OFFSETS_TOPIC, Partition, Topic, TopicPartition};
 

@@ -22,6 +22,7 @@ use hyper::header::{
 };
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use ottla_platform::sign_in_delay::{SignInDelay, truncate_name};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -34,7 +35,6 @@ use crate::live::{LiveUpdates, SessionCheck};
 use crate::origin::{RequestOrigin, client_address};
 use crate::queries::{self, parse_args};
 use crate::sessions::Sessions;
-use crate::sign_in_delay::{SignInDelay, truncate_name};
 use crate::{export, records};
 
 /// The console's base path. A proxy may add any prefix, because every URL in the page is relative.

@@ -3,17 +3,17 @@
 //! Counts failed logins by client address and by user name, and delays further attempts accordingly.
 //!
 //! An attempt is never rejected. Behind a proxy all clients share an address, and any client can send any
-//! name, so a lockout would let an attacker keep a user out. Attempts wait in order of arrival instead: the
-//! HTTP port has a few dozen connections, so the right password is checked within a minute during any attack.
+//! name, so a lockout would let an attacker keep a user out. Attempts wait in order of arrival instead, so
+//! the right password waits at most a second for each connection that is guessing at its name or address.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use ottla_platform::clock::Clock;
 use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
 
+use crate::clock::Clock;
 use crate::keyed_lock::KeyedLock;
 
 /// Failures that cause no delay, to allow for typing mistakes.
@@ -34,7 +34,7 @@ enum Source {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct SignInDelay {
+pub struct SignInDelay {
     /// The number of failures, and the time of the last one.
     failures: Mutex<BTreeMap<Source, (u32, MonoTime)>>,
     queues: KeyedLock<Source>,
@@ -43,9 +43,9 @@ pub(crate) struct SignInDelay {
 /// An attempt that has waited. It counts as failed until [`SignInDelay::succeeded`] is called, so parallel
 /// and abandoned attempts count too.
 #[derive(Debug)]
-pub(crate) struct Attempt(Vec<Source>);
+pub struct Attempt(Vec<Source>);
 
-pub(crate) fn truncate_name(name: &str) -> String {
+pub fn truncate_name(name: &str) -> String {
     name.chars().take(NAME_CHARS_MAX).collect()
 }
 
@@ -64,7 +64,7 @@ fn delay_after(failures: u32) -> Duration {
 
 impl SignInDelay {
     /// Waits until this attempt may be checked. Tokens and keys have an empty name.
-    pub(crate) async fn wait(&self, clock: &Clock, address: IpAddr, name: &str) -> Attempt {
+    pub async fn wait(&self, clock: &Clock, address: IpAddr, name: &str) -> Attempt {
         let mut sources = vec![Source::Address(network_of(address))];
         sources.extend((!name.is_empty()).then(|| Source::Name(truncate_name(name))));
         // Always lock the address first, so that two attempts cannot deadlock.
@@ -101,7 +101,7 @@ impl SignInDelay {
 
     /// Removes only this attempt from the counts: logging in to a valid account must not reset the count of
     /// guesses at other accounts.
-    pub(crate) fn succeeded(&self, Attempt(sources): Attempt) {
+    pub fn succeeded(&self, Attempt(sources): Attempt) {
         let mut failures = self.failures.lock();
         for source in sources {
             if let Some((count, _)) = failures.get_mut(&source) {
@@ -116,9 +116,9 @@ mod tests {
     use std::sync::Arc;
 
     use futures_util::FutureExt as _;
-    use ottla_platform::clock::ManualClock;
 
     use super::*;
+    use crate::clock::ManualClock;
 
     fn clocks() -> (Arc<ManualClock>, Clock) {
         let manual = Arc::new(ManualClock::default());

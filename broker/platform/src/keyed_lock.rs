@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 #[derive(Debug)]
-pub(crate) struct KeyedLock<K>(Mutex<BTreeMap<K, Arc<tokio::sync::Mutex<()>>>>);
+pub struct KeyedLock<K>(Mutex<BTreeMap<K, Arc<tokio::sync::Mutex<()>>>>);
 
 impl<K> Default for KeyedLock<K> {
     fn default() -> Self {
@@ -19,7 +19,7 @@ impl<K> Default for KeyedLock<K> {
 
 impl<K: Ord> KeyedLock<K> {
     /// Locks a key until the returned guard is dropped.
-    pub(crate) async fn lock(&self, key: K) -> OwnedMutexGuard<()> {
+    pub async fn lock(&self, key: K) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.0.lock();
             // Remove the locks that are no longer in use.

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::platform::clock::{Clock, Sleep};
+use crate::clock::{Clock, Sleep};
 
 /// How long a write may make no progress.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) struct WriteTimeout<S> {
+pub struct WriteTimeout<S> {
     stream: S,
     clock: Clock,
     /// Set while a write is blocked.
@@ -31,7 +31,7 @@ impl<S> fmt::Debug for WriteTimeout<S> {
 }
 
 impl<S> WriteTimeout<S> {
-    pub(super) fn new(stream: S, clock: Clock) -> Self {
+    pub fn new(stream: S, clock: Clock) -> Self {
         Self { stream, clock, timer: None }
     }
 
@@ -100,7 +100,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::platform::clock::ManualClock;
+    use crate::clock::ManualClock;
     use std::sync::Arc;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
