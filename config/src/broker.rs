@@ -21,6 +21,7 @@ use crate::key::Scope;
 use crate::layers::{ConfigLayers, Values};
 use crate::listener::{Listener, Listeners};
 use crate::quorum::QuorumConfig;
+use crate::schema_registry::RegistryConfig;
 use crate::secret::RedactedValues;
 use crate::security::SecurityConfig;
 use crate::share_groups::ShareConfig;
@@ -29,6 +30,7 @@ use crate::topic::TopicConfig;
 use crate::typed::{TypedValues, millis_limit};
 use crate::units::ByteSize;
 
+pub use crate::http_listener::HttpListener;
 pub use streams::StreamsProtocolConfig;
 
 /// All settings of a broker.
@@ -40,6 +42,8 @@ pub struct BrokerConfig {
     pub http: Option<HttpListener>,
     pub console: ConsoleConfig,
     pub balance: BalanceConfig,
+    /// Set if this broker has a schema registry listener.
+    pub schema_registry: Option<RegistryConfig>,
     pub fetch: FetchConfig,
     pub log: LogConfig,
     pub topics: TopicsConfig,
@@ -124,15 +128,6 @@ pub struct ConnectionsConfig {
 pub struct ListenerLimits {
     pub connections_max: u32,
     pub connection_rate_max: u32,
-}
-
-/// The bind address of the HTTP listener.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HttpListener {
-    /// A host name, or an IP address without brackets; empty binds all interfaces.
-    pub host: String,
-    /// 0 picks a free port.
-    pub port: u16,
 }
 
 /// Limits on read requests.
@@ -251,12 +246,15 @@ impl BrokerConfig {
         validate::check_values(&effective)?;
         let typed = TypedValues::new(Scope::Broker, &effective);
         let listeners = Listeners::from_typed(typed)?;
+        let node = NodeConfig::from_typed(typed)?;
+        let security = SecurityConfig::from_typed(typed, &listeners.listeners)?;
         let config = Self {
-            node: NodeConfig::from_typed(typed)?,
-            security: SecurityConfig::from_typed(typed, &listeners.listeners)?,
+            node,
+            schema_registry: RegistryConfig::from_typed(typed, &listeners, &security)?,
+            security,
             connections: ConnectionsConfig::from_typed(typed, &listeners.listeners)?,
             listeners,
-            http: HttpListener::parse(&typed.text("ottla.http.listener")?)?,
+            http: HttpListener::parse("ottla.http.listener", &typed.text("ottla.http.listener")?)?,
             console: ConsoleConfig::from_typed(typed)?,
             balance: BalanceConfig::from_typed(typed)?,
             fetch: FetchConfig {
@@ -410,25 +408,6 @@ fn per_ip_overrides(text: &str) -> Result<BTreeMap<String, u32>, ConfigError> {
         overrides.insert(host, count);
     }
     Ok(overrides)
-}
-
-impl HttpListener {
-    /// Parses `host:port`; an empty string disables the listener.
-    fn parse(text: &str) -> Result<Option<Self>, ConfigError> {
-        let reject = |reason: &str| Err(ConfigError::invalid("ottla.http.listener", text, reason));
-        if text.is_empty() {
-            return Ok(None);
-        }
-        // `SecurityConfig` handles the TLS that `https://` enables.
-        let bare = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
-        let address = bare.unwrap_or(text);
-        let Some((host, port)) = address.rsplit_once(':') else {
-            return reject("write it as host:port, or leave it empty to switch the HTTP port off");
-        };
-        let Ok(port) = port.parse() else { return reject("the port is not from 0 to 65535") };
-        let host = host.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(host);
-        Ok(Some(Self { host: host.to_owned(), port }))
-    }
 }
 
 impl LogConfig {

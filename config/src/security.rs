@@ -21,6 +21,8 @@ const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Standard
 const PEM: &str = "PEM";
 /// The listener name of the HTTP port, for per-listener overrides and lookups.
 pub const HTTP: &str = "HTTP";
+/// The listener name of the schema registry, likewise.
+pub const REGISTRY: &str = "REGISTRY";
 /// The key that names the file with the cluster secret, with which brokers authenticate each other.
 const CLUSTER_SECRET: &str = "ottla.cluster.secret.file";
 const SECRET_REQUIRED: &str = "ottla.cluster.secret.required";
@@ -205,7 +207,16 @@ impl SecurityConfig {
         if typed.text("ottla.http.listener")?.starts_with("https://")
             && listeners.iter().all(|listener| listener.name != HTTP)
         {
-            by_listener.push((HTTP.to_owned(), ListenerSecurity::for_http(typed)?));
+            by_listener.push((HTTP.to_owned(), ListenerSecurity::for_http(typed, HTTP)?));
+        }
+        if typed.text("ottla.schema.registry.listener")?.starts_with("https://") {
+            if listeners.iter().any(|listener| listener.name == REGISTRY) {
+                return reject(format!(
+                    "the schema registry's TLS uses the listener name {REGISTRY}: \
+                     rename it in listeners"
+                ));
+            }
+            by_listener.push((REGISTRY.to_owned(), ListenerSecurity::for_http(typed, REGISTRY)?));
         }
         Ok(Self {
             listeners: by_listener,
@@ -324,10 +335,10 @@ impl ListenerSecurity {
         Self { tls: self.tls.clone(), sasl: Some(sasl) }
     }
 
-    /// The settings of the HTTP listener. Metrics scrapers need no client certificate unless this listener
+    /// The settings of an HTTP listener. Its clients need no certificate unless this listener
     /// overrides `ssl.client.auth`.
-    fn for_http(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
-        let prefixes = vec![format!("listener.name.{}.", HTTP.to_lowercase())];
+    fn for_http(typed: TypedValues<'_>, name: &str) -> Result<Self, ConfigError> {
+        let prefixes = vec![format!("listener.name.{}.", name.to_lowercase())];
         let settings = ListenerSettings { typed, prefixes };
         let mut tls = TlsConfig::from_settings(&settings)?;
         if !settings.is_overridden("ssl.client.auth") {

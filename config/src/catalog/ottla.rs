@@ -136,6 +136,39 @@ pub(super) const KEYS: &[ConfigKey] = &[
          they are sent after a tenth of this time. 0 sends every append to all followers \
          immediately.",
     ),
+    broker("ottla.schema.registry.allow.anonymous", Boolean).default("false").used(
+        "Lets clients without credentials use the schema registry, as `User:ANONYMOUS`, although \
+         a Kafka listener requires authentication.",
+    ),
+    broker("ottla.schema.registry.allowed.hosts", List).default("").used(
+        "Host names that the schema registry accepts in the `Origin` and `Host` headers, which it \
+         checks to keep web pages out. Needed for some reverse proxies and web interfaces.",
+    ),
+    broker("ottla.schema.registry.listener", String).default("").used(
+        "Address of the built-in schema registry, such as `0.0.0.0:8081`; empty disables it. The \
+         prefix `https://` enables TLS, configured by the `ssl.` keys or their \
+         `listener.name.registry.` overrides. `ottla dev` turns it on.",
+    ),
+    broker("ottla.schema.registry.max.connections", Int).default("10000").at_least(1).used(
+        "Maximum number of connections to the schema registry on this broker; one more closes \
+         the least recently used.",
+    ),
+    broker("ottla.schema.registry.port.fallback", Boolean).default("false").used(
+        "Whether the schema registry takes a free port if its own is in use. `ottla dev` sets it \
+         unless a port is given.",
+    ),
+    broker("ottla.schema.registry.sasl.listener", String).default("").used(
+        "Kafka listener whose SASL settings check the passwords and tokens of schema registry \
+         clients; empty uses the first client listener with SASL.",
+    ),
+    broker("ottla.schema.registry.takeover", String)
+        .default("start")
+        .one_of(&["start", "first-write"])
+        .used(
+            "When the topic `_schemas` becomes read-only for Kafka clients, including other \
+             registries: at the built-in registry's `start`, or at its `first-write`, as in \
+             `ottla dev`.",
+        ),
     topic("ottla.durability", String)
         .default("fsync")
         .one_of(DURABILITY)

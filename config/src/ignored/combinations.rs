@@ -109,6 +109,10 @@ fn is_https(values: &Values) -> bool {
     values.get("ottla.http.listener").is_some_and(|it| it.starts_with("https://"))
 }
 
+fn is_registry_https(values: &Values) -> bool {
+    values.get("ottla.schema.registry.listener").is_some_and(|it| it.starts_with("https://"))
+}
+
 /// The encryption and authentication keys that are set but that no listener uses, each with the reason.
 fn unused_protections(listeners: &Listeners, values: &Values) -> Vec<(&'static str, &'static str)> {
     const KEY_STORE: &str = "ssl.keystore.location";
@@ -116,7 +120,7 @@ fn unused_protections(listeners: &Listeners, values: &Values) -> Vec<(&'static s
     let uses_tls = listeners.listeners.iter().any(has_tls);
     let uses_sasl = listeners.listeners.iter().any(has_sasl);
     let mut found = Vec::new();
-    if is_set(values, KEY_STORE) && !uses_tls && !is_https(values) {
+    if is_set(values, KEY_STORE) && !uses_tls && !is_https(values) && !is_registry_https(values) {
         found.push((KEY_STORE, "no listener uses SSL or SASL_SSL, so nothing is encrypted."));
     }
     if is_set(values, MECHANISMS) && !uses_sasl {
@@ -173,6 +177,9 @@ fn unused_override(
             prefix.to_lowercase(),
             key.name
         ));
+    }
+    if written == "registry" && is_registry_https(values) && is_tls {
+        return None;
     }
     if written == "http" && is_https(values) && is_tls {
         return None;
