@@ -182,6 +182,11 @@ impl AccessControl {
         self.authenticators.get(listener).cloned()
     }
 
+    /// Every authenticator, by listener name.
+    pub(crate) fn authenticators(&self) -> BTreeMap<String, Arc<Authenticator>> {
+        self.authenticators.clone()
+    }
+
     pub(crate) const fn authorizer(&self) -> Option<&Arc<Authorizer>> {
         self.authorizer.as_ref()
     }

@@ -81,6 +81,7 @@ mod renew_delegation_token;
 mod routing;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod schemas_topic;
 mod share_acknowledge;
 mod share_fetch;
 mod share_group_describe;

@@ -18,7 +18,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_authorization::{Audit, AuditEvent};
 use ottla_config::audit::AuditConfig;
+use ottla_config::security::REGISTRY;
 use ottla_protocol::model::NodeId;
+use ottla_registry_server::{AuditSink, Caller};
 use ottla_security::Principal;
 use ottla_security::acl::AccessRequest;
 use tokio::sync::mpsc;
@@ -122,5 +124,25 @@ impl Audit for DecisionLogger {
 
     fn includes_super_users(&self) -> bool {
         self.0.as_ref().is_some_and(|audit_log| audit_log.logs_allowed())
+    }
+}
+
+impl AuditSink for DecisionLogger {
+    fn record_login(&self, address: IpAddr, result: Result<&Principal, String>) {
+        if let Some(audit_log) = &self.0 {
+            audit_log.record_login(address, REGISTRY, result);
+        }
+    }
+
+    fn record_request(&self, caller: &Caller, event: &ottla_registry::Audit) {
+        let allowed = line::is_allowed(event);
+        if !allowed {
+            let (principal, host, operation) = (&caller.principal, caller.address, event.action);
+            let subject = event.subject.as_deref().map(line::truncate_name);
+            tracing::info!(target: "audit", %principal, %host, operation, subject, "denied");
+        }
+        if let Some(audit_log) = self.0.as_ref().filter(|log| !allowed || log.logs_allowed()) {
+            audit_log.note(audit_log.line_builder().schema(caller, event));
+        }
     }
 }

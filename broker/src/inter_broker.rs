@@ -55,6 +55,15 @@ impl RequestHandler for Services {
         Arc::clone(&self.balancer).serve(kind, body)
     }
 
+    fn handle_registry_call(self: Arc<Self>, call: Bytes) -> ResponseFuture {
+        Box::pin(async move {
+            let reply = self.registry.serve_peer(call).await;
+            reply.ok_or_else(|| {
+                control_error(ErrorCode::UnsupportedVersion, "unknown registry call")
+            })
+        })
+    }
+
     fn serve_client(
         self: Arc<Self>,
         listener: Arc<BoundListener>,

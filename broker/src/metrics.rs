@@ -13,6 +13,7 @@ mod partitions;
 mod process;
 mod quorum;
 mod rate_window;
+mod schema_registry;
 mod tiered_storage;
 
 use std::time::Duration;
@@ -57,6 +58,7 @@ impl Scraper {
         encode_broker(&mut out, services);
         partitions::encode(&mut out, services);
         tiered_storage::encode(&mut out, services);
+        schema_registry::encode(&mut out, services);
         backup::encode(&mut out, services);
         self.quorum.encode(&mut out, services);
         lag.encode(&mut out);

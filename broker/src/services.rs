@@ -12,6 +12,7 @@ use ottla_backup::{BackupWriter, Restorer};
 use ottla_broker_balancer::Balancer;
 use ottla_faults::Faults;
 use ottla_protocol::model::{NodeId, Uuid};
+use ottla_registry_server::Registry;
 use ottla_replication::replicas::Replicas;
 
 use crate::access_control::AccessControl;
@@ -85,6 +86,7 @@ pub(crate) struct Services {
     pub share_partitions: Arc<SharePartitionManager>,
     pub verification: PartitionVerifier,
     pub producer_ids: ProducerIds,
+    pub(crate) registry: Arc<Registry>,
     pub(crate) tiered_storage: Arc<TieredStorage>,
     pub(crate) fetch_sessions: FetchSessions,
     /// Ends long polls at shutdown, so that they do not delay the drain.

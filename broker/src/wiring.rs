@@ -29,6 +29,7 @@ use ottla_coordinator::metadata::MetadataImage;
 use ottla_faults::Faults;
 use ottla_object_store::{ObjectStore, StoreError};
 use ottla_protocol::model::NodeId;
+use ottla_registry_server::Registry;
 use ottla_replication::movable::movable;
 use ottla_replication::replicas::OpenError;
 use ottla_storage::fs::FileSystem;
@@ -40,7 +41,8 @@ use tokio::task::JoinSet;
 use self::bootstrap::{join, open_logs, registration};
 use self::layers::{BaseLayer, Layers};
 use self::listeners::{
-    advertised, bind_all, bind_http, endpoints, gateways, is_for_peers, local_peer_address,
+    advertised, bind_all, bind_http, bind_registry, endpoints, gateways, is_for_peers,
+    local_peer_address,
 };
 use self::preflight::Preflight;
 pub use self::preflight::check;
@@ -166,6 +168,8 @@ pub struct Broker {
     services: Arc<Services>,
     addresses: Vec<(Arc<str>, SocketAddr)>,
     http: Option<SocketAddr>,
+    /// The address of the schema registry's listener.
+    registry: Option<SocketAddr>,
     /// Set if the console is enabled.
     console: Option<Arc<ottla_console::Console>>,
     stop: StopTrigger,
@@ -259,6 +263,7 @@ impl Broker {
             Preflight::run(&configuration.broker, &machine, (&fs, &dirs), store)?;
         let listeners = bind_all(&host, &configuration.broker).await?;
         let socket = bind_http(&host, &configuration.broker)?;
+        let registry_port = bind_registry(&host, &configuration.broker).await?;
         let gateways = gateways(&host, &configuration.broker, &listeners);
         let ((stop, stopping), mut tasks) = (StopTrigger::new(), JoinSet::new());
         let startup = StartupProgress::new("its log directories");
@@ -300,13 +305,40 @@ impl Broker {
         let tier = tier.map(|tier| tier.open(&config, &machine, &replicas)).transpose()?;
         let base = BaseLayer { node_id, config, host, clock, random, metrics, stopping };
         let cluster = member.as_ref().map(|member| Arc::clone(&member.cluster));
-        let layers = Layers::new(base, (replicas, metadata), cluster, tier);
+        let layers = Layers::new(base, (replicas, metadata), cluster, tier, &access);
         let services = services(&layers, (endpoints, access), faults, options.log_filter);
         let (joined, early) = join(&layers, &services, member, broker, &mut tasks).await;
-        let (console, halted, membership) = (None, watch::channel(None).1, None);
-        let broker = Self { services, addresses, http, console, stop, tasks, halted, membership };
+        let broker = Self::new(services, addresses, http, stop, tasks);
         ports.extend(listeners);
-        Ok(broker.serve_if_joined(joined, early, layers, ports).await?.with_console(&startup))
+        let broker = broker.serve_if_joined(joined, early, layers, ports).await?;
+        Ok(broker.with_registry(registry_port).with_console(&startup))
+    }
+
+    fn new(
+        services: Arc<Services>,
+        addresses: Vec<(Arc<str>, SocketAddr)>,
+        http: Option<SocketAddr>,
+        stop: StopTrigger,
+        tasks: JoinSet<()>,
+    ) -> Self {
+        let (registry, console, halted, membership) = (None, None, watch::channel(None).1, None);
+        Self { services, addresses, http, registry, console, stop, tasks, halted, membership }
+    }
+
+    /// Starts the schema registry. A broker without its listener takes part too, if another broker has one.
+    fn with_registry(mut self, listener: Option<BoundListener>) -> Self {
+        let registry = Arc::clone(&self.services.registry);
+        self.tasks.spawn(movable(Arc::clone(&registry).run()));
+        if let Some(listener) = listener {
+            self.registry = Some(listener.address);
+            let authenticators = self.services.access.authenticators();
+            self.tasks.spawn(movable(ottla_registry_server::http::serve(
+                listener,
+                registry,
+                authenticators,
+            )));
+        }
+        self
     }
 
     /// Marks startup as finished, and opens the console if it is enabled.
@@ -429,6 +461,20 @@ impl Broker {
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http
+    }
+
+    /// The URL of this broker's schema registry listener, for clients on this machine.
+    #[must_use]
+    pub fn schema_registry_url(&self) -> Option<String> {
+        let is_tls = self.services.configuration().broker.schema_registry.as_ref()?.is_tls;
+        let scheme = if is_tls { "https" } else { "http" };
+        Some(format!("{scheme}://{}", reachable(self.registry?)))
+    }
+
+    /// The schema registry, for use within this process.
+    #[must_use]
+    pub fn schema_registry(&self) -> &Arc<Registry> {
+        &self.services.registry
     }
 
     /// Lets viewers on this machine into the console without a key, where there are no users. Only for
@@ -623,6 +669,7 @@ fn services(
         verification: layers.verification(),
         catch_up: CatchUp::default(),
         producer_ids: ProducerIds::default(),
+        registry: Arc::clone(&layers.registry),
         tiered_storage: Arc::clone(&layers.tiered_storage),
         fetch_sessions: fetch_sessions(config),
         stopping: base.stopping.clone(),

@@ -17,7 +17,7 @@ use crate::leaders::Leaders;
 use crate::request_handler::{RequestHandler, ResponseFuture, control_error};
 use crate::{
     BALANCER_REQUEST, BROKER_REQUEST, COMMAND, Cluster, FORWARD, NODE_STATUS, REPLICA_STATUS,
-    TRANSFER, groups, unclean_election,
+    SCHEMA_REGISTRY, TRANSFER, groups, unclean_election,
 };
 
 /// The handlers of control calls. The references are weak, because the peer links hold them and must not keep
@@ -82,6 +82,7 @@ impl ControlHandlers {
         Some(Box::pin(async move {
             match kind {
                 BROKER_REQUEST => requests.handle_request(from, body).await,
+                SCHEMA_REGISTRY => requests.handle_registry_call(body).await,
                 FORWARD => requests.handle_forwarded(body).await,
                 NODE_STATUS | BALANCER_REQUEST => requests.handle_balancer_call(kind, body).await,
                 COMMAND => controller.serve(from, &body).await,

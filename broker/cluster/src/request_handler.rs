@@ -29,6 +29,8 @@ pub trait RequestHandler: Send + Sync + fmt::Debug {
     fn handle_forwarded(self: Arc<Self>, encoded: Bytes) -> ResponseFuture;
     /// Handles a call of another node's balancer ([`crate::NODE_STATUS`], [`crate::BALANCER_REQUEST`]).
     fn handle_balancer_call(self: Arc<Self>, kind: ControlKind, body: Bytes) -> ResponseFuture;
+    /// Handles a call of another broker's schema registry ([`crate::SCHEMA_REGISTRY`]).
+    fn handle_registry_call(self: Arc<Self>, encoded: Bytes) -> ResponseFuture;
     /// Serves a client that connected to an inter-broker listener, starting with the bytes already read.
     fn serve_client(
         self: Arc<Self>,

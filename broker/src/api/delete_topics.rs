@@ -15,7 +15,7 @@ use ottla_coordinator::metadata::{
 use ottla_protocol::error_code::ErrorCode;
 
 use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
-use super::wire;
+use super::{schemas_topic, wire};
 
 /// From this version on TOPIC_DELETION_DISABLED is understood.
 const DISABLED_FROM: i16 = 3;
@@ -34,6 +34,13 @@ impl ApiHandler for DeleteTopics {
 
     fn timeout_ms(request: &Self::Request) -> Option<i32> {
         Some(request.timeout_ms)
+    }
+
+    fn protect_schemas(
+        ctx: &RequestContext,
+        request: &mut DeleteTopicsRequest,
+    ) -> Option<Completion<DeleteTopicsResponse>> {
+        schemas_topic::delete_topics(ctx, request)
     }
 
     fn handle(ctx: &RequestContext, request: DeleteTopicsRequest) -> Reply<DeleteTopicsResponse> {

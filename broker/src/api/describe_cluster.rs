@@ -3,14 +3,19 @@
 //! Behaviour: returns the brokers' addresses for the client's listener, the controller and the cluster id
 //! (KIP-700). This is a broker endpoint, so a request for a controller endpoint (KIP-919) gets an error.
 //! Version 2 can include fenced brokers (KIP-1073). An Ottla tagged field requests the status of this
-//! broker's metadata backup (`ottla_backup::status`), and another carries a request for the balancer.
+//! broker's metadata backup (`ottla_backup::status`), and another carries a request for the balancer. Another carries a schema registry request from the CLI;
+//! the response then has only the registry's answer.
 //! Differences from Apache Kafka: none intended.
 
 mod balancer;
 
+use std::sync::Arc;
+
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::error_code::ErrorCode;
+use ottla_registry_server::{Caller, RestRequest};
+use ottla_security::Principal;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
@@ -31,6 +36,11 @@ impl ApiHandler for DescribeCluster {
         ctx: &RequestContext,
         request: DescribeClusterRequest,
     ) -> Reply<DescribeClusterResponse> {
+        match RestRequest::from_kafka(&request) {
+            Some(Ok(request)) => return call_registry(ctx, request),
+            Some(Err(refusal)) => return Reply::message(refusal.to_kafka()),
+            None => {}
+        }
         if let Some((code, message)) = endpoint_error(request.endpoint_type) {
             return Reply::message(
                 DescribeClusterResponse::default()
@@ -102,4 +112,14 @@ fn endpoint_error(endpoint_type: i8) -> Option<(ErrorCode, String)> {
             format!("Unsupported endpoint type {other}"),
         )),
     }
+}
+
+/// The reply is held, so that a connection has one such request in progress, as with HTTP.
+fn call_registry(ctx: &RequestContext, request: RestRequest) -> Reply<DescribeClusterResponse> {
+    let principal = Principal::clone(ctx.connection.client.session().principal());
+    let caller = Caller { principal, address: ctx.connection.peer.ip() };
+    let registry = Arc::clone(&ctx.services.registry);
+    Reply::Held(Box::pin(async move {
+        Reply::message(registry.execute(&caller, request).await.to_kafka())
+    }))
 }

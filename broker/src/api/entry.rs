@@ -106,15 +106,20 @@ where
     erase_type::<H>(reply, (ctx.version, ctx.correlation_id), quota)
 }
 
-/// Runs the handler on the part of the request that the client's quota allows.
+/// Runs the handler on the part of the request that the schema registry and the client's quota allow.
 fn run_handler<H: ApiHandler>(
     ctx: &RequestContext,
     mut request: H::Request,
     quota: Option<&mut QuotaAccounting>,
 ) -> Reply<ResponseOf<H>> {
-    match quota.and_then(|quota| H::apply_mutation_quota(ctx, &mut request, quota)) {
+    let refused = H::protect_schemas(ctx, &mut request);
+    let reply = match quota.and_then(|quota| H::apply_mutation_quota(ctx, &mut request, quota)) {
         None => H::handle(ctx, request),
         Some(complete) => with_completion(H::handle(ctx, request), complete),
+    };
+    match refused {
+        None => reply,
+        Some(complete) => with_completion(reply, complete),
     }
 }
 

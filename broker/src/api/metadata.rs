@@ -97,6 +97,8 @@ fn topics_to_create(
         requested.filter_map(|topic| Some(&*topic.name.as_ref()?.0)).collect();
     let creatable = |name: &&str| {
         image.topic(name).is_none()
+            // With the default settings, `_schemas` would be unusable.
+            && !ctx.services.registry.protects(name)
             && unknown_topic_error(name) == ErrorCode::UnknownTopicOrPartition
     };
     names.into_iter().filter(creatable).map(str::to_owned).collect()

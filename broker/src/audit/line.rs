@@ -4,6 +4,8 @@
 //! a secret.
 
 use ottla_protocol::model::Timestamp;
+use ottla_registry::{Audit, ErrorCode};
+use ottla_registry_server::Caller;
 use ottla_security::acl::{AccessRequest, Rule};
 use ottla_security::calendar::format_utc_millis;
 use serde::Serialize;
@@ -42,6 +44,18 @@ enum Fields<'a> {
         listener: &'a str,
         #[serde(skip_serializing_if = "Option::is_none")]
         reason: Option<String>,
+    },
+    Schema {
+        allowed: bool,
+        principal: &'a str,
+        host: String,
+        operation: &'static str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        subject: Option<&'a str>,
+        detail: &'a str,
+        /// The REST API's error code, if the request failed.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        error: Option<u32>,
     },
     Lost {
         lines: u64,
@@ -92,6 +106,21 @@ impl LineBuilder {
         self.line("login", Fields::Login { allowed, principal, host, listener, reason })
     }
 
+    /// The line for a change to the schema registry, or a denied request.
+    pub(super) fn schema(self, caller: &Caller, event: &Audit) -> String {
+        let principal = caller.principal.to_string();
+        let fields = Fields::Schema {
+            allowed: is_allowed(event),
+            principal: truncate_name(&principal),
+            host: caller.address.to_canonical().to_string(),
+            operation: event.action,
+            subject: event.subject.as_deref().map(truncate_name),
+            detail: truncate_name(&event.detail),
+            error: event.error.map(ErrorCode::number),
+        };
+        self.line("schema", fields)
+    }
+
     /// The line that reports how many earlier lines were lost.
     pub(super) fn lost(self, lines: u64) -> String {
         self.line("lost", Fields::Lost { lines })
@@ -102,6 +131,11 @@ impl LineBuilder {
         // Serializing strings and numbers cannot fail.
         escape_invisible(&serde_json::to_string(&line).unwrap_or_default())
     }
+}
+
+/// Whether the ACLs allowed a request to the schema registry.
+pub(super) fn is_allowed(event: &Audit) -> bool {
+    event.error != Some(ErrorCode::Forbidden)
 }
 
 /// Truncates a client-supplied name for logging.

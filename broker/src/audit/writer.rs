@@ -18,6 +18,7 @@ use ottla_config::audit::AuditDestination;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId};
 use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
+use ottla_registry_server::Registry;
 use tokio::sync::mpsc;
 
 use super::line::LineBuilder;
@@ -60,6 +61,7 @@ pub(crate) struct WriterParts {
     pub(crate) commands: Arc<ControllerClient>,
     pub(crate) requests: Arc<BrokerClient>,
     pub(crate) connections: Arc<ConnectionTable>,
+    pub(crate) registry: Arc<Registry>,
 }
 
 /// The task that writes queued lines. Only this task waits for disks and other brokers.
@@ -137,7 +139,8 @@ impl AuditWriter {
                 }
             }
             self.write(&mut lines, &parts, &mut stop).await;
-            if parts.connections.open() == 0 && self.lines.is_empty() {
+            let open = (parts.connections.open(), parts.registry.open_connections());
+            if open == (0, 0) && self.lines.is_empty() {
                 return;
             }
             self.clock.sleep_until(self.clock.now().mono.plus(DRAIN_POLL_INTERVAL)).await;

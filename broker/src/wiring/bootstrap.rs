@@ -166,7 +166,11 @@ pub(super) fn registration(
         incarnation,
         rack: config.node.rack.clone(),
         endpoints,
-        features: ottla_features().into_iter().chain(limits.to_features()).collect(),
+        features: ottla_features()
+            .into_iter()
+            .chain(limits.to_features())
+            .chain(ottla_registry_server::registration_feature(config))
+            .collect(),
         directories: replicas.directory_ids(),
     }
 }

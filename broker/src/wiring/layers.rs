@@ -8,10 +8,12 @@ use std::time::Duration;
 use ottla_backup::{self as backup, Restorer};
 use ottla_broker_balancer::{BackupAge, Balancer, BalancerParts};
 use ottla_protocol::model::NodeId;
+use ottla_registry_server::{Registry, RegistryParts};
 use ottla_replication::replicas::Replicas;
 use ottla_tiering::{Tiering, TieringParts};
 
 use super::remote_store;
+use crate::access_control::AccessControl;
 use crate::audit;
 use crate::cluster::Cluster;
 use crate::cluster::broker_client::BrokerClient;
@@ -74,11 +76,36 @@ pub(super) struct Layers {
     pub(super) share_state: Arc<ShareStateService>,
     pub(super) share_partitions: Arc<SharePartitionManager>,
     pub(super) tiered_storage: Arc<TieredStorage>,
+    pub(super) registry: Arc<Registry>,
     /// Set if an object store is configured.
     bucket: Option<remote_store::Bucket>,
 }
 
 impl BaseLayer {
+    fn registry(
+        &self,
+        (metadata, topics): (&Arc<MetadataService>, &Arc<Topics>),
+        cluster: Option<&Arc<Cluster>>,
+        (leaders, commands, requests): (&Arc<Leaders>, &Arc<ControllerClient>, &Arc<BrokerClient>),
+        access: &AccessControl,
+    ) -> Arc<Registry> {
+        Arc::new(Registry::new(RegistryParts {
+            me: self.node_id,
+            config: Arc::clone(&self.config),
+            clock: Arc::clone(&self.clock),
+            host: self.host.clone(),
+            stopping: self.stopping.clone(),
+            metadata: Arc::clone(metadata),
+            topics: Arc::clone(topics),
+            leaders: Arc::clone(leaders),
+            commands: Arc::clone(commands),
+            requests: Arc::clone(requests),
+            cluster: cluster.cloned(),
+            authorizer: access.authorizer().cloned(),
+            audit: Arc::new(audit::DecisionLogger(access.audit_log().cloned())),
+        }))
+    }
+
     fn tiered_storage(
         &self,
         topics: &Arc<Topics>,
@@ -113,6 +140,7 @@ impl Layers {
         (replicas, metadata): (Arc<Replicas>, Arc<MetadataService>),
         cluster: Option<Arc<Cluster>>,
         tier: Option<remote_store::OpenedStore>,
+        access: &AccessControl,
     ) -> Self {
         let BaseLayer { node_id, config, host, clock, stopping, .. } = &base;
         let (topics, others) = (Arc::new(Topics::default()), cluster.as_ref());
@@ -140,6 +168,8 @@ impl Layers {
         let share_partitions = Arc::new(SharePartitionManager::new(
             persister, &topics, &leaders, config, clock, remote,
         ));
+        let registry =
+            base.registry((&metadata, &topics), others, (&leaders, &commands, &requests), access);
         let layers = Self {
             base,
             replicas,
@@ -155,6 +185,7 @@ impl Layers {
             share_state,
             share_partitions,
             tiered_storage,
+            registry,
             bucket,
         };
         layers.metadata.set_listener(Arc::new(layers.topic_loader()));
@@ -307,6 +338,7 @@ impl Layers {
             commands: Arc::clone(&self.commands),
             requests: Arc::clone(&self.requests),
             connections: Arc::clone(connections),
+            registry: Arc::clone(&self.registry),
         }
     }
 

@@ -10,10 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_config::listener::{AdvertisedListeners, Listener, ListenerRole, SecurityProtocol};
+use ottla_config::schema_registry::RegistryConfig;
 use ottla_config::{BrokerConfig, ByteSize};
 use ottla_coordinator::metadata::Endpoint;
 use ottla_protocol::model::NodeId;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use super::StartError;
 use crate::cluster::addresses::is_wildcard_host;
@@ -99,17 +100,26 @@ pub(super) fn check_addresses(
     for listener in &config.listeners.listeners {
         all.push((Arc::<str>::from(listener.name.as_str()), local(BindTarget::new(listener))?));
     }
-    if let Some(http) = &config.http {
-        let target = BindTarget { listener: HTTP, host: &http.host, port: http.port };
-        let http_address = local(target)?;
-        let overlaps = |ip: IpAddr| {
-            ip == http_address.ip() || ip.is_unspecified() || http_address.ip().is_unspecified()
-        };
-        if http_address.port() != 0
-            && all.iter().any(|(_, it)| it.port() == http_address.port() && overlaps(it.ip()))
+    let mut taken: Vec<SocketAddr> = all.iter().map(|(_, address)| *address).collect();
+    let http = config.http.as_ref().map(|http| BindTarget {
+        listener: HTTP,
+        host: &http.host,
+        port: http.port,
+    });
+    let registry = config.schema_registry.as_ref().map(|registry| {
+        let target = BindTarget::for_registry(registry);
+        if registry.port_fallback { BindTarget { port: 0, ..target } } else { target }
+    });
+    for target in http.into_iter().chain(registry) {
+        let address = local(target)?;
+        let overlaps =
+            |ip: IpAddr| ip == address.ip() || ip.is_unspecified() || address.ip().is_unspecified();
+        if address.port() != 0
+            && taken.iter().any(|it| it.port() == address.port() && overlaps(it.ip()))
         {
             return Err(target.bind_error(io::ErrorKind::AddrInUse.into()));
         }
+        taken.push(address);
     }
     all.retain(|(name, _)| is_for_peers(config, name));
     Ok(all)
@@ -126,8 +136,42 @@ pub(super) fn bind_http(
     bound.map(Some).map_err(|error| target.bind_error(error))
 }
 
+/// Binds the schema registry's port, if this broker has one.
+pub(super) async fn bind_registry(
+    host: &Host,
+    config: &BrokerConfig,
+) -> Result<Option<BoundListener>, StartError> {
+    let Some(registry) = &config.schema_registry else { return Ok(None) };
+    let mut target = BindTarget::for_registry(registry);
+    if registry.port_fallback && has_wildcard_listener(target.port) {
+        target.port = 0;
+    }
+    loop {
+        match sockets::bind(host, REGISTRY, target.addresses()?, SocketOptions::default()).await {
+            Err(_) if registry.port_fallback && target.port != 0 => target.port = 0,
+            bound => return bound.map(Some).map_err(|error| target.bind_error(error)),
+        }
+    }
+}
+
+/// Whether another process listens on all addresses at this port. macOS would still let the broker bind a
+/// loopback address, and give it that process's clients.
+fn has_wildcard_listener(port: u16) -> bool {
+    let is_in_use = |socket: io::Result<TcpSocket>, ip: IpAddr| {
+        let bound = socket.and_then(|socket| {
+            socket.set_reuseaddr(true)?;
+            socket.bind(SocketAddr::new(ip, port))
+        });
+        bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
+    };
+    is_in_use(TcpSocket::new_v4(), Ipv4Addr::UNSPECIFIED.into())
+        || is_in_use(TcpSocket::new_v6(), Ipv6Addr::UNSPECIFIED.into())
+}
+
 /// The name of the HTTP port in error messages.
 const HTTP: &str = "HTTP";
+/// The name of the schema registry's port in error messages.
+const REGISTRY: &str = "the schema registry's address";
 
 /// A listener's name and configured address, for binding and error messages.
 #[derive(Clone, Copy, Debug)]
@@ -141,6 +185,11 @@ impl<'a> BindTarget<'a> {
     fn new(listener: &'a Listener) -> Self {
         let host = listener.host.as_deref().unwrap_or("0.0.0.0");
         Self { listener: &listener.name, host, port: listener.port }
+    }
+
+    fn for_registry(registry: &'a RegistryConfig) -> Self {
+        let (host, port) = (registry.listener.host.as_str(), registry.listener.port);
+        Self { listener: REGISTRY, host: if host.is_empty() { "0.0.0.0" } else { host }, port }
     }
 
     /// The addresses to bind. The wildcard and `localhost` bind both IPv4 and IPv6, because many clients try
@@ -170,6 +219,10 @@ impl<'a> BindTarget<'a> {
                 io::ErrorKind::AddrInUse if self.listener == HTTP => {
                     "Another process has this port: set ottla.http.listener to another one, or to \
                      nothing"
+                }
+                io::ErrorKind::AddrInUse if self.listener == REGISTRY => {
+                    "Another process or listener has this port: set another one in \
+                     ottla.schema.registry.listener or by --schema-registry-port"
                 }
                 io::ErrorKind::AddrInUse => {
                     "Another process has this port: set another one by --port or in listeners, \

@@ -41,6 +41,10 @@ impl Preflight {
         store: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Self, StartError> {
         let access = AccessControl::new(config, machine)?;
+        let registry = config.schema_registry.as_ref();
+        if let Some(warning) = registry.and_then(|registry| registry.warning(&config.security)) {
+            tracing::warn!("ottla.schema.registry.listener: {warning}");
+        }
         Ok(Self {
             access,
             tier: remote_store::StoreSetup::from_config(config, machine, disk, store)?,

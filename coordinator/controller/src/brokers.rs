@@ -94,8 +94,9 @@ impl Command for RegisterBroker {
         let kafka_features = SUPPORTED_FEATURES
             .iter()
             .map(|feature| (feature.name.to_owned(), (feature.min_level, feature.max_level)));
-        let own =
-            self.features.into_iter().filter(|(name, _)| name == TIERING_FEATURE || is_limit(name));
+        let own = self.features.into_iter().filter(|(name, _)| {
+            name == TIERING_FEATURE || name == features::SCHEMA_REGISTRY_FEATURE || is_limit(name)
+        });
         let features = kafka_features.chain(own).collect();
         let registration = BrokerRecord {
             id: self.id,

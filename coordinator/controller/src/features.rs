@@ -61,6 +61,9 @@ pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
 /// stays at 0 until a topic needs it, so that older releases can join until then.
 pub const TIERING_FEATURE: &str = "ottla.tiers";
 
+/// In the registration of a broker that has a schema registry listener. It is never finalized.
+pub const SCHEMA_REGISTRY_FEATURE: &str = "ottla.schema.registry";
+
 /// The level of [`TIERING_FEATURE`] once a topic uses tiered storage. It is permanent, because the logs then
 /// refer to tiered storage.
 const TIERING_IN_USE: i16 = 1;

@@ -83,9 +83,9 @@ pub use elections::{ElectLeaders, ElectLeadersReply, ElectionType, TopicElection
 pub use eligibility::SetDiskFull;
 pub use error::{ApplyError, ControllerError};
 pub use features::{
-    FeatureUpdate, GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION,
-    SUPPORTED_FEATURES, SupportedFeature, TIERING_FEATURE, TRANSACTION_VERSION, UpdateFeatures,
-    UpdateFeaturesReply, UpgradeType, ottla_features,
+    FeatureUpdate, GROUP_VERSION, METADATA_VERSION, SCHEMA_REGISTRY_FEATURE, SHARE_VERSION,
+    STREAMS_VERSION, SUPPORTED_FEATURES, SupportedFeature, TIERING_FEATURE, TRANSACTION_VERSION,
+    UpdateFeatures, UpdateFeaturesReply, UpgradeType, ottla_features,
 };
 pub use formations::StartFormation;
 pub use image::{

@@ -43,6 +43,9 @@ const TESTKIT: &str = "ottla-testkit";
 const BROKER: &str = "ottla-broker";
 const OFFLINE: &str = "ottla-offline";
 const CLIENT: &str = "ottla-client";
+const SCHEMA: &str = "ottla-schema";
+const REGISTRY: &str = "ottla-registry";
+const REGISTRY_SERVER: &str = "ottla-registry-server";
 
 /// The allowed dependencies of each shipped crate. Crates under `tests/` may use any.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
@@ -80,6 +83,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             COORDINATORS,
             OBJECT_STORE,
             TIERING,
+            SCHEMA,
+            REGISTRY,
+            REGISTRY_SERVER,
         ],
     ),
     (METADATA, &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, REPLICATION, PLATFORM]),
@@ -120,9 +126,31 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             OBJECT_STORE,
             TIERING,
             BACKUP,
+            SCHEMA,
+            REGISTRY,
+            REGISTRY_SERVER,
         ],
     ),
-    (CONSOLE, &[PROTOCOL, BALANCER, SECURITY, COORDINATOR, PLATFORM]),
+    (CONSOLE, &[PROTOCOL, BALANCER, SECURITY, COORDINATOR, PLATFORM, SCHEMA, REGISTRY]),
+    (SCHEMA, &[]),
+    (REGISTRY, &[SCHEMA]),
+    (
+        REGISTRY_SERVER,
+        &[
+            PROTOCOL,
+            CONFIG,
+            SECURITY,
+            STORAGE,
+            COORDINATOR,
+            SCHEMA,
+            REGISTRY,
+            REPLICATION,
+            PLATFORM,
+            AUTHENTICATION,
+            METADATA,
+            CLUSTER,
+        ],
+    ),
     (AUTHENTICATION, &[PROTOCOL, CONFIG, SECURITY, PLATFORM]),
     (AUTHORIZATION, &[PROTOCOL, SECURITY]),
     (FAULTS, &[PROTOCOL, SECURITY, AUTHORIZATION]),
@@ -146,6 +174,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             CLIENT,
             REGEX,
             TESTKIT,
+            SCHEMA,
+            REGISTRY,
+            REGISTRY_SERVER,
         ],
     ),
 ];
@@ -162,6 +193,8 @@ const PURE: &[&str] = &[
     CONTROLLER,
     COORDINATOR,
     SHARE,
+    SCHEMA,
+    REGISTRY,
 ];
 
 /// Packages that provide a runtime, sockets, a clock or randomness. `rand_core`, which ciphers and hashes
@@ -200,6 +233,8 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     (CONTROLLER, "getrandom", "through the security crate"),
     (COORDINATOR, "getrandom", "through the security crate"),
     (SHARE, "getrandom", "through the security crate"),
+    (SCHEMA, "getrandom", "jsonschema seeds its hash maps with it"),
+    (REGISTRY, "getrandom", "through the schema crate"),
 ];
 
 /// Returns all layering violations.

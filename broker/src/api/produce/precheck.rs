@@ -15,6 +15,7 @@ use super::rejection::Rejection;
 use super::state::{Acks, PartitionWrite, ProduceState, Stage, TopicWrite};
 use super::transactions;
 use crate::api::handler::RequestContext;
+use crate::api::schemas_topic;
 use crate::metadata::topics::TopicEntry;
 use crate::net::client_state::batch_order::{BatchSequence, OrderKey};
 use crate::platform::error::KafkaError;
@@ -68,6 +69,12 @@ fn find_topic(
     if entry.is_internal() && ctx.client_id.as_deref() != Some(ADMIN_CLIENT) {
         let message = format!("Cannot append to internal topic {}", entry.name);
         return Err(Rejection::new(ErrorCode::InvalidTopicException, message));
+    }
+    if ctx.services.registry.protects(&entry.name) {
+        return Err(Rejection::new(
+            ErrorCode::InvalidTopicException,
+            schemas_topic::REFUSAL.to_owned(),
+        ));
     }
     Ok(entry)
 }

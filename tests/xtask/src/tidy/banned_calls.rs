@@ -5,8 +5,16 @@ use super::Problem;
 use crate::source::Source;
 
 /// Crates that get time and randomness only as arguments. `replication` gets them from the broker.
-const BELOW_BROKER: &[&str] =
-    &["protocol/", "config/", "storage/", "coordinator/", "replication/", "tiering/model/"];
+const BELOW_BROKER: &[&str] = &[
+    "protocol/",
+    "config/",
+    "storage/",
+    "coordinator/",
+    "replication/",
+    "tiering/model/",
+    "schema/src/",
+    "schema/registry/src/",
+];
 
 const NONDETERMINISTIC: &[(&str, &str)] = &[
     ("Instant::now", "take a MonoTime as an argument"),

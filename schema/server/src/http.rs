@@ -1,0 +1,87 @@
+//! The registry's HTTP listener: accepts connections, limits their number and drains them at shutdown.
+//!
+//! Invariant: idle or unauthenticated connections cannot keep a new client out. At the limit, the least
+//! recently used connection is closed.
+
+mod body;
+mod browser;
+mod connection;
+mod login;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ottla_authentication::Authenticator;
+use ottla_platform::sockets::BoundListener;
+use tokio::task::{AbortHandle, Id, JoinSet};
+
+use self::body::BodyBudget;
+use self::browser::BrowserPolicy;
+use self::connection::{Connection, Server};
+use self::login::Logins;
+use crate::registry::Registry;
+
+/// The delay after a failed accept, which usually means a lack of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+/// How long requests may take to finish at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Serves until the broker stops. `authenticators` are the broker's, by listener name.
+pub async fn serve(
+    listener: BoundListener,
+    registry: Arc<Registry>,
+    authenticators: BTreeMap<String, Arc<Authenticator>>,
+) {
+    let parts = &registry.parts;
+    let Some(config) = parts.config.get().broker.schema_registry.clone() else { return };
+    let server = Arc::new(Server {
+        registry: Arc::clone(&registry),
+        logins: Logins::new(parts, &config, authenticators),
+        browsers: BrowserPolicy::new(&config, listener.address.ip()),
+        budget: BodyBudget::default(),
+    });
+    let (mut tasks, mut stopping) = (JoinSet::new(), parts.stopping.clone());
+    let mut open: HashMap<Id, (Arc<Connection>, AbortHandle)> = HashMap::new();
+    loop {
+        registry.connections.store(open.len(), Ordering::Relaxed);
+        let accepted = tokio::select! {
+            biased;
+            () = stopping.stopped() => break,
+            Some(ended) = tasks.join_next_with_id() => {
+                open.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
+                continue;
+            }
+            accepted = listener.socket.accept() => accepted,
+        };
+        match accepted {
+            Ok(incoming) => {
+                if open.len() >= config.connections_max as usize {
+                    evict(&mut open);
+                }
+                let connection = Arc::new(Connection::new(&server, incoming.peer));
+                let task = tasks.spawn(Arc::clone(&connection).serve(incoming.stream));
+                open.insert(task.id(), (connection, task));
+            }
+            Err(error) => {
+                tracing::warn!(%error, "accept failed on the schema registry's port");
+                let _stopped = stopping.pause(&parts.clock, ACCEPT_BACKOFF).await;
+            }
+        }
+    }
+    drop(listener);
+    let drained = async { while tasks.join_next().await.is_some() {} };
+    let _timed_out = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+    tasks.shutdown().await;
+    registry.connections.store(0, Ordering::Relaxed);
+}
+
+fn evict(open: &mut HashMap<Id, (Arc<Connection>, AbortHandle)>) {
+    let oldest = open.iter().min_by_key(|(_, (connection, _))| connection.eviction_rank());
+    let oldest = oldest.map(|(id, _)| *id);
+    if let Some((_, task)) = oldest.and_then(|id| open.remove(&id)) {
+        tracing::debug!("closed a connection at ottla.schema.registry.max.connections");
+        task.abort();
+    }
+}

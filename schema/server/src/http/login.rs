@@ -1,0 +1,224 @@
+//! Authenticates HTTP clients as the broker's users: by certificate, Basic credentials or a Bearer token.
+//!
+//! A Kafka listener's SASL mechanisms check the credentials. Clients send them with every request, so a login
+//! is cached briefly.
+//! Invariant: a cached login ends as soon as its password changes or its token expires.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use ottla_authentication::{ApiVersionsFn, AuthError, AuthSession, Authenticator, Stream};
+use ottla_config::schema_registry::RegistryConfig;
+use ottla_config::security::{ListenerSecurity, REGISTRY};
+use ottla_platform::keyed_lock::KeyedLock;
+use ottla_platform::live_config::Configuration;
+use ottla_platform::sign_in_delay::SignInDelay;
+use ottla_protocol::model::MonoTime;
+use ottla_security::Principal;
+use ottla_security::sasl::scram::{ScramCredential, ScramHash};
+use parking_lot::Mutex;
+use ring::digest::{SHA256, digest};
+
+use crate::parts::RegistryParts;
+
+const CACHE_TTL: Duration = Duration::from_secs(60);
+const CACHE_ENTRIES_MAX: usize = 4_096;
+
+/// The client's address, so that the audit log has each one, and a hash of its `Authorization` header.
+type LoginKey = (IpAddr, Vec<u8>);
+
+struct CachedLogin {
+    session: Arc<AuthSession>,
+    at: MonoTime,
+    user: String,
+    scram: [Option<ScramCredential>; 2],
+    /// Holds the passwords of PLAIN users.
+    config: Arc<Configuration>,
+}
+
+pub(super) struct Logins {
+    parts: Arc<RegistryParts>,
+    config: RegistryConfig,
+    authenticators: BTreeMap<String, Arc<Authenticator>>,
+    cache: Mutex<BTreeMap<LoginKey, CachedLogin>>,
+    in_progress: KeyedLock<LoginKey>,
+    delay: SignInDelay,
+}
+
+impl Logins {
+    pub(super) fn new(
+        parts: &Arc<RegistryParts>,
+        config: &RegistryConfig,
+        authenticators: BTreeMap<String, Arc<Authenticator>>,
+    ) -> Self {
+        let (cache, in_progress, delay) = Default::default();
+        Self {
+            parts: Arc::clone(parts),
+            config: config.clone(),
+            authenticators,
+            cache,
+            in_progress,
+            delay,
+        }
+    }
+
+    fn listener<'a>(
+        &'a self,
+        config: &'a Configuration,
+        name: &str,
+    ) -> Option<(&'a Arc<Authenticator>, &'a ListenerSecurity)> {
+        self.authenticators.get(name).zip(config.broker.security.listener(name))
+    }
+
+    /// Runs the TLS handshake, if there is one. Returns the stream and the client certificate's principal.
+    pub(super) async fn handshake(
+        &self,
+        stream: Stream,
+        address: IpAddr,
+    ) -> Option<(Stream, Option<Principal>)> {
+        if !self.config.is_tls {
+            return Some((stream, None));
+        }
+        let config = self.parts.config.get();
+        let (authenticator, security) = self.listener(&config, REGISTRY)?;
+        let versions = |_: Bytes| Err("this port speaks HTTP".to_owned());
+        let context = (&self.parts.clock, &versions as ApiVersionsFn<'_>);
+        let result = authenticator.authenticate(security, Duration::ZERO, stream, context).await;
+        let client = result.inspect_err(|error| self.record_refusal(address, error)).ok()?;
+        let principal = Principal::clone(client.session.principal());
+        if principal == Principal::anonymous() {
+            return Some((client.stream, None));
+        }
+        self.parts.audit.record_login(address, Ok(&principal));
+        Some((client.stream, Some(principal)))
+    }
+
+    fn record_refusal(&self, address: IpAddr, error: &AuthError) {
+        tracing::debug!(%address, %error, "schema registry connection refused");
+        // A TCP health check closes its connection without a handshake.
+        if matches!(error, AuthError::Tls(cause) if cause.kind() == std::io::ErrorKind::InvalidData)
+        {
+            self.parts.audit.record_login(address, Err(error.to_string()));
+        }
+    }
+
+    /// Credentials take precedence over a certificate. A broker without SASL ignores them, so that an
+    /// application's production settings work against `ottla dev`.
+    pub(super) async fn authenticate(
+        &self,
+        address: IpAddr,
+        authorization: Option<&[u8]>,
+        certificate: Option<&Principal>,
+    ) -> Result<Principal, String> {
+        let message = match (authorization, &self.config.sasl_listener, certificate) {
+            (Some(header), Some(listener), _) => {
+                return self.log_in(address, header, listener).await;
+            }
+            (_, _, Some(principal)) => return Ok(principal.clone()),
+            _ if !self.config.requires_login => return Ok(Principal::anonymous()),
+            (_, Some(_), None) => "send a Kafka user's name and password (Basic) or token (Bearer)",
+            (_, None, None) => {
+                "send a client certificate; the broker needs an https:// registry listener and \
+                 listener.name.registry.ssl.client.auth=required"
+            }
+        };
+        Err(format!("authentication is required: {message}"))
+    }
+
+    async fn log_in(
+        &self,
+        address: IpAddr,
+        header: &[u8],
+        listener: &str,
+    ) -> Result<Principal, String> {
+        let key = (address, digest(&SHA256, header).as_ref().to_vec());
+        if let Some(principal) = self.cached(&key) {
+            return Ok(principal);
+        }
+        let (user, secret) = parse_authorization(header)
+            .ok_or("the Authorization header is neither Basic credentials nor a Bearer token")?;
+        // A client that opens many connections at once makes only one attempt.
+        let _guard = self.in_progress.lock(key.clone()).await;
+        if let Some(principal) = self.cached(&key) {
+            return Ok(principal);
+        }
+        let attempt = self.delay.wait(&self.parts.clock, address, &user).await;
+        let (config, scram) = (self.parts.config.get(), self.scram_credentials(&user));
+        let (authenticator, security) =
+            self.listener(&config, listener).ok_or("there are no users")?;
+        let checking =
+            authenticator.authenticate_user(security, Duration::ZERO, (user.clone(), secret));
+        let result = Box::pin(checking).await.map_err(|error| match error {
+            AuthError::Sasl(message) => message,
+            other => other.to_string(),
+        });
+        let outcome = result.as_ref().map(|session| &**session.principal());
+        self.parts.audit.record_login(address, outcome.map_err(String::clone));
+        let session = result?;
+        self.delay.succeeded(attempt);
+        let principal = Principal::clone(session.principal());
+        self.remember(
+            key,
+            CachedLogin { session, at: self.parts.clock.now().mono, user, scram, config },
+        );
+        Ok(principal)
+    }
+
+    fn cached(&self, key: &LoginKey) -> Option<Principal> {
+        let (now, cache) = (self.parts.clock.now().mono, self.cache.lock());
+        let login = cache.get(key)?;
+        let is_valid = now.since(login.at) < CACHE_TTL
+            && !login.session.is_expired(now)
+            && Arc::ptr_eq(&login.config, &self.parts.config.get())
+            && login.scram == self.scram_credentials(&login.user);
+        is_valid.then(|| Principal::clone(login.session.principal()))
+    }
+
+    fn remember(&self, key: LoginKey, login: CachedLogin) {
+        let mut cache = self.cache.lock();
+        cache.retain(|_, other| other.at.plus(CACHE_TTL) > login.at);
+        if cache.len() >= CACHE_ENTRIES_MAX {
+            cache.pop_first();
+        }
+        cache.insert(key, login);
+    }
+
+    fn scram_credentials(&self, user: &str) -> [Option<ScramCredential>; 2] {
+        let image = self.parts.metadata.image();
+        [ScramHash::Sha256, ScramHash::Sha512]
+            .map(|hash| image.security().credential(user, hash).cloned())
+    }
+}
+
+/// Returns the user name, which is empty for a token, and the secret.
+fn parse_authorization(header: &[u8]) -> Option<(String, String)> {
+    let (scheme, value) = std::str::from_utf8(header).ok()?.split_once(' ')?;
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return Some((String::new(), value.trim().to_owned()));
+    }
+    let decoded = String::from_utf8(STANDARD.decode(value.trim()).ok()?).ok()?;
+    let (user, password) = decoded.split_once(':')?;
+    let is_basic = scheme.eq_ignore_ascii_case("basic") && !user.is_empty();
+    is_basic.then(|| (user.to_owned(), password.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn basic_and_bearer_headers_are_parsed() {
+        let parse = |header: &str| parse_authorization(header.as_bytes());
+        let encoded = STANDARD.encode("ann:a:b");
+        assert_eq!(parse(&format!("basic {encoded}")), Some(("ann".into(), "a:b".into())));
+        assert_eq!(parse("Bearer a.b.c"), Some((String::new(), "a.b.c".into())));
+        for invalid in ["Basic", "Basic !", "Basic Og==", &format!("Digest {encoded}")] {
+            assert_eq!(parse(invalid), None, "{invalid}");
+        }
+    }
+}

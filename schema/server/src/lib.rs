@@ -1,0 +1,33 @@
+//! The schema registry inside the broker: it follows `_schemas`, writes to it and serves the REST API.
+//!
+//! ```text
+//!   HTTP listener, console, CLI ──> Registry ──> Evaluator (ottla_registry::handle)
+//!                                    │     │
+//!                              Follower   Writer (on the leader of _schemas-0)
+//!                                    └─ _schemas ─┘
+//! ```
+//!
+//! `ottla_registry` decides every response and record. See `docs/design/schemas.md`.
+//! Invariants: the state holds only committed records. A write is decided against all of them, and its
+//! response follows its commit. A broker that cannot catch up never reports a schema as missing.
+
+mod blocking;
+mod cache;
+mod error;
+mod evaluator;
+mod follower;
+pub mod http;
+mod leader_log;
+mod message;
+mod parts;
+mod registry;
+mod topic;
+mod writer;
+
+pub use cache::Parsed;
+pub use error::RegistryError;
+pub use follower::Snapshot;
+pub use message::{Caller, RestRequest, RestResponse};
+pub use parts::{AuditSink, RegistryParts};
+pub use registry::Registry;
+pub use topic::registration_feature;

@@ -1,0 +1,314 @@
+//! [`Registry`]: the handle for REST requests, schema lookups, backups and calls from other brokers.
+//!
+//! It decides where a request runs: on the local state, after catching up, or on the leader of `_schemas`.
+//! Every future may be dropped at any point.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_config::schema_registry::Takeover;
+use ottla_registry::{Record, Request, RequestKind, SchemaRef, State, TOPIC};
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::sync::watch;
+
+use crate::blocking::BlockingPool;
+use crate::cache::{CacheKey, Parsed, SchemaCache};
+use crate::error::RegistryError;
+use crate::evaluator::Evaluator;
+use crate::follower::{Follower, Snapshot};
+use crate::leader_log::{LONG_POLL, LeaderLog};
+use crate::message::{self, Caller, LeaderCall, RestRequest, RestResponse};
+use crate::parts::{REQUEST_TIMEOUT, RegistryParts};
+use crate::topic::{self, SchemasTopic};
+use crate::writer::Writer;
+
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(120);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many requests parse or compare schemas at once, besides the writer's.
+const REQUEST_THREADS: usize = 2;
+/// The operation in the metrics for a request that was refused before it was routed.
+pub(crate) const UNROUTED: &str = "None";
+
+/// One broker's part of the cluster's schema registry.
+#[derive(Debug)]
+pub struct Registry {
+    pub(crate) parts: Arc<RegistryParts>,
+    follower: Arc<Follower>,
+    writer: Writer,
+    evaluator: Evaluator,
+    cache: Arc<SchemaCache>,
+    /// Fills the cache. REST requests cannot delay it.
+    parser: BlockingPool,
+    responses: Mutex<BTreeMap<(&'static str, u16), u64>>,
+    pub(crate) connections: AtomicUsize,
+}
+
+impl Registry {
+    #[must_use]
+    pub fn new(parts: RegistryParts) -> Self {
+        let parts = Arc::new(parts);
+        let follower = Arc::new(Follower::new(&parts));
+        Self {
+            writer: Writer::new(&parts, &follower),
+            evaluator: Evaluator::new(&parts, REQUEST_THREADS),
+            cache: Arc::default(),
+            parser: BlockingPool::new(&parts.host, 1),
+            responses: Mutex::default(),
+            connections: AtomicUsize::new(0),
+            follower,
+            parts,
+        }
+    }
+
+    /// Follows `_schemas` until the broker stops.
+    pub async fn run(self: Arc<Self>) {
+        let mut stopping = self.parts.stopping.clone();
+        tokio::select! {
+            biased;
+            () = stopping.stopped() => {}
+            () = self.follower.follow() => {}
+        }
+    }
+
+    /// Whether any broker of the cluster has a registry listener.
+    #[must_use]
+    pub fn is_enabled(&self) -> bool {
+        topic::takeover(&self.parts).is_some()
+    }
+
+    /// Whether this broker leads `_schemas`.
+    #[must_use]
+    pub fn is_writer(&self) -> bool {
+        self.parts.topics.by_name(TOPIC).is_some_and(|topic| topic.leader_partition(0).is_ok())
+    }
+
+    /// Whether Kafka clients must not change this topic. One that the registry cannot use stays open, so
+    /// that it can be repaired or deleted.
+    #[must_use]
+    #[inline]
+    pub fn protects(&self, topic: &str) -> bool {
+        topic == TOPIC && self.owns_topic()
+    }
+
+    #[cold]
+    fn owns_topic(&self) -> bool {
+        let is_taken_over = match topic::takeover(&self.parts) {
+            None => false,
+            Some(Takeover::FirstWrite) => self.follower.snapshot().has_own_records,
+            Some(Takeover::Start) => true,
+        };
+        is_taken_over && SchemasTopic::find(&self.parts).is_ok()
+    }
+
+    /// The local state. It may lag, so a miss does not show that a schema is unknown.
+    #[must_use]
+    pub fn state(&self) -> Arc<State> {
+        self.follower.snapshot().state
+    }
+
+    /// A state with every change that was acknowledged before this call.
+    ///
+    /// # Errors
+    /// The registry is off, or this broker cannot catch up in time.
+    pub async fn current_state(&self) -> Result<Arc<State>, RegistryError> {
+        if !self.is_enabled() {
+            return Err(RegistryError::Disabled);
+        }
+        Ok(self.parts.retry(REQUEST_TIMEOUT, || self.follower.catch_up()).await?.state)
+    }
+
+    /// Notifies of every change of the local state.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<Snapshot> {
+        self.follower.published.subscribe()
+    }
+
+    /// The parsed schema, if it is in the cache.
+    #[must_use]
+    pub fn cached(&self, schema: &SchemaRef<'_>) -> Option<Parsed> {
+        self.cache.get(&CacheKey::of(schema))
+    }
+
+    /// Returns the cached schema, or parses it on a blocking thread.
+    ///
+    /// # Errors
+    /// That thread failed.
+    pub async fn parse(&self, schema: &SchemaRef<'_>) -> Result<Parsed, RegistryError> {
+        if let Some(parsed) = self.cached(schema) {
+            return Ok(parsed);
+        }
+        let (key, cache) = (CacheKey::of(schema), Arc::clone(&self.cache));
+        match schema.source() {
+            Ok(source) => self.parser.run(move || cache.get_or_parse(key, &source)).await,
+            // Not cached, because a missing reference may still be imported.
+            Err(error) => Ok(Err(error.to_string().into())),
+        }
+    }
+
+    /// Runs a REST request with the caller's ACLs, and audits it.
+    pub async fn execute(&self, caller: &Caller, request: RestRequest) -> RestResponse {
+        if !self.is_enabled() {
+            return RegistryError::Disabled.response();
+        }
+        let routed = match request.route() {
+            Ok(routed) => Arc::new(routed),
+            Err(response) => return self.counted(UNROUTED, response),
+        };
+        let result =
+            self.parts.retry(REQUEST_TIMEOUT, || self.attempt(caller, &request, &routed)).await;
+        self.counted(routed.name(), result.unwrap_or_else(|error| error.response()))
+    }
+
+    async fn attempt(
+        &self,
+        caller: &Caller,
+        request: &RestRequest,
+        routed: &Arc<Request>,
+    ) -> Result<RestResponse, RegistryError> {
+        if routed.kind() == RequestKind::Immutable {
+            let mut outcome = self.evaluator.evaluate(self.state(), caller, routed).await?;
+            if outcome.provisional {
+                self.refresh().await;
+                outcome = self.evaluator.evaluate(self.state(), caller, routed).await?;
+            }
+            if outcome.response.status == 200 {
+                return Ok(self.evaluator.respond(caller, outcome));
+            }
+        }
+        // Most writes register a schema that exists. Those, and invalid or denied ones, end here: they do
+        // not wait for the writer or create the topic.
+        let state = self.follower.catch_up().await?.state;
+        let outcome = self.evaluator.evaluate(state, caller, routed).await?;
+        if outcome.records.is_empty() {
+            return Ok(self.evaluator.respond(caller, outcome));
+        }
+        drop(outcome);
+        match self.write(caller, request, routed).await {
+            Ok(response) => {
+                // Lets lookups on this broker see the change at once. It is committed even if this fails.
+                self.refresh().await;
+                Ok(response)
+            }
+            // Registering twice is harmless; deleting the latest version twice is not.
+            Err(error) if request.method == "POST" => Err(error.into_retriable()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Tries to catch up, for a request that can succeed without it.
+    async fn refresh(&self) {
+        self.parts.within(REFRESH_TIMEOUT, self.follower.catch_up()).await;
+    }
+
+    async fn write(
+        &self,
+        caller: &Caller,
+        request: &RestRequest,
+        routed: &Arc<Request>,
+    ) -> Result<RestResponse, RegistryError> {
+        let leader = SchemasTopic::get_or_create(&self.parts).await?.leader()?;
+        if leader == self.parts.me {
+            return self.writer.write(caller, routed).await;
+        }
+        let call = LeaderCall::Write { caller: caller.clone(), request: request.clone() };
+        let reply =
+            self.parts.call::<RestResponse>(leader, &call, &request.body, REQUEST_TIMEOUT).await;
+        reply.map(|(response, body)| RestResponse { body, ..response })
+    }
+
+    /// Writes an export to `_schemas`, and makes new ids skip `id_gap` numbers. It works while the registry
+    /// is off, and continues an interrupted restore with the same arguments.
+    ///
+    /// # Errors
+    /// The registry has other schemas, or the topic is unavailable.
+    pub async fn restore(&self, export: Vec<Record>, id_gap: i32) -> Result<(), RegistryError> {
+        let encoded = message::encode_records(&export);
+        drop(export);
+        self.parts.retry(RESTORE_TIMEOUT, || self.attempt_restore(encoded.clone(), id_gap)).await
+    }
+
+    async fn attempt_restore(&self, export: Bytes, id_gap: i32) -> Result<(), RegistryError> {
+        let leader = SchemasTopic::get_or_create(&self.parts).await?.leader()?;
+        let result = if leader == self.parts.me {
+            self.writer.restore(export, id_gap).await
+        } else {
+            let call = LeaderCall::Restore { id_gap };
+            self.parts.call::<()>(leader, &call, &export, RESTORE_TIMEOUT).await.map(drop)
+        };
+        result.map_err(RegistryError::into_retriable)
+    }
+
+    /// Handles another broker's call to the leader of `_schemas`. Returns `None` for an unknown call.
+    pub async fn serve_peer(&self, call: Bytes) -> Option<Bytes> {
+        let (call, payload) = message::decode::<LeaderCall>(call)?;
+        let timeout = match call {
+            LeaderCall::Read { .. } | LeaderCall::Write { .. } => REQUEST_TIMEOUT,
+            LeaderCall::Wait { .. } => LONG_POLL + REQUEST_TIMEOUT,
+            LeaderCall::Restore { .. } => RESTORE_TIMEOUT,
+        };
+        let mut stopping = self.parts.stopping.clone();
+        let result = tokio::select! {
+            biased;
+            () = stopping.stopped() => None,
+            result = self.parts.within(timeout, Box::pin(self.serve_call(call, payload))) => result,
+        };
+        let error = match result {
+            Some(Ok(reply)) => return Some(reply),
+            Some(Err(error)) => error,
+            None => {
+                RegistryError::Uncertain("the leader of _schemas timed out or stopped".to_owned())
+            }
+        };
+        Some(message::encode(&Err::<(), _>(error), &[]))
+    }
+
+    async fn serve_call(&self, call: LeaderCall, payload: Bytes) -> Result<Bytes, RegistryError> {
+        let log = LeaderLog::open(&self.parts)?;
+        match call {
+            LeaderCall::Read { from } => {
+                let chunk = log.read(&self.parts, from).await?;
+                Ok(reply(&chunk, &chunk.batches))
+            }
+            LeaderCall::Wait { from } => {
+                self.parts.within(LONG_POLL, log.wait_for(from)).await;
+                Ok(reply(&(), &[]))
+            }
+            LeaderCall::Write { caller, request } => {
+                let routed = RestRequest { body: payload, ..request }.route();
+                let response = match routed {
+                    Ok(routed) => self.writer.write(&caller, &Arc::new(routed)).await?,
+                    Err(response) => response,
+                };
+                Ok(reply(&response, &response.body))
+            }
+            LeaderCall::Restore { id_gap } => {
+                self.writer.restore(payload, id_gap).await?;
+                Ok(reply(&(), &[]))
+            }
+        }
+    }
+
+    pub(crate) fn counted(&self, operation: &'static str, response: RestResponse) -> RestResponse {
+        *self.responses.lock().entry((operation, response.status)).or_default() += 1;
+        response
+    }
+
+    /// The number of responses by operation and HTTP status.
+    #[must_use]
+    pub fn response_counts(&self) -> BTreeMap<(&'static str, u16), u64> {
+        self.responses.lock().clone()
+    }
+
+    #[must_use]
+    pub fn open_connections(&self) -> usize {
+        self.connections.load(Ordering::Relaxed)
+    }
+}
+
+fn reply(header: &impl Serialize, payload: &[u8]) -> Bytes {
+    message::encode(&Ok::<_, RegistryError>(header), payload)
+}
