@@ -6,11 +6,16 @@ services:
     build:
       context: ..
       dockerfile: docker/Dockerfile
-    # Published under another port, say 19092:9092? Clients on the host must be told so:
-    # environment: { OTTLA_PUBLISHED_PORT: "19092" }
+    environment:
+      # To run another schema registry, remove this line and port 8081 below.
+      OTTLA_SCHEMA_REGISTRY_LISTENER: "0.0.0.0:8081"
+      OTTLA_SCHEMA_REGISTRY_TAKEOVER: first-write
+      # Published under another port, say 19092:9092? Clients on the host must be told so:
+      # OTTLA_PUBLISHED_PORT: "19092"
     ports:
       - "127.0.0.1:9092:9092"
       - "127.0.0.1:9644:9644"
+      - "127.0.0.1:8081:8081"
     volumes:
       - data:/var/lib/ottla
     stop_grace_period: 35s

@@ -30,7 +30,7 @@ use config::ServerConfig;
 use ready::ReadyMessage;
 
 /// The options of `ottla dev`. With `--brokers 3`, it runs a cluster of three brokers in this process.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct DevArgs {
     /// Configuration file: TOML, or Kafka's server.properties
     #[arg(long = "config", short = 'c', value_name = "FILE")]
@@ -41,6 +41,12 @@ pub(crate) struct DevArgs {
     /// The port for Kafka clients; 0 picks free ports for Kafka and HTTP
     #[arg(long, default_value_t = 9092)]
     port: u16,
+    /// The schema registry's port; by default 8081 if it is free, and any free port with --port 0
+    #[arg(long, value_name = "PORT")]
+    schema_registry_port: Option<u16>,
+    /// Turn the schema registry off, to run another one
+    #[arg(long, conflicts_with = "schema_registry_port")]
+    no_schema_registry: bool,
     /// Enable the test control API, whose URL is in the ready line
     #[arg(long)]
     control: bool,

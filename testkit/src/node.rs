@@ -21,6 +21,8 @@ pub struct StartedBroker {
     pub http: Option<String>,
     /// The URL of the web console.
     pub console: Option<String>,
+    /// The URL of the schema registry.
+    pub schema_registry: Option<String>,
     /// Every listener with its address.
     pub listeners: Vec<(String, String)>,
 }
@@ -90,6 +92,7 @@ impl StartedBroker {
             node_id: broker.node_id().0,
             http: broker.http_address().map(|address| address.to_string()),
             console: broker.console_link(),
+            schema_registry: broker.schema_registry_url(),
             listeners: listeners.map(|(name, at)| (name.to_string(), at.to_string())).collect(),
         }
     }
@@ -178,6 +181,14 @@ impl Node {
         if let Some((address, configured)) = http {
             let scheme = configured.split_once("://").map(|(scheme, _)| format!("{scheme}://"));
             *configured = scheme.unwrap_or_default() + address;
+        }
+        if let Some((_, port)) =
+            self.started.schema_registry.as_ref().and_then(|url| url.rsplit_once(':'))
+            && let Some(configured) = values.get_mut("ottla.schema.registry.listener")
+            && let Some((host, _)) = configured.rsplit_once(':')
+        {
+            *configured = format!("{host}:{port}");
+            values.remove("ottla.schema.registry.port.fallback");
         }
         options.seed = options.seed.map(|seed| seed.wrapping_add(1));
         options

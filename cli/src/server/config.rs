@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ottla_broker::LogFilter;
 use ottla_config::ConfigLayers;
 use ottla_config::loader::{self, EnvironmentKind, LoadedConfig, Origin, SourceFile, Sources};
+use ottla_config::schema_registry;
 
 use super::{DevArgs, ServeArgs};
 use crate::exit::Exit;
@@ -24,6 +25,8 @@ const DEV_DEFAULTS: &[(&str, &str)] = &[
     ("advertised.listeners", "auto"),
     ("ottla.console", "on"),
     ("ottla.balance", "off"),
+    // Another registry may already run against this broker.
+    ("ottla.schema.registry.takeover", "first-write"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),
@@ -31,6 +34,9 @@ const DEV_DEFAULTS: &[(&str, &str)] = &[
     ("share.coordinator.state.topic.replication.factor", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
 ];
+
+/// The port where clients expect a schema registry.
+const REGISTRY_PORT: u16 = 8081;
 
 /// A validated server configuration.
 #[derive(Clone, Debug)]
@@ -75,6 +81,7 @@ pub(super) fn dev(
     if args.port == 0 {
         default("ottla.http.listener", "127.0.0.1:0".to_owned());
     }
+    configure_registry(args, &mut loaded);
     let has_log_dirs =
         loaded.origins.contains_key("log.dirs") || loaded.origins.contains_key("log.dir");
     if let Some(directory) = &args.data {
@@ -84,6 +91,26 @@ pub(super) fn dev(
     let client_config = args.file.as_deref().map(|file| file.with_file_name("client.properties"));
     let client_config = client_config.filter(|file| file.exists());
     Ok(ServerConfig { client_config, ..server_config(loaded, in_memory) })
+}
+
+/// Applies the registry's flags, or its defaults if the user has set no listener.
+fn configure_registry(args: &DevArgs, loaded: &mut LoadedConfig) {
+    let configured = loaded.values.get(schema_registry::LISTENER).cloned();
+    let listener = match (args.schema_registry_port, configured) {
+        _ if args.no_schema_registry => String::new(),
+        (Some(port), configured) => {
+            let address = configured.as_deref().and_then(|address| address.rsplit_once(':'));
+            format!("{}:{port}", address.map_or("localhost", |(host, _)| host))
+        }
+        (None, Some(configured)) => configured,
+        (None, None) if args.port == 0 => "localhost:0".to_owned(),
+        (None, None) => {
+            let fallback = loaded.values.entry("ottla.schema.registry.port.fallback".to_owned());
+            fallback.or_insert_with(|| "true".to_owned());
+            format!("localhost:{REGISTRY_PORT}")
+        }
+    };
+    loaded.values.insert(schema_registry::LISTENER.to_owned(), listener);
 }
 
 pub(super) fn serve(
@@ -202,7 +229,7 @@ mod tests {
 
     fn dev_with(data: Option<&str>, port: u16, settings: &[&str]) -> ServerConfig {
         let (file, data) = (None, data.map(Into::into));
-        let args = DevArgs { file, data, port, control: false, common: common(settings) };
+        let args = DevArgs { file, data, port, common: common(settings), ..DevArgs::default() };
         dev(&args, Vec::new()).expect("valid")
     }
 
@@ -222,8 +249,23 @@ mod tests {
     }
 
     #[test]
+    fn only_the_registrys_default_port_falls_back_to_a_free_one() {
+        let check = |args: DevArgs, listener: &str, fallback: Option<&str>| {
+            let config = dev(&args, Vec::new()).expect("valid");
+            assert_eq!(config.value(schema_registry::LISTENER), Some(listener));
+            assert_eq!(config.value("ottla.schema.registry.port.fallback"), fallback);
+        };
+        let usual = || DevArgs { port: 1, ..DevArgs::default() };
+        check(usual(), &format!("localhost:{REGISTRY_PORT}"), Some("true"));
+        check(DevArgs::default(), "localhost:0", None);
+        check(DevArgs { no_schema_registry: true, ..usual() }, "", None);
+        let common = common(&["ottla.schema.registry.listener=h:1"]);
+        check(DevArgs { schema_registry_port: Some(2), common, ..usual() }, "h:2", None);
+    }
+
+    #[test]
     fn client_settings_in_the_environment_are_accepted() {
-        let args = DevArgs { file: None, data: None, port: 0, control: false, common: common(&[]) };
+        let args = DevArgs::default();
         let start = |variable: &str| dev(&args, vec![(variable.to_owned(), "1000".to_owned())]);
         assert!(start("OTTLA_SESSION_TIMEOUT_MS").is_ok());
         assert!(start("OTTLA_SESSION_TIMEOUT_MSS").is_err());
@@ -233,7 +275,7 @@ mod tests {
 
     #[test]
     fn application_environment_variables_are_ignored() {
-        let args = DevArgs { file: None, data: None, port: 0, control: false, common: common(&[]) };
+        let args = DevArgs::default();
         let variables = [
             ("KAFKA_BROKER_URL", "localhost:9092"),
             ("KAFKA_SESSION_TIMEOUT_MS", "10000"),

@@ -81,6 +81,11 @@ pub(super) fn broker_configs(
         }
         if id > 1 {
             values.insert("ottla.http.listener".to_owned(), String::new());
+            if let Some(registry) = values.get_mut("ottla.schema.registry.listener")
+                && let Some((host, _)) = registry.rsplit_once(':')
+            {
+                *registry = format!("{host}:0");
+            }
             configured.notes.clear();
         }
         if let Some(data) = &args.data {

@@ -27,6 +27,12 @@ pub(super) struct ReadyMessage {
     /// The URL of the web console.
     #[serde(skip_serializing_if = "Option::is_none")]
     console: Option<String>,
+    /// The URL of the first broker's schema registry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema_registry: Option<String>,
+    /// The registry URL of every broker, for tests that stop brokers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    schema_registries: Vec<String>,
     /// The URL of the test control API, including its key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) control: Option<String>,
@@ -96,6 +102,8 @@ impl ReadyMessage {
             bootstrap,
             http: broker.http.as_ref().map(|address| format!("{scheme}://{address}")),
             console: broker.console.clone(),
+            schema_registry: broker.schema_registry.clone(),
+            schema_registries: brokers.iter().filter_map(|it| it.schema_registry.clone()).collect(),
             control: None,
             pid: std::process::id(),
             cluster_id: broker.cluster_id.clone(),
@@ -148,6 +156,9 @@ impl ReadyMessage {
                 "  kafka    {} ({}){suffix}\n",
                 listener.address, listener.name
             ));
+        }
+        if let Some(registry) = &self.schema_registry {
+            text.push_str(&format!("  schemas  {registry}\n"));
         }
         if let Some(console) = &self.console {
             text.push_str(&format!("  console  {console}\n"));

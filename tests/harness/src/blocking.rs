@@ -67,6 +67,12 @@ impl TestCluster {
         self.0.http_address()
     }
 
+    /// The value for `schema.registry.url`, unless the test turned the registry off. Restarts keep it.
+    #[must_use]
+    pub fn schema_registry_url(&self) -> Option<&str> {
+        self.0.schema_registry_url()
+    }
+
     /// The temporary directory of a cluster on disk.
     #[must_use]
     pub fn data_dir(&self) -> Option<&Path> {

@@ -22,10 +22,13 @@ use crate::cluster::TestCluster;
 use crate::error::HarnessError;
 
 /// Settings that differ from production, each because tests would wait or idle otherwise.
-const DEFAULTS: [(&str, &str); 7] = [
+const DEFAULTS: [(&str, &str); 9] = [
     ("listeners", "PLAINTEXT://127.0.0.1:0"),
     // No HTTP listener unless the test configures one.
     ("ottla.http.listener", ""),
+    ("ottla.schema.registry.listener", "127.0.0.1:0"),
+    // A test may run another registry against the cluster.
+    ("ottla.schema.registry.takeover", "first-write"),
     // Kafka waits three seconds for more members. Test wrappers in every language turn that off.
     ("group.initial.rebalance.delay.ms", "0"),
     // Replicas and leaders stay where the test put them.

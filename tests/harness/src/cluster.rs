@@ -162,6 +162,18 @@ impl TestCluster {
         self.node(node).started.http.as_deref()
     }
 
+    /// The value for `schema.registry.url`, unless the test turned the registry off. Restarts keep it.
+    #[must_use]
+    pub fn schema_registry_url(&self) -> Option<&str> {
+        self.schema_registry_url_of(1)
+    }
+
+    /// The URL of the given broker's schema registry.
+    #[must_use]
+    pub fn schema_registry_url_of(&self, node: i32) -> Option<&str> {
+        self.node(node).started.schema_registry.as_deref()
+    }
+
     /// The temporary directory of a cluster on disk. With several brokers, each has a subdirectory in it.
     #[must_use]
     pub fn data_dir(&self) -> Option<&Path> {
