@@ -9,6 +9,7 @@ pub mod group;
 pub mod http;
 pub mod log_capture;
 pub mod payload;
+pub mod registry;
 pub mod typed;
 
 use std::time::{Duration, Instant};

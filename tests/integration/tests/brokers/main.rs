@@ -23,6 +23,7 @@ mod quorum;
 mod quotas;
 mod replica_identity;
 mod replicas;
+mod schema_registry;
 mod security;
 mod security_migration;
 mod share_groups;

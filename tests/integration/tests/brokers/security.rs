@@ -39,9 +39,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-const SCRAM: Mechanism = Mechanism::Scram(ScramHash::Sha256);
+pub(crate) const SCRAM: Mechanism = Mechanism::Scram(ScramHash::Sha256);
 
-async fn start(settings: &[&str]) -> Broker {
+pub(crate) async fn start(settings: &[&str]) -> Broker {
     start_on(Storage::Memory, settings).await
 }
 
@@ -55,12 +55,15 @@ async fn start_on(storage: Storage, settings: &[&str]) -> Broker {
     Broker::start(options).await.unwrap()
 }
 
-async fn connect(broker: &Broker, handshake: &ClientSecurity) -> std::io::Result<Stream> {
+pub(crate) async fn connect(
+    broker: &Broker,
+    handshake: &ClientSecurity,
+) -> std::io::Result<Stream> {
     let socket = TcpStream::connect(broker.listeners()[0].1).await?;
     handshake.handshake("localhost", Stream::Tcp(socket)).await
 }
 
-fn as_user(mechanism: Mechanism, user: &str, password: &str) -> ClientSecurity {
+pub(crate) fn as_user(mechanism: Mechanism, user: &str, password: &str) -> ClientSecurity {
     let (user, secret) = (user.to_owned(), password.to_owned());
     ClientSecurity {
         tls: None,
@@ -80,7 +83,7 @@ async fn orders_topic_error(stream: &mut Stream) -> ErrorCode {
     ErrorCode::from_code(response.topics[0].error_code)
 }
 
-fn password(user: &'static str, password: &str) -> AlterUserScramCredentialsRequest {
+pub(crate) fn password(user: &'static str, password: &str) -> AlterUserScramCredentialsRequest {
     let hash = ScramHash::Sha256;
     let salted = hash.salted_password(password, b"salt", NonZeroU32::new(4096).unwrap());
     let upsertion = ScramCredentialUpsertion::default()
@@ -92,7 +95,7 @@ fn password(user: &'static str, password: &str) -> AlterUserScramCredentialsRequ
     AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion])
 }
 
-fn allow(user: &'static str, operation: Operation) -> CreateAclsRequest {
+pub(crate) fn allow(user: &'static str, operation: Operation) -> CreateAclsRequest {
     let creation = AclCreation::default()
         .with_resource_type(ResourceKind::Topic.id())
         .with_resource_name(StrBytes::from_static_str("ord"))
@@ -144,12 +147,12 @@ async fn an_administrator_creates_a_user_and_grants_it_an_acl() {
     broker.shutdown().await;
 }
 
-fn key_store_path(name: &str) -> PathBuf {
+pub(crate) fn key_store_path(name: &str) -> PathBuf {
     let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files");
     Path::new(files).join(name)
 }
 
-fn tls_client(key: Option<&str>) -> ClientSecurity {
+pub(crate) fn tls_client(key: Option<&str>) -> ClientSecurity {
     let file = |name: &str| KeyStoreConfig::File {
         path: key_store_path(name),
         format: KeyStoreFormat::Pem,
