@@ -1,1 +1,42 @@
-//! The balancer.
+//! Decides where metadata voters, replicas and leaders belong, and describes a cluster's risks.
+//!
+//! Every function is pure: a [`Cluster`] snapshot, [`Settings`] and the time go in. The caller carries out
+//! the steps and remembers the few timestamps that the snapshot asks for.
+//!
+//! | function | answers |
+//! |---|---|
+//! | [`plan()`] | what to start now, and what is waiting or blocked |
+//! | [`preview()`] | every step until the cluster is balanced |
+//! | [`may_stop()`] | whether a broker can stop without an outage |
+//! | [`check_removal`] | whether removing brokers can finish |
+//! | [`report()`] | brokers, risks and moves, for `cluster health`, the console and metrics |
+//!
+//! The output types are serialized between releases: readers ignore unknown fields, default missing ones and
+//! read unknown kinds as `Unknown`.
+
+mod cluster;
+mod health;
+mod may_stop;
+mod plan;
+mod planner;
+mod preview;
+mod racks;
+mod reason;
+mod removal;
+mod report;
+mod settings;
+mod text;
+
+pub use cluster::{
+    Backup, Broker, BrokerId, BrokerState, Cluster, Disk, Liveness, Millis, Partition,
+    Reassignment, Topic,
+};
+pub use health::report;
+pub use may_stop::{StopVerdict, may_stop};
+pub use plan::{Action, Blocker, BlockerKind, Plan, Step};
+pub use planner::plan;
+pub use preview::preview;
+pub use reason::{Reason, ReasonKind};
+pub use removal::{RemovalError, check_removal};
+pub use report::{BrokerReport, MoveReport, Report, Risk, RiskKind, Severity};
+pub use settings::{Mode, Settings};

@@ -1,0 +1,241 @@
+//! The balancer's input: a snapshot of the cluster as the controller sees it.
+//!
+//! `None` means "not known", and the planner then waits instead of guessing. Timestamps may be soft state:
+//! a new controller starts them at [`Cluster::observed_since`], which only delays moves.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::reason::Reason;
+
+/// A broker's `node.id`.
+pub type BrokerId = i32;
+/// A time or duration in milliseconds. All times of one call are on the same clock.
+pub type Millis = u64;
+
+/// A snapshot of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Cluster {
+    /// Every registered broker, running or not.
+    pub brokers: Vec<Broker>,
+    pub topics: Vec<Topic>,
+    /// The metadata voters. The planner leaves them alone if there are none, or one is not in `brokers`.
+    pub voters: Vec<BrokerId>,
+    /// A voter change is under way.
+    pub voters_changing: bool,
+    /// The active controller. Of two equal voters, the other one is removed first.
+    pub controller: Option<BrokerId>,
+    /// When this controller became active.
+    pub observed_since: Millis,
+    /// `None` if backups are not configured.
+    pub backup: Option<Backup>,
+}
+
+/// The state of the cluster's backup in the object store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backup {
+    /// When the backup was last known to be current.
+    pub succeeded_at: Option<Millis>,
+    /// The age from which it is reported as stale.
+    pub max_age_ms: Millis,
+}
+
+/// What the operator wants of a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BrokerState {
+    #[default]
+    Active,
+    /// Leads nothing, gets nothing new, and keeps its replicas however long it is down.
+    Maintenance,
+    /// Its replicas and its vote move away.
+    Leaving,
+    /// A state of a later release, treated like maintenance.
+    #[serde(other)]
+    Unknown,
+}
+
+/// Whether a broker is running.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Liveness {
+    #[default]
+    Up,
+    /// No broker hears from it, or it is shutting down.
+    Down,
+    /// The controller does not hear from it, but another broker does. It is never replaced.
+    Unreachable,
+    #[serde(other)]
+    Unknown,
+}
+
+/// The sum of a broker's usable disks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Disk {
+    pub total_bytes: u64,
+    /// Total minus free, so it includes other programs' files.
+    pub used_bytes: u64,
+}
+
+impl Disk {
+    /// The used share, rounded down.
+    #[must_use]
+    pub fn percent(self) -> u64 {
+        self.used_bytes.saturating_mul(100) / self.total_bytes.max(1)
+    }
+
+    pub(crate) fn bytes_at(self, percent: u8) -> u64 {
+        self.total_bytes.saturating_mul(u64::from(percent)) / 100
+    }
+}
+
+/// A registered broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Broker {
+    pub id: BrokerId,
+    pub rack: Option<String>,
+    pub state: BrokerState,
+    /// When `state` was set. Only used to report forgotten maintenance.
+    pub state_since: Millis,
+    pub liveness: Liveness,
+    /// When it last joined, restarted or changed `liveness` or `rack`.
+    pub changed_at: Millis,
+    /// It takes no new replicas: its log directories are cordoned, failed or full.
+    pub cordoned: bool,
+    /// A dedicated controller: it holds no replicas. Where one votes, the operator chooses the voters.
+    pub controller_only: bool,
+    /// The planner must not make it a voter: it cannot be one, or an operator removed its vote.
+    pub never_voter: bool,
+    /// It lacks committed metadata, or its vote belongs to a disk that it no longer has.
+    pub metadata_lagging: bool,
+    /// A broker whose disk is unknown gets no replicas.
+    pub disk: Option<Disk>,
+    /// The most replicas that it may hold.
+    pub max_replicas: Option<u64>,
+    /// Client traffic, only for the report.
+    pub bytes_in_per_second: Option<u64>,
+    pub bytes_out_per_second: Option<u64>,
+}
+
+impl Broker {
+    pub(crate) fn is_up(&self) -> bool {
+        self.liveness == Liveness::Up
+    }
+
+    pub(crate) fn is_active_and_up(&self) -> bool {
+        self.is_up() && self.state == BrokerState::Active
+    }
+
+    pub(crate) fn is_in_maintenance(&self) -> bool {
+        matches!(self.state, BrokerState::Maintenance | BrokerState::Unknown)
+    }
+
+    pub(crate) fn has_current_metadata(&self) -> bool {
+        self.is_up() && !self.metadata_lagging
+    }
+}
+
+/// A topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Topic {
+    pub name: String,
+    /// The replication factor to grow to once there are that many brokers: 3 for internal topics and those
+    /// created without one. `None` keeps each partition's. The planner never lowers it.
+    pub wanted_replicas: Option<usize>,
+    /// `min.insync.replicas`. It matters only where it is above a majority.
+    pub min_insync_replicas: usize,
+    pub partitions: Vec<Partition>,
+}
+
+/// A partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Partition {
+    pub index: i32,
+    /// The preferred leader first. During a reassignment: both old and new replicas, as in the image.
+    pub replicas: Vec<BrokerId>,
+    pub reassignment: Option<Box<Reassignment>>,
+    pub leader: Option<BrokerId>,
+    /// The replicas that have everything committed.
+    pub isr: Option<Vec<BrokerId>>,
+    /// The local bytes of one replica, without those only in tiered storage.
+    pub size_bytes: Option<u64>,
+    /// Averaged over several intervals; 0 if unknown.
+    pub written_bytes_per_second: u64,
+    /// A person chose these replicas. Only one on a lost or leaving broker is replaced.
+    pub pinned: bool,
+    /// When a move of it last ended or was cancelled, or its preferred leader changed.
+    pub moved_at: Option<Millis>,
+}
+
+/// A reassignment in progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reassignment {
+    pub adding: Vec<BrokerId>,
+    pub removing: Vec<BrokerId>,
+    /// Why the balancer started it. `None` if a person did: it is then never changed or cancelled.
+    pub reason: Option<Reason>,
+    /// The size of the smallest new replica.
+    pub copied_bytes: u64,
+    /// When it started, or `copied_bytes` last changed.
+    pub progressed_at: Millis,
+}
+
+impl Partition {
+    pub(crate) fn adding(&self) -> &[BrokerId] {
+        self.reassignment.as_ref().map_or(&[], |moving| &moving.adding)
+    }
+
+    pub(crate) fn removing(&self) -> &[BrokerId] {
+        self.reassignment.as_ref().map_or(&[], |moving| &moving.removing)
+    }
+
+    /// The replicas before the reassignment, if there is one.
+    pub fn original(&self) -> impl Iterator<Item = BrokerId> + Clone + '_ {
+        self.replicas.iter().copied().filter(|id| !self.adding().contains(id))
+    }
+
+    /// The replicas after the reassignment, if there is one.
+    pub fn target(&self) -> impl Iterator<Item = BrokerId> + Clone + '_ {
+        self.replicas.iter().copied().filter(|id| !self.removing().contains(id))
+    }
+
+    pub(crate) fn is_in_sync(&self, broker: BrokerId) -> bool {
+        self.isr.as_ref().is_some_and(|isr| isr.contains(&broker))
+    }
+
+    /// The bytes that each new replica still has to copy.
+    pub(crate) fn bytes_left(&self) -> u64 {
+        let copied = self.reassignment.as_ref().map_or(0, |moving| moving.copied_bytes);
+        self.size_bytes.unwrap_or(0).saturating_sub(copied)
+    }
+}
+
+impl Cluster {
+    pub(crate) fn broker(&self, id: BrokerId) -> Option<&Broker> {
+        self.brokers.iter().find(|broker| broker.id == id)
+    }
+
+    /// The nodes that can hold replicas and are not leaving.
+    pub(crate) fn staying(&self) -> impl Iterator<Item = &Broker> + Clone {
+        self.brokers.iter().filter(|one| !one.controller_only && one.state != BrokerState::Leaving)
+    }
+
+    pub(crate) fn up(&self) -> BTreeSet<BrokerId> {
+        self.brokers.iter().filter(|broker| broker.is_up()).map(|broker| broker.id).collect()
+    }
+
+    /// The time since `at`, as far as this controller has observed it.
+    pub(crate) fn elapsed(&self, at: Millis, now: Millis) -> Millis {
+        now.saturating_sub(at.max(self.observed_since))
+    }
+
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = (&Topic, &Partition)> {
+        self.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)))
+    }
+}
+
+pub(crate) const fn majority(members: usize) -> usize {
+    members / 2 + 1
+}

@@ -1,0 +1,166 @@
+//! Finds the risks of partitions, and sums them up by topic so that a report stays short.
+
+use std::collections::BTreeMap;
+
+use super::context::Context;
+use crate::cluster::{BrokerId, Partition, Topic, majority};
+use crate::report::{Risk, RiskKind, Severity};
+use crate::text;
+
+const MAX_LISTED_TOPICS: usize = 10;
+
+#[derive(Default)]
+struct Summary {
+    listed: Vec<Risk>,
+    other_topics: u64,
+    other_partitions: u64,
+}
+
+pub(super) fn find(context: &Context<'_>) -> Vec<Risk> {
+    let mut summaries: BTreeMap<RiskKind, Summary> = BTreeMap::new();
+    for topic in &context.cluster.topics {
+        let mut affected: BTreeMap<RiskKind, Vec<&Partition>> = BTreeMap::new();
+        for partition in &topic.partitions {
+            for kind in kinds(context, topic, partition) {
+                affected.entry(kind).or_default().push(partition);
+            }
+        }
+        for (kind, partitions) in affected {
+            let summary = summaries.entry(kind).or_default();
+            if summary.listed.len() < MAX_LISTED_TOPICS && (context.visible)(&topic.name) {
+                let risk = describe(
+                    context,
+                    kind,
+                    &format!("topic {}", topic.name),
+                    partitions.len() as u64,
+                );
+                let risk = Risk { topic: Some(topic.name.clone()), ..risk };
+                summary.listed.push(with_fix(context, risk, topic, &partitions));
+            } else {
+                summary.other_topics += 1;
+                summary.other_partitions += partitions.len() as u64;
+            }
+        }
+    }
+    let mut risks = Vec::new();
+    for (kind, Summary { listed, other_topics, other_partitions }) in summaries {
+        let subject =
+            text::count(other_topics, if listed.is_empty() { "topic" } else { "other topic" });
+        risks.extend(listed);
+        if other_topics > 0 {
+            let risk = describe(context, kind, &subject, other_partitions);
+            risks.push(risk.advise("list the partitions").run("ottla partition list"));
+        }
+    }
+    risks
+}
+
+fn kinds(
+    context: &Context<'_>,
+    topic: &Topic,
+    partition: &Partition,
+) -> impl Iterator<Item = RiskKind> {
+    let members: Vec<BrokerId> = partition.original().collect();
+    // A new controller has not heard from the leaders yet. That is no outage.
+    let excused = partition.isr.is_none() && context.elapsed(0) < context.settings.settle_ms();
+    let up = members.iter().filter(|id| context.is_up(**id)).count();
+    let offline = up < majority(members.len()) || partition.leader.is_none() && !excused;
+    let lagging = partition.isr.is_some() && members.iter().any(|id| !partition.is_in_sync(*id));
+    [
+        (RiskKind::Offline, offline),
+        (RiskKind::UnderReplicated, !offline && (lagging || up < members.len())),
+        (RiskKind::OneReplica, members.len() == 1),
+        (RiskKind::TwoReplicas, members.len() == 2),
+        (RiskKind::MinInsyncReplicas, (3..=topic.min_insync_replicas).contains(&members.len())),
+        (RiskKind::RackMajority, context.critical_rack(&members).is_some()),
+    ]
+    .into_iter()
+    .filter_map(|(kind, applies)| applies.then_some(kind))
+}
+
+fn describe(context: &Context<'_>, kind: RiskKind, subject: &str, partitions: u64) -> Risk {
+    let state = match kind {
+        RiskKind::Offline => "without a leader",
+        RiskKind::UnderReplicated => "with a replica that is down or out of sync",
+        RiskKind::OneReplica => "with one replica: offline without its broker, lost with its disk",
+        RiskKind::TwoReplicas => "with two replicas: offline without either broker",
+        RiskKind::MinInsyncReplicas => "where min.insync.replicas needs every replica",
+        _ => "with no majority if one rack fails",
+    };
+    let severity = match kind {
+        RiskKind::Offline => Severity::Error,
+        RiskKind::OneReplica if context.cluster.brokers.len() == 1 => Severity::Info,
+        _ => Severity::Warning,
+    };
+    let message = format!("{} {state}", text::count(partitions, "partition"));
+    Risk { severity, partitions, ..Risk::warning(kind, subject, message) }
+}
+
+fn with_fix(context: &Context<'_>, risk: Risk, topic: &Topic, partitions: &[&Partition]) -> Risk {
+    let Some(first) = partitions.iter().min_by_key(|partition| !partition.pinned) else {
+        return risk;
+    };
+    let name = text::last_argument(&topic.name);
+    let factor = first.original().count();
+    match risk.kind {
+        RiskKind::Offline => risk
+            .advise(
+                "start the replicas' brokers; if they are lost, see what an unclean election loses",
+            )
+            .run(format!("ottla partition elect --unclean --dry-run {name}")),
+        RiskKind::UnderReplicated => risk
+            .advise("start the replicas' brokers, or wait for them to catch up")
+            .run(format!("ottla partition list --unhealthy {name}")),
+        RiskKind::MinInsyncReplicas => risk
+            .advise("lower it, so that writes continue while a broker is down")
+            .run(format!("ottla topic set {name} min.insync.replicas={}", majority(factor))),
+        RiskKind::RackMajority if context.racks < 3 => risk.advise("add a broker in a third rack"),
+        _ if context.cluster.staying().count() < 3 => risk.advise("run three brokers"),
+        RiskKind::RackMajority
+            if !first.pinned
+                && context.critical_rack(&spread(context, first, factor)).is_none() =>
+        {
+            context.fixed_by_balancer(risk)
+        }
+        _ if !first.pinned && factor < 3 && topic.wanted_replicas >= Some(3) => {
+            context.fixed_by_balancer(risk)
+        }
+        _ => with_move(context, risk, topic, first),
+    }
+}
+
+fn with_move(context: &Context<'_>, risk: Risk, topic: &Topic, first: &Partition) -> Risk {
+    let factor = first.original().count().max(3);
+    let to = spread(context, first, factor);
+    if to.len() < factor {
+        return risk.advise("start or add brokers that can take the replicas");
+    }
+    if risk.kind == RiskKind::RackMajority && context.critical_rack(&to).is_some() {
+        return risk.advise("add brokers in other racks, or use three replicas");
+    }
+    let (advice, subject) = if risk.partitions == topic.partitions.len() as u64 {
+        ("reassign the topic's partitions", topic.name.clone())
+    } else {
+        ("reassign each of these partitions", format!("{}:{}", topic.name, first.index))
+    };
+    let (to, subject) = (text::join(&to, ","), text::last_argument(&subject));
+    let advice = format!("{advice}; `ottla partition unpin` then lets the balancer move them");
+    risk.advise(&advice).run(format!("ottla partition move --to {to} {subject}"))
+}
+
+/// Up to `factor` brokers in as many racks as possible, the partition's own first.
+fn spread(context: &Context<'_>, partition: &Partition, factor: usize) -> Vec<BrokerId> {
+    let mut chosen: Vec<BrokerId> = Vec::new();
+    for _ in 0..factor {
+        let usable = context.cluster.staying().filter(|one| {
+            partition.replicas.contains(&one.id) || one.is_active_and_up() && !one.cordoned
+        });
+        let next = usable.filter(|one| !chosen.contains(&one.id)).min_by_key(|one| {
+            let in_rack =
+                chosen.iter().filter(|id| context.rack(**id) == one.rack.as_deref()).count();
+            (in_rack, partition.replicas.iter().position(|id| *id == one.id).unwrap_or(usize::MAX))
+        });
+        chosen.extend(next.map(|broker| broker.id));
+    }
+    chosen
+}

@@ -1,0 +1,173 @@
+//! Decides from the brokers' liveness which rules may run, and explains why the others wait.
+
+use std::collections::BTreeMap;
+
+use crate::cluster::{Broker, BrokerId, BrokerState, Cluster, Liveness, Millis};
+use crate::plan::{Blocker, BlockerKind};
+use crate::settings::Settings;
+use crate::text;
+
+/// Whether waiting times and concurrency limits apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pace {
+    Gradual,
+    /// For previews.
+    Immediate,
+}
+
+pub(super) struct Conditions<'a> {
+    pub(super) pace: Pace,
+    pub(super) cluster: &'a Cluster,
+    pub(super) settings: &'a Settings,
+    pub(super) now: Millis,
+    pub(super) controller_settled: bool,
+    /// The mode allows repairs, and there is no outage.
+    pub(super) may_repair: bool,
+    /// No broker changed recently.
+    pub(super) settled: bool,
+    /// Repairs are allowed, and every broker is settled and either active, leaving or lost.
+    pub(super) stable: bool,
+    /// Every broker has a rack.
+    pub(super) has_racks: bool,
+    pub(super) blockers: Vec<Blocker>,
+}
+
+impl<'a> Conditions<'a> {
+    pub(super) fn new(
+        pace: Pace,
+        cluster: &'a Cluster,
+        settings: &'a Settings,
+        now: Millis,
+    ) -> Self {
+        let mut this = Self {
+            pace,
+            cluster,
+            settings,
+            now,
+            controller_settled: false,
+            may_repair: false,
+            settled: false,
+            stable: false,
+            has_racks: false,
+            blockers: Vec::new(),
+        };
+        this.controller_settled = this.has_settled(cluster.observed_since);
+        let removing = cluster.brokers.iter().any(|broker| broker.state == BrokerState::Leaving);
+        if settings.mode.repairs() || removing {
+            this.check_settled();
+        }
+        if settings.mode.repairs() {
+            this.check_absences();
+            this.stable = this.blockers.is_empty();
+            this.check_racks();
+        }
+        this
+    }
+
+    /// What is left of a waiting time that began at `since`.
+    pub(super) fn remaining(&self, since: Millis, wait: Millis) -> Millis {
+        match self.pace {
+            Pace::Gradual => wait.saturating_sub(self.cluster.elapsed(since, self.now)),
+            Pace::Immediate => 0,
+        }
+    }
+
+    pub(super) fn has_settled(&self, since: Millis) -> bool {
+        self.remaining(since, self.settings.settle_ms()) == 0
+    }
+
+    pub(super) fn is_lost(&self, broker: &Broker) -> bool {
+        self.time_until_lost(broker) == Some(0)
+    }
+
+    fn time_until_lost(&self, broker: &Broker) -> Option<Millis> {
+        if broker.liveness != Liveness::Down || broker.state != BrokerState::Active {
+            return None;
+        }
+        let absent_ms = self.settings.absent_ms;
+        let own = absent_ms.saturating_sub(self.cluster.elapsed(broker.changed_at, self.now));
+        // After a long outage brokers return one by one. The first must not get the others replaced.
+        let started = self.cluster.staying().filter(|one| one.is_up()).map(|one| one.changed_at);
+        let grace = self.settings.settle_ms().saturating_mul(4).min(absent_ms);
+        Some(own.max(self.remaining(started.max().unwrap_or(0), grace)))
+    }
+
+    pub(super) fn block(
+        &mut self,
+        kind: BlockerKind,
+        broker: Option<BrokerId>,
+        remaining_ms: Option<Millis>,
+        message: String,
+    ) {
+        self.blockers.push(Blocker { kind, broker, partitions: 0, message, remaining_ms });
+    }
+
+    fn check_settled(&mut self) {
+        let changed =
+            self.cluster.staying().filter(|one| one.changed_at > self.cluster.observed_since);
+        let latest = changed.max_by_key(|broker| broker.changed_at);
+        let left =
+            self.remaining(latest.map_or(0, |one| one.changed_at), self.settings.settle_ms());
+        self.settled = left == 0;
+        if !self.settled {
+            let cause = match latest {
+                Some(broker) => format!("broker {} has just started or stopped", broker.id),
+                None => "the controller has just been elected".to_owned(),
+            };
+            let message = format!("balancing waits for the cluster to settle: {cause}");
+            self.block(BlockerKind::Settling, latest.map(|one| one.id), Some(left), message);
+        }
+    }
+
+    fn check_absences(&mut self) {
+        let cluster = self.cluster;
+        if let Some(cause) = outage(cluster) {
+            let message = format!(
+                "nothing moves while {cause}; start those brokers, or remove them if they are lost"
+            );
+            return self.block(BlockerKind::Outage, None, None, message);
+        }
+        self.may_repair = true;
+        for broker in cluster.staying().filter(|broker| !broker.is_active_and_up()) {
+            let (id, left) = (broker.id, self.time_until_lost(broker));
+            let (kind, cause) = match left {
+                Some(0) => continue,
+                Some(_) => (BlockerKind::BrokerAway, "down; it is replaced unless it returns"),
+                None if broker.is_in_maintenance() => (BlockerKind::Maintenance, "in maintenance"),
+                None => (BlockerKind::BrokerAway, "cut off from the controller"),
+            };
+            self.block(kind, Some(id), left, format!("balancing waits: broker {id} is {cause}"));
+        }
+    }
+
+    fn check_racks(&mut self) {
+        let present = self.cluster.staying().filter(|broker| !self.is_lost(broker));
+        let (with, without): (Vec<_>, Vec<_>) = present.partition(|broker| broker.rack.is_some());
+        self.has_racks = without.is_empty();
+        if let Some(first) = without.first().filter(|_| !with.is_empty()) {
+            let message = "replicas are spread over racks once every broker has a broker.rack";
+            self.block(BlockerKind::PartialRacks, Some(first.id), None, message.to_owned());
+        }
+    }
+}
+
+/// A failure so large that its brokers probably return, and that replacing them would overload the rest.
+fn outage(cluster: &Cluster) -> Option<String> {
+    let mut racks: BTreeMap<&str, Vec<&Broker>> = BTreeMap::new();
+    for broker in cluster.staying() {
+        if let Some(rack) = &broker.rack {
+            racks.entry(rack).or_default().push(broker);
+        }
+    }
+    for (rack, brokers) in &racks {
+        // Where every broker has a rack of its own, a dead broker would otherwise never be replaced.
+        let replaceable = brokers.len() == 1 && racks.len() > 3;
+        let planned = brokers.iter().all(|broker| broker.is_in_maintenance());
+        if !replaceable && !planned && brokers.iter().all(|broker| !broker.is_up()) {
+            return Some(format!("rack {rack} is away"));
+        }
+    }
+    let away: Vec<_> = cluster.staying().filter(|one| !one.is_up()).map(|one| one.id).collect();
+    (away.len() > 1 && away.len() * 3 >= cluster.staying().count())
+        .then(|| format!("a third or more of the cluster is away ({})", text::brokers(&away)))
+}

@@ -1,0 +1,316 @@
+//! The placement that results from the running and planned moves, indexed for the rules.
+//!
+//! Brokers and partitions are addressed by position: `node` in [`Layout::nodes`], `at` in
+//! [`Layout::groups`]. A partition changes at most once in a plan, so the lists of what each broker holds are
+//! never updated; the counts are.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::conditions::Conditions;
+use crate::cluster::{Broker, BrokerId, BrokerState, Partition, majority};
+use crate::plan::BlockerKind;
+use crate::racks;
+
+/// Topics up to this size are counted on demand: a table for each would cost more than it saves.
+const SMALL_TOPIC: usize = 4;
+
+/// What a broker is to a partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Replica,
+    /// The preferred leader.
+    Leader,
+}
+
+/// The partitions for which a broker has one role.
+#[derive(Default)]
+pub(super) struct Share {
+    pub(super) count: usize,
+    /// The sum of [`Group::load`].
+    pub(super) load: u64,
+    /// Those that balancing could change when the plan began, in ascending order.
+    pub(super) movable: Vec<usize>,
+}
+
+pub(super) struct Node<'a> {
+    pub(super) broker: &'a Broker,
+    /// The position of the rack's first broker. A broker without a rack is alone in one.
+    pub(super) rack: usize,
+    pub(super) lost: bool,
+    /// It may get replicas and leaders now.
+    pub(super) ready: bool,
+    pub(super) incoming_bytes: u64,
+    pub(super) outgoing_bytes: u64,
+    /// Its replicas, including those that move in or out.
+    hosted: u64,
+    shares: [Share; 2],
+}
+
+impl Node<'_> {
+    pub(super) fn is_leaving(&self) -> bool {
+        self.broker.state == BrokerState::Leaving
+    }
+
+    /// Whether it may get replicas, now or after a restart or maintenance.
+    pub(super) fn is_candidate(&self) -> bool {
+        !(self.lost || self.is_leaving() || self.broker.cordoned || self.broker.controller_only)
+    }
+
+    /// Whether another replica fits. Outgoing replicas free nothing until they are gone.
+    pub(super) fn has_room(&self, bytes: u64, percent: u8) -> bool {
+        let added = self.incoming_bytes.saturating_add(bytes);
+        self.broker.max_replicas.is_none_or(|max| self.hosted < max)
+            && self
+                .broker
+                .disk
+                .is_some_and(|disk| disk.used_bytes.saturating_add(added) <= disk.bytes_at(percent))
+    }
+}
+
+/// A partition's Raft group.
+pub(super) struct Group<'a> {
+    pub(super) partition: &'a Partition,
+    pub(super) topic: usize,
+    pub(super) replicas: Vec<usize>,
+    /// Why its membership cannot change.
+    pub(super) blocked: Option<BlockerKind>,
+    /// It is moving, or this plan changes it.
+    pub(super) busy: bool,
+    /// It is not pinned, and all replicas are in sync on brokers that stay.
+    pub(super) movable: bool,
+}
+
+impl Group<'_> {
+    pub(super) fn size(&self) -> u64 {
+        self.partition.size_bytes.unwrap_or(0)
+    }
+
+    pub(super) fn load(&self, role: Role) -> u64 {
+        match role {
+            Role::Replica => self.size(),
+            Role::Leader => self.partition.written_bytes_per_second,
+        }
+    }
+
+    pub(super) fn holders(&self, role: Role) -> &[usize] {
+        match role {
+            Role::Replica => &self.replicas,
+            Role::Leader => self.replicas.get(..1).unwrap_or_default(),
+        }
+    }
+}
+
+pub(super) struct TopicLayout {
+    pub(super) groups: Range<usize>,
+    /// By node and role; empty for a small topic.
+    counts: Vec<[u32; 2]>,
+}
+
+pub(super) struct Layout<'a> {
+    pub(super) nodes: Vec<Node<'a>>,
+    pub(super) groups: Vec<Group<'a>>,
+    pub(super) topics: Vec<TopicLayout>,
+    positions: BTreeMap<BrokerId, usize>,
+}
+
+impl<'a> Layout<'a> {
+    pub(super) fn new(conditions: &Conditions<'a>) -> Self {
+        let brokers = &conditions.cluster.brokers;
+        let node = |(position, broker): (usize, &'a Broker)| Node {
+            broker,
+            rack: brokers
+                .iter()
+                .position(|one| one.rack.is_some() && one.rack == broker.rack)
+                .unwrap_or(position),
+            lost: conditions.is_lost(broker),
+            ready: broker.is_active_and_up()
+                && !(broker.cordoned || broker.controller_only)
+                && conditions.has_settled(broker.changed_at),
+            incoming_bytes: 0,
+            outgoing_bytes: 0,
+            hosted: 0,
+            shares: Default::default(),
+        };
+        let mut layout = Self {
+            nodes: brokers.iter().enumerate().map(node).collect(),
+            groups: Vec::new(),
+            topics: Vec::new(),
+            positions: brokers.iter().enumerate().map(|(node, one)| (one.id, node)).collect(),
+        };
+        for (index, topic) in conditions.cluster.topics.iter().enumerate() {
+            let groups = layout.groups.len()..layout.groups.len() + topic.partitions.len();
+            let rows = if groups.len() > SMALL_TOPIC { brokers.len() } else { 0 };
+            layout.topics.push(TopicLayout { groups, counts: vec![[0; 2]; rows] });
+            for partition in &topic.partitions {
+                layout.insert(index, partition);
+            }
+        }
+        layout
+    }
+
+    fn insert(&mut self, topic: usize, partition: &'a Partition) {
+        let mut replicas = Vec::with_capacity(partition.replicas.len());
+        let (mut up, mut in_sync) = (0, 0);
+        for id in &partition.replicas {
+            let Some(position) = self.position(*id) else { continue };
+            let node = &mut self.nodes[position];
+            node.hosted += 1;
+            if partition.adding().contains(id) {
+                node.incoming_bytes = node.incoming_bytes.saturating_add(partition.bytes_left());
+            } else if node.broker.is_up() {
+                up += 1;
+                in_sync += usize::from(partition.is_in_sync(*id));
+            }
+            if partition.removing().contains(id) {
+                node.outgoing_bytes =
+                    node.outgoing_bytes.saturating_add(partition.size_bytes.unwrap_or(0));
+            } else {
+                replicas.push(position);
+            }
+        }
+        let needed = majority(partition.original().count());
+        let reported = partition.leader.is_some() && partition.size_bytes.is_some();
+        let blocked = if up < needed {
+            Some(BlockerKind::NoMajority)
+        } else {
+            (!reported || in_sync < needed).then_some(BlockerKind::MissingData)
+        };
+        // A step for a partition with a replica on an unregistered broker would silently drop that replica.
+        let busy = partition.reassignment.is_some() || replicas.len() < partition.replicas.len();
+        let movable = !(busy || partition.pinned || blocked.is_some())
+            && in_sync == replicas.len()
+            && !replicas.iter().any(|node| self.nodes[*node].is_leaving());
+        let (at, group) =
+            (self.groups.len(), Group { partition, topic, replicas, blocked, busy, movable });
+        if movable {
+            for role in [Role::Replica, Role::Leader] {
+                for node in group.holders(role) {
+                    self.nodes[*node].shares[role as usize].movable.push(at);
+                }
+            }
+        }
+        self.groups.push(group);
+        self.tally(at, 1);
+    }
+
+    /// Adds a partition to the counts (`sign` 1) or subtracts it (-1).
+    fn tally(&mut self, at: usize, sign: i8) {
+        let group = &self.groups[at];
+        for role in [Role::Replica, Role::Leader] {
+            let load = i64::try_from(group.load(role)).unwrap_or(i64::MAX) * i64::from(sign);
+            for &node in group.holders(role) {
+                let share = &mut self.nodes[node].shares[role as usize];
+                share.count = share.count.saturating_add_signed(sign.into());
+                share.load = share.load.saturating_add_signed(load);
+                if let Some(row) = self.topics[group.topic].counts.get_mut(node) {
+                    row[role as usize] = row[role as usize].saturating_add_signed(sign.into());
+                }
+            }
+        }
+    }
+
+    pub(super) fn assign(&mut self, at: usize, replicas: Vec<usize>) {
+        self.tally(at, -1);
+        let group = &mut self.groups[at];
+        for node in difference(&replicas, &group.replicas) {
+            let node = &mut self.nodes[node];
+            node.hosted += 1;
+            node.incoming_bytes = node.incoming_bytes.saturating_add(group.size());
+        }
+        for node in difference(&group.replicas, &replicas) {
+            let node = &mut self.nodes[node];
+            node.outgoing_bytes = node.outgoing_bytes.saturating_add(group.size());
+        }
+        (group.replicas, group.busy, group.movable) = (replicas, true, false);
+        self.tally(at, 1);
+    }
+
+    pub(super) fn position(&self, id: BrokerId) -> Option<usize> {
+        self.positions.get(&id).copied()
+    }
+
+    pub(super) fn node(&self, id: BrokerId) -> Option<&Node<'a>> {
+        self.nodes.get(self.position(id)?)
+    }
+
+    pub(super) fn ready(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].ready).collect()
+    }
+
+    pub(super) fn share(&self, role: Role, node: usize) -> &Share {
+        &self.nodes[node].shares[role as usize]
+    }
+
+    /// A broker's partitions in one topic, or with `None` in all.
+    pub(super) fn count(&self, role: Role, topic: Option<usize>, node: usize) -> usize {
+        let Some(topic) = topic else { return self.share(role, node).count };
+        let topic = &self.topics[topic];
+        if let Some(row) = topic.counts.get(node) {
+            return row[role as usize] as usize;
+        }
+        self.groups[topic.groups.clone()]
+            .iter()
+            .filter(|one| one.holders(role).contains(&node))
+            .count()
+    }
+
+    /// [`Share::movable`] in one topic, or with `None` in all.
+    pub(super) fn movable(&self, role: Role, topic: Option<usize>, node: usize) -> &[usize] {
+        let all = &self.share(role, node).movable;
+        let Some(topic) = topic else { return all };
+        let Range { start, end } = self.topics[topic].groups;
+        &all[all.partition_point(|at| *at < start)..all.partition_point(|at| *at < end)]
+    }
+
+    /// Whether a broker has two or more of the topic's partitions than one of `nodes`.
+    pub(super) fn is_uneven(&self, role: Role, topic: usize, nodes: &[usize]) -> bool {
+        let count = |node: &usize| self.count(role, Some(topic), *node);
+        let groups = &self.groups[self.topics[topic].groups.clone()];
+        let most =
+            groups.iter().flat_map(|group| group.holders(role)).map(count).max().unwrap_or(0);
+        most > 1 && nodes.iter().any(|node| count(node) + 2 <= most)
+    }
+
+    /// Whether the partition's topic is no less even after `to` takes the role from `from`.
+    pub(super) fn keeps_topic_even(&self, role: Role, at: usize, from: usize, to: usize) -> bool {
+        let topic = Some(self.groups[at].topic);
+        self.count(role, topic, from) > self.count(role, topic, to)
+    }
+
+    /// How many of `members` are in the rack of `node`.
+    pub(super) fn in_rack(&self, members: &[usize], node: usize) -> usize {
+        members.iter().filter(|one| self.nodes[**one].rack == self.nodes[node].rack).count()
+    }
+
+    pub(super) fn rack_excess(&self, members: &[usize]) -> usize {
+        racks::excess(members.iter().map(|node| self.nodes[*node].rack))
+    }
+
+    /// How the rack excess changes if `to` replaces `from`.
+    pub(super) fn rack_change(&self, members: &[usize], from: usize, to: usize) -> i8 {
+        if self.nodes[from].rack == self.nodes[to].rack {
+            return 0;
+        }
+        let allowed = racks::allowed(members.len());
+        i8::from(self.in_rack(members, to) >= allowed)
+            - i8::from(self.in_rack(members, from) > allowed)
+    }
+
+    /// The number of these brokers in each rack that has any.
+    pub(super) fn rack_sizes(&self, nodes: &[usize]) -> Vec<usize> {
+        let mut sizes = vec![0; self.nodes.len()];
+        for node in nodes {
+            sizes[self.nodes[*node].rack] += 1;
+        }
+        sizes.retain(|size| *size > 0);
+        sizes
+    }
+}
+
+pub(super) fn difference<'a>(
+    all: &'a [usize],
+    except: &'a [usize],
+) -> impl Iterator<Item = usize> + 'a {
+    all.iter().copied().filter(|node| !except.contains(node))
+}

@@ -1,0 +1,118 @@
+//! Replaces replicas on lost and leaving brokers, raises replication factors and spreads replicas over racks.
+
+use super::draft::Draft;
+use super::layout::{Node, Role};
+use super::targets;
+use crate::plan::BlockerKind;
+use crate::racks;
+use crate::reason::{Reason, ReasonKind};
+
+pub(super) fn replace_lost(draft: &mut Draft<'_>) {
+    replace_all(draft, ReasonKind::BrokerLost, |node| node.lost);
+}
+
+pub(super) fn empty_leaving(draft: &mut Draft<'_>) {
+    replace_all(draft, ReasonKind::BrokerLeaving, |node| node.is_leaving());
+}
+
+/// Replaces one replica of each partition, pinned or not, and keeps the others in their order.
+fn replace_all(draft: &mut Draft<'_>, kind: ReasonKind, must_go: fn(&Node<'_>) -> bool) {
+    for at in 0..draft.layout.groups.len() {
+        if draft.is_queue_full() {
+            return;
+        }
+        let (layout, group) = (&draft.layout, &draft.layout.groups[at]);
+        let going = group.replicas.iter().copied().filter(|node| must_go(&layout.nodes[*node]));
+        let Some(from) = going.min_by_key(|node| layout.nodes[*node].broker.is_up()) else {
+            continue;
+        };
+        let target = match (&group.partition.reassignment, group.blocked) {
+            (Some(moving), _) if moving.reason.is_none() => Err(BlockerKind::ManualReassignment),
+            _ if group.busy => continue,
+            (_, Some(blocked)) => Err(blocked),
+            _ => replacement(draft, at, from, kind),
+        };
+        match target {
+            Ok(to) => draft.replace(at, from, to, kind),
+            Err(blocked) => draft.block(blocked, draft.reason(kind, from)),
+        }
+    }
+}
+
+fn replacement(
+    draft: &Draft<'_>,
+    at: usize,
+    from: usize,
+    kind: ReasonKind,
+) -> Result<usize, BlockerKind> {
+    let (layout, members) = (&draft.layout, &draft.layout.groups[at].replicas);
+    // A partition that survives the loss of a rack today must still do so afterwards.
+    let survives = members.len() > 2
+        && layout.rack_excess(members) == 0
+        && layout.nodes[from].broker.is_up()
+        && members.iter().all(|node| layout.nodes[*node].broker.rack.is_some());
+    let cost =
+        |to| Some(layout.rack_change(members, from, to)).filter(|change| !survives || *change <= 0);
+    targets::choose(layout, draft.conditions.settings, at, members, kind, cost)
+}
+
+/// Adds all missing replicas in one move, because two replicas are less available than one.
+pub(super) fn add_missing(draft: &mut Draft<'_>) {
+    if !draft.conditions.settled {
+        return;
+    }
+    let reason = Reason { kind: ReasonKind::ReplicationFactor, broker: None };
+    let brokers = draft.conditions.cluster.staying().count();
+    for at in 0..draft.layout.groups.len() {
+        let group = &draft.layout.groups[at];
+        let wanted = draft.conditions.cluster.topics[group.topic].wanted_replicas.unwrap_or(0);
+        if group.movable
+            && group.replicas.len() < wanted
+            && wanted <= brokers
+            && !draft.is_queue_full()
+        {
+            match grown(draft, at, wanted) {
+                Ok(replicas) => draft.reassign(at, replicas, reason),
+                Err(blocked) => draft.block(blocked, reason),
+            }
+        }
+    }
+}
+
+fn grown(draft: &Draft<'_>, at: usize, wanted: usize) -> Result<Vec<usize>, BlockerKind> {
+    let (layout, kind) = (&draft.layout, ReasonKind::ReplicationFactor);
+    let mut members = layout.groups[at].replicas.clone();
+    while members.len() < wanted {
+        let cost = |to| Some(i8::from(layout.in_rack(&members, to) >= racks::allowed(wanted)));
+        members.push(targets::choose(layout, draft.conditions.settings, at, &members, kind, cost)?);
+    }
+    Ok(members)
+}
+
+pub(super) fn spread_over_racks(draft: &mut Draft<'_>) {
+    if !(draft.conditions.stable && draft.conditions.has_racks) {
+        return;
+    }
+    let usable = |node: &usize| draft.layout.nodes[*node].broker.is_active_and_up();
+    let usable: Vec<usize> = (0..draft.layout.nodes.len()).filter(usable).collect();
+    let (sizes, kind) = (draft.layout.rack_sizes(&usable), ReasonKind::Rack);
+    for at in 0..draft.layout.groups.len() {
+        let (layout, group) = (&draft.layout, &draft.layout.groups[at]);
+        let members = &group.replicas;
+        let excess =
+            if group.movable && !draft.is_queue_full() { layout.rack_excess(members) } else { 0 };
+        if excess == 0 || excess <= racks::least_excess(members.len(), &sizes) {
+            continue;
+        }
+        let crowding = |&node: &usize| {
+            let count = |topic| layout.count(Role::Replica, topic, node);
+            (layout.in_rack(members, node), count(Some(group.topic)), count(None))
+        };
+        let Some(from) = members.iter().copied().max_by_key(crowding) else { continue };
+        let cost = |to| (layout.rack_change(members, from, to) < 0).then_some(0);
+        match targets::choose(layout, draft.conditions.settings, at, members, kind, cost) {
+            Ok(to) => draft.replace(at, from, to, kind),
+            Err(blocked) => draft.block(blocked, draft.reason(kind, from)),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Evens out the number of replicas, for each topic and then overall, as far as racks and disks allow.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::draft::Draft;
+use super::layout::{Layout, Role};
+use super::targets;
+use crate::reason::ReasonKind;
+
+const KIND: ReasonKind = ReasonKind::ReplicaCount;
+
+pub(super) fn balance(draft: &mut Draft<'_>) {
+    let (ready, percent) =
+        (draft.layout.ready(), targets::ceiling(draft.conditions.settings, KIND));
+    let mut receivers = ready.clone();
+    receivers.retain(|node| draft.layout.nodes[*node].has_room(0, percent));
+    for topic in (0..draft.layout.topics.len()).map(Some).chain([None]) {
+        if draft.is_queue_full() {
+            return;
+        }
+        if topic.is_none_or(|topic| draft.layout.is_uneven(Role::Replica, topic, &receivers)) {
+            let search = Search { topic, percent, tried: BTreeMap::new(), closed: BTreeSet::new() };
+            search.run(draft, &ready, &receivers);
+        }
+    }
+}
+
+/// The search for moves in one topic, or with `None` overall. It remembers failures: where racks differ in
+/// size, counts stay uneven and every plan searches in vain.
+struct Search {
+    topic: Option<usize>,
+    percent: u8,
+    /// By source and target: how many of the source's partitions were examined.
+    tried: BTreeMap<(usize, usize), usize>,
+    /// Sources, with a rack to which none of their partitions may move.
+    closed: BTreeSet<(usize, usize)>,
+}
+
+/// A broker's count in the search's scope, its total count, and its position.
+type Rank = (usize, usize, usize);
+
+impl Search {
+    fn rank(&self, layout: &Layout<'_>, node: usize) -> Rank {
+        (
+            layout.count(Role::Replica, self.topic, node),
+            layout.count(Role::Replica, None, node),
+            node,
+        )
+    }
+
+    fn run(mut self, draft: &mut Draft<'_>, sources: &[usize], receivers: &[usize]) {
+        let rank = |node: &usize| self.rank(&draft.layout, *node);
+        let mut sources: BTreeSet<Rank> =
+            sources.iter().map(rank).filter(|rank| rank.0 > 1).collect();
+        let mut receivers: BTreeSet<Rank> = receivers.iter().map(rank).collect();
+        while let Some((count, _, from)) = sources.pop_last().filter(|_| !draft.is_queue_full()) {
+            let mut lower = receivers.iter().take_while(|rank| rank.0 + 2 <= count);
+            let found = lower.find_map(|&(.., to)| Some((self.find(&draft.layout, from, to)?, to)));
+            let Some((at, to)) = found else { continue };
+            // Within one search, a broker either gives or receives.
+            sources.remove(&self.rank(&draft.layout, to));
+            for node in [from, to] {
+                receivers.remove(&self.rank(&draft.layout, node));
+            }
+            draft.replace(at, from, to, KIND);
+            sources.insert(self.rank(&draft.layout, from));
+            receivers.insert(self.rank(&draft.layout, to));
+        }
+    }
+
+    fn find(&mut self, layout: &Layout<'_>, from: usize, to: usize) -> Option<usize> {
+        let rack = (from, layout.nodes[to].rack);
+        if self.closed.contains(&rack) {
+            return None;
+        }
+        let tried = self.tried.entry((from, to)).or_default();
+        let mut rack_is_closed = *tried == 0;
+        for &at in &layout.movable(Role::Replica, self.topic, from)[*tried..] {
+            *tried += 1;
+            let group = &layout.groups[at];
+            if !group.movable || layout.rack_change(&group.replicas, from, to) > 0 {
+                continue;
+            }
+            rack_is_closed = false;
+            if !group.replicas.contains(&to)
+                && layout.nodes[to].has_room(group.size(), self.percent)
+                && layout.keeps_topic_even(Role::Replica, at, from, to)
+            {
+                return Some(at);
+            }
+        }
+        if rack_is_closed {
+            self.closed.insert(rack);
+        }
+        None
+    }
+}

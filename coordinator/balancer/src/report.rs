@@ -1,0 +1,152 @@
+//! The health report that the CLI, the console and the metrics show. `health.rs` builds it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{BrokerId, BrokerState, Disk, Liveness, Millis};
+use crate::plan::Blocker;
+use crate::reason::ReasonKind;
+use crate::settings::Mode;
+
+/// The cluster's brokers, risks and moves.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    pub mode: Mode,
+    pub disk_limit_percent: u8,
+    pub brokers: Vec<BrokerReport>,
+    /// The most severe first.
+    pub risks: Vec<Risk>,
+    /// At most 200 moves of visible topics, the stalled ones first.
+    pub moves: Vec<MoveReport>,
+    /// All moves under way, listed or not.
+    pub moves_total: u64,
+    pub moves_stalled: u64,
+    /// What the moves under way still have to copy.
+    pub bytes_left: u64,
+    /// The time for those and the queued moves at `ottla.balance.bytes.per.second`, if there is an estimate.
+    pub time_left_ms: Option<Millis>,
+    pub blockers: Vec<Blocker>,
+}
+
+/// One broker's state and load.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BrokerReport {
+    pub id: BrokerId,
+    pub rack: Option<String>,
+    pub state: BrokerState,
+    pub liveness: Liveness,
+    pub voter: bool,
+    pub controller: bool,
+    pub cordoned: bool,
+    /// Includes replicas that are moving in or out.
+    pub replicas: u64,
+    pub leaders: u64,
+    /// The partitions that it leads although an active broker has a replica. Draining ends at 0.
+    pub transferable_leaders: u64,
+    pub replica_bytes: u64,
+    pub disk: Option<Disk>,
+    pub bytes_in_per_second: Option<u64>,
+    pub bytes_out_per_second: Option<u64>,
+}
+
+/// How urgent a risk is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Something has failed.
+    Error,
+    /// One failure would cause an outage or lose data.
+    Warning,
+    /// A choice of the operator that is worth knowing.
+    Info,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// Declares [`RiskKind`] from one list, so that JSON and metric labels cannot differ.
+macro_rules! risk_kinds {
+    ($($kind:ident = $name:literal,)*) => {
+        /// The kind of a risk. Its name is stable.
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+        #[derive(Serialize, Deserialize)]
+        pub enum RiskKind {
+            $(#[serde(rename = $name)] $kind,)*
+            #[default]
+            #[serde(other, rename = "unknown")]
+            Unknown,
+        }
+
+        impl RiskKind {
+            /// Every kind that this release reports.
+            pub const ALL: &[Self] = &[$(Self::$kind,)*];
+
+            /// The name in JSON and metric labels.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $name,)*
+                    Self::Unknown => "unknown",
+                }
+            }
+        }
+    };
+}
+
+risk_kinds! {
+    BrokerAbsent = "broker_absent",
+    Offline = "offline",
+    UnderReplicated = "under_replicated",
+    OneReplica = "one_replica",
+    TwoReplicas = "two_replicas",
+    MinInsyncReplicas = "min_insync_replicas",
+    RackMajority = "rack_majority",
+    FewVoters = "few_voters",
+    VoterUnavailable = "voter_unavailable",
+    VoterRackMajority = "voter_rack_majority",
+    MissingRack = "missing_rack",
+    DiskFilling = "disk_filling",
+    StaleBackup = "stale_backup",
+    LongMaintenance = "long_maintenance",
+    MoveStalled = "move_stalled",
+    BalancingBlocked = "balancing_blocked",
+    BalancingOff = "balancing_off",
+}
+
+/// A risk and its fix. Each kind lists ten topics; one more entry sums up the others and the hidden ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Risk {
+    pub kind: RiskKind,
+    pub severity: Severity,
+    /// Such as `cluster`, `controller`, `broker 3`, `topic orders` or `12 other topics`.
+    pub subject: String,
+    pub broker: Option<BrokerId>,
+    pub topic: Option<String>,
+    /// How many partitions it affects; 0 if it is not about partitions.
+    pub partitions: u64,
+    pub message: String,
+    /// What to do, in words.
+    pub advice: String,
+    /// The command for `advice`, quoted for a shell, without connection flags.
+    pub command: Option<String>,
+}
+
+/// A reassignment under way.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MoveReport {
+    pub topic: String,
+    pub partition: i32,
+    pub from: Vec<BrokerId>,
+    pub to: Vec<BrokerId>,
+    /// `None` for a person's reassignment.
+    pub kind: Option<ReasonKind>,
+    pub reason: String,
+    pub size_bytes: Option<u64>,
+    pub copied_bytes: u64,
+    pub time_left_ms: Option<Millis>,
+    /// Why it makes no progress.
+    pub stalled: Option<String>,
+}

@@ -1,0 +1,109 @@
+//! The health report: risks, their commands, moves and its JSON.
+
+use ottla_balancer::*;
+
+use crate::builder::*;
+
+fn healthy() -> Cluster {
+    Cluster { voters: vec![0, 1, 2], ..cluster("abca", &[&[0, 1, 2]]) }
+}
+
+fn health(cluster: &Cluster) -> Report {
+    let settings = mode(Mode::Off);
+    report(cluster, &settings, &plan(cluster, &settings, NOW).blockers, NOW, &|name| {
+        name != "secret"
+    })
+}
+
+#[test]
+fn every_risk_is_found_and_has_its_fix() {
+    use RiskKind::*;
+    assert_eq!(report(&healthy(), &Settings::default(), &[], NOW, &|_| true).risks, []);
+    let mut kinds = Vec::new();
+    let mut check = |kind, command: &str, change: fn(&mut Cluster)| {
+        let mut cluster = healthy();
+        change(&mut cluster);
+        let risk = health(&cluster).risks.into_iter().find(|risk| risk.kind == kind).unwrap();
+        assert_eq!(risk.command, (!command.is_empty()).then(|| format!("ottla {command}")));
+        assert_ne!(risk.advice, "");
+        kinds.push(kind);
+    };
+    let enable = "config set --broker default ottla.balance=on";
+    check(BrokerAbsent, "broker remove 3", |one| one.brokers[3].liveness = Liveness::Down);
+    check(Offline, "partition elect --unclean --dry-run orders", |one| first(one).leader = None);
+    check(UnderReplicated, "partition list --unhealthy orders", |one| {
+        first(one).isr = Some(vec![0, 1])
+    });
+    check(OneReplica, "partition move --to 3,1,2 orders", |one| first(one).replicas = vec![3]);
+    check(TwoReplicas, "partition move --to 2,1,0 orders", |one| first(one).replicas = vec![2, 1]);
+    check(MinInsyncReplicas, "topic set orders min.insync.replicas=2", |one| {
+        one.topics[0].min_insync_replicas = 3
+    });
+    check(RackMajority, enable, |one| first(one).replicas = vec![0, 1, 3]);
+    check(FewVoters, "cluster quorum add 1", |one| one.voters = vec![0]);
+    check(VoterUnavailable, "cluster quorum", |one| one.brokers[1].metadata_lagging = true);
+    check(VoterRackMajority, enable, |one| one.voters = vec![0, 1, 3]);
+    check(MissingRack, "", |one| one.brokers[3].rack = None);
+    check(DiskFilling, "topic list --sort size", |one| fill(one, 0, 81));
+    check(StaleBackup, "", |one| one.backup = Some(Backup::default()));
+    check(LongMaintenance, "broker resume 1", |one| {
+        one.brokers[1].state = BrokerState::Maintenance
+    });
+    check(MoveStalled, "partition moves", |one| begin_move(first(one), &[3, 1, 2], None, 0));
+    check(BalancingBlocked, "", |one| one.brokers[1].state = BrokerState::Leaving);
+    check(BalancingOff, enable, |_| ());
+    assert_eq!(kinds, RiskKind::ALL);
+}
+
+#[test]
+fn topics_are_summed_up_hidden_and_quoted() {
+    let mut cluster = cluster("---", &[&[0]]);
+    cluster.topics = vec![cluster.topics[0].clone(); 30];
+    cluster.topics[0].name = "secret".to_owned();
+    cluster.topics[1].name = "-it's".to_owned();
+    begin_move(first(&mut cluster), &[1], None, NOW);
+    let report = health(&cluster);
+    assert!(!format!("{report:?}").contains("secret"));
+    assert_eq!(report.moves_total, 1);
+    assert_eq!(
+        report.risks[0].command.as_deref(),
+        Some(r"ottla partition move --to 0,1,2 -- '-it'\''s'")
+    );
+    assert_eq!((&*report.risks[10].subject, report.risks[10].partitions), ("20 other topics", 20));
+}
+
+#[test]
+fn moves_into_one_broker_share_its_rate() {
+    let mut cluster = cluster("--", &[&[0], &[0]]);
+    for (one, mib) in partitions_mut(&mut cluster).zip([100, 400]) {
+        one.size_bytes = Some(mib << 20);
+        begin_move(
+            one,
+            &[1],
+            Some(Reason { kind: ReasonKind::BrokerLeaving, broker: Some(0) }),
+            NOW,
+        );
+    }
+    let report = health(&cluster);
+    assert_eq!((report.moves[0].time_left_ms, report.time_left_ms), (Some(4_000), Some(10_000)));
+    assert_eq!(report.moves[0].reason, "broker 0 is being removed");
+    let rows =
+        report.brokers.iter().map(|one| (one.replicas, one.leaders, one.replica_bytes >> 20));
+    assert_eq!(Vec::from_iter(rows), [(2, 2, 500), (2, 0, 0)]);
+    cluster.brokers[1].liveness = Liveness::Down;
+    let report = health(&cluster);
+    assert_eq!((report.moves_stalled, report.time_left_ms), (2, None));
+}
+
+#[test]
+fn json_of_a_later_release_is_readable() {
+    let report = health(&healthy());
+    assert_eq!(
+        serde_json::from_str::<Report>(&serde_json::to_string(&report).unwrap()).unwrap(),
+        report
+    );
+    let later = r#"{"mode":"new","new":1,"risks":[{"kind":"new","severity":"new","new":[]}]}"#;
+    assert_eq!(serde_json::from_str::<Report>(later).unwrap().risks, [Risk::default()]);
+    let later = r#"{"steps":[{"action":{"type":"new","new":1},"reason":{"kind":"new"}}]}"#;
+    assert_eq!(serde_json::from_str::<Plan>(later).unwrap().steps[0].action, Action::Unknown);
+}
