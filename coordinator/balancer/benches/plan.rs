@@ -61,7 +61,8 @@ fn measure(name: &str, mut cluster: Cluster, change: fn(&mut Cluster)) -> Durati
     let (reporting, _) = time(|| report(&cluster, &settings, &plan.blockers, NOW, &|_| true));
     let (ratio, steps) = (planning.div_duration_f64(cloning), plan.steps.len());
     println!(
-        "{name:36} plan {planning:>6.0?} ({ratio:4.1} clones, {steps:4} steps), report {reporting:.0?}"
+        "{name:36} plan {planning:>6.0?} ({ratio:4.1} clones, {steps:4} steps), \
+         report {reporting:.0?}"
     );
     planning
 }

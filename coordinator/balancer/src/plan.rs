@@ -100,7 +100,7 @@ pub enum BlockerKind {
     TooFewBrokers,
     /// No broker has the disk space, or is below its partition limit.
     NoRoom,
-    /// A broker keeps fewer replicas than others, because its disk is nearly at the limit.
+    /// A broker keeps fewer replicas than others, because it is near its disk or partition limit.
     NearDiskLimit,
     /// Moving a replica would put a majority into one rack.
     TooFewRacks,

@@ -8,7 +8,7 @@ use crate::planner::{Pace, plan_at};
 use crate::reason::Reason;
 use crate::settings::{Mode, Settings};
 
-/// Bounds the time of a preview. Clusters need about ten rounds.
+/// Bounds the time of a preview.
 const MAX_ROUNDS: usize = 100;
 
 /// Every step until the cluster is balanced, as if the mode were `on`, nothing had to settle and the running

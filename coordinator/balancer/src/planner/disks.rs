@@ -61,7 +61,7 @@ fn free(draft: &mut Draft<'_>, from: usize, mut excess: u64) {
     }
 }
 
-/// Names the brokers that stay below the others' replica count because of their disks.
+/// Names the brokers that stay below the others' replica count for lack of room.
 pub(super) fn explain_uneven_counts(draft: &mut Draft<'_>) {
     let percent = targets::ceiling(draft.conditions.settings, ReasonKind::ReplicaCount);
     let (layout, ready) = (&draft.layout, draft.layout.ready());
@@ -69,9 +69,10 @@ pub(super) fn explain_uneven_counts(draft: &mut Draft<'_>) {
     let most = ready.iter().map(count).max().unwrap_or(0);
     for node in ready.iter().filter(|node| count(node) + 2 <= most) {
         let broker = layout.nodes[*node].broker;
-        if broker.disk.is_some_and(|disk| disk.used_bytes > disk.bytes_at(percent)) {
+        let average = layout.share(Role::Replica, *node).load / count(node).max(1) as u64;
+        if !layout.nodes[*node].has_spare_room(average, percent) {
             let message = format!(
-                "broker {} keeps fewer replicas than others, because its disk is over {percent} % full",
+                "broker {} keeps fewer replicas: it is near its disk or partition limit",
                 broker.id
             );
             draft.conditions.block(BlockerKind::NearDiskLimit, Some(broker.id), None, message);

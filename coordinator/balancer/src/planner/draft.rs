@@ -195,7 +195,7 @@ fn explain(kind: BlockerKind) -> &'static str {
             "a manual reassignment must finish or be cancelled first"
         }
         BlockerKind::NoMajority => {
-            "no majority of the replicas is up; start their brokers, or run an unclean leader election"
+            "no majority of the replicas is up; start their brokers, or run an unclean election"
         }
         BlockerKind::TooFewBrokers => {
             "every other broker has a replica, is down or is cordoned; add or start a broker"

@@ -57,6 +57,13 @@ impl Node<'_> {
         !(self.lost || self.is_leaving() || self.broker.cordoned || self.broker.controller_only)
     }
 
+    /// Whether another replica fits even if all replicas grow by a quarter. Otherwise balancing would fill a
+    /// disk just after retention has run, and the disk rule would empty it again just before.
+    pub(super) fn has_spare_room(&self, bytes: u64, percent: u8) -> bool {
+        let growth = self.shares[Role::Replica as usize].load.saturating_add(bytes) / 4;
+        self.has_room(bytes.saturating_add(growth), percent)
+    }
+
     /// Whether another replica fits. Outgoing replicas free nothing until they are gone.
     pub(super) fn has_room(&self, bytes: u64, percent: u8) -> bool {
         let added = self.incoming_bytes.saturating_add(bytes);

@@ -115,7 +115,7 @@ impl Search {
                 !group.replicas.contains(&to)
                     && layout.rack_change(&group.replicas, from, to) <= 0
                     && layout.nodes[to]
-                        .has_room(group.size(), targets::ceiling(settings, self.kind))
+                        .has_spare_room(group.size(), targets::ceiling(settings, self.kind))
                     && draft.can_start(at, vec![to], self.kind)
             }
         };

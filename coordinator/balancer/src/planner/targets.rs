@@ -5,15 +5,16 @@ use crate::plan::BlockerKind;
 use crate::reason::ReasonKind;
 use crate::settings::Settings;
 
-/// The disk use, in percent, up to which a rule adds replicas. The gaps below the limit keep retention's
+/// The disk use, in percent, up to which a rule adds replicas. The gap below the limit keeps retention's
 /// rising and falling sizes from moving replicas back and forth.
 pub(super) fn ceiling(settings: &Settings, kind: ReasonKind) -> u8 {
     let limit = settings.disk_percent.min(100);
     match kind {
         // A missing replica is a greater risk than a disk somewhat over the limit.
         ReasonKind::BrokerLost | ReasonKind::ReplicationFactor => limit.midpoint(100),
-        ReasonKind::DiskFull => limit - limit / 16,
-        ReasonKind::ReplicaCount | ReasonKind::ReplicaBytes => limit - limit / 8,
+        ReasonKind::DiskFull | ReasonKind::ReplicaCount | ReasonKind::ReplicaBytes => {
+            limit - limit / 16
+        }
         _ => limit,
     }
 }

@@ -154,6 +154,15 @@ fn a_full_disk_gives_up_no_more_than_needed_and_only_to_a_disk_with_room() {
 }
 
 #[test]
+fn balancing_leaves_room_for_replicas_to_grow() {
+    let mut cluster = cluster("--", &[&[1], &[0], &[0], &[0]]);
+    fill(&mut cluster, 1, 65);
+    assert_eq!(targets(&next(&cluster)), [(ReasonKind::ReplicaCount, vec![1])]);
+    first(&mut cluster).size_bytes = Some(650 * GIB);
+    assert_waits(&cluster, BlockerKind::NearDiskLimit);
+}
+
+#[test]
 fn concurrency_is_bounded_by_count_and_by_bytes() {
     for (size, started) in [(1_000, 64), (2 * GIB, 1)] {
         let mut cluster = cluster("--", &[&[0][..]; 400]);
