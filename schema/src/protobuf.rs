@@ -1,0 +1,122 @@
+//! Protobuf schemas, as `.proto` text or as a descriptor in base64.
+//!
+//! The syntax tree (`ast`) determines the stored text. `link` turns it and its imports into `tables`, which
+//! payloads and compatibility checks use. No Protobuf library is involved: registries hold text that `protoc`
+//! refuses, and a schema's id depends on details that a descriptor does not keep.
+
+mod ast;
+mod binary;
+mod builtin;
+mod compatibility;
+mod decode;
+mod descriptor;
+mod encode;
+mod example;
+mod indexes;
+mod lexer;
+mod link;
+mod normalize;
+mod option_syntax;
+mod parse;
+mod print;
+mod scalar;
+mod symbols;
+mod tables;
+mod validate;
+mod well_known;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+
+use crate::error::{Incompatibility, PayloadError, SchemaError};
+use crate::json::Json;
+use crate::options::{Import, Strictness};
+use crate::value::Value;
+use normalize::Purpose;
+
+#[derive(Debug)]
+pub(crate) struct ProtobufSchema {
+    file: ast::File,
+    text: String,
+    tables: tables::Tables,
+}
+
+impl ProtobufSchema {
+    pub(crate) fn parse(
+        text: &str,
+        imports: &[Import<'_>],
+        strictness: Strictness,
+    ) -> Result<Self, SchemaError> {
+        let file = read_file(text)?;
+        let text = print::print(&file)?;
+        let mut imported = Vec::new();
+        for Import { name, text } in imports.iter().filter(|i| !builtin::replaces(i.name)) {
+            let file = read_file(text).map_err(|error| {
+                SchemaError::invalid(format!("in the reference {name:.200}: {error}"))
+            })?;
+            imported.push(file);
+        }
+        let tables = link::link(&file, &imported, strictness)?;
+        Ok(Self { file, text, tables })
+    }
+
+    pub(crate) fn text(&self) -> String {
+        self.text.clone()
+    }
+
+    pub(crate) fn normalized_text(&self) -> Result<String, SchemaError> {
+        print::print(&normalize::normalize(&self.file, &self.tables, Purpose::Storage)?)
+    }
+
+    pub(crate) fn lookup_text(&self) -> String {
+        normalize::normalize(&self.file, &self.tables, Purpose::Lookup)
+            .and_then(|file| print::print(&file))
+            .unwrap_or_else(|_| self.text())
+    }
+
+    pub(crate) fn formatted_text(&self, form: &str) -> Option<Result<String, SchemaError>> {
+        form.eq_ignore_ascii_case("serialized")
+            .then(|| Ok(BASE64_STANDARD.encode(descriptor::write(&self.file, &self.tables)?)))
+    }
+
+    pub(crate) fn incompatibilities(
+        &self,
+        writer: &Self,
+    ) -> Result<Vec<Incompatibility>, SchemaError> {
+        compatibility::compare(&self.tables, &writer.tables)
+    }
+
+    pub(crate) fn record_name(&self, message: &[u32]) -> Option<String> {
+        Some(self.tables.name(indexes::find(&self.tables, message).ok()?))
+    }
+
+    pub(crate) fn messages(&self) -> Vec<(String, Vec<u32>)> {
+        indexes::list(&self.tables)
+    }
+
+    pub(crate) fn validate(&self, message: &[u32], payload: &[u8]) -> Result<(), PayloadError> {
+        let message = indexes::find_for_payload(&self.tables, message, payload)?;
+        validate::validate(&self.tables, message, payload)
+    }
+
+    pub(crate) fn decode(&self, message: &[u32], payload: &[u8]) -> Result<Value, PayloadError> {
+        let message = indexes::find_for_payload(&self.tables, message, payload)?;
+        decode::decode(&self.tables, message, payload)
+    }
+
+    pub(crate) fn encode(&self, message: &[u32], value: &Json) -> Result<Vec<u8>, PayloadError> {
+        encode::encode(&self.tables, indexes::find(&self.tables, message)?, value)
+    }
+
+    pub(crate) fn example(&self, message: &[u32]) -> Json {
+        indexes::find(&self.tables, message)
+            .map_or(Json::Null, |message| example::example(&self.tables, message))
+    }
+}
+
+fn read_file(text: &str) -> Result<ast::File, SchemaError> {
+    parse::parse(text).or_else(|error| {
+        let bytes = scalar::decode_base64(text.trim()).ok_or(error)?;
+        // Parsing the printed text ensures that the schema behaves the same once it has been stored.
+        parse::parse(&print::print(&descriptor::read(&bytes)?)?)
+    })
+}

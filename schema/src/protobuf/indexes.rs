@@ -1,0 +1,90 @@
+//! Maps a record's message indexes to a message.
+//!
+//! Serializers disagree about nested messages. Java counts those in the stored text. Python counts those in
+//! `protoc`'s descriptor, which has one more for each map, at a position that the text does not keep. So
+//! indexes can have several readings. The text's comes first, and the payload decides between them.
+
+use super::binary::Reader;
+use super::symbols::MessageId;
+use super::tables::{Message, Tables};
+use super::validate::validate;
+use crate::error::PayloadError;
+
+/// Limits how often one payload is validated.
+const CANDIDATES_MAX: usize = 8;
+
+/// The most likely message.
+pub(super) fn find(tables: &Tables, indexes: &[u32]) -> Result<MessageId, PayloadError> {
+    let found = match indexes {
+        [] => tables.top_level.first().copied(),
+        [index] => tables.top_level.get(*index as usize).copied(),
+        _ => candidates(tables, indexes).first().copied(),
+    };
+    found.ok_or_else(|| {
+        PayloadError::new(format!("the schema has no message with the indexes {indexes:?}"))
+    })
+}
+
+/// The first reading that the payload matches without unknown fields, or else the most likely one.
+pub(super) fn find_for_payload(
+    tables: &Tables,
+    indexes: &[u32],
+    payload: &[u8],
+) -> Result<MessageId, PayloadError> {
+    if indexes.len() < 2 {
+        return find(tables, indexes);
+    }
+    let matches = |id: &MessageId| {
+        declares_all_fields(&tables.messages[*id], payload)
+            && validate(tables, *id, payload).is_ok()
+    };
+    match &candidates(tables, indexes)[..] {
+        [only] => Ok(*only),
+        all => all.iter().copied().find(matches).map_or_else(|| find(tables, indexes), Ok),
+    }
+}
+
+fn candidates(tables: &Tables, indexes: &[u32]) -> Vec<MessageId> {
+    let Some((first, rest)) = indexes.split_first() else { return Vec::new() };
+    let mut found = Vec::from_iter(tables.top_level.get(*first as usize).copied());
+    for index in rest {
+        let readings = found.iter().flat_map(|id| nested(&tables.messages[*id], *index as usize));
+        found = readings.take(CANDIDATES_MAX).collect();
+    }
+    found
+}
+
+fn nested(parent: &Message, index: usize) -> impl Iterator<Item = MessageId> {
+    let shifted = index.saturating_sub(parent.hidden_nested)..index.min(parent.nested.len());
+    [index].into_iter().chain(shifted).filter_map(|index| parent.nested.get(index).copied())
+}
+
+fn declares_all_fields(message: &Message, payload: &[u8]) -> bool {
+    let mut reader = Reader(payload);
+    while let Ok(Some(tag)) = reader.next_tag(None) {
+        if message.field(tag.number).is_none() || reader.value(tag, 0).is_err() {
+            return false;
+        }
+    }
+    true
+}
+
+/// The full names and indexes of the file's messages, without map entries.
+pub(super) fn list(tables: &Tables) -> Vec<(String, Vec<u32>)> {
+    let mut all = Vec::new();
+    append(tables, &tables.top_level, &[], &mut all);
+    all
+}
+
+fn append(
+    tables: &Tables,
+    messages: &[MessageId],
+    parent: &[u32],
+    all: &mut Vec<(String, Vec<u32>)>,
+) {
+    for (index, id) in (0..).zip(messages).filter(|(_, id)| !tables.messages[**id].is_map_entry) {
+        let indexes = [parent, &[index]].concat();
+        all.push((tables.name(*id), indexes.clone()));
+        append(tables, &tables.messages[*id].nested, &indexes, all);
+    }
+}

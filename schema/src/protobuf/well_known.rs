@@ -1,0 +1,115 @@
+//! The JSON forms of the well-known types: `Timestamp`, `Duration`, the wrappers and `Struct`.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use crate::datetime::{self, NANOS_PER_SECOND};
+use crate::error::PayloadError;
+use crate::json::Json;
+use crate::value::{TimeUnit, Value};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WellKnown {
+    Timestamp,
+    Duration,
+    /// A message that is shown as its only field, which has this name.
+    Wrapper(&'static str),
+    /// `google.protobuf.Value`, which holds any JSON.
+    Value,
+}
+
+/// Field names with their values.
+pub(super) type Members<'a> = Vec<(&'a str, Cow<'a, Json>)>;
+
+impl WellKnown {
+    pub(super) fn from_name(full_name: &str) -> Option<Self> {
+        Some(match full_name.strip_prefix("google.protobuf.")? {
+            "Timestamp" => Self::Timestamp,
+            "Duration" => Self::Duration,
+            "Struct" => Self::Wrapper("fields"),
+            "ListValue" => Self::Wrapper("values"),
+            "Value" => Self::Value,
+            "DoubleValue" | "FloatValue" | "Int64Value" | "UInt64Value" | "Int32Value"
+            | "UInt32Value" | "BoolValue" | "StringValue" | "BytesValue" => Self::Wrapper("value"),
+            _ => return None,
+        })
+    }
+
+    /// Converts a decoded message. A time that is out of range stays a record.
+    pub(super) fn value(self, mut fields: Vec<(Arc<str>, Value)>) -> Value {
+        let converted = match (self, &fields[..]) {
+            (Self::Timestamp, [(_, Value::Long(s)), (_, Value::Int(n))]) => timestamp(*s, *n),
+            (Self::Duration, [(_, Value::Long(s)), (_, Value::Int(n))]) => duration(*s, *n),
+            (Self::Value, [] | [(_, Value::Enum(_) | Value::Int(_))]) => Some(Value::Null),
+            (Self::Value | Self::Wrapper(_), [_, ..]) => Some(fields.swap_remove(0).1),
+            _ => None,
+        };
+        converted.unwrap_or(Value::Record(fields))
+    }
+
+    /// The fields that `json` stands for, or `None` if it lists the fields itself.
+    pub(super) fn members(self, json: &Json) -> Result<Option<Members<'_>>, PayloadError> {
+        let name = match (self, json) {
+            (Self::Timestamp | Self::Duration, Json::Object(_)) => return Ok(None),
+            (Self::Timestamp, _) => {
+                let time = json.as_str().and_then(datetime::parse_timestamp);
+                let time = time.map(|(seconds, nanos)| (seconds, nanos.into()));
+                return time_members(time, "a timestamp such as \"2026-01-31T12:00:00Z\"")
+                    .map(Some);
+            }
+            (Self::Duration, _) => {
+                let time = json.as_str().and_then(parse_duration);
+                return time_members(time, "a duration such as \"1.5s\"").map(Some);
+            }
+            (Self::Wrapper(name), _) => name,
+            (Self::Value, Json::Null) => return Ok(Some(vec![("null_value", number(0))])),
+            (Self::Value, Json::Bool(_)) => "bool_value",
+            (Self::Value, Json::Number(_)) => "number_value",
+            (Self::Value, Json::String(_)) => "string_value",
+            (Self::Value, Json::Array(_)) => "list_value",
+            (Self::Value, Json::Object(_)) => "struct_value",
+        };
+        Ok(Some(vec![(name, Cow::Borrowed(json))]))
+    }
+}
+
+fn number(value: i64) -> Cow<'static, Json> {
+    Cow::Owned(Json::Number(value.to_string()))
+}
+
+fn time_members(
+    time: Option<(i64, i64)>,
+    expected: &str,
+) -> Result<Members<'static>, PayloadError> {
+    let (seconds, nanos) = time.ok_or_else(|| PayloadError::new(format!("expected {expected}")))?;
+    Ok(vec![("seconds", number(seconds)), ("nanos", number(nanos))])
+}
+
+fn timestamp(seconds: i64, nanos: i32) -> Option<Value> {
+    let nanos = u32::try_from(nanos).ok().filter(|nanos| *nanos < NANOS_PER_SECOND)?;
+    match i64::try_from(i128::from(seconds) * i128::from(NANOS_PER_SECOND) + i128::from(nanos)) {
+        Ok(count) => Some(Value::Timestamp(count, TimeUnit::Nanos)),
+        // 64 bits of nanoseconds cover only the years 1677 to 2262.
+        Err(_) => datetime::format_timestamp(seconds, nanos).map(Value::String),
+    }
+}
+
+fn duration(seconds: i64, nanos: i32) -> Option<Value> {
+    if nanos.unsigned_abs() >= NANOS_PER_SECOND || seconds.signum() * i64::from(nanos) < 0 {
+        return None;
+    }
+    let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
+    let fraction = format!(".{:09}", nanos.unsigned_abs());
+    let fraction = fraction.trim_end_matches("000").trim_end_matches('.');
+    Some(Value::String(format!("{sign}{}{fraction}s", seconds.unsigned_abs())))
+}
+
+fn parse_duration(text: &str) -> Option<(i64, i64)> {
+    let text = text.strip_suffix('s')?;
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+    if fraction.len() > 9 || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let nanos: i64 = format!("{fraction:0<9}").parse().ok()?;
+    Some((seconds.parse().ok()?, if text.starts_with('-') { -nanos } else { nanos }))
+}
