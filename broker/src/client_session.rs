@@ -5,7 +5,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_authentication::AuthSession;
@@ -55,6 +55,7 @@ pub(crate) struct ClientSession {
     throttle_end: AtomicU64,
     /// When the client last sent a request, on the same clock.
     last_request: AtomicU64,
+    redirected: AtomicBool,
 }
 
 impl Default for ClientSession {
@@ -66,8 +67,8 @@ impl Default for ClientSession {
 impl ClientSession {
     /// The session of an authenticated client.
     pub(crate) fn new(session: Arc<AuthSession>) -> Self {
-        let (permissions, throttle_end, last_request) = Default::default();
-        Self { session, permissions, throttle_end, last_request }
+        let (permissions, throttle_end, last_request, redirected) = Default::default();
+        Self { session, permissions, throttle_end, last_request, redirected }
     }
 
     /// The session of a client that another broker has authenticated.
@@ -82,6 +83,15 @@ impl ClientSession {
     /// Stops reading the client's requests until `end`.
     pub(crate) fn throttle_until(&self, end: MonoTime) {
         self.throttle_end.fetch_max(nanos(end), Ordering::Relaxed);
+    }
+
+    /// Closes the connection after its pending responses, so that the client continues with another broker.
+    pub(crate) fn redirect(&self) {
+        self.redirected.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_redirected(&self) -> bool {
+        self.redirected.load(Ordering::Relaxed)
     }
 
     /// Records the time of a request.

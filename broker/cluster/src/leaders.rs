@@ -141,6 +141,14 @@ impl Leaders {
     }
 }
 
+impl PartitionView {
+    /// Whether the leader is a guess of [`Leaders::route`].
+    #[must_use]
+    pub fn is_guess(&self) -> bool {
+        self.leader.is_some() && self.epoch == LeaderEpoch::NONE
+    }
+}
+
 /// Guesses the leader among the unreachable replicas, if they are a majority: the last known leader, or else
 /// the first replica to campaign.
 fn likely_leader(

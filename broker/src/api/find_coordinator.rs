@@ -6,7 +6,8 @@
 //! share coordinators (KIP-932), by the key `group:topicId:partition`. Unknown key types are rejected as
 //! invalid.
 //! Differences from Apache Kafka: the response waits for the topic to be created; Kafka returns
-//! COORDINATOR_NOT_AVAILABLE and the client retries.
+//! COORDINATOR_NOT_AVAILABLE and the client retries. An isolated broker guesses a group's coordinator, and
+//! then closes the connection.
 
 use std::sync::Arc;
 
@@ -157,6 +158,11 @@ fn coordinator(
     let index = PartitionId(kind.partition_of(services, key));
     let view = services.leaders.route(topic.id, index, topic.partition(index).ok_or(unavailable)?);
     let leader = view.leader.ok_or(unavailable)?;
+    if matches!(kind, CoordinatorType::Group) && view.is_guess() {
+        // The consumer must not keep asking this broker. The guess may be wrong. And once librdkafka learns
+        // that this broker is fenced, it drops its requests in flight here and does not repeat them.
+        ctx.connection.client.redirect();
+    }
     let brokers = endpoints.brokers_for(&ctx.connection, &image);
     brokers.into_iter().find(|broker| broker.id == leader).ok_or(unavailable)
 }

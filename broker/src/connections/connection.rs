@@ -59,6 +59,7 @@ pub(crate) enum CloseReason {
     PeerClosed,
     Idle,
     ShuttingDown,
+    Redirected,
     Rejected(String),
     Io(io::Error),
 }
@@ -204,6 +205,10 @@ impl Connection {
         if let Some(reason) = self.rejection.take() {
             self.stream.discard(DISCARD_MAX);
             return ControlFlow::Break(CloseReason::Rejected(reason));
+        }
+        if self.info.client.is_redirected() {
+            self.stream.discard(DISCARD_MAX);
+            return ControlFlow::Break(CloseReason::Redirected);
         }
         if draining {
             return ControlFlow::Break(CloseReason::ShuttingDown);

@@ -236,6 +236,9 @@ fn log_close(info: &ConnectionInfo, end: CloseReason) {
             tracing::warn!(%peer, listener, reason, "connection closed: request rejected");
         }
         CloseReason::Io(error) => tracing::debug!(%peer, listener, %error, "connection broke"),
+        CloseReason::Redirected => {
+            tracing::debug!(%peer, listener, "client sent to another broker")
+        }
         CloseReason::PeerClosed => {
             tracing::trace!(%peer, listener, "connection closed by its peer")
         }
