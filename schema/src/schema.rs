@@ -95,8 +95,12 @@ impl Schema {
     ) -> Result<Vec<Incompatibility>, SchemaError> {
         match (&self.0, &writer.0) {
             (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.incompatibilities(writer),
-            (Parsed::Json(reader), Parsed::Json(writer)) => reader.incompatibilities(writer, policy),
-            (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => reader.incompatibilities(writer),
+            (Parsed::Json(reader), Parsed::Json(writer)) => {
+                reader.incompatibilities(writer, policy)
+            }
+            (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => {
+                reader.incompatibilities(writer)
+            }
             _ => Ok(vec![format_changed(self.format(), writer.format())]),
         }
     }

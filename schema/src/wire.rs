@@ -52,7 +52,9 @@ impl<'a> Framed<'a> {
             [0, rest @ ..] => rest
                 .split_first_chunk()
                 .map(|(id, rest)| (SchemaId::Number(i32::from_be_bytes(*id)), rest)),
-            [1, rest @ ..] => rest.split_first_chunk().map(|(id, rest)| (SchemaId::Guid(*id), rest)),
+            [1, rest @ ..] => {
+                rest.split_first_chunk().map(|(id, rest)| (SchemaId::Guid(*id), rest))
+            }
             _ => None,
         };
         let (id, after_id) = parsed.ok_or_else(|| match header {

@@ -14,6 +14,7 @@
 //! The output types are serialized between releases: readers ignore unknown fields, default missing ones and
 //! read unknown kinds as `Unknown`.
 
+pub mod admin;
 mod cluster;
 mod health;
 mod may_stop;

@@ -1,0 +1,6 @@
+//! Tests of the three schema formats through the crate's public interface.
+
+mod avro;
+mod corpus;
+mod json_schema;
+mod protobuf;
