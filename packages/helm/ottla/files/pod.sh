@@ -1,0 +1,129 @@
+#!/bin/bash
+# What the chart's containers run: pod.sh serve | wait-until-may-stop SECONDS | prepare REPLICAS
+# Values arrive as variables, arguments and files; Helm does not template this script.
+set -euo pipefail
+
+chart=/etc/ottla/chart
+secrets=/etc/ottla/secrets
+run=/run/ottla
+
+fail() {
+    echo "error: $*" >&2
+    exit 1
+}
+
+# Fills `settings` with the arguments that differ between brokers. The controllers are among them because
+# they depend on the number of brokers, and a change of server.properties restarts every pod.
+settings_of() {
+    local id=$1
+    local host=$CHART_NAME-$id.$CHART_DOMAIN
+    local advertised=INTERNAL://$host:9092,CONTROLLER://$host:9093
+    if [[ -v CHART_EXTERNAL_HOST ]]; then
+        local port=9094
+        [[ -v CHART_NODE_PORT ]] && port=$((CHART_NODE_PORT + 1 + id))
+        advertised+=,EXTERNAL://${CHART_EXTERNAL_HOST/'{id}'/$id}:$port
+    fi
+    settings=(--set "node.id=$id" --set "advertised.listeners=$advertised")
+    settings+=(--set "controller.quorum.bootstrap.servers=$(<"$chart/controllers")")
+    if [[ -v CHART_ZONE ]]; then
+        [[ -n $CHART_ZONE ]] || fail "zones.enabled is set, but pod $CHART_POD lacks the label named in zones.podLabel." \
+            "Kubernetes 1.35 and later copy topology.kubernetes.io/zone from the node: check the version and the node's labels"
+        settings+=(--set "broker.rack=$CHART_ZONE")
+    fi
+}
+
+# Writes the passwords of the given users where server.properties and client.properties refer to them.
+write_accounts() {
+    local user password line="org.apache.kafka.common.security.scram.ScramLoginModule required"
+    for user in "$@"; do
+        # During an upgrade that removes a user, a pod of the old revision can restart without the password.
+        [[ -e $secrets/users/$user ]] || continue
+        password=$(<"$secrets/users/$user")
+        [[ $user == admin ]] && printf %s "$password" >"$run/admin-password"
+        password=${password//\\/\\\\}
+        line+=" user_$user=\"${password//\"/\\\"}\""
+    done
+    printf '%s;' "$line" >"$run/jaas"
+}
+
+# The broker reloads a key store that changes, but needs the key and the certificate in one file.
+write_key_store() {
+    { cat "$secrets/tls/tls.key" && echo && cat "$secrets/tls/tls.crt"; } >"$run/keystore.new" || return
+    cmp -s "$run/keystore.new" "$run/keystore.pem" || mv "$run/keystore.new" "$run/keystore.pem"
+}
+
+serve() {
+    local users
+    settings_of "${CHART_POD##*-}"
+    read -ra users <<<"${CHART_USERS-}"
+    write_accounts "${users[@]}"
+    if [[ -e $secrets/tls/tls.key ]]; then
+        write_key_store
+        while sleep 10; do write_key_store || true; done &
+    fi
+    exec ottla serve --config "$chart/server.properties" "${settings[@]}"
+}
+
+# Succeeds if the broker answers that it must keep running. One that does not answer is not waited for.
+is_needed() {
+    local status
+    {
+        printf 'GET /may-stop HTTP/1.0\r\n\r\n' >&3
+        read -r -t 15 _ status _ <&3
+    } 3<>/dev/tcp/127.0.0.1/9644 && [[ $status == 503 ]]
+}
+
+# The wait is bounded because the last brokers of an uninstalled release never get a yes.
+wait_until_may_stop() {
+    while is_needed; do
+        ((SECONDS < $1)) || fail "stopping after $1 s although partitions still need this broker: see \`ottla cluster health\`"
+        sleep 1 # Paces a poll
+    done
+}
+
+check_settings() {
+    local entry
+    for entry in $CHART_REQUIRED_KEYS; do
+        grep -qs . "$secrets/${entry#*:}" || fail "the Secret ${entry%%:*} is missing, or its key ${entry##*/} is missing or empty"
+    done
+    settings_of 0
+    write_accounts admin
+    # Generated Secrets do not exist before the installation, so temporary ones take their place.
+    if [[ ! -e $secrets/cluster/cluster.secret ]]; then
+        ottla cluster secret "$run/cluster.secret" &>/dev/null
+        settings+=(--set "ottla.cluster.secret.file=$run/cluster.secret")
+    fi
+    if [[ -e $secrets/tls/tls.key ]]; then
+        write_key_store
+    elif [[ -d $secrets/tls ]]; then
+        ottla cert dev --dir "$run/certs" &>/dev/null
+        cp "$run/certs/broker.pem" "$run/keystore.pem"
+        settings+=(--set "ssl.truststore.location=$run/certs/ca.pem")
+    fi
+    ottla config check "$chart/server.properties" "${settings[@]}"
+}
+
+# Runs before Helm changes anything, so a failure leaves the running release as it is.
+prepare() {
+    local wanted=$1 current=${CHART_CURRENT_REPLICAS:-$1} ids id
+    check_settings
+
+    export OTTLA_COMMAND_CONFIG=$chart/client.properties
+    if ((wanted < current)); then
+        mapfile -t ids < <(seq "$wanted" $((current - 1)))
+        echo "scaling from $current to $wanted brokers: removing ${ids[*]}"
+        exec ottla broker remove "${ids[@]}" --yes
+    fi
+    # A broker that was removed moments ago may still be registered as leaving. Other ids are unknown to
+    # the cluster, and an unreachable cluster must not prevent adding brokers.
+    for ((id = current; id < wanted; id++)); do
+        ottla broker resume "$id" --timeout 10s || true
+    done
+}
+
+case ${1-} in
+    serve) serve ;;
+    wait-until-may-stop) wait_until_may_stop "$2" ;;
+    prepare) prepare "$2" ;;
+    *) fail "unknown command: ${1-}" ;;
+esac

@@ -1,0 +1,86 @@
+{{/* The files in /etc/ottla/chart. */}}
+
+{{/* A value in a properties file. toJson keeps large numbers out of scientific notation. */}}
+{{- define "ottla.propertyValue" -}}
+{{- if kindIs "string" . -}}
+{{ if hasPrefix " " . }}\{{ end }}{{ . | replace "\\" "\\\\" | replace "\n" "\\n" | replace "\r" "\\r" | replace "\t" "\\t" }}
+{{- else -}}
+{{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{- define "ottla.sharedProperties" -}}
+config.providers=env,dir
+config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
+{{- if .Values.tls.enabled }}
+ssl.truststore.type=PEM
+ssl.truststore.location=/etc/ottla/secrets/tls/ca.crt
+{{- end }}
+{{- end }}
+
+{{/* The settings that `config` cannot override. They must not depend on `replicas`. */}}
+{{- define "ottla.managedProperties" -}}
+{{- $protocol := include "ottla.protocol" . -}}
+{{ include "ottla.sharedProperties" . }}
+log.dirs=/var/lib/ottla/data
+listeners=INTERNAL://:9092,CONTROLLER://:9093{{ if .Values.external.enabled }},EXTERNAL://:9094{{ end }}
+listener.security.protocol.map=INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }},CONTROLLER:{{ trimPrefix "SASL_" $protocol }}
+inter.broker.listener.name=INTERNAL
+controller.listener.names=CONTROLLER
+ottla.cluster.secret.file=/etc/ottla/secrets/cluster/cluster.secret
+ottla.http.listener=0.0.0.0:9644
+{{- if .Values.tls.enabled }}
+ssl.keystore.type=PEM
+ssl.keystore.location=/run/ottla/keystore.pem
+{{- end }}
+{{- if .Values.auth.enabled }}
+sasl.enabled.mechanisms=SCRAM-SHA-512
+listener.name.internal.scram-sha-512.sasl.jaas.config=${dir:/run/ottla:jaas}
+{{- if .Values.external.enabled }}
+listener.name.external.scram-sha-512.sasl.jaas.config=${dir:/run/ottla:jaas}
+{{- end }}
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:admin{{ range .Values.auth.superUsers }};User:{{ . }}{{ end }}
+{{- end }}
+{{- with .Values.tieredStorage.store }}
+remote.log.storage.system.enable=true
+ottla.remote.store={{ include "ottla.propertyValue" . }}
+{{- end }}
+{{- if .Values.schemaRegistry.enabled }}
+ottla.schema.registry.listener={{ if .Values.tls.enabled }}https://{{ end }}0.0.0.0:8081
+{{- end }}
+{{- end }}
+
+{{- define "ottla.serverProperties" -}}
+{{ include "ottla.managedProperties" . }}
+{{- range $key, $value := .Values.config }}
+{{- if not (kindIs "invalid" $value) }}
+{{ $key }}={{ include "ottla.propertyValue" $value }}
+{{- end }}
+{{- end }}
+{{ end }}
+
+{{- define "ottla.clientProperties" -}}
+{{ include "ottla.sharedProperties" . }}
+bootstrap.servers={{ include "ottla.domain" . }}:9092
+security.protocol={{ include "ottla.protocol" . }}
+{{- if .Values.auth.enabled }}
+sasl.mechanism=SCRAM-SHA-512
+sasl.username=admin
+sasl.password=${dir:/run/ottla:admin-password}
+{{- end }}
+{{ end }}
+
+{{- define "ottla.files" -}}
+{{- $controllers := list }}
+{{- range until (min 3 .Values.replicas | int) }}
+{{- $controllers = append $controllers (printf "%s-%d.%s:9093" (include "ottla.name" $) . (include "ottla.domain" $)) }}
+{{- end -}}
+replicas: {{ quote .Values.replicas }}
+controllers: {{ join "," $controllers | quote }}
+server.properties: {{ include "ottla.serverProperties" . | quote }}
+client.properties: {{ include "ottla.clientProperties" . | quote }}
+pod.sh: |
+  {{- .Files.Get "files/pod.sh" | nindent 2 }}
+{{- end }}

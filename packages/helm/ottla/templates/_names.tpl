@@ -1,0 +1,36 @@
+{{/* Names and labels of the release's objects. */}}
+
+{{- define "ottla.name" -}}
+{{ .Release.Name }}{{ if not (contains "ottla" .Release.Name) }}-ottla{{ end }}
+{{- end }}
+
+{{/* The DNS name of the headless Service. Each broker has a name below it. */}}
+{{- define "ottla.domain" -}}
+{{ include "ottla.name" . }}-brokers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "ottla.selector" -}}
+app.kubernetes.io/name: ottla
+app.kubernetes.io/instance: {{ quote .Release.Name }}
+app.kubernetes.io/component: broker
+{{- end }}
+
+{{/* An object's name, namespace and, last, labels. Takes the root context and the name's suffix. */}}
+{{- define "ottla.metadata" -}}
+{{- $root := first . -}}
+name: {{ include "ottla.name" $root }}{{ last . }}
+namespace: {{ quote $root.Release.Namespace }}
+labels:
+  app.kubernetes.io/name: ottla
+  app.kubernetes.io/instance: {{ quote $root.Release.Name }}
+  app.kubernetes.io/managed-by: {{ $root.Release.Service }}
+{{- end }}
+
+{{/* All user names, separated by spaces. */}}
+{{- define "ottla.users" -}}
+{{ concat (list "admin") .Values.auth.superUsers .Values.auth.users | uniq | sortAlpha | join " " }}
+{{- end }}
+
+{{- define "ottla.protocol" -}}
+{{ if .Values.auth.enabled }}SASL_{{ end }}{{ ternary "SSL" "PLAINTEXT" .Values.tls.enabled }}
+{{- end }}

@@ -1,0 +1,71 @@
+{{- /* Refuses values that cannot work together, or with the installed release. Renders nothing. */}}
+{{- $name := include "ottla.name" . }}
+
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,43}$" $name) }}
+{{- fail (printf "Services cannot be named after %q: choose a release name that starts with a letter, has no dots and at most 38 characters" $name) }}
+{{- end }}
+{{- if not .Values.image.repository }}
+{{- fail "image.repository is empty: build docker/Dockerfile, push the image to your registry, and name it here" }}
+{{- end }}
+{{- if eq (int .Values.replicas) 2 }}
+{{- fail "replicas is 2, but one of two brokers is no majority, so neither could fail: use 1, or 3 and more" }}
+{{- end }}
+{{- range $key := list "default.replication.factor" "min.insync.replicas" }}
+{{- if gt (get $.Values.config $key | int) (int $.Values.replicas) }}
+{{- fail (printf "config sets %s=%v, but replicas is %v: lower the setting or add brokers" $key (get $.Values.config $key) $.Values.replicas) }}
+{{- end }}
+{{- end }}
+
+{{- $managed := list "node.id" "broker.id" "process.roles" "advertised.listeners" "log.dir" "metadata.log.dir" }}
+{{- $managed = concat $managed (list "controller.quorum.voters" "controller.quorum.bootstrap.servers" "broker.rack") }}
+{{- range include "ottla.managedProperties" . | splitList "\n" }}
+{{- $managed = append $managed (splitList "=" . | first) }}
+{{- end }}
+{{- range $key, $_ := .Values.config }}
+{{- if has $key $managed }}
+{{- fail (printf "config sets %s, which the chart derives from its other values: remove it, and see `helm show values`" $key) }}
+{{- end }}
+{{- end }}
+{{- range $key, $_ := include "ottla.selector" . | fromYaml }}
+{{- if hasKey $.Values.podLabels $key }}
+{{- fail (printf "podLabels sets %s, by which the chart selects its pods: remove it" $key) }}
+{{- end }}
+{{- end }}
+
+{{- if and (not .Values.auth.enabled) (or .Values.auth.users .Values.auth.superUsers .Values.auth.existingSecret) }}
+{{- fail "auth has users or a Secret, but clients would not be authenticated: set auth.enabled=true" }}
+{{- end }}
+{{- if has "ANONYMOUS" .Values.auth.superUsers }}
+{{- fail "auth.superUsers has ANONYMOUS, which would let anyone join as a broker: remove it" }}
+{{- end }}
+{{- if and (not .Values.tls.enabled) .Values.tls.existingSecret }}
+{{- fail "tls.existingSecret is set, but traffic would not be encrypted: set tls.enabled=true" }}
+{{- end }}
+{{- with .Values.external }}
+{{- if and .enabled (not .host) }}
+{{- fail "external.host is empty: set it to the name that clients use, such as kafka-{id}.example.com" }}
+{{- end }}
+{{- if and .enabled (eq .type "LoadBalancer") (not (contains "{id}" .host)) }}
+{{- fail "external.host has no {id}, but each broker has its own load balancer: use a name such as kafka-{id}.example.com" }}
+{{- end }}
+{{- if and .enabled (not .allowInsecure) (not (and $.Values.tls.enabled $.Values.auth.enabled)) }}
+{{- fail "external.enabled would expose an unprotected cluster: set tls.enabled and auth.enabled, or external.allowInsecure on a private network" }}
+{{- end }}
+{{- end }}
+{{- if and (or .Values.monitoring.podMonitor .Values.monitoring.alerts) (not (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1")) }}
+{{- fail "monitoring.podMonitor and monitoring.alerts need the Prometheus Operator: install it, or give `helm template` --api-versions monitoring.coreos.com/v1" }}
+{{- end }}
+
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $installed := get .metadata.annotations "ottla/fixed-values" | fromJson }}
+{{- range $key, $wanted := $.Values.storage }}
+{{- $current := dig "storage" $key $wanted $installed }}
+{{- if ne $current $wanted }}
+{{- fail (printf "storage.%s cannot change from %q to %q, because a StatefulSet's volume template is fixed: see \"Enlarge the volumes\" in docs/kubernetes.md" $key $current $wanted) }}
+{{- end }}
+{{- end }}
+{{- $protocol := include "ottla.protocol" $ }}
+{{- if ne (dig "protocol" $protocol $installed) $protocol }}
+{{- fail (printf "tls.enabled and auth.enabled cannot change in a rolling upgrade (from %s to %s): uninstall and install again, which keeps the volumes" $installed.protocol $protocol) }}
+{{- end }}
+{{- end }}

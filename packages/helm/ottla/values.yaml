@@ -1,0 +1,126 @@
+# The manual is docs/kubernetes.md in Ottla's repository.
+
+# The number of brokers: 1, or 3 and more. Change it with `helm upgrade`, not with `kubectl scale`.
+replicas: 3
+
+image:
+  # Required: where you pushed the image built from docker/Dockerfile.
+  repository: ""
+  # Empty means the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# Each broker's volume. Kubernetes does not let an upgrade change these.
+storage:
+  size: 10Gi
+  # Empty means the default StorageClass.
+  className: ""
+
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+  limits: {memory: 1Gi}
+
+# Broker settings, such as `num.partitions: 6`. They are stored in a ConfigMap, so pass secrets as
+# ${env:NAME} with extraEnv.
+config: {}
+
+clusterSecret:
+  # A Secret with the key cluster.secret, from `ottla cluster secret`. Empty generates one.
+  existingSecret: ""
+
+# Encrypts client, inter-broker and schema registry traffic.
+tls:
+  enabled: false
+  # A Secret with tls.crt, tls.key and ca.crt. Empty generates a CA and a certificate for ten years.
+  existingSecret: ""
+
+# SCRAM-SHA-512 and ACLs. The super user `admin` always exists.
+auth:
+  enabled: false
+  # Names of users that have only the permissions that ACLs grant.
+  users: []
+  # Names of users that have all permissions.
+  superUsers: []
+  # A Secret with each user's password under the user's name, admin included. Empty generates passwords.
+  existingSecret: ""
+
+# Spreads the brokers over zones, and makes each one's zone its rack.
+zones:
+  enabled: false
+  # The pod label with the zone. Kubernetes 1.35 and later copy this one from the node.
+  podLabel: topology.kubernetes.io/zone
+
+# Whether a node for each broker is `preferred` or `required`.
+antiAffinity: preferred
+
+# Lets evictions take only one broker at a time.
+disruptionBudget:
+  enabled: true
+
+restarts:
+  # How long a terminating broker keeps serving while partitions need it for their majority.
+  mayStopSeconds: 120
+  # How long it then has to hand over its partitions and exit.
+  shutdownSeconds: 60
+  # The pause between two brokers of a rolling upgrade, in which clients reconnect.
+  minReadySeconds: 10
+
+# Access from outside Kubernetes: a Service for each broker, and one to bootstrap from.
+external:
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # The name that clients use, such as kafka-{id}.example.com. {id} is a broker's id, or `bootstrap`.
+  # With NodePort, one name or IPv4 address can serve all brokers.
+  host: ""
+  # With NodePort, the bootstrap port. Broker N has this port + 1 + N.
+  nodePort: 30090
+  # For each Service; {id} is replaced here too.
+  annotations: {}
+  loadBalancerSourceRanges: []
+  # Allows outside access without TLS or without authentication.
+  allowInsecure: false
+
+tieredStorage:
+  # Such as s3://BUCKET/PREFIX?region=REGION. Empty disables tiered storage.
+  store: ""
+  # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID.
+  existingSecret: ""
+
+# Serves the schema registry on port 8081.
+schemaRegistry:
+  enabled: false
+
+monitoring:
+  # A PodMonitor and a PrometheusRule; both need the Prometheus Operator.
+  podMonitor: false
+  alerts: false
+  # A ConfigMap for Grafana's dashboard sidecar.
+  dashboards: false
+  # The labels by which Prometheus selects these objects.
+  labels: {}
+
+serviceAccount:
+  # For example the cloud role for tiered storage.
+  annotations: {}
+
+# On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+clusterDomain: cluster.local
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
