@@ -7,8 +7,8 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::tools::{
-    CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, KCAT, MAVEN, NPM, OPENSSL, PYTHON, ROOT, RUSTFMT, Tool,
-    VALGRIND,
+    CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, KCAT, MAVEN, MICROMAMBA, NPM, OPENSSL, PYTHON, ROOT,
+    RUSTFMT, Tool, VALGRIND,
 };
 use crate::metadata::Metadata;
 use crate::steps::{self, cargo};
@@ -276,6 +276,13 @@ pub(super) const STEPS: &[Step] = &[
         suite: Suite::Slow,
         tools: &[PYTHON, JDK, MAVEN, NPM, IP, CURL, ROOT],
         action: Action::Script("tests/image/run", Broker::Release),
+    },
+    Step {
+        name: "kubernetes",
+        about: "the Helm chart on a real control plane: install, scale, upgrade, evict",
+        suite: Suite::Slow,
+        tools: &[PYTHON, MICROMAMBA, IP, OPENSSL, ROOT],
+        action: Action::Script("tests/kubernetes/run --only lifecycle", Broker::Release),
     },
     Step {
         name: "budgets",

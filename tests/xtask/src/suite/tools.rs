@@ -42,6 +42,11 @@ pub(super) const ROOT: Tool = Tool {
     probe: "test \"$(id -u)\" = 0",
     install: "run as root, or name the other steps",
 };
+pub(super) const MICROMAMBA: Tool = Tool {
+    name: "micromamba",
+    probe: "command -v micromamba",
+    install: "see https://mamba.readthedocs.io, or name the other steps",
+};
 pub(super) const NPM: Tool = debian!("npm", "nodejs npm");
 pub(super) const JDK: Tool = debian!("javac", "default-jdk-headless");
 pub(super) const MAVEN: Tool = debian!("mvn", "maven");

@@ -1,0 +1,222 @@
+"""What an operator does with the chart, as docs/kubernetes.md describes it."""
+import base64
+import json
+import ssl
+import urllib.request
+
+from confluent_kafka import KafkaError, Producer
+from control_plane import HOST, Json, run, wait_for
+from network import EXTERNAL_DNS
+from release import Release
+from workload import PARTITIONS, TOPIC, Workload
+
+#: Has a meaning in YAML, Helm, Kubernetes, the shell, JAAS and properties files.
+SPECIAL_TEXT = """a"b'c\\d $(CHART_POD) $$ `id` {{ .Release.Name }} #&;=: e"""
+
+
+def start_workload(release: Release, options: str = "") -> Workload:
+    release.ottla(f"topic create {TOPIC}:{PARTITIONS} {options}")
+    return Workload(release.client)
+
+
+def wait_for_placement(workload: Workload, brokers: int) -> None:
+    def is_placed() -> bool:
+        replicas = workload.replicas()
+        return {len(one) for one in replicas} == {3} and {broker for one in replicas for broker in one} == set(range(brokers))
+
+    wait_for(f"three replicas of each partition, spread over {brokers} brokers", is_placed)
+
+
+def scale(release: Release, workload: Workload, brokers: int) -> None:
+    before = release.pod_ids()
+    with workload.step(f"scale from {len(before)} to {brokers}"):
+        release.upgrade(replicas=brokers)
+        assert len(before & release.pod_ids()) == min(len(before), brokers), "scaling restarted a broker"
+        wait_for_placement(workload, brokers)
+
+
+def login(release: Release, user: str, password: str, ca: str) -> Json:
+    return release.client | {
+        "security.protocol": "SASL_SSL", "ssl.ca.pem": ca, "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": user, "sasl.password": password,
+    }
+
+
+def lifecycle(release: Release) -> None:
+    release.upgrade(antiAffinity="required")
+    workload = start_workload(release, "--replicas 3")
+    scale(release, workload, 5)
+    assert len({release.pod(broker).spec["nodeName"] for broker in range(5)}) == 5
+    scale(release, workload, 3)
+    with workload.step("refused changes"):
+        release.refuses(TOPIC, replicas=1)
+        release.refuses("storage.size cannot change", storage={"size": "20Gi"})
+    with workload.step("rolling upgrade"):
+        pods, secrets = release.pod_ids(), release.secrets()
+        release.upgrade(image={"tag": "next"})
+        assert not pods & release.pod_ids() and release.secrets() == secrets
+    with workload.step("eviction"):
+        evicted = release.pod(1)
+        release.kubelet.held.add(evicted.name)
+        wait_for("the first eviction", lambda: release.evict(1))
+        wait_for("the pod's replacement", lambda: release.pod(1) is not evicted)
+        assert not release.evict(2), "the budget allowed a second eviction"
+        workload.catch_up()
+        needed = release.pod(2)
+        pre_stop = needed.container["lifecycle"]["preStop"]["exec"]["command"]
+        wait_for("preStop to wait for a needed broker", lambda: "still need this broker" in needed.execute(pre_stop).stderr)
+        release.kubelet.held.clear()
+        release.wait_for_rollout()
+        wait_for("preStop to let the broker stop", lambda: needed.execute(pre_stop).returncode == 0)
+    workload.finish()
+
+
+def growth(release: Release) -> None:
+    release.upgrade(replicas=1)
+    workload = start_workload(release)
+    for brokers in (3, 4, 3, 4):
+        scale(release, workload, brokers)
+    with workload.step("roll back to 3"):
+        release.helm("rollback", "ottla")
+        release.wait_for_rollout()
+        wait_for_placement(workload, 3)
+    with workload.step("add a pod that never starts, undo"):
+        # The new pod's claim cannot be bound, so it is never scheduled.
+        claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Pi"}}}
+        release.api.call("POST", f"{release.path}/persistentvolumeclaims", {"metadata": {"name": "data-ottla-4"}, "spec": claim})
+        assert release.try_upgrade({"replicas": 5}).returncode == 0
+        wait_for_placement(workload, 4)
+        release.upgrade(replicas=3)
+    with workload.step("change the volume template"):
+        pods = release.pod_ids()
+        run("kubectl", "--namespace", release.namespace, "delete", "statefulset", "ottla", "--cascade=orphan")
+        release.upgrade(storage={"size": "20Gi"})
+        assert release.pod_ids() == pods
+    with workload.step("uninstall and install (an outage)"):
+        release.uninstall()
+        release.upgrade()
+    workload.finish()
+
+
+def secured(release: Release) -> None:
+    claim = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
+    release.api.call("POST", f"{release.path}/persistentvolumeclaims", {"metadata": {"name": "store"}, "spec": claim})
+    release.create_secret("store", {"AWS_ACCESS_KEY_ID": "test"})
+    host = "kafka-{id}.ottla.test"
+    release.upgrade(
+        tls={"enabled": True}, auth={"enabled": True, "users": ["ann", "bob"]}, zones={"enabled": True},
+        external={"enabled": True, "host": host, "annotations": {EXTERNAL_DNS: host}},
+        tieredStorage={"store": "file:///mnt/store", "existingSecret": "store"}, config={"remote.log.manager.task.interval.ms": 500},
+        extraVolumes=[{"name": "store", "persistentVolumeClaim": {"claimName": "store"}}], extraVolumeMounts=[{"name": "store", "mountPath": "/mnt/store"}],
+    )
+    assert release.pod(0).environment["AWS_ACCESS_KEY_ID"] == "test"
+    wait_for("a rack for each zone", lambda: all(f"zone-{zone}" in release.ottla("cluster info") for zone in "abc"))
+    secrets = release.secrets()
+    release.client = {"bootstrap.servers": "kafka-bootstrap.ottla.test:9094"}
+    release.client, bob = (login(release, user, secrets["ottla-users"][user], secrets["ottla-tls"]["ca.crt"]) for user in ("ann", "bob"))
+    release.ottla(f"acl grant ann --produce {TOPIC} --consume {TOPIC} --group app-*")
+    workload = start_workload(release, "--replicas 3 -c remote.storage.enable=true -c ottla.remote.copy.max.lag.ms=5000")
+    metadata = Producer(bob).list_topics(TOPIC, 120)
+    assert metadata.topics[TOPIC].error.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
+    assert {broker.host for broker in metadata.brokers.values()} == {host.format(id=broker) for broker in range(3)}
+    store = release.pod(0).sync_volumes()["store"]
+    wait_for("an uploaded segment", lambda: list(store.glob(f"{TOPIC}-*/0/*")))
+    scale(release, workload, 4)
+    scale(release, workload, 3)
+    assert release.secrets() == secrets
+    with workload.step("remove a user (a rolling upgrade)"):
+        release.upgrade(auth={"users": ["ann"]})
+        errors: list[KafkaError] = []
+        removed = Producer(bob | {"error_cb": errors.append, "log_level": 0})
+        wait_for("a refused login", lambda: removed.poll(0.1) and any(error.code() == KafkaError._AUTHENTICATION for error in errors))
+    workload.finish()
+
+
+def existing_secrets(release: Release) -> None:
+    folder, domain = release.api.folder, f"ottla-brokers.{release.namespace}.svc.cluster.local"
+    new_key = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes"]
+    run(*new_key, "-subj", "/CN=ca", "-keyout", folder / "ca.key", "-out", folder / "ca.crt")
+
+    def issue() -> dict[str, str]:
+        run(*new_key, "-subj", "/CN=ottla", "-keyout", folder / "tls.key", "-out", folder / "tls.crt", "-CA", folder / "ca.crt", "-CAkey", folder / "ca.key",
+            "-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName=DNS:{domain},DNS:*.{domain},IP:{HOST}")
+        return {name: (folder / name).read_text() for name in ("tls.key", "tls.crt", "ca.crt")}
+
+    password = SPECIAL_TEXT + "${env:PATH}"
+    release.create_secret("certificate", issue())
+    release.create_secret("passwords", {"admin": password + "\n"})
+    release.create_secret("cluster", {"cluster.secret": "test:" + "x" * 32})
+    # TLS and authentication are added to a cluster that has data.
+    release.upgrade(clusterSecret={"existingSecret": "cluster"})
+    release.ottla(f"topic create {TOPIC}:{PARTITIONS} --replicas 3")
+    release.uninstall()
+    release.upgrade(
+        tls={"enabled": True, "existingSecret": "certificate"}, auth={"enabled": True, "existingSecret": "passwords"},
+        external={"enabled": True, "type": "NodePort", "host": HOST},
+    )
+    assert release.secrets().keys() == {"certificate", "passwords", "cluster"} and TOPIC in release.ottla("topic list")
+    release.client = {"bootstrap.servers": f"{HOST}:30090"}
+    workload = Workload(login(release, "admin", password, (folder / "ca.crt").read_text()))
+    release.refuses("its key ann is missing", auth={"users": ["ann"]})
+    with workload.step("renew the certificate"):
+        renewed = issue()
+        release.api.call("PATCH", f"{release.path}/secrets/certificate", {"stringData": renewed})
+        release.pod(0).sync_volumes()
+        wait_for("the new certificate", lambda: ssl.get_server_certificate((HOST, 30091)) == renewed["tls.crt"])
+    workload.finish()
+
+
+def values(release: Release) -> None:
+    release.helm("lint", "--strict", str(release.chart), "--set=image.repository=ottla")
+    text = SPECIAL_TEXT + " é\nnum.partitions=9"
+    release.upgrade(replicas=1, podAnnotations={"note": text}, config={"sasl.oauthbearer.expected.issuer": text, "log.retention.ms": 31536000000})
+    assert release.pod(0).metadata["annotations"]["note"] == text
+    settings = json.dumps(json.loads(release.ottla("config list --broker 0 --format json")))
+    assert json.dumps(text) in settings and "31536000000" in settings, settings
+    release.refuses("replica", replica=3)
+    release.refuses("/replicas", replicas=0)
+    release.refuses("no majority", replicas=2)
+    release.refuses("image.repository is empty", image={"repository": ""})
+    release.refuses("storage.className cannot change", storage={"className": "fast"})
+    release.refuses("cannot change in a rolling upgrade", tls={"enabled": True})
+    release.refuses("set auth.enabled=true", auth={"users": ["ann"]})
+    release.refuses("/auth/users", auth={"users": ["ann;User:bob"]})
+    release.refuses("unprotected cluster", external={"enabled": True, "host": "kafka-{id}.ottla.test"})
+    release.refuses("has no {id}", external={"enabled": True, "host": "kafka.ottla.test"})
+    release.refuses("which the chart derives", config={"listeners": "PLAINTEXT://:1"})
+    release.refuses("lower the setting", config={"default.replication.factor": 3})
+    release.refuses("num.partitions", config={"num.partitions": "many"})
+    release.refuses("the Secret absent is missing", clusterSecret={"existingSecret": "absent"})
+    release.refuses("lacks the label", zones={"enabled": True, "podLabel": "absent"})
+    monitoring = {"podMonitor": True, "alerts": True, "dashboards": True, "labels": {"release": "prometheus"}}
+    release.refuses("Prometheus Operator", monitoring=monitoring)
+    for kind in ("PodMonitor", "PrometheusRule"):
+        plural, schema = f"{kind.lower()}s", {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+        release.api.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", {"metadata": {"name": f"{plural}.monitoring.coreos.com"}, "spec": {
+            "group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"kind": kind, "plural": plural},
+            "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+        }})
+        wait_for(f"the API for {kind}", lambda kind=kind: kind in run("kubectl", "api-resources"))
+    release.upgrade(monitoring=monitoring)
+    (rules,) = release.api.items("/apis/monitoring.coreos.com/v1/prometheusrules?labelSelector=release=prometheus")
+    assert rules["spec"]["groups"][0]["rules"]
+    assert json.loads(release.api.call("GET", f"{release.path}/configmaps/ottla-dashboards")["data"]["ottla-cluster.json"])["panels"]
+
+
+def registry(release: Release) -> None:
+    release.upgrade(schemaRegistry={"enabled": True}, tls={"enabled": True}, auth={"enabled": True})
+    secrets, url = release.secrets(), f"https://ottla.{release.namespace}.svc.cluster.local:8081"
+    tls = ssl.create_default_context(cadata=secrets["ottla-tls"]["ca.crt"])
+    account = base64.b64encode(f"admin:{secrets['ottla-users']['admin']}".encode()).decode()
+
+    def call(path: str, body: bytes | None = None) -> Json:
+        headers = {"Authorization": f"Basic {account}", "Content-Type": "application/json"}
+        with urllib.request.urlopen(urllib.request.Request(url + path, body, headers), context=tls, timeout=120) as response:
+            return dict(json.load(response))
+
+    schema = call("/subjects/orders-value/versions", json.dumps({"schema": '"string"'}).encode())["id"]
+    # The Service sends each connection to the next broker.
+    for _ in range(3):
+        assert call(f"/schemas/ids/{schema}")["schema"] == '"string"'
+
+
+SCENARIOS = {one.__name__.replace("_", "-"): one for one in (lifecycle, growth, secured, existing_secrets, values, registry)}
