@@ -118,8 +118,12 @@ fn preview(
     for broker in cluster.brokers.iter_mut().filter(|it| scope.exclude_brokers.contains(&it.id)) {
         broker.state = BrokerState::Leaving;
     }
+    for broker in cluster.brokers.iter_mut().filter(|it| scope.resumed_brokers.contains(&it.id)) {
+        broker.state = BrokerState::Active;
+    }
     let mut plan = ottla_balancer::preview(cluster, settings, *now);
     plan.steps.retain(|step| matches!(step.action, Action::Move { .. } | Action::Reorder { .. }));
+    plan.steps.truncate(scope.max_moves.unwrap_or(usize::MAX));
     Ok(plan)
 }
 
@@ -144,6 +148,22 @@ fn check_removal(
     let visible = |topic: &str| visible.contains(topic);
     ottla_balancer::check_removal(&snapshot.cluster, &snapshot.settings, brokers, &visible)
         .map_err(|error| Failure::Refused(ErrorCode::InvalidRequest, error.to_string()))
+}
+
+fn preview_removal(
+    mut snapshot: Snapshot,
+    mut brokers: Vec<BrokerId>,
+    visible: &VisibleTopics,
+) -> Result<Response, Failure> {
+    brokers.retain(|id| snapshot.image.broker(NodeId(*id)).is_some());
+    check_removal(&snapshot, &brokers, visible)?;
+    let scope = Rebalance { exclude_brokers: brokers, ..Rebalance::default() };
+    let mut plan = preview(&mut snapshot, &scope, visible)?;
+    plan.steps.retain(|step| match &step.action {
+        Action::Move { from, .. } => from.iter().any(|id| scope.exclude_brokers.contains(id)),
+        _ => false,
+    });
+    Ok(visible_plan(plan, visible))
 }
 
 impl Balancer {
@@ -174,6 +194,10 @@ impl Balancer {
                     preview(&mut snapshot, &scope, &visible)
                         .map(|plan| visible_plan(plan, &visible))
                 };
+                self.observe(Purpose::Planning, plan).await?
+            }
+            Request::PreviewRemoval { brokers } => {
+                let plan = move |snapshot: Snapshot| preview_removal(snapshot, brokers, &visible);
                 self.observe(Purpose::Planning, plan).await?
             }
             Request::Apply(scope) => self.apply(scope, visible).await,

@@ -33,6 +33,10 @@ pub enum Request {
     Resume {
         broker: BrokerId,
     },
+    /// Checks a removal as `Remove` does, and plans the moves off these brokers.
+    PreviewRemoval {
+        brokers: Vec<BrokerId>,
+    },
     /// Starts to remove all of these brokers, or none.
     Remove {
         brokers: Vec<BrokerId>,
@@ -51,7 +55,10 @@ impl Request {
     /// Whether the permission to describe the cluster is enough. Other requests need that to alter it.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
-        matches!(self, Self::Report | Self::MayStop { .. } | Self::Preview(_))
+        matches!(
+            self,
+            Self::Report | Self::MayStop { .. } | Self::Preview(_) | Self::PreviewRemoval { .. }
+        )
     }
 }
 
@@ -65,6 +72,10 @@ pub struct Rebalance {
     pub exclude_brokers: Vec<BrokerId>,
     /// Whether partitions that a person placed may move too. They stay pinned.
     pub include_pinned: bool,
+    /// These brokers count as active, because the caller ends their maintenance before it applies the plan.
+    pub resumed_brokers: Vec<BrokerId>,
+    /// Keeps only this many steps, the most urgent ones.
+    pub max_moves: Option<usize>,
 }
 
 /// The response to a [`Request`].
