@@ -6,6 +6,7 @@
 //! controller, so that sums over all brokers are correct.
 
 mod backup;
+mod balancing;
 mod coordinators;
 mod exposition;
 mod lag;
@@ -60,6 +61,9 @@ impl Scraper {
         tiered_storage::encode(&mut out, services);
         schema_registry::encode(&mut out, services);
         backup::encode(&mut out, services);
+        if let Some(report) = services.balancer.latest_report() {
+            balancing::encode(&mut out, &report);
+        }
         self.quorum.encode(&mut out, services);
         lag.encode(&mut out);
         coordinators::encode(&mut out, services);

@@ -106,3 +106,23 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its files open"}
+      - alert: OttlaClusterAtRisk
+        expr: max by (kind) (ottla_cluster_risks{severity="warning", kind=~"one_replica|two_replicas|min_insync_replicas|rack_majority|few_voters|voter_rack_majority|missing_rack|disk_filling"}) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations: {summary: "The cluster has the risk {{ $labels.kind }}: `ottla cluster health` shows the fix"}
+      - alert: OttlaBalancingBlocked
+        expr: max(ottla_balance_blocked) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "Replicas cannot be repaired or moved: `ottla cluster health` says why"}
+      - alert: OttlaMoveStalled
+        expr: max(ottla_balance_moves_stalled) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $value }} reassignments make no progress: `ottla cluster health` says why"}
+      - alert: OttlaLongMaintenance
+        expr: max by (broker) (ottla_broker_state{state="maintenance"}) > 0
+        for: 4h
+        labels: {severity: ticket}
+        annotations: {summary: "Broker {{ $labels.broker }} is still in maintenance, so balancing waits: end it with `ottla broker resume`"}
